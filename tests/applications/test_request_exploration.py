@@ -159,7 +159,6 @@ LOG_IN = shlex.join([sys.executable, "-ISc", POST])
 @pytest.mark.slow
 @pytest.mark.full
 @pytest.mark.external
-@pytest.mark.timeout(300)
 def test_a_service_with_a_login_and_two_databases_is_killed_without_its_mock(tmp_path):
     pytest.importorskip("psycopg")
     pytest.importorskip("redis")
@@ -173,7 +172,6 @@ def test_a_service_with_a_login_and_two_databases_is_killed_without_its_mock(tmp
 @pytest.mark.slow
 @pytest.mark.full
 @pytest.mark.external
-@pytest.mark.timeout(300)
 def test_a_command_can_check_an_invariant(tmp_path):
     pytest.importorskip("psycopg")
     pytest.importorskip("redis")
@@ -270,7 +268,6 @@ def verdict_of_up(options, *requests):
 
 @pytest.mark.slow
 @pytest.mark.external
-@pytest.mark.timeout(300)
 def test_up_runs_and_kills_the_application():
     pytest.importorskip("psycopg")
     port = free_port()

@@ -14,7 +14,6 @@ COMMIT = "    if batch:\n        orders.commit(asynchronous=False)     # only wh
 
 @pytest.mark.slow
 @pytest.mark.full
-@pytest.mark.timeout(300)
 def test_an_application_that_commits_before_it_has_processed_is_found(tmp_path: Path) -> None:
     files = dict(re.findall(r"```python\n# file: (\S+)\n(.*?)```", PAGE.read_text(), flags=re.DOTALL))
     assert COMMIT in files["shop.py"]

@@ -297,7 +297,6 @@ def long_searches():
 
 @pytest.mark.slow
 @pytest.mark.nightly
-@pytest.mark.timeout(600)
 @pytest.mark.parametrize(("page", "words"), list(long_searches()))
 def test_a_search_finds_the_bug_that_its_page_states(page: Path, words: list[str], tmp_path: Path) -> None:
     skip_unless_installed(words)

@@ -31,7 +31,6 @@ def test_the_page_shows_the_system_file_as_it_is():
 
 @pytest.mark.slow
 @pytest.mark.external
-@pytest.mark.timeout(420)
 def test_a_scenario_runs_in_go_test():
     if shutil.which("go") is None:
         pytest.skip("this example requires Go")

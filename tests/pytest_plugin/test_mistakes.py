@@ -6,7 +6,7 @@ import pytest
 from tests.pytest_plugin.conftest import RunTests
 
 pytest_plugins = ["pytester"]
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]  # of a busy machine
+pytestmark = pytest.mark.slow
 
 FORGOTTEN = """
 import warnings

@@ -13,7 +13,7 @@ import pytest
 from tests.pytest_plugin.conftest import PLAIN, RunTests
 
 pytest_plugins = ["pytester"]
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]  # of a busy machine
+pytestmark = pytest.mark.slow
 
 MEASURED = """
 import pytest

@@ -10,7 +10,7 @@ from tests.pytest_plugin.conftest import SCOPED, RunTests, Suite, SuiteResult
 from seatrial.harness.environments.local.netns.client import unavailable as without_namespaces
 
 pytest_plugins = ["pytester"]
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]  # of a busy machine
+pytestmark = pytest.mark.slow
 
 # The first example of the documentation, to the letter.
 EXAMPLE = """

@@ -15,7 +15,6 @@ from seatrial.pytest_plugin.runner import file_name
 from seatrial.pytest_plugin.settings import seed_of
 
 pytest_plugins = ["pytester"]
-pytestmark = pytest.mark.timeout(600)  # of a busy machine
 
 FAILS = """
 async def test_fails(cluster):

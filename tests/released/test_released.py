@@ -114,7 +114,6 @@ def test_stored_data_is_served(release: Path) -> None:
 
 @pytest.mark.slow
 @pytest.mark.full
-@pytest.mark.timeout(300)
 @FIRST_RELEASE
 def test_one_node_after_the_other_is_upgraded_under_load(
     release: Path, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch

@@ -215,7 +215,6 @@ def test_explore_reports_a_failed_assertion(bug, tmp_path):
 
 @pytest.mark.slow
 @pytest.mark.external
-@pytest.mark.timeout(300)
 @pytest.mark.skipif(shutil.which("go") is None, reason="the SDK for Go requires Go")
 def test_the_go_sdk_cannot_erase_a_failure(tmp_path):
     subprocess.run(["go", "build", "-o", tmp_path / "node"], cwd=TESTDATA / "go", check=True)

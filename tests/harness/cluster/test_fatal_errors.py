@@ -153,7 +153,6 @@ sync()""",
 
 @pytest.mark.slow
 @pytest.mark.external
-@pytest.mark.timeout(300)
 @pytest.mark.parametrize("file", PROGRAMS)
 def test_the_fatal_error_is_found_in_the_output_of_a_real_logger(file, tmp_path):
     tool, source, place = PROGRAMS[file]

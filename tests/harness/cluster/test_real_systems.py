@@ -155,7 +155,6 @@ def test_all_killed_at_once_come_back_with_what_was_acknowledged(system: str, ve
 
 
 @pytest.mark.full
-@pytest.mark.timeout(300)
 @pytest.mark.parametrize(("system", "version"), [ETCDS[0]])
 def test_an_idle_follower_has_caught_up_once_it_has_installed_a_snapshot(system: str, version: str) -> None:
     """etcd reports the index and the term from before the snapshot until the next write, as a stuck node would."""

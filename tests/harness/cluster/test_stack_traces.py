@@ -21,7 +21,6 @@ func main() { handleError(60) }
 
 @pytest.mark.slow
 @pytest.mark.external
-@pytest.mark.timeout(300)
 @pytest.mark.skipif(not shutil.which("go"), reason="requires Go")
 def test_a_long_panic_of_go_keeps_its_message(tmp_path):
     (tmp_path / "main.go").write_text(PROGRAM)
@@ -74,7 +73,6 @@ PLACES = {
 
 @pytest.mark.slow
 @pytest.mark.external
-@pytest.mark.timeout(300)
 @pytest.mark.parametrize("file", CRASHES)
 def test_the_summary_of_a_crash_ends_with_its_cause_and_its_place_is_found_in_each_runtime(file, tmp_path):
     command, source = CRASHES[file]

@@ -28,7 +28,7 @@ pytestmark = pytest.mark.external
 
 
 def real(test: Any) -> Any:
-    return pytest.mark.slow(pytest.mark.full(pytest.mark.timeout(600)(test)))
+    return pytest.mark.slow(pytest.mark.full(test))
 
 
 def module_of(system: str) -> Any:

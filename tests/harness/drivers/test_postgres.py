@@ -95,7 +95,6 @@ def anomalies_of(directory: Path, *arguments: str) -> set[str]:
 @pytest.mark.slow
 @pytest.mark.full
 @pytest.mark.external
-@pytest.mark.timeout(300)
 def test_postgres_provides_snapshot_isolation_on_a_standby(tmp_path: Path) -> None:
     options = ("--option", "isolation=repeatable-read", "--option", "reads=standby")
     assert anomalies_of(tmp_path, "--nodes", "2", "--duration", "3s", *options) == set()
@@ -104,7 +103,6 @@ def test_postgres_provides_snapshot_isolation_on_a_standby(tmp_path: Path) -> No
 @pytest.mark.slow
 @pytest.mark.full
 @pytest.mark.external
-@pytest.mark.timeout(300)
 @pytest.mark.parametrize("synchronous_commit", ["on", "off"])
 def test_postgres_loses_only_asynchronous_commits_in_a_power_failure(synchronous_commit, tmp_path) -> None:
     (tmp_path / "plan.toml").write_text(

@@ -136,7 +136,6 @@ def breaks_invariant(seed, directory, **fault):
 
 
 @pytest.mark.full
-@pytest.mark.timeout(300)
 @pytest.mark.parametrize("seed", [2, 3, *(pytest.param(seed, marks=pytest.mark.nightly) for seed in range(4, 24))])
 def test_an_exploration_finds_a_failure_exactly_if_brute_force_does(explore, tmp_path, seed):
     calls, new = generated_program.generate(seed)

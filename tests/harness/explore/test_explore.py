@@ -21,7 +21,7 @@ PLANTED = Path(__file__).with_name("planted_store.py")
 SQLITE = f"{Path(__file__).parents[3] / 'examples' / 'sqlite_store.py'}:Sqlite"
 QUORUM = f"{Path(__file__).with_name('planted_cluster.py')}:Quorum"
 WITH_DELETE = ("--operations", 9)  # A shorter workload deletes no key.
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.slow
 
 # Each entry has the fault mode that reveals the bug, the symptom, and a part of the site.
 BUGS = {

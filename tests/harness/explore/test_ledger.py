@@ -13,7 +13,7 @@ import pytest
 
 from seatrial.harness.explore.programs import ShellCommands
 
-pytestmark = [pytest.mark.full, pytest.mark.timeout(300), pytest.mark.usefixtures("home")]
+pytestmark = [pytest.mark.full, pytest.mark.usefixtures("home")]
 CHECK = 'grep -qx new conf || { [ "$SEATRIAL_COMMAND_STATUS" != 0 ] && grep -qx old conf; }'
 SETUP = ("--setup", "echo old > conf", "--check", CHECK)
 SAFE = "echo new > tmp && sync tmp && mv tmp conf && sync ."

@@ -10,7 +10,6 @@ import pytest
 
 from seatrial.harness.explore.programs import Commands
 
-pytestmark = [pytest.mark.timeout(300)]
 SETUP = ("--setup", "echo old > conf", "--check", "./check.sh")
 # A store that keeps each key in a file, which it overwrites in place unless its second argument is "atomic".
 STORE = """

@@ -23,7 +23,7 @@ from seatrial.harness.trial.settings.prepared import Prepared
 
 UNSYNCED = ("--nodes", "1", "--faults", "power-failure", "--duration", "6s", "--option")
 
-pytestmark = [pytest.mark.slow, pytest.mark.external, pytest.mark.timeout(420)]
+pytestmark = [pytest.mark.slow, pytest.mark.external]
 
 
 def exit_status(system: str, directory: Path, *words: str) -> tuple[int, str]:

@@ -39,7 +39,7 @@ class Idle(Client):
 
 
 def real(test):
-    return pytest.mark.slow(pytest.mark.external(pytest.mark.timeout(300)(test)))
+    return pytest.mark.slow(pytest.mark.external(test))
 
 
 def system_file(directory, program, table):

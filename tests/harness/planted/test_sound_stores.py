@@ -9,7 +9,7 @@ from tests import warm
 DRIVER = Path(__file__).with_name("driver.py")
 RAFT = ("--system", f"{DRIVER}:Store")
 GOSSIP = ("--system", f"{DRIVER}:Gossip", "--consistency", "eventual")
-pytestmark = [pytest.mark.slow, pytest.mark.full, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.slow, pytest.mark.full]
 
 
 def assert_valid(directory, *arguments):

@@ -24,7 +24,7 @@ from seatrial.harness.trial.runners.finished import Finished
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.pytest_plugin import exact_runner
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.slow
 QUICK = ("sound-log", "panics", "diverges", "forgets-term")
 PARTS = 3  # of the rows, each of which one pytest runs
 STATUS = {"VALID": 0, "INVALID": 1, "UNKNOWN": 2}

@@ -239,7 +239,7 @@ def toxiproxy_running() -> Iterator[Server]:
     params=[
         "ours",
         pytest.param("asyncio", marks=pytest.mark.slow),
-        pytest.param("toxiproxy", marks=[pytest.mark.slow, pytest.mark.nightly, pytest.mark.timeout(450)]),
+        pytest.param("toxiproxy", marks=[pytest.mark.slow, pytest.mark.nightly]),
     ]
 )
 def server(request: pytest.FixtureRequest) -> Server:

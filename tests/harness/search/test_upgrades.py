@@ -94,7 +94,6 @@ def test_after_a_downgrade_the_older_build_must_read_the_newer_ones_data(header,
 
 @pytest.mark.slow
 @pytest.mark.nightly
-@pytest.mark.timeout(600)
 def test_the_built_in_server_is_upgraded_from_an_earlier_release_in_pytest(tmp_path):
     archive = subprocess.run(["git", "archive", RELEASE, "src"], cwd=Path(__file__).parents[3], capture_output=True)
     if archive.returncode:

@@ -191,7 +191,6 @@ async def write_skew(workload: UserWorkload, etcd: list[Endpoint], record: Recor
 
 @pytest.mark.slow
 @pytest.mark.external
-@pytest.mark.timeout(360)
 @pytest.mark.parametrize(("client", "found"), [(EtcdLists, set()), (Careless, {"G2-item"}), (Snapshots, set())])
 def test_transactions_on_etcd_are_serializable_if_they_compare_all_that_they_read(
     client: type[EtcdLists], found: set[str], etcd: list[Endpoint]

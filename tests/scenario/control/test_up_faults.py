@@ -32,7 +32,6 @@ sys.exit(7)
 """
 
 
-@pytest.mark.timeout(150)
 def test_faults_run_beside_the_command_whose_status_is_kept():
     words = [*UP, "--nodes", "1", "--faults", "pause", "--seed", "1", "--", sys.executable, "-c", CHECK]
     done = warm.run(words, timeout=140)
@@ -84,7 +83,6 @@ sys.exit(5)
 """
 
 
-@pytest.mark.timeout(150)
 def test_a_plan_with_a_storm_is_accepted():
     words = [*UP, "--faults", "pause", "--seed", "1", "--", sys.executable, "-c", UNTIL_A_PAUSE_TOOK_EFFECT]
     done = warm.run(words, timeout=140)

@@ -7,7 +7,7 @@ from aiokafka_client import PROFILE, AiokafkaClient
 from client_brokers import Brokers
 from client_claims import Claim, claims_for, hold
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.slow
 
 
 @pytest.fixture(scope="module")

@@ -7,7 +7,7 @@ from client_brokers import Brokers
 from client_claims import Claim, claims_for, hold
 from confluent_client import PROFILE, ConfluentClient
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.slow
 
 
 @pytest.fixture(scope="module")

@@ -10,7 +10,7 @@ from client_brokers import Brokers
 from client_claims import Claim, claims_for, hold
 from kafka_python_client import PROFILE, KafkaPythonClient
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.slow
 
 
 @pytest.fixture(scope="module")

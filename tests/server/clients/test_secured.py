@@ -36,7 +36,7 @@ from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.environments.spawn import spawn_cluster
 from seatrial.harness.workloads.kafka.security import for_aiokafka
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.slow
 DEADLINE_S = 90
 PASSWORD = "alice's secret"
 VALUES = [str(number).encode() for number in range(20)]

@@ -112,7 +112,6 @@ def test_any_body_of_a_raft_frame_is_decoded_or_refused(kind: int, body: bytes) 
 @pytest.mark.slow
 @pytest.mark.external
 @pytest.mark.sampled
-@pytest.mark.timeout(600)  # a minute's work
 @pytest.mark.parametrize("target", ["kafka", "raft"])
 def test_a_coverage_guided_fuzzer_finds_nothing_either(target: str, tmp_path: Path) -> None:
     pytest.importorskip("atheris", reason="atheris is not installed: pip install atheris")

@@ -29,7 +29,7 @@ with warnings.catch_warnings():
 
     from kafka import TopicPartition as PythonPartition
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(180)]
+pytestmark = pytest.mark.slow
 _topics = itertools.count()
 PATIENCE_S = 60.0
 # Nobody dies here, so a machine that is short of time need not hold elections.

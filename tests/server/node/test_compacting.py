@@ -27,7 +27,7 @@ from seatrial.server.state.metadata import AssignReplicas, CreateTopic, SetTopic
 from seatrial.server.state.partition_log import encode_append
 
 BEGINNING_GONE = "a replica was sent the state before the first record that is kept"
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(120)]
+pytestmark = pytest.mark.slow
 COMPACT = {"cleanup.policy": "compact", "segment.ms": "1", "min.cleanable.dirty.ratio": "0", "delete.retention.ms": "0"}
 Record = tuple[bytes, bytes | None]
 

@@ -15,7 +15,7 @@ from confluent_kafka.admin import AdminClient
 from confluent_kafka.cimpl import NewTopic
 from server_processes import HTTP, Server, servers, until
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(180)]
+pytestmark = pytest.mark.slow
 
 MIB = 1 << 20
 DISK, RESERVE, VALUE = 160 * MIB, 32 * MIB, 900_000

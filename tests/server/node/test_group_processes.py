@@ -24,7 +24,7 @@ from confluent_kafka.cimpl import NewTopic
 from server_processes import STABLE_LEADERS, Server, Servers, servers
 from server_processes import until as until_within
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(180)]
+pytestmark = pytest.mark.slow
 PARTITIONS = 6
 PASSING = (KafkaError.COORDINATOR_LOAD_IN_PROGRESS, KafkaError.NOT_COORDINATOR, KafkaError._TIMED_OUT)
 GROUP_OPTIONS = ("--group-min-session-timeout-ms", "500", "--group-consumer-heartbeat-interval-ms", "200")

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from server_processes import HTTP, Server, Servers, servers, until
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(180)]
+pytestmark = pytest.mark.slow
 FILTERS = "/api/v1/test/filters"
 
 

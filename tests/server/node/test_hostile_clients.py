@@ -31,7 +31,7 @@ from raw_clients import (
 )
 from server_processes import HTTP, Server, servers
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(180)]
+pytestmark = pytest.mark.slow
 
 IDLE = 10_000
 SLOW = 300

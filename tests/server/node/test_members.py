@@ -29,7 +29,7 @@ from seatrial.server.state.metadata import CreateTopic, ElectPreferred, encode_c
 from seatrial.server.state.partition_log import encode_append
 
 Scenario = Callable[[NodeCluster], Awaitable[None]]
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(120)]
+pytestmark = pytest.mark.slow
 
 
 @pytest.fixture

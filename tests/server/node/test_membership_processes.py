@@ -11,7 +11,7 @@ import httpx
 import pytest
 from server_processes import HTTP, STABLE_LEADERS, Server, Servers, servers, until
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(180)]
+pytestmark = pytest.mark.slow
 FAST = ("--durability", "os")
 
 

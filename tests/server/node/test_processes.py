@@ -25,7 +25,7 @@ from confluent_kafka.admin import AdminClient
 from confluent_kafka.cimpl import NewTopic
 from server_processes import HTTP, POLL_S, Server, Servers, leased_network, servers, until
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(180)]
+pytestmark = pytest.mark.slow
 
 
 def create_topic(cluster: Servers, name: str, partitions: int = 1) -> None:

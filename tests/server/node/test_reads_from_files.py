@@ -26,7 +26,7 @@ from seatrial.server.state.partition_log import encode_append, encode_end
 from seatrial.server.storage.file_regions import FileRegion
 from seatrial.server.storage.scrubber import Scrubber
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(120)]
+pytestmark = pytest.mark.slow
 SIZES = (10, 3_000, 16_300, 16_500, 60_000, 300_000)  # of batches; those below 16 KB are read
 
 

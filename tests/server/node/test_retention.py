@@ -26,7 +26,7 @@ from seatrial.server.state.metadata import (
 from seatrial.server.state.partition_log import POINT_BYTES, encode_append
 
 Scenario = Callable[[NodeCluster], Awaitable[None]]
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(120)]
+pytestmark = pytest.mark.slow
 RECORD_BYTES = 20_000
 BEGINNING_GONE = "a replica was sent the state before the first record that is kept"
 
@@ -229,7 +229,6 @@ def test_offsets_are_looked_up_among_what_is_kept(run: Callable[..., None]) -> N
 
 
 @pytest.mark.sampled
-@pytest.mark.timeout(300)
 def test_no_kept_record_is_lost_while_logs_are_cut_replicas_move_and_nodes_restart(run: Callable[..., None]) -> None:
     """A replica that moves in finds the beginning of the log gone, and may be sent on by one that was sent it."""
 

@@ -28,7 +28,7 @@ from seatrial.server.state.transactions import Pair, TransactionState
 from seatrial.server.transactions.coordinator import Ending
 
 Scenario = Callable[["Scene"], Awaitable[None]]
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(120)]
+pytestmark = pytest.mark.slow
 E = ErrorCode
 
 

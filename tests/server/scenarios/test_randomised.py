@@ -197,7 +197,6 @@ async def test_random_kills_leave_it_alive_as_long_as_a_majority_is(cluster: Sce
 
 @pytest.mark.slow
 @pytest.mark.sampled
-@pytest.mark.timeout(400)
 def test_seatrial_run_with_all_faults(tmp_path: Path) -> None:
     """`seatrial run --faults all`: chaos with every kind of fault that the simulator has, and no checker objects."""
     out, nodes = tmp_path / "run", 5

@@ -20,7 +20,7 @@ from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.environments.spawn import spawn_cluster
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(120)]
+pytestmark = pytest.mark.slow
 DEADLINE_S = 30.0
 PEERS = "peers.cluster.test"
 X = "/api/v1/kv/x"

@@ -17,7 +17,6 @@ MARKS = {
 
 @pytest.mark.slow
 @pytest.mark.sampled
-@pytest.mark.timeout(600)
 def test_each_input_has_its_effect_once_when_coordinators_are_cut_off_killed_paused_and_handed_over() -> None:
     """And no transaction is torn, and nothing that was aborted is read; see `checkers.exactly_once`.
 

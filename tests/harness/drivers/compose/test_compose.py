@@ -82,7 +82,6 @@ def seatrial(build, tmp_path):
 
 @pytest.mark.slow
 @pytest.mark.external
-@pytest.mark.timeout(300)
 @pytest.mark.parametrize(
     ("bug", "anomalies"),
     [
@@ -106,7 +105,6 @@ def test_a_template_is_the_workload(bug, anomalies, seatrial, tmp_path):
 
 @pytest.mark.slow
 @pytest.mark.external
-@pytest.mark.timeout(300)
 def test_up_runs_a_command_against_the_project(seatrial):
     done = seatrial(
         "up",

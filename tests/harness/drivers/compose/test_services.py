@@ -26,7 +26,7 @@ from seatrial.harness.faults.network import Partition
 from seatrial.harness.faults.targets import parse_target
 from seatrial.history import OpType
 
-pytestmark = [pytest.mark.slow, pytest.mark.external, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.slow, pytest.mark.external]
 
 ENTRYPOINT = """#!/bin/sh -ex
 if [ "$(id -u)" = 0 ]; then

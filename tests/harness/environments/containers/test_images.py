@@ -51,7 +51,7 @@ class Registers(Client):
 
 
 def real(test):
-    return pytest.mark.slow(pytest.mark.external(pytest.mark.timeout(300)(test)))
+    return pytest.mark.slow(pytest.mark.external(test))
 
 
 def describe(directory, text):

@@ -54,7 +54,6 @@ async def test_rules(cluster):
 
 @pytest.mark.slow
 @pytest.mark.full
-@pytest.mark.timeout(600)
 @pytest.mark.usefixtures("engine")
 @pytest.mark.skipif(machine_lacks("calls") is not None, reason="system calls cannot be intercepted")
 def test_the_engine_holds_and_fails_the_same_calls_as_the_supervisor(tmp_path):

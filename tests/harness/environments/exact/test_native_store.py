@@ -14,7 +14,7 @@ from tests.harness import in_process
 
 from seatrial.harness.environments.exact.coverage import Coverage
 
-pytestmark = [pytest.mark.slow, pytest.mark.full, pytest.mark.timeout(600), pytest.mark.usefixtures("one_template")]
+pytestmark = [pytest.mark.slow, pytest.mark.full, pytest.mark.usefixtures("one_template")]
 
 SYSTEM = """
 name = "shelf"

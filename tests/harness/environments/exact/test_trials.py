@@ -15,7 +15,7 @@ from seatrial.harness.environments.exact.trial.run import identity_of
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.settings.model import Trial
 
-pytestmark = [pytest.mark.slow, pytest.mark.full, pytest.mark.timeout(600), pytest.mark.usefixtures("one_template")]
+pytestmark = [pytest.mark.slow, pytest.mark.full, pytest.mark.usefixtures("one_template")]
 
 PLANTED = Path(__file__).parents[2] / "planted"
 JOURNAL = Path(__file__).with_name("programs") / "journal.py"

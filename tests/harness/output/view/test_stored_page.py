@@ -110,7 +110,6 @@ KILL = {"kind": "kill", "target": [1], "at_us": 500_000, "duration_us": 200_000}
 
 
 @pytest.mark.external
-@pytest.mark.timeout(300)
 def test_a_run_is_shown_while_it_goes_on_and_then_how_it_ended(tmp_path: Path, page: Any) -> None:
     (tmp_path / "gate.py").write_text(GATE)
     (tmp_path / "plan.json").write_text(json.dumps([KILL]))

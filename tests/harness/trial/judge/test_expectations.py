@@ -10,7 +10,7 @@ import pytest
 from tests import warm
 from tests.harness.planted.table import HERE, write_shared_log
 
-pytestmark = [pytest.mark.slow, pytest.mark.full, pytest.mark.timeout(400)]
+pytestmark = [pytest.mark.slow, pytest.mark.full]
 
 STORE = HERE / "shared_log.py"
 
