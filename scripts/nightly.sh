@@ -9,8 +9,8 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 limit=30m
-regular_shards=12
-long_shards=24
+regular_shards=8
+long_shards=8
 shards=(lint docs lowest-versions scenarios-sim scenarios-real sim-core sim-full sim-mutants arm64)
 mapfile -t -O ${#shards[@]} shards < <(seq -f regular-%g $regular_shards; seq -f long-%g $long_shards)
 
