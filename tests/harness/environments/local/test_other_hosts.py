@@ -36,7 +36,7 @@ main()
 @pytest.mark.slow
 @pytest.mark.full
 @pytest.mark.external
-@pytest.mark.parametrize("environment", [pytest.param(one, marks=pytest.mark.variant(one)) for one in ("local", "sim")])
+@pytest.mark.parametrize("environment", ["local", "sim"])
 @pytest.mark.parametrize("python", PYTHONS or [NO_PYTHON])
 def test_runs_and_the_pytest_plugin_work_on_another_python(python, environment, tmp_path):
     def run(*words):
