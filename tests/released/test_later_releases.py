@@ -170,7 +170,7 @@ def test_the_stored_exact_run_keeps_its_verdict_and_is_not_claimed_to_replay(rel
     if platform.machine() != "x86_64" or without_namespaces():
         pytest.skip("the engine requires x86-64 and user namespaces")
     status, output = seatrial(release, "run", "exact/trial.toml", "--out", "again")
-    assert status in (1, 2) and "replayed exactly" not in output, output
+    assert status == 1 and "replayed exactly" not in output, output
     assert injected(release / "again") == injected(release / "exact")
 
 

@@ -40,6 +40,7 @@ from seatrial.lifetimes import cancellation
 
 CLOSE_S = 1.0
 MISMATCH = "mismatch"
+REFUSED_WRITES_MAX = 5  # Fewer in a row may be conflicts with other clients.
 UNANSWERED = (TimeoutError, ConnectionError, httpx.TransportError)
 
 
@@ -48,7 +49,8 @@ class Failed(Exception):
 
     Args:
         reconnect: If True, the harness closes the client object and creates a new one, as it does after any other
-            exception. By default, the same object is used for the next operation.
+            exception. By default, the object stays open, and the client changes nodes only after five refused writes
+            in a row.
     """
 
     reconnect = False
@@ -134,6 +136,7 @@ class Session:
         self._choice = NodeChoice(self.endpoints, self.rng, self.start)
         self._open: dict[int, _Connection] = {}
         self._state: dict[str, Any] = {}
+        self._refused_writes = 0  # since the current node last accepted one
 
     async def perform(self, request: Request) -> Completion:
         at = self._choice.pick(request.node)
@@ -150,8 +153,8 @@ class Session:
         except Failed as error:
             if error.reconnect or not begun:
                 await self.reconnect()
-            elif self.leaves_on_refusal:
-                self._choice.move_on()
+            elif str(error) != MISMATCH:
+                self._note_refusal(request)
             is_refusal = begun and not isinstance(error.__cause__, UNANSWERED)
             return Completion(type=OpType.FAIL, error=str(error) or "refused", node=node, is_refusal=is_refusal)
         except Exception as error:
@@ -171,7 +174,23 @@ class Session:
             node = served_by
         if request.f == "cas" and answer is False:
             return Completion(type=OpType.FAIL, error=MISMATCH, node=node)
+        if self._is_write_at_current_node(request):
+            self._refused_writes = 0
         return self.answered(request, answer, node=node, reads=reads)
+
+    def _note_refusal(self, request: Request) -> None:
+        """Leave a node that keeps refusing writes. Otherwise all clients could stay at followers that serve reads."""
+        if self._is_write_at_current_node(request):
+            self._refused_writes += 1
+        if self.leaves_on_refusal or self._refused_writes >= REFUSED_WRITES_MAX:
+            self._move_on()
+
+    def _is_write_at_current_node(self, request: Request) -> bool:
+        return request.node is None and request.f not in self.kind.reads
+
+    def _move_on(self) -> None:
+        self._refused_writes = 0
+        self._choice.move_on()
 
     def _describe(self, error: Exception) -> str:
         if isinstance(error, TimeoutError):
@@ -258,7 +277,7 @@ class Session:
 
     async def reconnect(self) -> None:
         await self.close()
-        self._choice.move_on()
+        self._move_on()
 
     async def close(self) -> None:
         connections, self._open = list(self._open.values()), {}
