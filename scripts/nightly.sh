@@ -9,10 +9,8 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 limit=30m
-regular_shards=8
-long_shards=8
-shards=(lint docs lowest-versions scenarios-sim scenarios-real sim-core sim-full sim-mutants arm64)
-mapfile -t -O ${#shards[@]} shards < <(seq -f regular-%g $regular_shards; seq -f long-%g $long_shards)
+shards=(lint docs lowest-versions scenarios-real sim-core sim-mutants)
+shards+=(sim-full-{1..2} scenarios-sim-{1..4} arm64-{1..4} regular-{1..8} long-{1..8})
 
 commit=$(git rev-parse --short=12 HEAD)
 record=.venv/nightly/$commit
@@ -41,16 +39,21 @@ tests() {
   limited .venv/bin/pytest -q --dist worksteal --durations 10 --resume="$record/tests" "$@" || [ $? = 5 ]
 }
 
+# Print a numbered shard as K/N, such as 3/8 for long-3.
+part_of() { echo "${1##*-}/$(printf '%s\n' "${shards[@]}" | grep -c "^${1%-*}-[0-9]")"; }
+
 run() {
   case $1 in
-    lint | docs | lowest-versions | scenarios-sim) limited make "$1" ;;
+    lint | docs | lowest-versions) limited make "$1" ;;
     scenarios-real) limited .venv/bin/pytest -q -n 2 tests/server/scenarios -m real --cluster-env=local ;;
     sim-core) limited .venv/bin/seatrial sim --level core --seeds 20000 --coverage ;;
-    sim-full) limited .venv/bin/seatrial sim --seeds 2000 --coverage ;;
     sim-mutants) limited .venv/bin/seatrial sim --mutant all ;;
-    arm64) limited scripts/test-arm64.sh ;;
-    regular-*) tests -n 4 -m 'not nightly' --shard "${1#*-}/$regular_shards" ;;
-    long-*) tests -n 2 -m nightly --shard "${1#*-}/$long_shards" ;;
+    sim-full-1) limited .venv/bin/seatrial sim --seeds 1000 --coverage ;;
+    sim-full-2) limited .venv/bin/seatrial sim --seeds 1000 --first-seed 1000 ;;
+    scenarios-sim-*) limited make scenarios-sim ARGS="--shard $(part_of "$1")" ;;
+    arm64-*) limited scripts/test-arm64.sh --shard "$(part_of "$1")" ;;
+    regular-*) tests -n 4 -m 'not nightly' --shard "$(part_of "$1")" ;;
+    long-*) tests -n 2 -m nightly --shard "$(part_of "$1")" ;;
   esac
 }
 

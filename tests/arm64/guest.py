@@ -1,11 +1,11 @@
-"""The checks that scripts/test-arm64.sh runs in its guest. Arguments are `host`, `sound` or planted bugs."""
+"""The checks that scripts/test-arm64.sh runs in its guest."""
 
+import argparse
 import ast
 import contextlib
 import io
 import json
 import platform
-import sys
 import time
 from pathlib import Path
 
@@ -47,9 +47,16 @@ def check(name):
 
 
 if __name__ == "__main__":
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("checks", nargs="*", default=["host", "sound", *BUGS], help="host, sound or planted bugs")
+    parser.add_argument("--shard", default="1/1", metavar="K/N", help="run the Kth of N disjoint parts of the checks")
+    arguments = parser.parse_args()
+    number, count = map(int, arguments.shard.split("/"))
+    checks = arguments.checks[number - 1 :: count]
+    assert checks, "this shard is empty"
     print(platform.platform())
     assert platform.machine() == "aarch64"
-    for name in sys.argv[1:] or ["host", "sound", *BUGS]:
+    for name in checks:
         began = time.monotonic()
         check(name)
         print(f"passed  {name}  {time.monotonic() - began:.0f} s")
