@@ -21,8 +21,18 @@ if [ -n "$(git status --porcelain)" ]; then
 fi
 mkdir -p "$record"
 
-# pytest and the shards' other commands end their nodes on SIGINT.
-limited() { timeout --verbose --foreground --signal INT --kill-after 1m $limit "$@"; }
+# `timeout` signals the command's whole process group. pytest and the other commands end their nodes on SIGINT.
+limited() {
+  env --default-signal=INT timeout --verbose --signal INT --kill-after 1m $limit "$@" &
+  wait $!
+}
+
+# Ctrl-C does not reach that group by itself.
+interrupt() {
+  jobs -pr | xargs -r kill -INT
+  wait
+  exit 130
+}
 
 # Downloads and builds do not count toward a shard's limit.
 fetch() {
@@ -71,7 +81,7 @@ for shard; do
   fi
 done
 
-trap 'exit 130' INT
+trap interrupt INT TERM
 status=0
 for shard; do
   [ -e "$record/$shard.passed" ] && continue
