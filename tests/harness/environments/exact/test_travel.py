@@ -165,7 +165,7 @@ def test_shrinking_names_the_decisive_fault(laptop):
 def replay_in_guest(run, seed, directory):
     """Replay a bundle on an emulated CPU of the other vendor, and return what the guest prints.
 
-    The guest has only busybox and the unpacked bundle.
+    The guest has only busybox and the unpacked bundle. It starts a template and its copy, as `templates.execute` does.
     """
     bundle, launch = Bundle.of_run(run), Recording.load(run / "exact.json").launch
     image = directory / "image"
@@ -175,15 +175,19 @@ def replay_in_guest(run, seed, directory):
     shutil.copy(shutil.which("busybox"), image)
     (image / "given" / ORDER).write_text(launch.order)
     (image / "given" / PREPARED).write_text(launch.prepared)
-    command = ["/busybox", "env", "-i", *(f"{name}={value}" for name, value in launch.environment.items())]
-    command += [f"/bundle{ENGINE}", "--report=/tmp/report", f"--seed={seed}", "--files_in=/given"]
+    variables = [f"{name}={value}" for name, value in launch.environment.items()]
+    engine = ["/busybox", "env", "-i", *variables, f"/bundle{ENGINE}"]
     for path, source in bundle.manifest.mounts.items():
-        command += [f"--share={path}", f"--source=/bundle{source}"]
+        engine += [f"--share={path}", f"--source=/bundle{source}"]
+    start, harness = shlex.join(engine), shlex.join(bundle.manifest.command)
     script = f"""#!/busybox sh
         /busybox mount -t proc proc /proc; /busybox mount -t devtmpfs dev /dev
         /busybox uname -r; /busybox grep vendor_id /proc/cpuinfo
-        {shlex.join([*command, "--", *bundle.manifest.command])}
-        /busybox grep -E '^(checkpoint|failure|end) ' /tmp/report
+        /busybox mkfifo /tmp/parked
+        {start} --report=/tmp/template --seed=0 --parking=3 -- {harness} 3>/tmp/parked &
+        /busybox dd if=/tmp/parked of=/dev/null bs=1 count=1
+        {start} --report=/tmp/report --seed={seed} --files_in=/given --template=$! -- {harness}
+        /busybox grep -hE '^(checkpoint|failure|end) ' /tmp/template /tmp/report
         /busybox poweroff -f
     """
     (image / "init").write_text(script)
