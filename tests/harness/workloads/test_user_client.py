@@ -1,4 +1,4 @@
-"""A client class leaves a node that keeps refusing writes, and stays after other failures."""
+"""A client class of the register workloads leaves a node that keeps refusing writes, and stays after other failures."""
 
 import asyncio
 import itertools
@@ -6,17 +6,19 @@ import itertools
 import pytest
 
 from seatrial.api import Client, Failed, Node, Request, Rng
-from seatrial.harness.workloads.user_client import REFUSED_WRITES_MAX, Session
+from seatrial.harness.workloads.kv_register import REFUSED_WRITES_MAX
+from seatrial.harness.workloads.registry import by_names
 from seatrial.history import OpType
 
 NODES = [Node(id=node) for node in (1, 2, 3)]
 READ, WRITE, CAS = Request("read", "k"), Request("write", "k", 1), Request("cas", "k", (1, 2))
 
 
-def completions(kind, requests, seed):
+def completions(kind, requests, seed, name="kv"):
     async def perform_all():
-        session = Session(kind, NODES, Rng(seed))
-        return [await session.perform(request) for request in requests]
+        (workload,) = by_names(name, clients={name: kind})
+        client = workload.client(NODES, 0, Rng(seed))
+        return [await client.perform(request) for request in requests]
 
     return asyncio.run(perform_all())
 
@@ -55,10 +57,19 @@ def test_a_client_stays_after_refusals_by_a_node_that_a_request_names():
 def test_an_accepted_write_restarts_the_count(in_a_row, stays):
     conflicts = itertools.cycle([*[True] * in_a_row, False])
 
-    class Contended(Client):
+    class Contended(Primary):
         async def write(self, key, value):
             if next(conflicts):
                 raise Failed("conflict")
 
     nodes = {completion.node for completion in completions(Contended, [WRITE] * 4 * REFUSED_WRITES_MAX, 1)}
     assert (len(nodes) == 1) is stays
+
+
+def test_a_client_of_another_workload_keeps_its_object():
+    class Busy(Client):
+        async def txn(self, operations):
+            raise Failed("busy")
+
+    requests = [Request("txn", None, [])] * 4 * REFUSED_WRITES_MAX
+    assert len({completion.node for completion in completions(Busy, requests, 1, "txn")}) == 1

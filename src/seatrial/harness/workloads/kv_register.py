@@ -44,6 +44,7 @@ READS_PER_HIDDEN_NODE = 3
 SAMPLE_KEYS = 600
 LAST_KEYS = 200
 SESSION_LEVELS = ("sessions", "sequential")
+REFUSED_WRITES_MAX = 5  # Fewer in a row may be conflicts with other clients.
 _PLAIN_URL = re.compile(r"http://[\w.-]+:\d+(/|$)")
 SET: Mapping[str, Any] = {"name": "set", "prefix": "set.", "active": 1, "per_key": 1, "reads": 0.0, "rate": 100.0}
 
@@ -166,7 +167,13 @@ class KvWorkload:
         if issubclass(kind, DescribedClient) and (open_fast := self._fast_opener(endpoints)):
             open_http = partial(open_fast, answer_s=kind.timeout)
         return _RegisterSession(
-            kind, endpoints, rng, open_http=open_http, threads=self.threads, leaves_on_refusal=self.is_leader_only
+            kind,
+            endpoints,
+            rng,
+            open_http=open_http,
+            threads=self.threads,
+            leaves_on_refusal=self.is_leader_only,
+            refused_writes_max=REFUSED_WRITES_MAX,
         )
 
     def client(self, endpoints: Sequence[Endpoint], number: int, rng: Rng) -> Client:

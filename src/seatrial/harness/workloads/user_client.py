@@ -14,6 +14,7 @@ from __future__ import annotations
 import asyncio
 import inspect
 import json
+import math
 import queue
 import threading
 from collections.abc import Callable, Collection, Sequence
@@ -40,7 +41,6 @@ from seatrial.lifetimes import cancellation
 
 CLOSE_S = 1.0
 MISMATCH = "mismatch"
-REFUSED_WRITES_MAX = 5  # Fewer in a row may be conflicts with other clients.
 UNANSWERED = (TimeoutError, ConnectionError, httpx.TransportError)
 
 
@@ -49,8 +49,8 @@ class Failed(Exception):
 
     Args:
         reconnect: If True, the harness closes the client object and creates a new one, as it does after any other
-            exception. By default, the object stays open, and the client changes nodes only after five refused writes
-            in a row.
+            exception. By default, the same object is used for the next operation. A client of `kv` or `set` changes
+            nodes after five refused writes in a row.
     """
 
     reconnect = False
@@ -130,6 +130,7 @@ class Session:
     threads: bool = True
     start: int | None = None  # See `NodeChoice`.
     leaves_on_refusal: bool = False  # True if only the leader serves clients.
+    refused_writes_max: float = math.inf  # After this many in a row, the client changes nodes.
     understood: Callable[[Request, Any], Any] = lambda _, answer: answer  # See `Workload.answer`.
 
     def __post_init__(self) -> None:
@@ -182,7 +183,7 @@ class Session:
         """Leave a node that keeps refusing writes. Otherwise all clients could stay at followers that serve reads."""
         if self._is_write_at_current_node(request):
             self._refused_writes += 1
-        if self.leaves_on_refusal or self._refused_writes >= REFUSED_WRITES_MAX:
+        if self.leaves_on_refusal or self._refused_writes >= self.refused_writes_max:
             self._move_on()
 
     def _is_write_at_current_node(self, request: Request) -> bool:
