@@ -10,6 +10,7 @@ from fake_broker import FakeBroker, FakePartition, Wire
 from kafka_records import batch
 from test_produce import broker_with_topic, fields, topic_data
 
+from seatrial import marks
 from seatrial.server.kafka.backend import DiskNearlyFull, NotLeader, OutcomeUnknown, ProposalDropped, ProposalLost
 from seatrial.server.kafka.dispatch import CloseConnection
 from seatrial.server.kafka.produce_ordering import KEPT, PAUSE_S, REFUSED_S_MAX, SendOrder
@@ -107,7 +108,10 @@ def test_a_batch_that_is_lost_with_its_term_is_not_overtaken_in_the_next() -> No
         partition(broker).held = True
         first = connection.send(0)
         partition(broker).lead(3, leader_id=1, is_leader=True)
+        marks.taken()
         assert await errors(connection.send(0)) == [ErrorCode.NOT_LEADER_OR_FOLLOWER]
+        mark = "a batch was refused because one before it was appended in another term and has no answer"
+        assert marks.taken() == {mark: 1}
         partition(broker).lose(ProposalLost("another leader took its place"))
         assert await errors(first) == [ErrorCode.NOT_LEADER_OR_FOLLOWER]
         partition(broker).held = False

@@ -51,6 +51,10 @@ OWNED_BY_TESTS: Final[Mapping[str, tuple[str, str]]] = {
         "a producer must abandon its very first batch; this never occurred in 985 full cases",
         "tests/server/state/test_producer_starts.py::test_a_producer_that_begins_in_the_middle_goes_on_from_there",
     ),
+    "a batch was refused because one before it was appended in another term and has no answer": (
+        "a leader must be elected again while a batch is in flight; this never occurred in 1,000 full cases",
+        "tests/server/kafka/test_send_order.py::test_a_batch_that_is_lost_with_its_term_is_not_overtaken_in_the_next",
+    ),
     "an order to campaign was ignored": (
         "leaders send TimeoutNow only to voters that follow them; this never occurred in 5,000 core cases",
         "tests/server/raft/test_transfer.py::test_a_timeout_now_is_ignored_where_it_makes_no_sense",
