@@ -548,7 +548,11 @@ class ScenarioCluster(RecordedCluster):
             await self.kv.get(key, timeout=timeout)
         await self.wait_for_consensus(timeout)
         self.check()
-        await converged(lambda: self.statuses(digest=True, timeout=DIGEST_TIMEOUT_S), timeout)
+        await converged(
+            lambda: self.statuses(digest=True, timeout=DIGEST_TIMEOUT_S),
+            timeout,
+            expects_digests=self.driver.gives_digests,
+        )
         self.check("replica-equality")
 
     async def settle(self, timeout: float = 2 * TIMEOUT_S) -> None:

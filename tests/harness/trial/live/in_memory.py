@@ -43,6 +43,7 @@ class Bench:
     """A store of three nodes under load, and its quiet check. A test replaces the store's functions."""
 
     nodes = (1, 2, 3)
+    driver = SimpleNamespace(gives_digests=True, sharded=False)
     answers_at_once = False
     stacks_recorded = 0
     silent = ()

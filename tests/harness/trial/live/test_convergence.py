@@ -17,7 +17,7 @@ def statuses(*states, group="g"):
     }
 
 
-async def outcome(*polls, timeout=TIMEOUT):
+async def outcome(*polls, timeout=TIMEOUT, expects_digests=True):
     """Return the difference and the seconds waited. The last of the polls is repeated."""
     answers = chain(polls, repeat(polls[-1]))
 
@@ -25,7 +25,7 @@ async def outcome(*polls, timeout=TIMEOUT):
         return next(answers)
 
     began = now()
-    return await converged(ask, timeout), now() - began
+    return await converged(ask, timeout, expects_digests=expects_digests), now() - began
 
 
 SAME = statuses((5, "a"), (5, "a"))
@@ -55,6 +55,28 @@ async def test_a_replica_that_may_only_be_late_gets_the_whole_timeout(lasting, i
     assert (await outcome(*[lasting] * 10, SAME))[0] is None
     difference, seconds = await outcome(lasting)
     assert difference.in_state is in_state and TIMEOUT <= seconds < TIMEOUT + 1
+
+
+def moving(polls):
+    """Return polls in which the replicas agree on an index that keeps rising, and the second has no digest."""
+    return [statuses((applied, "a"), (applied, None)) for applied in range(polls)]
+
+
+@in_virtual_time
+async def test_replicas_are_compared_once_their_background_work_has_ended():
+    assert (await outcome(*moving(4), BEHIND, SAME))[0] is None
+    difference, _ = await outcome(*moving(4), BEHIND, DIVERGED)
+    assert difference.in_state
+
+
+@in_virtual_time
+async def test_a_digest_that_never_comes_is_no_difference():
+    assert await outcome(*moving(1000), expects_digests=False) == (None, 0)
+    difference, seconds = await outcome(*moving(1))
+    assert difference is None and seconds < 1
+    for polls in (moving(1000), [*moving(1), BEHIND]):
+        difference, seconds = await outcome(*polls)
+        assert difference is None and TIMEOUT <= seconds < TIMEOUT + 1
 
 
 @in_virtual_time

@@ -5,6 +5,8 @@ import asyncio
 import pytest
 from tests.harness.trial.live.in_memory import Bench, in_virtual_time
 
+from seatrial.checkers.base import Evidence, Validity
+from seatrial.checkers.replica_equality import ReplicaEquality
 from seatrial.harness.cluster.errors import DeadlineExceeded
 from seatrial.harness.trial.live import final_phase
 
@@ -47,3 +49,21 @@ async def test_final_reads_do_not_hide_a_replica_that_stayed_behind_after_the_la
         await bench.live.finish()
     assert bench.requests
     assert [sample.last_applied for sample in bench.samples if sample.node == 3][-1] == last_seen
+
+
+@pytest.mark.parametrize(("content", "validity"), [("same", Validity.VALID), ("other", Validity.INVALID)])
+@in_virtual_time
+async def test_replicas_are_compared_although_background_work_spoiled_their_first_digests(content, validity):
+    def state(node):
+        poll = (bench.digests - 1) // len(bench.nodes)
+        return (poll, None) if poll < 2 else (2, content if node == 3 else "same")
+
+    async def consensus(timeout):
+        pass
+
+    async with Bench() as bench:
+        await bench.live.stop_load()
+        bench.heal(state=state, wait_for_consensus=consensus)
+        await bench.live.finish()
+    evidence = Evidence(history=bench.recorder.history, statuses=bench.samples)
+    assert ReplicaEquality().check(evidence).validity is validity

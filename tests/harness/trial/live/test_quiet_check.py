@@ -70,7 +70,7 @@ class Writes(Workload):
 @in_virtual_time
 async def test_idle_clients_of_any_workload_show_whether_a_cluster_without_a_leader_accepts_writes(accepts):
     bench = Bench()
-    bench.driver = SimpleNamespace(tells_leader=True)
+    bench.driver = SimpleNamespace(tells_leader=True, gives_digests=True)
     bench.quiet.workloads = [UserWorkload(Writes(), client=bench.workload.kind, threads=False)]
     async with bench:
         bench.shape.hold()

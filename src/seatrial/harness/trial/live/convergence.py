@@ -29,28 +29,44 @@ class Difference:
 
 
 async def converged(
-    ask: Callable[[], Awaitable[StatusByNode]], timeout: float, *, requests_follow: bool = True
+    ask: Callable[[], Awaitable[StatusByNode]],
+    timeout: float,
+    *,
+    requests_follow: bool = True,
+    expects_digests: bool = False,
 ) -> Difference | None:
     """Poll until all replicas report the same applied index and digest. Return None, or the last difference seen.
 
-    `ask` returns the nodes' statuses with their digests. It is called at least once. For `requests_follow`, see
-    `Consensus`.
+    `ask` returns the nodes' statuses, and is called at least once. For `requests_follow`, see `Consensus`.
+
+    A replica has no digest while background work moves its index. With `expects_digests`, the wait therefore continues
+    until all have one or their indexes are at rest. If it ends without digests, the replicas do not count as different.
     """
     loop = asyncio.get_running_loop()
     began = loop.time()
     deadline = began + timeout
     lasting = 0
     consensus = Consensus(requests_follow=requests_follow)
+    agreed_on: dict[str, object] | None = None  # the indexes at which the replicas last agreed without digests
     while True:
         statuses = await ask()
         reason = consensus.disagreement(statuses, statuses.keys())
         difference = Difference(reason, in_state=False) if reason else _difference_in_state(statuses)
         is_indexed = all(status.last_applied is not None for each in statuses.values() for status in each)
         lasting = lasting + 1 if difference is not None and difference.in_state and is_indexed else 0
-        if difference is None or lasting >= DIFFERENCES_MAX or loop.time() >= deadline:
-            return difference
+        if difference is None:
+            before, agreed_on = agreed_on, newest_states(statuses)
+            if not expects_digests or _all_have_digests(statuses) or agreed_on == before:
+                return None
+        if lasting >= DIFFERENCES_MAX or loop.time() >= deadline:
+            states_differ = difference is not None and difference.in_state
+            return difference if states_differ or agreed_on is None else None
         backoff_s = min(max((loop.time() - began) / 3, PAUSE_S_MIN), PAUSE_S_MAX)
         await asyncio.sleep(PAUSE_S if lasting else backoff_s)
+
+
+def _all_have_digests(statuses: StatusByNode) -> bool:
+    return all(status.digest is not None for status in chain.from_iterable(statuses.values()))
 
 
 def _difference_in_state(statuses: StatusByNode) -> Difference | None:

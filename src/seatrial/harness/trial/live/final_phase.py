@@ -8,7 +8,7 @@ from typing import Final
 from seatrial.checkers.base import Validity
 from seatrial.harness.cluster.errors import DeadlineExceeded
 from seatrial.harness.trial.live.audit import Audit, audit_recovery, auditable
-from seatrial.harness.trial.live.convergence import converged, have_unequal_indexes
+from seatrial.harness.trial.live.convergence import have_unequal_indexes
 from seatrial.harness.trial.live.quiet_check import QuietCheck
 from seatrial.harness.trial.live.recovery import Part
 from seatrial.harness.workloads.base import Workload
@@ -55,7 +55,7 @@ async def _await_convergence(quiet: QuietCheck) -> None:
     collected = quiet.collected
     if not quiet.is_shared:
         timeout = AFTER_FAILURE_S if collected.violated else quiet.timeout
-        await converged(quiet.statuses, 0 if collected.diverged else timeout, requests_follow=False)
+        await quiet.compare_replicas(0 if collected.diverged else timeout, requests_follow=False)
     elif not collected.unfinished:
         await quiet.difference_unless_busy(requests_follow=False)
 

@@ -306,13 +306,18 @@ class QuietCheck:
             return await self.difference_unless_busy()
         # Digests can be expensive, so they are requested only once the indexes agree.
         difference = await converged(partial(self.statuses, digests=False), self.timeout)
-        return await converged(self.statuses, 0 if difference else self.timeout)
+        return await self.compare_replicas(0 if difference else self.timeout)
+
+    async def compare_replicas(self, timeout: float, *, requests_follow: bool = True) -> Difference | None:
+        """Wait until the replicas have equal indexes and digests, and return how they still differ."""
+        expects_digests = self.cluster.driver.gives_digests
+        return await converged(self.statuses, timeout, requests_follow=requests_follow, expects_digests=expects_digests)
 
     async def difference_unless_busy(self, *, requests_follow: bool = True) -> Difference | None:
         """Like `_difference`, but give up soon if other clients keep writing, because the replicas may never agree."""
         if not self.compares_replicas:
             return None
-        wait = partial(converged, self.statuses, requests_follow=requests_follow)
+        wait = partial(self.compare_replicas, requests_follow=requests_follow)
         before = newest_states(await self.statuses())
         difference = await wait(min(BUSY_WAIT_S, self.timeout))
         self.were_replicas_busy = newest_states(self._last_statuses) != before
