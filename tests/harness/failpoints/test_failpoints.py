@@ -4,6 +4,7 @@ import asyncio
 import json
 import shutil
 import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -36,6 +37,19 @@ class Idle(Client):
     async def write(self, key, value):
         raise Failed("no store")
 """
+# This node reaches its failpoint, and exits, before it has responded to the request that set it.
+HASTY = """#!{python}
+import http.server, os, sys
+
+class Points(http.server.BaseHTTPRequestHandler):
+    def do_PUT(self):
+        terms = self.rfile.read(int(self.headers["Content-Length"]))
+        os.write(2, terms if terms.startswith(b"panic") else b"segmentation fault")
+        os._exit(3)
+
+host, port = sys.argv[1].split(":")
+http.server.ThreadingHTTPServer((host, int(port)), Points).serve_forever()
+"""
 
 
 def real(test):
@@ -66,24 +80,26 @@ def build(tmp_path, tmp_path_factory, worker_id):
     return build
 
 
+async def scenario(system, *faults):
+    """Inject each fault until it has a result, and return that with the node's crashes."""
+    results = []
+    async with spawn_cluster(ClusterSpec(system=system, nodes=1)) as cluster:
+        for fault, takes_effect in faults:
+            seconds = 0.2
+            while True:  # A busy host may need longer to reach the point.
+                assert fault.unavailable(cluster) is None
+                async with injected(fault, cluster, [1], Rng(1)) as injection:
+                    await asyncio.sleep(seconds)
+                if injection.bit or cluster.crashes() or not takes_effect or (seconds := 2 * seconds) > WAIT_S:
+                    break
+            assert cluster.running() == (1,)
+            results.append((injection, cluster.crashes()))
+    return results
+
+
 @pytest.fixture
 def inject(build, tmp_path):
-    """Return a function that injects each fault until it has a result, and returns it with the node's crashes."""
-
-    async def scenario(system, *faults):
-        results = []
-        async with spawn_cluster(ClusterSpec(system=system, nodes=1)) as cluster:
-            for fault, takes_effect in faults:
-                seconds = 0.2
-                while True:  # A busy host may need longer to reach the point.
-                    assert fault.unavailable(cluster) is None
-                    async with injected(fault, cluster, [1], Rng(1)) as injection:
-                        await asyncio.sleep(seconds)
-                    if injection.bit or cluster.crashes() or not takes_effect or (seconds := 2 * seconds) > WAIT_S:
-                        break
-                assert cluster.running() == (1,)
-                results.append((injection, cluster.crashes()))
-        return results
+    """Return a function that runs `scenario` on one of the `SYSTEMS`."""
 
     def run(name, *faults):
         tool, table = SYSTEMS[name]
@@ -116,6 +132,17 @@ def test_each_action_takes_effect_at_a_reached_point_and_none_at_another(system,
 def test_an_exit_without_the_message_of_the_failpoint_is_a_crash(inject):
     ((_, crashes),) = inject("gofail", (Failpoint(point="tick", action="return", value="crash"), True))
     assert [crash.exit_status for crash in crashes] == [3]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("action", "bit", "exit_statuses"), [("panic", True, []), ("sleep", False, [3])])
+def test_a_failpoint_may_end_the_node_before_the_response_to_its_request(action, bit, exit_statuses, tmp_path):
+    program = tmp_path / "node"
+    program.write_text(HASTY.format(python=sys.executable))
+    program.chmod(0o755)
+    system = system_file(tmp_path, program, SYSTEMS["fail-rs"][1])
+    ((injection, crashes),) = asyncio.run(scenario(system, (Failpoint(action=action), True)))
+    assert (injection.bit, [crash.exit_status for crash in crashes]) == (bit, exit_statuses)
 
 
 @real

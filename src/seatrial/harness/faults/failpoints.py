@@ -78,6 +78,10 @@ class Failpoint(Fault):
             effect.details.setdefault("note", f"no hit of {point} was observed: check its name and the workload")
 
 
+class _NoResponse(NoTarget):
+    """A request was sent, and may have taken effect."""
+
+
 class _Target:
     """The failpoints of one node during one fault."""
 
@@ -95,8 +99,10 @@ class _Target:
         url = f"http://{address}/{self._system.path.strip('/')}".rstrip("/") + f"/{quote(name)}"
         try:
             response = await self._http.request(method, url, content=body)
+        except (httpx.ConnectError, httpx.ConnectTimeout) as error:
+            raise NoTarget(f"no connection to {url}: {str(error) or type(error).__name__}") from error
         except httpx.HTTPError as error:
-            raise NoTarget(f"no response from {url}: {str(error) or type(error).__name__}") from error
+            raise _NoResponse(f"no response from {url}: {str(error) or type(error).__name__}") from error
         if not response.is_success:
             raise NoTarget(f"{method} {url} returned HTTP status {response.status_code}: {response.text!r:.200}")
         return response.text
@@ -151,7 +157,10 @@ class _Target:
             self._effect.details["note"] = unknown_name_message("failpoint", point, listed)
             return False
         if not self._at_start:
-            await self._request("PUT", point, self._terms(point))
+            try:
+                await self._request("PUT", point, self._terms(point))
+            except _NoResponse as error:  # The failpoint may have ended the node. `disable` finds out.
+                self._effect.details["note"] = str(error)
             return True
         if cluster.node_state(node).state != "down":
             await cluster.kill(node)
