@@ -190,6 +190,26 @@ def test_replicas_that_cannot_be_compared_are_unknown(samples: list[StatusSample
     assert (verdict.validity, verdict.reason) == (Validity.UNKNOWN, reason)
 
 
+@pytest.mark.parametrize(
+    ("third", "is_named"),
+    [
+        ([(5, None)], True),
+        ([(2, "early"), (5, None)], True),
+        ([(5, "a"), (5, None)], False),
+        ([(2, None), (5, "a")], False),
+        ([(None, None)], False),
+    ],
+    ids=["no digest", "only an early one", "none in a later poll", "none in an earlier poll", "an arbiter"],
+)
+def test_a_replica_that_was_left_out_of_the_last_comparison_is_named(third, is_named) -> None:
+    samples = [status(0, node, last_applied=2, digest="early") for node in (1, 2)]
+    samples += [status(9, node, last_applied=5, digest="a") for node in (1, 2)]
+    samples += [status(time, 3, last_applied=index, digest=digest) for time, (index, digest) in enumerate(third)]
+    verdict = ReplicaEquality().check(Evidence(history=History(), statuses=samples, nodes=(1, 2, 3)))
+    remark = "node 3 of group kv gave no digest, and was left out of the last comparison of replicas"
+    assert (verdict.validity, verdict.reason) == (Validity.VALID, remark if is_named else "")
+
+
 def test_a_partition_is_compared_on_the_nodes_that_hold_it() -> None:
     """Three of five, here; what one of them lacks at the end is still missed, and so is a node that never answered."""
 

@@ -7,13 +7,13 @@ A node is assumed to host only the groups that it reports, since a partition has
 that never reported anything counts as missing from all groups.
 
 Invariant: different states are INVALID. A replica that has not caught up is named in an UNKNOWN verdict, because a
-finite run cannot show that it never would.
+finite run cannot show that it never would. One that was missing from its group's last comparison is named in a remark.
 """
 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
 from seatrial.assumptions import Check, given_by
@@ -43,7 +43,7 @@ class ReplicaEquality:
             listed = tuple(behind[:LISTED_MAX])
             return replace(found.verdict(stats, doubt="; ".join(one.message for one in listed)), anomalies=listed)
         if compared:
-            return found.verdict(stats)
+            return replace(found.verdict(stats), reason="; ".join(_left_out(evidence.statuses)[:LISTED_MAX]))
         replicas = {(sample.group, sample.node) for sample in evidence.statuses}
         if len(replicas) > len({group for group, _ in replicas}):
             return found.verdict(stats, doubt="no two nodes reported a digest at the same applied index")
@@ -84,6 +84,27 @@ def _divergence(group: str, one: int, other: int, index: int, sample: StatusSamp
         time_ns=sample.time_ns,
         detail={"group": group, "last_applied": index, "nodes": [one, other]},
     )
+
+
+def _left_out(samples: Sequence[StatusSample]) -> list[str]:
+    """Describe each replica that reached the index of its group's last comparison, and gave no digest from there on."""
+    reached: dict[tuple[str, int], int] = {}
+    digested: dict[tuple[str, int], int] = {}
+    nodes_at: dict[tuple[str, int], set[int]] = defaultdict(set)
+    for sample in samples:
+        if sample.last_applied is None:
+            continue
+        replica = sample.group, sample.node
+        reached[replica] = max(reached.get(replica, 0), sample.last_applied)
+        if sample.digest is not None:
+            digested[replica] = max(digested.get(replica, 0), sample.last_applied)
+            nodes_at[sample.group, sample.last_applied].add(sample.node)
+    last_compared = dict(sorted(position for position, nodes in nodes_at.items() if len(nodes) > 1))
+    return [
+        f"node {node} of group {group} gave no digest, and was left out of the last comparison of replicas"
+        for (group, node), index in sorted(reached.items())
+        if digested.get((group, node), -1) < last_compared.get(group, 0) <= index
+    ]
 
 
 def _behind_at_the_end(evidence: Evidence) -> list[Anomaly]:
