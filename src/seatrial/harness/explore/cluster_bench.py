@@ -295,8 +295,8 @@ class _ClusterRun(Run):
         if await self._check():
             return
         await self._write(NEW_WRITES)
-        compare = partial(converged, partial(self.cluster.statuses, digest=True), expects_digests=True)
-        if self.cluster.driver.gives_digests and (difference := await compare(timeout)):
+        ask = partial(self.cluster.statuses, digest=True)
+        if self.cluster.driver.gives_digests and (difference := await converged(ask, timeout, expects_digests=True)):
             self.stage = Harm.DIVERGED if difference.in_state else Harm.NOT_HEALED
             raise NotCompleted(difference.text)
         if self.abstained:

@@ -74,9 +74,23 @@ async def test_a_digest_that_never_comes_is_no_difference():
     assert await outcome(*moving(1000), expects_digests=False) == (None, 0)
     difference, seconds = await outcome(*moving(1))
     assert difference is None and seconds < 1
-    for polls in (moving(1000), [*moving(1), BEHIND]):
+    for polls, waited_s in ((moving(1000), TIMEOUT / 2), ([*moving(1), BEHIND], TIMEOUT)):
         difference, seconds = await outcome(*polls)
-        assert difference is None and TIMEOUT <= seconds < TIMEOUT + 1
+        assert difference is None and waited_s <= seconds < waited_s + 1
+
+
+@pytest.mark.parametrize("period", [2, 3, 4, 5])
+@in_virtual_time
+async def test_the_last_statuses_agree_if_the_indexes_never_rest_and_are_equal_now_and_then(period):
+    polls = []
+
+    async def ask():
+        applied = len(polls)
+        polls.append(statuses((applied, None), (applied - bool(applied % period), None)))
+        return polls[-1]
+
+    assert await converged(ask, 30, expects_digests=True) is None
+    assert not have_unequal_indexes(polls[-1])
 
 
 @in_virtual_time

@@ -40,7 +40,8 @@ async def converged(
     `ask` returns the nodes' statuses, and is called at least once. For `requests_follow`, see `Consensus`.
 
     A replica has no digest while background work moves its index. With `expects_digests`, the wait therefore continues
-    until all have one or their indexes are at rest. If it ends without digests, the replicas do not count as different.
+    until all have one or their indexes are at rest. After half the timeout, equal indexes suffice, so that the last
+    statuses of a system that never rests agree. If it ends without digests, the replicas do not count as different.
     """
     loop = asyncio.get_running_loop()
     began = loop.time()
@@ -56,7 +57,8 @@ async def converged(
         lasting = lasting + 1 if difference is not None and difference.in_state and is_indexed else 0
         if difference is None:
             before, agreed_on = agreed_on, newest_states(statuses)
-            if not expects_digests or _all_have_digests(statuses) or agreed_on == before:
+            waits_for_digests = expects_digests and loop.time() < began + timeout / 2
+            if not waits_for_digests or _all_have_digests(statuses) or agreed_on == before:
                 return None
         if lasting >= DIFFERENCES_MAX or loop.time() >= deadline:
             states_differ = difference is not None and difference.in_state
