@@ -38,12 +38,15 @@ class Idle(Client):
         raise Failed("no store")
 """
 # This node reaches its failpoint, and exits, before it has responded to the request that set it.
+# It survives the action `return`, but does not respond to that either.
 HASTY = """#!{python}
 import http.server, os, sys
 
 class Points(http.server.BaseHTTPRequestHandler):
     def do_PUT(self):
         terms = self.rfile.read(int(self.headers["Content-Length"]))
+        if b"return" in terms:
+            return
         os.write(2, terms if terms.startswith(b"panic") else b"segmentation fault")
         os._exit(3)
 
@@ -134,15 +137,26 @@ def test_an_exit_without_the_message_of_the_failpoint_is_a_crash(inject):
     assert [crash.exit_status for crash in crashes] == [3]
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize(("action", "bit", "exit_statuses"), [("panic", True, []), ("sleep", False, [3])])
-def test_a_failpoint_may_end_the_node_before_the_response_to_its_request(action, bit, exit_statuses, tmp_path):
+@pytest.fixture
+def hasty(tmp_path):
     program = tmp_path / "node"
     program.write_text(HASTY.format(python=sys.executable))
     program.chmod(0o755)
-    system = system_file(tmp_path, program, SYSTEMS["fail-rs"][1])
-    ((injection, crashes),) = asyncio.run(scenario(system, (Failpoint(action=action), True)))
+    return system_file(tmp_path, program, SYSTEMS["fail-rs"][1])
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("action", "bit", "exit_statuses"), [("panic", True, []), ("sleep", False, [3])])
+def test_a_failpoint_may_end_the_node_before_the_response_to_its_request(action, bit, exit_statuses, hasty):
+    ((injection, crashes),) = asyncio.run(scenario(hasty, (Failpoint(action=action), True)))
     assert (injection.bit, [crash.exit_status for crash in crashes]) == (bit, exit_statuses)
+
+
+@pytest.mark.slow
+def test_the_evidence_says_that_a_node_was_killed_because_it_did_not_clear_its_failpoint(hasty):
+    ((injection, crashes),) = asyncio.run(scenario(hasty, (Failpoint(action="return"), False)))
+    assert not injection.bit and not crashes
+    assert injection.evidence["node 1"].startswith("killed, because it did not clear the point: DELETE http://")
 
 
 @real

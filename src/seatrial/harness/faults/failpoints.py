@@ -172,13 +172,15 @@ class _Target:
     async def disable(self, point: str) -> None:
         """Collect the evidence and clear the failpoint. A node that may still have it set is left stopped."""
         cluster, node, counted = self._cluster, self._node, self._effect.counted
-        is_clear = False
-        with suppress(ClusterError, ValueError):  # The node has exited or hangs, and is restarted below.
+        is_clear, refusal = False, ""
+        try:
             if self._has_counts:
                 counted["hits"] += max(0, await self._count(point) - self._fault.nth + 1)
             if self._system.port:
                 await self._request("DELETE", point)
                 is_clear = True
+        except (ClusterError, ValueError) as error:  # The node has exited or hangs, and is restarted below.
+            refusal = str(error)
         await asyncio.sleep(GIVE_UP_S)
         parts = [(await asyncio.to_thread(path.read_bytes))[start:] for path, start in self._log_starts.items()]
         log = b"".join(parts).decode(errors="replace")
@@ -190,6 +192,8 @@ class _Target:
         counted.update(Counter(panics=panicked, logged_hits=handled or printed) + Counter())
         # A thread's panic may leave the process running, but not in a state in which it is expected to work.
         if (panicked or not is_clear) and cluster.node_state(node).state != "down":
+            if refusal and not panicked:
+                self._effect.details[f"node {node}"] = f"killed, because it did not clear the point: {refusal}"
             await cluster.kill(node)
         if panicked or handled:
             cluster.excuse_exits(node, self._exits)
