@@ -25,9 +25,10 @@ demo: $(STAMP)   ## a sound 3-node cluster passes; then the README's search find
 	$(BIN)/seatrial run --system builtin --workload log,kv --faults partition,kill,pause --duration 30s --seed 7
 	$(BIN)/python scripts/readme_story.py
 
-lint: $(STAMP)   ## ruff and mypy --strict
+lint: $(STAMP)   ## ruff, clang-format and mypy --strict
 	$(BIN)/ruff check --quiet .
 	$(BIN)/ruff format --quiet --check .
+	find src -name '*.[ch]' -exec $(BIN)/clang-format --dry-run --Werror {} +
 	$(BIN)/mypy
 
 check: lint      ## lint, types and the tests that start no process

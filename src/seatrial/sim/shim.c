@@ -15,7 +15,20 @@
 #include <time.h>
 #include <unistd.h>
 
-enum { ACTIVE, WORLD_US, SINCE_US, LOCAL_US, DRIFT_PPM, WALL_US, HOST, CLOCK_READS, ENTROPY_READS, SLEEPS, FIELDS = 16, HOSTS = 256 };
+enum {
+    ACTIVE,
+    WORLD_US,
+    SINCE_US,
+    LOCAL_US,
+    DRIFT_PPM,
+    WALL_US,
+    HOST,
+    CLOCK_READS,
+    ENTROPY_READS,
+    SLEEPS,
+    FIELDS = 16,
+    HOSTS = 256
+};
 
 /* The layout is known to shim.py: FIELDS numbers, then one state of the generator for each host. */
 volatile int64_t seatrial_shim[FIELDS + HOSTS];

@@ -8,7 +8,7 @@
 
 /* With this set, each node is a host of its own, as in a network namespace. Its address ends in its number. */
 bool separate_hosts;
-static Socket *bound; /* Newest first. The engine learns only by asking the kernel that one has been closed. */
+static Socket *bound;   /* Newest first. The engine learns only by asking the kernel that one has been closed. */
 static Map forwardings; /* By IP address and port: the node's address to which an address for clients leads. */
 
 static Address from_ipv6(const struct sockaddr_in6 *in) {

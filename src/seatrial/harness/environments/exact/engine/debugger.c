@@ -71,7 +71,8 @@ void continue_thread(const Thread *t, int signal) {
         has_new_program = false;
         obey(report_exec(t, program));
     }
-    if (debugged && !has_new_program && gdb_interrupts()) stop_for_gdb(find_thread(wanted.only) ?: find_thread(debugged), SIGINT, "");
+    if (debugged && !has_new_program && gdb_interrupts())
+        stop_for_gdb(find_thread(wanted.only) ?: find_thread(debugged), SIGINT, "");
     /* The engine has completed a call or an instruction for the thread. */
     if (t->tid == wanted.stepped && position_of(t) != step_start) stop_for_gdb(t, SIGTRAP, "");
     bool steps = t->tid == wanted.stepped;

@@ -51,7 +51,7 @@ typedef uint64_t u64;
 #define MIN(a, b) ((a) < (b) ? (a) : (b))
 #define MAX(a, b) ((a) > (b) ? (a) : (b))
 #define LENGTH(array) (sizeof(array) / sizeof *(array))
-#define SIGNAL_BIT(number) (1ul << ((number)-1))
+#define SIGNAL_BIT(number) (1ul << ((number) - 1))
 #define MUST(ok) ((ok) ? (void)0 : fail("internal error at %s:%d: %s: %s", __FILE__, __LINE__, #ok, strerror(errno)))
 
 /* Return from the calling function with the result of a step, unless that is 0. */
@@ -76,8 +76,8 @@ typedef struct {
 
 /* Something that a process repeats (loops.c). */
 typedef struct {
-    u64 key;   /* The descriptor of the calls, or the address of a spin. */
-    long call; /* -1 for a spin. */
+    u64 key;      /* The descriptor of the calls, or the address of a spin. */
+    long call;    /* -1 for a spin. */
     pid_t thread; /* The one that `place` was taken from. */
     bool is_busy;
     u64 began, seen; /* When it was first and last seen running. */
@@ -93,8 +93,8 @@ typedef struct {
     u64 cpu_time;
     int job_signal; /* The last SIGSTOP or SIGCONT, until the parent has waited for it. */
     bool paused;
-    bool leader_first; /* Linux offers a process's signal to the main thread first. */
-    bool is_subreaper; /* The harness has started it, as the parent of a node's program. */
+    bool leader_first;     /* Linux offers a process's signal to the main thread first. */
+    bool is_subreaper;     /* The harness has started it, as the parent of a node's program. */
     struct Program *image; /* Its program, if that has breakpoints (blocks.h). */
     const struct Code *code;
     u64 hold_debt_until;

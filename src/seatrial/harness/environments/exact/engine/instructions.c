@@ -34,7 +34,7 @@ static void answer_cpuid(struct user_regs_struct *regs) {
     } else if (leaf == 7 && subleaf == 0) {
         ebx &= ~(BIT(4) | BIT(11) | BIT(18)); /* hardware transactions (HLE and RTM), and rdseed */
         ebx &= ~AVX512_BITS;
-        ecx &= ~(BIT(5) | BIT(22));           /* timed waits (WAITPKG), and rdpid */
+        ecx &= ~(BIT(5) | BIT(22)); /* timed waits (WAITPKG), and rdpid */
     } else if (leaf == 0xb || leaf == 0x1f || leaf == 0x80000026) {
         edx = 0; /* These leaves describe the topology, and repeat the APIC ID. */
     } else if (leaf == 0x8000001e) {

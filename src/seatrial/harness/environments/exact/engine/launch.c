@@ -26,9 +26,9 @@
         BPF_JUMP(BPF_JMP | BPF_JGT, LARGE_MAPPING - PAGE_SIZE, 1, 0), RETURN(SECCOMP_RET_ALLOW),                       \
         RETURN(SECCOMP_RET_TRACE)
 
-/* Go's scheduler asks for 128 events without waiting whenever it has nothing to run, which is a sixth of a node's calls.
- * It needs no stop, because Go never loops on it and treats a hang-up like an error. The C libraries always pass the
- * size of a signal mask, and Go does not. */
+/* Go's scheduler asks for 128 events without waiting whenever it has nothing to run, which is a sixth of a node's
+ * calls. It needs no stop, because Go never loops on it and treats a hang-up like an error. The C libraries always pass
+ * the size of a signal mask, and Go does not. */
 #define ALLOW_NETPOLL_OF_GO                                                                                            \
     IF_EQUAL(SYS_epoll_pwait, 0, 8), LOAD(args[2]), IF_EQUAL(128, 0, 5), LOAD(args[3]), IF_EQUAL(0, 0, 3),             \
         LOAD(args[5]), IF_EQUAL(sizeof(u64), 1, 0), RETURN(SECCOMP_RET_ALLOW), RETURN(SECCOMP_RET_TRACE)

@@ -87,8 +87,12 @@ long list_members(const Thread *t, pid_t subreaper, u64 address, u64 capacity) {
         Summary s;
         if (other->dead || other->tid != process->pid || process->subreaper != subreaper) continue;
         if (!subreaper || !summarize(process->pid, &s)) continue;
-        Member member = {process->pid, s.parent, start_time(process->pid) / TICK_NS, process->paused,
-                         (s.flags & PF_FORKNOEXEC) != 0, ""};
+        Member member = {process->pid,
+                         s.parent,
+                         start_time(process->pid) / TICK_NS,
+                         process->paused,
+                         (s.flags & PF_FORKNOEXEC) != 0,
+                         ""};
         memcpy(member.name, s.name, sizeof member.name - 1);
         if (count < capacity) TRY(give(t, address + count * sizeof member, &member, sizeof member));
         count++;
@@ -128,7 +132,7 @@ static bool write_maps(FILE *out, pid_t pid) {
     if (!maps) return false;
     for (int name; fgets(line, sizeof line, maps);) {
         if (sscanf(line, "%39s %7s %19s %*s %*s%n", range, access, offset, &name) != 3) continue;
-        if (strstr(line, "[vsyscall]")) continue; /* Only some kernels have it. */
+        if (strstr(line, "[vsyscall]")) continue;               /* Only some kernels have it. */
         if (strstr(line, " [heap]")) strcpy(line + name, "\n"); /* Older ones give this name to the bss too. */
         fprintf(out, "%s %s %s 00:00 0 %s", range, access, offset, line + name + strspn(line + name, " "));
     }

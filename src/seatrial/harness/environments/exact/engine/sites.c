@@ -51,7 +51,7 @@ static u64 site_counts[NO_SITE];
 static u64 periods[NO_SITE]; /* The number of watches during which the visits of each kind were counted. */
 /* In millionths. A kind with few sites needs a high gain. */
 static u64 gains[NO_SITE] = {
-    [FILE_SITE] = MILLION,    [SEND_SITE] = 2 * MILLION,   [RECEIVE_SITE] = 4 * MILLION,
+    [FILE_SITE] = MILLION,    [SEND_SITE] = 2 * MILLION,    [RECEIVE_SITE] = 4 * MILLION,
     [LOG_SITE] = MILLION / 4, [CLOCK_SITE] = MILLION / 100,
 };
 

@@ -27,8 +27,7 @@ typedef struct Option {
     int level, name, value;
 } Option;
 
-#define RULE(level, name, ...)                                                                                         \
-    { level, name, #name, .treatment = __VA_ARGS__ }
+#define RULE(level, name, ...) {level, name, #name, .treatment = __VA_ARGS__}
 
 static const Rule rules[] = {
     /* Implemented */

@@ -15,7 +15,7 @@
 #define ID_WIDTH 10
 #define MEMBERS_MAX 64 /* Further ones are killed in the next round. */
 #define KILL_AGAIN_NS 10000000
-#define BIT(number) (1ul << ((number)-1))
+#define BIT(number) (1ul << ((number) - 1))
 
 __asm__(".globl _start\n_start: mov %rsp, %rdi\ncall supervise");
 

@@ -20,7 +20,7 @@ typedef struct Segment {
     u64 due, message;
     size_t size, delivered;
     u64 sent_at;
-    u64 pause; /* How long it waits at the head of the queue, once a cut link is restored. */
+    u64 pause;                  /* How long it waits at the head of the queue, once a cut link is restored. */
     bool was_held, was_stalled; /* By a cut link; by a receiver that does not read. */
     char data[];
 } Segment;

@@ -2,7 +2,8 @@
 #pragma once
 #include "engine.h"
 
-#define OWN_NAMESPACES (CLONE_NEWNS | CLONE_NEWNET | CLONE_NEWUTS | CLONE_NEWIPC) /* Besides those of users and PIDs. */
+/* Besides those of users and PIDs. */
+#define OWN_NAMESPACES (CLONE_NEWNS | CLONE_NEWNET | CLONE_NEWUTS | CLONE_NEWIPC)
 #define NEW_ROOT "/tmp" /* Where the sandbox is mounted, outside it. */
 #define TRACED_EVENTS                                                                                                  \
     (PTRACE_O_TRACESECCOMP | PTRACE_O_TRACECLONE | PTRACE_O_TRACEFORK | PTRACE_O_TRACEVFORK | PTRACE_O_TRACEEXEC |     \

@@ -90,7 +90,8 @@ static u64 find_index(const Thread *t, u64 base) {
     Elf64_Ehdr file;
     Elf64_Phdr segment;
     if (!peek(t, base, &file, sizeof file) || memcmp(file.e_ident, ELFMAG, SELFMAG)) return 0;
-    for (size_t i = 0; i < file.e_phnum && peek(t, base + file.e_phoff + i * sizeof segment, &segment, sizeof segment); i++)
+    for (size_t i = 0; i < file.e_phnum && peek(t, base + file.e_phoff + i * sizeof segment, &segment, sizeof segment);
+         i++)
         if (segment.p_type == PT_GNU_EH_FRAME) return segment.p_vaddr + (file.e_type == ET_DYN ? base : 0);
     return 0;
 }
