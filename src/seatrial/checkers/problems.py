@@ -133,13 +133,47 @@ class DoubtKind(StrEnum):
 
 
 class Doubt(msgspec.Struct, frozen=True):
-    """One reason why a run is not a pass."""
+    """One reason why a run is not a pass.
+
+    Attributes:
+        subject: The name of the checker, condition or kind of stop. It is the same in every run with this doubt.
+        caused_by: The problem of the same run that explains it. Accepting any other problem leaves the doubt.
+    """
 
     kind: DoubtKind
     text: str
+    subject: str = ""
+    caused_by: Signature | None = None
+
+    @property
+    def identity(self) -> tuple[DoubtKind, str]:
+        """The key by which the doubts of several runs are grouped. Releases before 0.7.0 stored no subject."""
+        return self.kind, self.subject or self.text
+
+
+class OmissionKind(StrEnum):
+    """The kinds of thing that a run may leave untested. The comment on each names its subjects."""
+
+    ASSUMPTION = "assumption"  # a check whose assumption does not hold, by its summary
+    CHECK = "check"  # a check that could not be made, by its name
+    FAULT = "fault"  # a kind of fault, or a part of the plan
+    OPERATION = "operation"  # an operation that was never sent or never accepted
+    FIELD = "field"  # a part of the answers or statuses that was not compared
+    OTHER = "other"  # Releases before 0.7.0 stored no kind.
 
 
 class Omission(msgspec.Struct, frozen=True):
-    """Something that a run did not test, with the reason and the setting that would test it."""
+    """Something that a run did not test, with the reason and the setting that would test it.
+
+    Attributes:
+        subject: The name of that thing. It is the same in every run with this omission.
+    """
 
     text: str
+    kind: OmissionKind = OmissionKind.OTHER
+    subject: str = ""
+
+    @property
+    def identity(self) -> tuple[OmissionKind, str]:
+        """The key by which the omissions of several runs are grouped."""
+        return self.kind, self.subject or self.text

@@ -17,7 +17,7 @@ from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.environments.local.cluster import ProcessCluster
 from seatrial.harness.environments.registry import ENVIRONMENTS
 from seatrial.harness.trial.judge.checking import FROM_OUTSIDE, Checks, node_checkers
-from seatrial.harness.trial.judge.earned import ASSUMPTIONS
+from seatrial.harness.trial.judge.conditions import ASSUMPTIONS
 from seatrial.harness.trial.judge.expectations import Expectations
 from seatrial.harness.trial.judge.run_record import Observations, RunRecord, StatusTraits, Wait
 from seatrial.harness.trial.live.live_record import judge_live

@@ -15,7 +15,7 @@ from seatrial.harness.environments.exact.departures import Departures
 from seatrial.harness.output.report.console import Console
 from seatrial.harness.output.report.summary import load_summary
 from seatrial.harness.output.rundir import RunDirectory
-from seatrial.harness.trial.judge.earned import Claims
+from seatrial.harness.trial.judge.conditions import Claims
 from seatrial.harness.trial.judge.run_record import EnvironmentRecord
 from seatrial.harness.trial.judge.stored_run import check_run, checkers_of
 from seatrial.harness.trial.live.online_check import RecentRecordsCheck

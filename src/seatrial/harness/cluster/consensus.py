@@ -90,7 +90,7 @@ def _have_same_unapplied_entries(replicas: Sequence[NodeStatus]) -> bool:
     """Return whether all replicas have the same commit index, and the same applied index below it.
 
     The entries in between are usually internal, such as a new leader's no-op, and are never applied. Statuses cannot
-    show whether they are clients' writes instead, so `trial/judge/earned` checks that separately.
+    show whether they are clients' writes instead, so `trial/judge/conditions` checks that separately.
     """
     positions = {(replica.last_applied, replica.commit_index) for replica in replicas}
     if len(positions) > 1:

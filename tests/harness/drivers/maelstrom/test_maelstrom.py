@@ -16,7 +16,7 @@ from seatrial.harness.drivers.maelstrom import driver
 from seatrial.harness.drivers.maelstrom.router import topology_of
 from seatrial.harness.drivers.maelstrom.services import STALE_STATES, services
 from seatrial.harness.drivers.registry import by_name
-from seatrial.harness.trial.judge.earned import Claims, excused_kinds
+from seatrial.harness.trial.judge.conditions import Claims, excused_kinds
 from seatrial.harness.trial.live.phases import _missed_traffic
 from seatrial.harness.workloads import runner
 from seatrial.harness.workloads.node_choice import NodeChoice

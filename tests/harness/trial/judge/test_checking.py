@@ -11,7 +11,7 @@ from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.cluster.errors import NodeExited
 from seatrial.harness.cluster.stack_traces import CrashSite
 from seatrial.harness.trial.judge.checking import Checks, judge, node_checkers, status_checkers, verdict_of_exits
-from seatrial.harness.trial.judge.earned import Claims
+from seatrial.harness.trial.judge.conditions import Claims
 from seatrial.harness.trial.judge.run_record import EnvironmentRecord, Observations, RunRecord, StatusTraits, Wait
 from seatrial.harness.workloads.key_scope import ScopedChecker
 from seatrial.history import Assertion, FaultEvent, History, Op, OpType, StatusSample

@@ -4,7 +4,7 @@ import pytest
 
 from seatrial.checkers.base import Evidence, Validity
 from seatrial.harness.trial.judge.checking import Checks, judge
-from seatrial.harness.trial.judge.earned import Claims
+from seatrial.harness.trial.judge.conditions import Claims
 from seatrial.harness.trial.judge.run_record import Observations, RunRecord
 from seatrial.history import FaultEvent, History, Op, OpType, StatusSample
 

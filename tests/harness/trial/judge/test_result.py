@@ -13,7 +13,7 @@ from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.output.report.synopsis import synopsis
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.judge.checking import Checks, judge
-from seatrial.harness.trial.judge.earned import Claims
+from seatrial.harness.trial.judge.conditions import Claims
 from seatrial.harness.trial.judge.result import Result
 from seatrial.harness.trial.judge.run_record import EnvironmentRecord, Observations, RunRecord
 from seatrial.harness.trial.judge.verdict import decided, with_system

@@ -6,7 +6,7 @@ from tests.harness.trial.judge.records import BOTH, history, load
 from seatrial.checkers.base import Anomaly, Evidence, Validity, Verdict
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.judge.checking import Checks, judge
-from seatrial.harness.trial.judge.earned import Claims
+from seatrial.harness.trial.judge.conditions import Claims
 from seatrial.harness.trial.judge.run_record import EnvironmentRecord, Observations, RunRecord
 from seatrial.history import MalformedRecord
 

@@ -12,6 +12,7 @@ from pathlib import Path
 import msgspec
 
 from seatrial.checkers import verdict_text
+from seatrial.checkers.counts import Count
 from seatrial.checkers.problems import STOP_HANGS, THREAD_DIED, Doubt, DoubtKind, Omission, Problem, Signature
 from seatrial.history import Json
 from seatrial.inputs.system_names import BUILTIN, system_name
@@ -246,6 +247,7 @@ class RunSummary(msgspec.Struct, frozen=True, kw_only=True):
     problems: tuple[Problem, ...] = ()
     doubts: tuple[Doubt, ...] = ()
     not_tested: tuple[Omission, ...] = ()
+    established: tuple[Count, ...] = ()
     faults: FaultCounts = FaultCounts()
     assumptions: tuple[str, ...] = ()
     versions: dict[str, str] = {}

@@ -10,10 +10,11 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from seatrial.checkers.assertions import Assertions
-from seatrial.checkers.assumed import ClusterChecker, check_if_assumed, require_assumption
+from seatrial.checkers.assumed import ClusterChecker, account_of, check_if_assumed, require_assumption
 from seatrial.checkers.availability import Availability
 from seatrial.checkers.base import Anomaly, Checker, Evidence, Validity, Verdict, merge, run_checkers
 from seatrial.checkers.catch_up import CatchUp
+from seatrial.checkers.counts import Count, added_up
 from seatrial.checkers.invariants import Bank
 from seatrial.checkers.linear.checker import Linearizability
 from seatrial.checkers.linear.multi_register import MultiRegister
@@ -35,13 +36,15 @@ from seatrial.checkers.replica_equality import ReplicaEquality
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.cluster.errors import NodeExited
 from seatrial.harness.cluster.stack_traces import CrashSite, Waiters
+from seatrial.harness.environments.exact.departures import ENGINE
+from seatrial.harness.trial.judge.conditions import ASSUMPTIONS, Assessment, Claims, assess
 from seatrial.harness.trial.judge.cross_check import (
     causes_of_harness_outages,
     discount_harness_outages,
     find_contradictions,
     find_failed_undos,
 )
-from seatrial.harness.trial.judge.earned import Assessment, Claims, assess
+from seatrial.harness.trial.judge.established import established_by
 from seatrial.harness.trial.judge.result import Result, identity_of_crash, signature_of
 from seatrial.harness.trial.judge.run_record import RunRecord, StatusTraits
 from seatrial.harness.trial.judge.stuck_stops import stuck_stops
@@ -103,7 +106,8 @@ def judge(record: RunRecord, checks: Checks) -> Result:
     """Run the checkers, discount failures that the harness may have caused, and check that the run tested enough."""
     evidence, observed = record.evidence, record.observed
     of_history = [check_if_assumed(checker, evidence) for checker in checks.history]
-    of_cluster = [check_if_assumed(checker, evidence) for checker in (*checks.cluster, *_checkers_of(observed.claims))]
+    cluster_checkers = [*checks.cluster, *_checkers_of(observed.claims)]
+    of_cluster = [check_if_assumed(checker, evidence) for checker in cluster_checkers]
     history_verdicts = [verdict for verdict, _ in of_history]
     cluster_verdicts = [record.expected.review(verdict) for verdict, _ in of_cluster]
     skipped = [omission for _, omissions in (*of_history, *of_cluster) for omission in omissions]
@@ -120,7 +124,14 @@ def judge(record: RunRecord, checks: Checks) -> Result:
         verdicts.append(Verdict(checker=HOST, validity=Validity.UNKNOWN, reason=observed.host_warning))
     # If the engine refused a syscall, it may have caused the violations, so `review` turns INVALID into UNKNOWN.
     result = _result_of(observed.environment.departures.review(verdicts), assessment, record)
-    return replace(result, not_tested=[*result.not_tested, *skipped])
+    accounts: list[Count | Omission] = [*result.not_tested, *skipped, *established_by(evidence)]
+    for checker, verdict in zip(cluster_checkers, cluster_verdicts, strict=True):
+        accounts += account_of(checker, evidence, verdict)
+    return replace(
+        result,
+        not_tested=[entry for entry in accounts if isinstance(entry, Omission)],
+        established=added_up(entry for entry in accounts if isinstance(entry, Count)),
+    )
 
 
 def _without_wrong_data(verdict: Verdict, reason: str) -> Verdict:
@@ -146,7 +157,7 @@ def _result_of(verdicts: Sequence[Verdict], assessment: Assessment | None, recor
     result = Result.of(verdicts, record.evidence.history)
     problems, doubts = result.problems, list(result.doubts)
     if assessment is not None and assessment.doubts:
-        doubts.remove(Doubt(DoubtKind.UNDECIDED, assessment.verdict.reason))
+        doubts.remove(Doubt(DoubtKind.UNDECIDED, assessment.verdict.reason, ASSUMPTIONS))
         doubts = [*assessment.doubts, *doubts]
     departures = record.observed.environment.departures
     stops = list(stuck_stops(record.evidence.faults))
@@ -154,7 +165,7 @@ def _result_of(verdicts: Sequence[Verdict], assessment: Assessment | None, recor
     omissions = dict.fromkeys(stop for stop in stops if isinstance(stop, Omission))
     for problem in (*_separate_deaths(record, problems), *hung_stops, *_outage(record, doubts)):
         if departures.refused:
-            doubts.append(Doubt(DoubtKind.HOST, f"{problem.message}, but {departures.describe()}"))
+            doubts.append(Doubt(DoubtKind.HOST, f"{problem.message}, but {departures.describe()}", ENGINE))
         else:
             problems.setdefault(problem.signature, problem)
     return Result(verdicts, problems, doubts, [*(assessment.not_tested if assessment else ()), *omissions])

@@ -12,6 +12,7 @@ from msgspec import structs
 
 from seatrial.checkers.access import access_of
 from seatrial.checkers.base import Anomaly, Evidence, Validity, Verdict, merge
+from seatrial.checkers.counts import Count
 from seatrial.checkers.problems import Doubt, DoubtKind, Omission, Problem, Signature
 from seatrial.harness.cluster.errors import NodeExited
 from seatrial.harness.cluster.fatal_errors import fatal_error_in
@@ -31,12 +32,14 @@ class Result:
         problems: Everything that went wrong, by signature, including what leaves a single run's validity unaffected.
         doubts: The reasons why the run is not a pass, even if it has no problem.
         not_tested: The things that it was not able or not allowed to test.
+        established: How much its checks established.
     """
 
     verdicts: Sequence[Verdict]
     problems: dict[Signature, Problem] = field(default_factory=dict)
     doubts: Sequence[Doubt] = ()
     not_tested: Sequence[Omission] = ()
+    established: Sequence[Count] = ()
 
     @classmethod
     def of(cls, verdicts: Sequence[Verdict], history: History) -> Result:
@@ -44,7 +47,8 @@ class Result:
         problems: dict[Signature, Problem] = {}
         for anomaly in defects_of(verdicts):
             problems.setdefault(signature_of(anomaly), problem_of(anomaly, history))
-        doubts = [Doubt(DoubtKind.UNDECIDED, one.reason) for one in verdicts if one.validity is Validity.UNKNOWN]
+        undecided = [verdict for verdict in verdicts if verdict.validity is Validity.UNKNOWN]
+        doubts = [Doubt(DoubtKind.UNDECIDED, verdict.reason, str(verdict.checker)) for verdict in undecided]
         if merge(verdicts) is Validity.UNKNOWN and not doubts:
             doubts = [Doubt(DoubtKind.UNDECIDED, "no checker examined anything")]
         return cls(verdicts, problems, doubts)

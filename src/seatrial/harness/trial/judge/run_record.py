@@ -18,7 +18,7 @@ from seatrial.harness.cluster.errors import NodeExited
 from seatrial.harness.cluster.stack_traces import CrashSite, Waiters
 from seatrial.harness.environments.exact.departures import Departures
 from seatrial.harness.output.rundir import RunDirectory, write_whole, writing
-from seatrial.harness.trial.judge.earned import Claims
+from seatrial.harness.trial.judge.conditions import Claims
 from seatrial.harness.trial.judge.expectations import Expectations
 from seatrial.history import MalformedRecord
 

@@ -25,7 +25,7 @@ from seatrial.harness.output.report.loading import read_records
 from seatrial.harness.output.report.summary import CheckerSummary, RunSummary, load_summary
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.judge.checking import Checks, judge
-from seatrial.harness.trial.judge.earned import ASSUMPTIONS, Claims
+from seatrial.harness.trial.judge.conditions import ASSUMPTIONS, Claims
 from seatrial.harness.trial.judge.result import Result, signature_of
 from seatrial.harness.trial.judge.run_record import Observations, RunRecord
 from seatrial.harness.trial.judge.verdict import claims_of, described, document

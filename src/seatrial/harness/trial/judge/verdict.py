@@ -33,7 +33,7 @@ from seatrial.harness.output.explain.story import stories_of
 from seatrial.harness.output.explain.timing import crashes_within, kinds_at
 from seatrial.harness.output.report.client_errors import most_common_errors
 from seatrial.harness.output.rundir import RunDirectory, write_whole
-from seatrial.harness.trial.judge.earned import ASSUMPTIONS, Claims
+from seatrial.harness.trial.judge.conditions import ASSUMPTIONS, Claims
 from seatrial.harness.trial.judge.reached import count_log_lines, reached
 from seatrial.harness.trial.judge.result import Result
 from seatrial.harness.trial.settings.model import Trial
@@ -102,6 +102,7 @@ def decided(result: Result, evidence: Evidence) -> dict[str, Json]:
         "problems": msgspec.to_builtins([*result.problems.values()]),
         "doubts": msgspec.to_builtins([*result.doubts]),
         "not_tested": msgspec.to_builtins([*result.not_tested]),
+        "established": msgspec.to_builtins([*result.established]),
     }
 
 

@@ -18,7 +18,7 @@ from seatrial.checkers.base import Anomaly, Verdict
 from seatrial.checkers.findings import Findings
 from seatrial.env import Rng
 from seatrial.harness.faults.base import node_names
-from seatrial.harness.trial.judge.earned import READ_ONLY_NODES
+from seatrial.harness.trial.judge.conditions import READ_ONLY_NODES
 from seatrial.harness.trial.live.retries import RetryCheck
 from seatrial.harness.workloads.base import Client, Completion, Endpoint, Request, Workload
 from seatrial.harness.workloads.kv_register import KvWorkload

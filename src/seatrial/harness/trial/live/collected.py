@@ -7,7 +7,7 @@ from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any
 
 from seatrial.harness.cluster.errors import NodeExited
-from seatrial.harness.trial.judge.earned import Claims
+from seatrial.harness.trial.judge.conditions import Claims
 from seatrial.harness.trial.live.activity import Activity
 from seatrial.harness.trial.live.recovery import Recovery
 from seatrial.harness.workloads.load import LoadShape

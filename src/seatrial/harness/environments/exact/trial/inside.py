@@ -25,7 +25,7 @@ from seatrial.harness.environments.exact.execution import ORDER, WORK_DIRECTORY
 from seatrial.harness.environments.exact.links import unix_bypasses
 from seatrial.harness.output.report.console import Console, Progress
 from seatrial.harness.output.rundir import RunDirectory, client_log_of
-from seatrial.harness.trial.judge.earned import Claims
+from seatrial.harness.trial.judge.conditions import Claims
 from seatrial.harness.trial.live.crash_watch import store_crashes
 from seatrial.harness.trial.live.phases import CouldNotRun
 from seatrial.harness.trial.runners.run import on_processes

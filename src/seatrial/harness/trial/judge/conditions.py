@@ -14,7 +14,7 @@ from seatrial.checkers.access import access_of, is_read_step
 from seatrial.checkers.base import Evidence, Validity, Verdict
 from seatrial.checkers.majority import MajorityRecord
 from seatrial.checkers.operations import OperationsRecord
-from seatrial.checkers.problems import Doubt, DoubtKind, Omission
+from seatrial.checkers.problems import Doubt, DoubtKind, Omission, OmissionKind
 from seatrial.harness.cluster.links import NO_TRAFFIC
 from seatrial.harness.faults.base import node_names
 from seatrial.harness.trial.judge.cross_check import assisted_recovery
@@ -207,7 +207,8 @@ def _describe_stalls(stalled_ns: Counter[str | None], end_ns: int) -> str:
     return f"the harness was suspended or starved of CPU {time}: use a lower --rate or a less busy host"
 
 
-RULES: Final[Mapping[Callable[[Claims, Evidence], Iterator[str]], DoubtKind]] = {
+Rule = Callable[[Claims, Evidence], Iterator[str]]
+RULES: Final[Mapping[Rule, DoubtKind]] = {
     faults_took_effect: DoubtKind.FAULT_WITHOUT_EFFECT,
     network_was_covered: DoubtKind.CONDITION,
     system_recovered: DoubtKind.CONDITION,
@@ -236,7 +237,7 @@ class Assessment:
 def assess(claims: Claims, evidence: Evidence, unfinished: Sequence[str] = ()) -> Assessment:
     """Apply the `RULES` to a run. `unfinished` holds the reasons why it is incomplete, if it is."""
     acknowledged = sum(op.type is OpType.OK for op in evidence.history)
-    broken = {rule: [Doubt(kind, text) for text in rule(claims, evidence)] for rule, kind in RULES.items()}
+    broken = {rule: _doubts_of(rule, claims, evidence) for rule in RULES}
     doubts = [Doubt(DoubtKind.INCOMPLETE, reason) for reason in unfinished]
     if broken[harness_kept_up]:  # Timeouts and missing responses then say nothing about the system.
         doubts = broken[harness_kept_up]
@@ -247,22 +248,32 @@ def assess(claims: Claims, evidence: Evidence, unfinished: Sequence[str] = ()) -
         consequences = (system_recovered, checkers_could_fail) if unfinished else ()
         doubts += [doubt for rule in RULES if rule not in consequences for doubt in broken[rule]]
     stats = {"acknowledged": acknowledged, "unfinished": len(unfinished)}
-    return Assessment(doubts, [Omission(text) for text in _omissions(claims, evidence)], stats)
+    return Assessment(doubts, list(_omissions(claims, evidence)), stats)
 
 
-def _omissions(claims: Claims, evidence: Evidence) -> Iterator[str]:
-    """Yield a sentence for each thing that the run did not test, although it may be VALID."""
+def _doubts_of(rule: Rule, claims: Claims, evidence: Evidence) -> list[Doubt]:
+    subject = rule.__name__.replace("_", "-")
+    return [Doubt(RULES[rule], text, subject) for text in rule(claims, evidence)]
+
+
+def _omissions(claims: Claims, evidence: Evidence) -> Iterator[Omission]:
+    """Yield each thing that the run did not test, although it may be VALID."""
     for kind, why in excused_kinds(claims, evidence.faults).items():
-        yield f"{kind} does not apply: {why}"
+        yield Omission(f"{kind} does not apply: {why}", OmissionKind.FAULT, kind)
     for objection in filter(None, dict.fromkeys(map(objection_to, evidence.faults))):
-        yield f"not tested: {objection}"
+        yield Omission(f"not tested: {objection}", OmissionKind.ASSUMPTION)
     if claims.audit and (read_only := claims.audit.stats.get(READ_ONLY_NODES)):
-        yield f"not tested: writes through {node_names(read_only)}, which accepted none before the faults"
+        text = f"not tested: writes through {node_names(read_only)}, which accepted none before the faults"
+        yield Omission(text, OmissionKind.CHECK, "read-only-nodes")
     for ignored in claims.operations.ignored if claims.operations else ():
-        yield f"not compared: {ignored}"
+        yield Omission(f"not compared: {ignored}", OmissionKind.FIELD)
     if claims.omitted:
-        yield f"not tested: {', '.join(claims.omitted)} (omit --duration, or use a longer one)"
-    yield from filter(None, (untested_failover(evidence), assisted_recovery(evidence)))
+        text = f"not tested: {', '.join(claims.omitted)} (omit --duration, or use a longer one)"
+        yield Omission(text, OmissionKind.FAULT, "obligations")
+    if failover := untested_failover(evidence):
+        yield Omission(failover, OmissionKind.CHECK, "failover")
+    if assisted := assisted_recovery(evidence):
+        yield Omission(assisted, OmissionKind.CHECK, "unassisted-recovery")
 
 
 def excused_kinds(claims: Claims, faults: Sequence[FaultEvent]) -> dict[str, str]:

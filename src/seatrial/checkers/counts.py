@@ -1,0 +1,54 @@
+"""The counts of how much a run established. They can be added up over runs, and compared between runs."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable
+from enum import StrEnum
+
+import msgspec
+
+
+class CountKind(StrEnum):
+    """The things that are counted. The comment on each names its subjects."""
+
+    ACKNOWLEDGED = "acknowledged"  # operations that succeeded, by `Op.f`
+    FAULTS = "faults"  # faults that took effect, by kind
+    CUES = "cues"  # events that triggered a fault, by kind
+    CHECKS = "checks"  # live checks that were completed, by name
+    READ_AFTER_CRASH = "read-after-crash"  # acknowledged writes that a read returned after a crash, by workload
+    FAILOVERS = "failovers"  # changes of leader with acknowledged writes before and after
+    STATUS_FIELDS = "status-fields"  # values in the nodes' statuses that were compared, by field
+    ANSWER_FIELDS = "answer-fields"  # values in the answers to declared reads that were compared, by read and field
+    ANSWERS_COMPARED = "answers-compared"  # objects that were compared between nodes, by declared read
+    ANSWERS_RECALLED = "answers-recalled"  # objects that were compared across a restart, by declared read
+
+
+class Count(msgspec.Struct, frozen=True, order=True):
+    """How often a run established one thing. Its subject is the same in every run of a system."""
+
+    kind: CountKind
+    subject: str
+    count: int
+
+    @property
+    def identity(self) -> tuple[CountKind, str]:
+        return self.kind, self.subject
+
+
+def counted(kind: CountKind, subjects: Iterable[str]) -> list[Count]:
+    """Return how often each subject occurs."""
+    return [Count(kind, subject, count) for subject, count in Counter(subjects).items()]
+
+
+def added_up(counts: Iterable[Count]) -> tuple[Count, ...]:
+    """Return the sum for each kind and subject, in sorted order and without zeros."""
+    sums: Counter[tuple[CountKind, str]] = Counter()
+    for one in counts:
+        sums[one.identity] += one.count
+    return tuple(Count(kind, subject, count) for (kind, subject), count in sorted(sums.items()) if count)
+
+
+def total(counts: Iterable[Count], kind: CountKind, subject: str | None = None) -> int:
+    """Return the sum for one subject of a kind, or for all of its subjects."""
+    return sum(one.count for one in counts if one.kind is kind and subject in (None, one.subject))
