@@ -75,11 +75,13 @@ nav:
       - concepts/plans.md
       - concepts/exact-engine.md
       - concepts/fault-reach.md
+      - concepts/finds-and-misses.md
       - concepts/glossary.md
   - Reference:
       - reference/cli.md
       - reference/scripts.md
       - reference/faults.md
+      - reference/episodes.md
       - reference/support.md
       - reference/workloads.md
       - reference/systems.md
