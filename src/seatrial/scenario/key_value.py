@@ -101,8 +101,8 @@ class KeyValue:
         Args:
             key: The key.
             value: Any JSON value except None.
-            via: The only node to ask. By default, the client chooses one.
-            timeout: The seconds for all attempts together.
+            via: The only node to send the request to. By default, the client chooses one.
+            timeout: The time limit in seconds for all attempts together.
             retries: Whether to retry after a failure.
 
         Raises:
@@ -121,8 +121,8 @@ class KeyValue:
 
         Args:
             key: The key.
-            via: The only node to ask. By default, the client chooses one.
-            timeout: The seconds for all attempts together.
+            via: The only node to send the request to. By default, the client chooses one.
+            timeout: The time limit in seconds for all attempts together.
             retries: Whether to retry after a failure.
 
         Raises:
@@ -144,10 +144,10 @@ class KeyValue:
 
         Args:
             key: The key.
-            via: The only node to ask. By default, the client chooses one.
+            via: The only node to send the request to. By default, the client chooses one.
             consistency: "linearizable", "lease" to read under the leader's lease if the system supports it, or "stale"
                 to read whatever the node has.
-            timeout: The seconds for all attempts together.
+            timeout: The time limit in seconds for all attempts together.
             retries: Whether to retry after a failure.
 
         Returns:
@@ -181,8 +181,8 @@ class KeyValue:
             key: The key.
             old: The expected value, or None if the key must not exist.
             new: The value to write.
-            via: The only node to ask. By default, the client chooses one.
-            timeout: The seconds for all attempts together.
+            via: The only node to send the request to. By default, the client chooses one.
+            timeout: The time limit in seconds for all attempts together.
             retries: Whether to retry after a failure.
 
         Returns:

@@ -126,9 +126,9 @@ class Log:
         Args:
             value: The record's value, which must be unique.
             partition: The partition number.
-            via: The only node to ask. By default, the client chooses one.
+            via: The only node to send the request to. By default, the client chooses one.
             key: The record's key.
-            timeout: The seconds for all attempts together.
+            timeout: The time limit in seconds for all attempts together.
             retries: Whether to retry after a failure, as an idempotent producer.
 
         Returns:
@@ -155,8 +155,8 @@ class Log:
         Args:
             values: The records' values, which must be unique.
             partition: The partition number.
-            via: The only node to ask. By default, the client chooses one.
-            timeout: The seconds for all attempts together.
+            via: The only node to send the request to. By default, the client chooses one.
+            timeout: The time limit in seconds for all attempts together.
             retries: Whether to retry after a failure, as an idempotent producer.
 
         Returns:
@@ -223,7 +223,7 @@ class Log:
             partition: The partition number.
             from_offset: The first offset to read.
             via: The replica to read from. The default is the leader.
-            timeout: The seconds for all attempts together.
+            timeout: The time limit in seconds for all attempts together.
 
         Returns:
             The (offset, value) pairs.
@@ -306,7 +306,7 @@ class Log:
         Args:
             partition: The partition number.
             via: The node whose metadata is used.
-            timeout: The seconds for all attempts together.
+            timeout: The time limit in seconds for all attempts together.
 
         Returns:
             The leader's id, or -1 if the node `via` knows of none.
@@ -331,7 +331,7 @@ class Log:
 
         Args:
             partition: The partition number.
-            timeout: The seconds for all attempts together.
+            timeout: The time limit in seconds for all attempts together.
 
         Returns:
             The replicas' node ids, sorted.

@@ -40,7 +40,7 @@ async def until_done(
 
     Args:
         what: The operation's name, for error messages.
-        timeout: The seconds for all attempts together.
+        timeout: The time limit in seconds for all attempts together.
         attempt_s: The time limit of the first attempt. The limit doubles whenever an attempt times out.
         retries: If false, there is only one attempt, which gets the whole timeout.
         again: Whether an attempt with an unknown outcome may be repeated. If false, each attempt gets all of the

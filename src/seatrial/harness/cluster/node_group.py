@@ -69,7 +69,7 @@ class NodeGroup(ABC):
 
         Args:
             node: The node's id.
-            timeout: The seconds for the start. None uses the system's default.
+            timeout: The time limit for the start in seconds. None uses the system's default.
 
         Raises:
             NodeExited: The node exited during startup. The error includes the end of its log.
@@ -144,7 +144,7 @@ class NodeGroup(ABC):
 
         Args:
             node: The node's id.
-            timeout: The seconds for the start. None uses the system's default.
+            timeout: The time limit for the start in seconds. None uses the system's default.
 
         Raises:
             NodeExited: The node exited during startup. The error includes the end of its log.
@@ -162,7 +162,7 @@ class NodeGroup(ABC):
         """Start all stopped nodes concurrently.
 
         Args:
-            timeout: The seconds for the start. None uses the system's default.
+            timeout: The time limit for the start in seconds. None uses the system's default.
 
         Raises:
             NodeExited: The node exited during startup. The error includes the end of its log.
@@ -188,7 +188,7 @@ class NodeGroup(ABC):
         """Terminate all nodes, then start all.
 
         Args:
-            timeout: The seconds for the start. None uses the system's default.
+            timeout: The time limit for the start in seconds. None uses the system's default.
 
         Raises:
             NodeExited: The node exited during startup. The error includes the end of its log.
