@@ -72,7 +72,7 @@ mutation: $(STAMP) ## plant one-line bugs in the code that decides verdicts; the
 	$(BIN)/python scripts/mutation.py $(ARGS)
 
 bench: $(STAMP)  ## all benchmarks but those of whole searches, which take hours
-	for b in $(filter-out %/bugs.py %/first_findings.py %/planted.py,$(wildcard benchmarks/[a-z]*.py)); do echo "== $$b"; $(BIN)/python $$b || exit 1; done
+	for b in $(filter-out %bugs.py %/first_findings.py %/planted.py,$(wildcard benchmarks/[a-z]*.py)); do echo "== $$b"; $(BIN)/python $$b || exit 1; done
 
 bench-kafka: $(STAMP) ## our server and Apache Kafka side by side (needs java, and mvn the first time; over an hour)
 	$(BIN)/python benchmarks/kafka/run.py

@@ -22,7 +22,7 @@ pytest.importorskip("psycopg")
 pymysql = pytest.importorskip("pymysql")
 redis = pytest.importorskip("redis")
 pytestmark = [pytest.mark.slow, pytest.mark.external, pytest.mark.timeout(660)]
-SEEDS = pytest.mark.parametrize("seeds", [range(3), pytest.param(range(3, 40), marks=pytest.mark.nightly)])
+SEEDS = pytest.mark.parametrize("seeds", [range(3), range(3, 40)])
 
 
 def pg(kind, body=b""):

@@ -119,7 +119,6 @@ class TestDesigns:
     def test_a_background_writer_does_not_take_the_fault(self, explore):
         assert "duplicated: after the response to" in explore("without_key busy", "drop-response")
 
-    @pytest.mark.nightly
     @pytest.mark.parametrize("fault", ["drop-response", "delay-request", "request-error", "kill"])
     def test_a_sound_service_with_a_background_writer_passes(self, explore, fault):
         assert explore("upsert busy", fault, table="keys") == "VALID"

@@ -27,7 +27,7 @@ from seatrial.checkers.txn.levels import LEVELS
 from seatrial.cli.check_command import check_command
 from seatrial.history import to_json
 
-CASES = [40, pytest.param(int(os.environ.get("SEATRIAL_CASES", "300")), marks=pytest.mark.variant, id="long")]
+CASES = [40, pytest.param(int(os.environ.get("SEATRIAL_CASES", "300")), marks=pytest.mark.full, id="long")]
 WRITES = {"list-append": "append", "rw-register": "w"}
 AWKWARD = ["vanilla", "vanulla", "nil", "null", "a nil", "a, :b c", "a,b", "a b", "},", "]", 'q"q', "\\", "é", "", "1"]
 AWKWARD += ["#jepsen.history.Op{", "a/b.c", "k" * 70, "a+b", "; no", "\x01", 0, 1, 12, -1, -2, 2**63, 2**63 - 1]
@@ -175,7 +175,6 @@ def test_the_report_of_a_long_history_has_its_anomalies_and_faults(long_file, mo
 
 @pytest.mark.full
 @pytest.mark.parametrize("megabytes", [70, 100, 130, 230])
-@pytest.mark.variant
 def test_a_lack_of_memory_is_never_invalid(long_file, megabytes):
     command = [sys.executable, "-m", "seatrial", "check", long_file, "--model=list-append", "--consistency=PL-1"]
     limited = ["sh", "-c", f'ulimit -v {megabytes}000 && exec "$@"', "sh", *command]

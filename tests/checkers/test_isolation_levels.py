@@ -105,7 +105,6 @@ def test_a_session_orders_values_that_are_far_apart() -> None:
 @pytest.mark.full
 @pytest.mark.parametrize("level", ["serializable", "snapshot-isolation"])
 @pytest.mark.parametrize("prunes", [False, True])
-@pytest.mark.variant
 def test_a_small_history_keeps_its_verdict_inside_a_long_one(
     level: str, prunes: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:

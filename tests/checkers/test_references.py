@@ -15,7 +15,7 @@ from seatrial.checkers.registry import by_model
 from seatrial.checkers.txn.levels import implied
 from seatrial.checkers.weak_registers import REGISTER_LEVELS, register_checkers
 
-LONG = pytest.param(int(os.environ.get("SEATRIAL_CASES", "500")), marks=pytest.mark.variant, id="long")
+LONG = pytest.param(int(os.environ.get("SEATRIAL_CASES", "500")), marks=pytest.mark.full, id="long")
 
 
 def validity(checkers, evidence):

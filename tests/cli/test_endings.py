@@ -59,7 +59,6 @@ def test_a_reader_who_has_seen_enough_ends_a_command_in_silence(arguments: list[
 @pytest.mark.skipif(not FULL.exists(), reason="there is no /dev/full here")
 @pytest.mark.parametrize("command", ["list", "check", "report", "sim"])
 @pytest.mark.parametrize("unbuffered", ["", "1"])
-@pytest.mark.variant
 def test_output_to_a_full_disk_is_unknown_and_reported_once(command, unbuffered, tmp_path, monkeypatch):
     monkeypatch.setenv("PYTHONUNBUFFERED", unbuffered)
     history = stored(tmp_path / "history.jsonl", events=4)
@@ -243,7 +242,6 @@ def test_a_run_that_is_ended_early_says_where_its_files_are_and_can_be_judged(
 @pytest.mark.slow
 @pytest.mark.full
 @pytest.mark.parametrize("name", ["SIGHUP", "SIGTERM"])
-@pytest.mark.variant
 def test_a_cluster_ends_with_its_terminal(name: str) -> None:
     def heard() -> None:
         signal.signal(signal.SIGHUP, signal.SIG_DFL)  # not ignored, as by nohup

@@ -6,7 +6,7 @@ several pages show, and that leaves nothing for a later command, is run once.
 
 A `seatrial run` must end VALID, unless its line ends with one of the comments in `STATED`. Runs that must end VALID
 are shortened, and get a seed and a low rate if they have none. A run that must find a bug is run as written. Shrinking
-takes a minute or more, so only `make nightly` runs `--shrink`, or a search that must find a bug.
+takes a minute or more, so a separate test runs `--shrink`, or a search that must find a bug.
 
 The pages of earlier releases (`tests/released/COMMIT.zip`) are run too, if no current page has the same command. Their
 runs are not shortened.
@@ -72,7 +72,7 @@ def stated_statuses(page: Page, words: list[str]) -> tuple[int, ...]:
     return (0, 1) if not isinstance(page, Path) and BUGGY.search(shlex.join(words)) else (0,)
 
 
-def is_nightly(page: Path, words: list[str]) -> bool:
+def is_long_search(page: Path, words: list[str]) -> bool:
     shrinks = words[:2] == ["seatrial", "search"] or "--shrink" in words
     return shrinks and stated_statuses(page, words) != (0,)
 
@@ -118,7 +118,7 @@ def commands_to_run(page: Page) -> list[list[str]]:
     A command is kept if it creates a run directory that a later command needs.
     """
     if isinstance(page, Path):
-        return [words for words in commands_of(page) if not is_nightly(page, words)]
+        return [words for words in commands_of(page) if not is_long_search(page, words)]
     others = {name for name, content in files_of(page).items() if essence(name, content) not in files_of_today()}
     wanted: list[list[str]] = []
     for words in reversed(commands_of(page)):
@@ -263,14 +263,10 @@ def skip_unless_installed(words: list[str]) -> None:
         pytest.skip("this example requires Docker Compose, skopeo and Redis")
 
 
-def marked(page: Page):
-    return pytest.param(page, id=name_of(page), marks=[] if isinstance(page, Path) else [pytest.mark.sampled])
-
-
 @pytest.mark.slow
 @pytest.mark.full
 @pytest.mark.timeout(900)
-@pytest.mark.parametrize("page", [marked(page) for page in (*PAGES, *of_releases()) if commands_of(page)])
+@pytest.mark.parametrize("page", [page for page in (*PAGES, *of_releases()) if commands_of(page)], ids=name_of)
 def test_every_command_on_the_page_works(page: Page, tmp_path: Path, tmp_path_factory: pytest.TempPathFactory) -> None:
     base = tmp_path_factory.getbasetemp()
     shared = base.parent if "PYTEST_XDIST_WORKER" in os.environ else base  # there, each worker's lies in that of all
@@ -291,12 +287,12 @@ def test_every_command_on_the_page_works(page: Page, tmp_path: Path, tmp_path_fa
 def long_searches():
     for page in PAGES:
         for words in commands_of(page):
-            if is_nightly(page, words):
+            if is_long_search(page, words):
                 yield pytest.param(page, words, id=name_of(page))
 
 
 @pytest.mark.slow
-@pytest.mark.nightly
+@pytest.mark.full
 @pytest.mark.parametrize(("page", "words"), list(long_searches()))
 def test_a_search_finds_the_bug_that_its_page_states(page: Path, words: list[str], tmp_path: Path) -> None:
     skip_unless_installed(words)

@@ -91,7 +91,7 @@ def test_a_finding_fails_the_job_with_its_replay_command_in_the_summary(tmp_path
 
 
 @pytest.mark.slow
-@pytest.mark.nightly
+@pytest.mark.full
 @pytest.mark.timeout(900)
 def test_the_action_installs_seatrial(tmp_path):
     done = run_step("install", tmp_path)

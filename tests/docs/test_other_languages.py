@@ -23,9 +23,7 @@ DEADLINE_S = 300
 @pytest.mark.slow
 @pytest.mark.external
 @pytest.mark.timeout(2 * DEADLINE_S)
-@pytest.mark.parametrize(
-    "language", ["node", *(pytest.param(name, marks=pytest.mark.nightly) for name in ("go", "java"))]
-)
+@pytest.mark.parametrize("language", ["node", "go", "java"])
 def test_an_application_is_tested_in_its_own_language(language: str, tmp_path: Path) -> None:
     program = FETCH[language].split()[0]
     if shutil.which(program) is None:

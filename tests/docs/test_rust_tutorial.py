@@ -39,7 +39,7 @@ def test_a_scenario_runs_in_go_test():
 
 
 @pytest.mark.slow
-@pytest.mark.nightly
+@pytest.mark.full
 @pytest.mark.timeout(1800)
 def test_the_tutorial_works_from_the_build_to_the_debugger(tmp_path):
     if not (shutil.which("cargo") and shutil.which("gdb")):

@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 
-pytestmark = [pytest.mark.slow, pytest.mark.sampled]
+pytestmark = [pytest.mark.slow, pytest.mark.full]
 
 
 def test_an_application_on_kafka_python_is_checked(cluster: Any) -> None:

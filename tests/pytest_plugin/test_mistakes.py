@@ -47,7 +47,7 @@ async def test_warns(cluster):
 """
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 @pytest.mark.parametrize("filters", ["error", "ignore"])
 def test_a_forgotten_await_fails_with_its_line_whatever_is_done_with_warnings(
     run_tests: RunTests, pytester: pytest.Pytester, filters: str
@@ -92,7 +92,7 @@ def test_finds_the_disk_full(cluster):
 """
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_pytest_rerunfailures_reruns_with_the_next_seed_and_what_is_no_claim_is_unknown(run_tests: RunTests) -> None:
     result = run_tests(RERUN, "--cluster-seed=7", "--cluster-env=sim")
     assert result.parseoutcomes() == {"passed": 1, "failed": 2, "errors": 1, "rerun": 1}
@@ -115,7 +115,7 @@ def test_fails_in_the_simulator(cluster):
 """
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_what_a_failure_left_is_not_removed_by_a_run_in_another_environment(
     run_tests: RunTests, pytester: pytest.Pytester
 ) -> None:
@@ -168,7 +168,7 @@ async def test_computes(cluster):
 """
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_what_needs_real_threads_or_sockets_is_told_at_once_with_where_it_can_run(run_tests: RunTests) -> None:
     result = run_tests(REAL, "--cluster-env=sim", "--pdb")
     result.assert_outcomes(failed=5, passed=2)

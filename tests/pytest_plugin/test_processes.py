@@ -59,7 +59,7 @@ async def test_fails(cluster):
 DEADLINE_S = 60.0
 
 
-@pytest.mark.nightly
+@pytest.mark.full
 @pytest.mark.parametrize("environment", ["sim", "local"])
 def test_coverage_includes_simulated_tests_and_the_nodes_processes(
     run_tests: RunTests, pytester: pytest.Pytester, environment: str
@@ -74,7 +74,7 @@ def test_coverage_includes_simulated_tests_and_the_nodes_processes(
     assert (ran["process.py"]["summary"]["percent_covered"] > 50) == (environment == "local")
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 @pytest.mark.parametrize("environment", ["sim", "local"])
 def test_nothing_outlives_an_interrupted_pytest(
     run_tests: RunTests, pytester: pytest.Pytester, environment: str
@@ -100,7 +100,7 @@ def _number_in(path: Path) -> int:
     return int(text)
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_nodes_begin_anew_where_an_earlier_run_of_the_seed_failed(run_tests: RunTests) -> None:
     """Its directory, with the data of its nodes, is kept for people to look at."""
     for _ in range(2):

@@ -184,7 +184,7 @@ def test_fixtures_work_on_real_processes(run_tests: RunTests) -> None:
     run_tests(FIXTURES, "--cluster-env=local", "-k", "fixtures and 1").assert_outcomes(passed=1, deselected=3)
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 @pytest.mark.parametrize(("environment", "mode"), [("sim", "auto"), ("local", "strict")])
 def test_other_plugins_for_coroutines_keep_their_tests_and_lose_ours(
     run_tests: RunTests, environment: str, mode: str
@@ -194,7 +194,7 @@ def test_other_plugins_for_coroutines_keep_their_tests_and_lose_ours(
     ).assert_outcomes(passed=3)
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_a_plugin_that_takes_every_coroutine_loses_ours(run_tests: RunTests) -> None:
     of_anyio = COLLEAGUES.replace("@pytest.mark.asyncio", "@pytest.mark.anyio")
     run_tests(of_anyio, "--cluster-env=sim", "--anyio-mode=auto", "-p", "no:asyncio", plain=False).assert_outcomes(
@@ -230,7 +230,7 @@ async def test_fails(cluster, untouched, value):
 """
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_hypothesis_has_a_cluster_for_each_example_and_the_seed_decides_them(run_tests: RunTests) -> None:
     result = run_tests(GIVEN, "--cluster-env=sim", "--cluster-seed=7", "-rP")
     result.assert_outcomes(passed=2, failed=1)

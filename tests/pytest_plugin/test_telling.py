@@ -121,7 +121,7 @@ def test_a_failure_leaves_everything_and_can_be_replayed(
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.full
 def test_what_passes_leaves_nothing_unless_it_is_kept_and_each_run_has_pytest_timeouts_time(
     run_tests: RunTests, pytester: pytest.Pytester
 ) -> None:
@@ -223,7 +223,7 @@ def test_a_cluster_that_does_not_start_leaves_its_logs(run_tests: RunTests) -> N
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.full
 def test_a_flake_hunt_prints_pass_rates_with_what_fails_first(run_tests: RunTests) -> None:
     result = run_tests(SEEDS, "--cluster-env=sim", "--cluster-seed=10", "--flake-hunt=4", "-n", "1")
     result.assert_outcomes(failed=1, passed=1, skipped=1)

@@ -58,12 +58,10 @@ def should_pass(since, broken_in):
 def cases():
     for name, user in USERS.items():
         since, broken_in = user["since"], user.get("broken_in", ())
-        marks = [pytest.mark.sampled] if user.get("sampled") else []
-        yield pytest.param(user["script"], should_pass(since, broken_in), id=name, marks=marks)
-        for key, mark in (("search", pytest.mark.sampled), ("nightly_search", pytest.mark.nightly)):
-            if key in user:
-                script = f"seatrial search --env local --repeat 1 --seed 1 --nodes 3 {user[key]}"
-                yield pytest.param(script, True, id=f"{name}-search", marks=mark)
+        yield pytest.param(user["script"], should_pass(since, broken_in), id=name)
+        if "search" in user:
+            script = f"seatrial search --env local --repeat 1 --seed 1 --nodes 3 {user['search']}"
+            yield pytest.param(script, True, id=f"{name}-search")
 
 
 def run_script(script, **settings):

@@ -152,7 +152,6 @@ def test_the_stored_finding_is_reproduced(release):
 @pytest.mark.external
 @pytest.mark.skipif(shutil.which("node") is None, reason="the stored system requires Node.js")
 @pytest.mark.parametrize("release", ["f97a83e3", "1268d4fa"], indirect=True)
-@pytest.mark.variant
 def test_the_stored_plan_is_reported_checked_and_run_again(release):
     for arguments in ("report planned", "check planned", "run planned/trial.toml --out again"):
         status, output = seatrial(release, *arguments.split())
@@ -214,7 +213,7 @@ def test_the_stored_runs_of_the_small_raft_pass_and_their_trials_can_run(with_ra
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.full
 @OF_0_5
 def test_the_stored_plan_of_the_small_raft_injects_the_same_faults(with_raftkv):
     status, output = seatrial(with_raftkv, "run", "planned/trial.toml", "--out", "again")
@@ -231,7 +230,7 @@ def search_again(directory, *options):
 
 
 @pytest.mark.slow
-@pytest.mark.nightly
+@pytest.mark.full
 @pytest.mark.timeout(660)
 @NEEDS_ENGINE
 @OF_0_5
@@ -245,7 +244,7 @@ def test_a_search_recognizes_the_stored_finding_and_writes_the_stored_keys(with_
 
 
 @pytest.mark.slow
-@pytest.mark.nightly
+@pytest.mark.full
 @pytest.mark.timeout(660)
 @NEEDS_ENGINE
 @OF_0_5
@@ -296,7 +295,7 @@ def test_a_bundle_that_a_release_recorded_replays_exactly(release):
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.full
 @pytest.mark.timeout(660)
 @NEEDS_ENGINE
 @OF_0_5

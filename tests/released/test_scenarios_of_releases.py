@@ -68,7 +68,7 @@ def distinct_tests():
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.full
 @pytest.mark.timeout(DEADLINE_S + 30)
 @pytest.mark.parametrize(("release", "file"), list(distinct_tests()))
 def test_the_scenarios_pass_unchanged(release, file, tmp_path):

@@ -1,4 +1,4 @@
-"""Known bugs: each entry can be built, and its bug is found again: one in CI, and all in `make nightly`."""
+"""Known bugs: each entry can be built, and one bug is found again. `benchmarks/known_bugs.py` finds them all."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from seatrial.harness.drivers.packages.installer import CannotInstall, Packages,
 from seatrial.harness.environments.local.linux.disk_faults import unavailable
 from seatrial.harness.faults.plan import FaultPlan, parse_kinds
 
-IN_CI = "redis-everysec"
+QUICKEST = "redis-everysec"
 
 
 @pytest.mark.parametrize("entry", entries().values(), ids=lambda entry: entry.name)
@@ -59,18 +59,14 @@ def test_no_seeds_are_refused(capsys: pytest.CaptureFixture[str]) -> None:
 
 @pytest.mark.slow
 @pytest.mark.external
-@pytest.mark.timeout(1500)
 @pytest.mark.skipif(unavailable() is not None, reason=str(unavailable()))
-@pytest.mark.parametrize(
-    "name", [pytest.param(name, marks=[] if name == IN_CI else pytest.mark.nightly) for name in entries()]
-)
 def test_a_known_bug_is_found_again_and_its_control_is_clean(
-    name: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    for _, packages in entries()[name].trials().values():
+    for _, packages in entries()[QUICKEST].trials().values():
         if reason := installer.unavailable(packages):
             pytest.skip(reason)
     monkeypatch.chdir(tmp_path)
-    assert run_arguments(["zoo", name, "--json"]) == 0
+    assert run_arguments(["zoo", QUICKEST, "--json"]) == 0
     told = json.loads(capsys.readouterr().out)
     assert told["found"] == 1 and told["clean"] == told["of_controls"] == 1

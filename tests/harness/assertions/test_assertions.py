@@ -188,7 +188,7 @@ def test_run_and_check_report_a_failure_that_no_client_can_see(tmp_path):
 
 
 @pytest.mark.slow
-@pytest.mark.nightly
+@pytest.mark.full
 def test_a_search_of_a_sound_store_lists_what_no_seed_reached(tmp_path):
     (tmp_path / "plan.json").write_text(json.dumps(PLAN))
     verdict = seatrial(tmp_path, "run", "--system", python_store(tmp_path, "none"), *RUN, "--repeat", "1")
@@ -200,9 +200,7 @@ def test_a_search_of_a_sound_store_lists_what_no_seed_reached(tmp_path):
 @pytest.mark.slow
 @pytest.mark.full
 @pytest.mark.skipif(unavailable() is not None, reason=str(unavailable()))
-@pytest.mark.parametrize(
-    "bug", ["miscounts", *(pytest.param(bug, marks=pytest.mark.nightly) for bug in ("always", "none"))]
-)
+@pytest.mark.parametrize("bug", ["miscounts", "always", "none"])
 def test_explore_reports_a_failed_assertion(bug, tmp_path):
     options = ("--faults", "kill", "--operations", "3", "--jobs", "1")
     options += ("--budget", "1ms") if bug == "miscounts" else ()  # The first experiment always runs, and shows it.

@@ -307,7 +307,6 @@ async def heard_by(cluster: Cluster, node: int, nodes: set[int]) -> None:
 @pytest.mark.full
 @pytest.mark.parametrize("system", [DUMMY, DUMMY_ONE_ADDRESS], ids=["per link", "per destination"])
 @pytest.mark.parametrize("mode", ["hold", "reset"])
-@pytest.mark.variant
 def test_a_one_way_cut_leaves_the_other_direction_whole(system: str, mode: Any) -> None:
     async def scenario(cluster: Cluster) -> None:
         await heard_by(cluster, 1, {1, 2, 3})

@@ -24,7 +24,7 @@ from seatrial.harness.workloads.lean_http import LeanHttp
 pytestmark = pytest.mark.slow
 OWN = pytest.param("own", None, id="own")
 ETCDS = [
-    pytest.param("etcd", version, id=f"etcd {version}", marks=[pytest.mark.external, pytest.mark.variant])
+    pytest.param("etcd", version, id=f"etcd {version}", marks=[pytest.mark.external])
     for version in ("3.5.1", "3.4.23", "3.5.0")
 ]
 

@@ -35,7 +35,6 @@ def spec(**more: object) -> ClusterSpec:
 
 @pytest.mark.full
 @pytest.mark.parametrize(("share", "period_ms"), [(0.05, 20), (0.2, 100), (0.5, 500)])
-@pytest.mark.variant
 def test_a_node_stands_still_for_the_rest_of_its_share_and_runs_afterwards(share: float, period_ms: float) -> None:
     async def run() -> None:
         async with spawn_cluster(spec()) as cluster:

@@ -144,7 +144,6 @@ def test_a_galera_deadlock_at_commit_is_definite_only_in_the_primary_component(c
         pass
 
 
-@pytest.mark.nightly
 @real
 def test_a_mongodb_client_reports_a_failure_only_if_the_transaction_cannot_have_committed() -> None:
     async def scenario(cluster: ProcessCluster) -> None:
@@ -167,7 +166,6 @@ def test_a_mongodb_client_reports_a_failure_only_if_the_transaction_cannot_have_
     run("mongodb", scenario, transactionLifetimeLimitSeconds=WAIT_S)
 
 
-@pytest.mark.nightly
 @real
 def test_patroni_fails_over_when_only_the_etcd_of_its_primary_dies() -> None:
     async def scenario(cluster: ProcessCluster) -> None:
@@ -182,7 +180,6 @@ def test_patroni_fails_over_when_only_the_etcd_of_its_primary_dies() -> None:
     run("patroni", scenario, nodes=3, ttl=10)
 
 
-@pytest.mark.nightly
 @real
 def test_galera_restarts_from_its_most_advanced_node_and_the_other_catches_up() -> None:
     async def scenario(cluster: ProcessCluster) -> None:

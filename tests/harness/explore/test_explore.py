@@ -50,7 +50,8 @@ def statuses(verdict):
     return {status for row in verdict["coverage"]["map"] for status in row["cells"].values()}
 
 
-@pytest.mark.parametrize("bug", [pytest.param(bug, marks=pytest.mark.variant(row[:2])) for bug, row in BUGS.items()])
+@pytest.mark.full
+@pytest.mark.parametrize("bug", BUGS)
 def test_a_planted_bug_is_reported_once_at_its_site(explore, bug):
     mode, symptom, site = BUGS[bug]
     store = {"directory-not-synced": "FilePerKey", "mapping-not-synced": "Mapped"}.get(bug, "Store")

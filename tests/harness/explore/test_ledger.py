@@ -131,9 +131,7 @@ def test_a_refused_interface_is_named(explore):
     assert "`io_uring`" in verdict["summary"] and "Only its fallback was tested" in verdict["summary"]
 
 
-@pytest.mark.parametrize(
-    ("pause", "validity"), [(1000, "UNKNOWN"), pytest.param(3, "VALID", marks=pytest.mark.nightly)]
-)
+@pytest.mark.parametrize(("pause", "validity"), [(1000, "UNKNOWN"), (3, "VALID")])
 def test_a_hang_after_an_error_prevents_valid_and_a_pause_does_not(shell, monkeypatch, pause, validity):
     if validity == "UNKNOWN":
         monkeypatch.setattr(ShellCommands, "start_timeout", 8.0)
@@ -220,7 +218,6 @@ def test_a_finding_is_printed_although_its_files_cannot_be_written(tmp_path):
     assert "Traceback" not in ran.stderr
 
 
-@pytest.mark.nightly
 def test_files_that_exceed_the_memory_limit_are_named_as_the_cause(tmp_path):
     argv = command(tmp_path, "--check", "test -s a", "--", "cp", "a", "b", setup="yes | head -c 400000000 > a")
     ran = limited(argv, resource.RLIMIT_AS, 1500 << 20)

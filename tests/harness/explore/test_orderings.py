@@ -63,7 +63,7 @@ def planned_states(calls, modes):
     return {tuple(b"".join(tree.content(name).ljust(PAGES * PAGE, b"\0")[::SLOT] for name in FILES)) for tree in trees}
 
 
-@pytest.mark.parametrize("seeds", [range(25), pytest.param(range(25, 2000), marks=pytest.mark.nightly)])
+@pytest.mark.parametrize("seeds", [range(25), pytest.param(range(25, 2000), marks=pytest.mark.full)])
 def test_the_plan_of_a_small_program_has_exactly_the_states_that_a_page_cache_allows(seeds):
     """So it breaks every invariant that can be broken, and no other."""
     for seed in seeds:

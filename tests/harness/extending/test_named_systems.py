@@ -39,12 +39,12 @@ def exit_status(system: str, directory: Path, *words: str) -> tuple[int, str]:
     [
         ("hashicorp-raft", "kill,partition"),
         ("nats", "kill:leader,partition"),
-        pytest.param("openraft", "kill,partition,maintenance,transfer-leadership", marks=pytest.mark.nightly),
-        pytest.param("openraft", "kill,partition,maintenance --system-version 0.9.24", marks=pytest.mark.nightly),
+        ("openraft", "kill,partition,maintenance,transfer-leadership"),
+        ("openraft", "kill,partition,maintenance --system-version 0.9.24"),
         # With the small batches of this seed, a former leader never catches up (see the known bugs).
         pytest.param("pysyncobj", "kill:leader,isolate --option appendEntriesBatchSizeBytes=65536", id="pysyncobj"),
-        pytest.param("rabbitmq", "partition,maintenance,transfer-leadership", marks=pytest.mark.nightly),
-        pytest.param("zookeeper", "kill,partition", marks=pytest.mark.nightly),
+        ("rabbitmq", "partition,maintenance,transfer-leadership"),
+        ("zookeeper", "kill,partition"),
     ],
 )
 def test_it_keeps_what_it_acknowledged(system: str, faults: str, tmp_path: Path) -> None:
@@ -52,7 +52,6 @@ def test_it_keeps_what_it_acknowledged(system: str, faults: str, tmp_path: Path)
     assert status == 0, said
 
 
-@pytest.mark.nightly
 @pytest.mark.parametrize(
     ("system", "words"),
     [
@@ -186,7 +185,6 @@ def test_a_nats_server_that_restarts_without_its_peers_does_not_lead():
     assert {status.leader for status in asyncio.run(statuses_of_a_lone_server())} == {None}
 
 
-@pytest.mark.nightly
 def test_mongodb_is_linearizable_with_its_strongest_settings(tmp_path: Path) -> None:
     status, said = exit_status("mongodb", tmp_path, "--faults", "none", "--duration", "3s")
     assert status == 0, said
@@ -196,9 +194,9 @@ def test_mongodb_is_linearizable_with_its_strongest_settings(tmp_path: Path) -> 
     ("system", "option"),
     [
         ("hashicorp-raft", "sync=false"),
-        pytest.param("rabbitmq", "wal_sync_method=none", marks=pytest.mark.nightly),
+        ("rabbitmq", "wal_sync_method=none"),
         # With this seed's frequent snapshots, the power failure leaves empty log files, and the server does not start.
-        pytest.param("zookeeper", "forceSync=no --option snapCount=100000", marks=pytest.mark.nightly),
+        ("zookeeper", "forceSync=no --option snapCount=100000"),
     ],
 )
 def test_what_is_not_synced_is_lost_with_the_power(system: str, option: str, tmp_path: Path) -> None:

@@ -57,9 +57,7 @@ def test_the_driver_of_the_guide_passes_without_faults(tmp_path: Path) -> None:
 
 
 @needs("nats", "nats-server")
-@pytest.mark.parametrize(
-    ("workload", "client"), [("stream", "Stream"), pytest.param("queue", "Queue", marks=pytest.mark.nightly)]
-)
+@pytest.mark.parametrize(("workload", "client"), [("stream", "Stream"), ("queue", "Queue")])
 def test_nats_keeps_what_it_acknowledged(workload: str, client: str, tmp_path: Path) -> None:
     for file in ("nats_jetstream.py", "nats_streams.py"):
         shutil.copy(ROOT / "examples" / file, tmp_path)
@@ -73,8 +71,8 @@ def test_nats_keeps_what_it_acknowledged(workload: str, client: str, tmp_path: P
     ("workload", "client", "checker"),
     [
         ("txn", "Lists", "list-append"),
-        pytest.param("queue", "Queue", "total-queue", marks=pytest.mark.nightly),
-        pytest.param("stream", "Stream", "partition-log", marks=pytest.mark.nightly),
+        ("queue", "Queue", "total-queue"),
+        ("stream", "Stream", "partition-log"),
     ],
 )
 def test_what_redis_loses_is_found_in_every_kind_of_data(

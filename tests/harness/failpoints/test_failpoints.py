@@ -112,9 +112,7 @@ def inject(build, tmp_path):
 
 
 @real
-@pytest.mark.parametrize(
-    "system", [pytest.param(name, marks=[pytest.mark.nightly] * ("rs" in name or "start" in name)) for name in SYSTEMS]
-)
+@pytest.mark.parametrize("system", SYSTEMS)
 def test_each_action_takes_effect_at_a_reached_point_and_none_at_another(system, inject):
     reached = [
         Failpoint(nth=3),

@@ -21,7 +21,6 @@ def test_the_sound_store_is_valid(tmp_path):
     assert_valid(tmp_path, *RAFT, "--faults", "kill,partition", "--duration", "15s", "--rate", "15")
 
 
-@pytest.mark.nightly
 @pytest.mark.parametrize(
     "system",
     [(*RAFT, "--option", "bug=leader-only"), GOSSIP, (*GOSSIP, "--option", "bug=lazy", "--convergence-timeout", "90s")],

@@ -239,7 +239,7 @@ def toxiproxy_running() -> Iterator[Server]:
     params=[
         "ours",
         pytest.param("asyncio", marks=pytest.mark.slow),
-        pytest.param("toxiproxy", marks=[pytest.mark.slow, pytest.mark.nightly]),
+        pytest.param("toxiproxy", marks=[pytest.mark.slow, pytest.mark.full]),
     ]
 )
 def server(request: pytest.FixtureRequest) -> Server:

@@ -113,7 +113,7 @@ def test_an_episode_keeps_its_execution_when_the_later_ones_are_cut_off(raft, re
     assert first_episode(2, "2011ms") == first_episode(1, "11ms")
 
 
-@pytest.mark.nightly
+@pytest.mark.full
 @pytest.mark.parametrize("variant", ["none", "late-noop"])
 def test_a_default_search_passes_a_sound_raft(raft, result_of, variant):
     assert result_of("search", *raft(variant), "--repeat", 12)["validity"] == "VALID"

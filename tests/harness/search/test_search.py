@@ -96,7 +96,7 @@ def test_an_early_acknowledgement_is_found_shrunk_and_replayed(ledger, result_of
 
 
 @pytest.mark.slow
-@pytest.mark.nightly
+@pytest.mark.full
 @pytest.mark.timeout(900)
 @pytest.mark.usefixtures("engine")
 def test_the_sound_twin_has_no_finding(ledger, result_of):

@@ -56,7 +56,7 @@ def test_a_plan_that_would_never_run_the_newer_build_is_rejected():
 @pytest.mark.full
 @pytest.mark.parametrize(
     ("newer", "validity"),
-    [("hex", "INVALID"), ("compatible", "VALID"), pytest.param("sound", "UNKNOWN", marks=pytest.mark.nightly)],
+    [("hex", "INVALID"), ("compatible", "VALID"), ("sound", "UNKNOWN")],
 )
 def test_a_newer_build_must_read_the_older_ones_data(newer, validity, ledger, result_of):
     ledger("sound")
@@ -93,7 +93,7 @@ def test_after_a_downgrade_the_older_build_must_read_the_newer_ones_data(header,
 
 
 @pytest.mark.slow
-@pytest.mark.nightly
+@pytest.mark.full
 def test_the_built_in_server_is_upgraded_from_an_earlier_release_in_pytest(tmp_path):
     archive = subprocess.run(["git", "archive", RELEASE, "src"], cwd=Path(__file__).parents[3], capture_output=True)
     if archive.returncode:

@@ -100,16 +100,10 @@ async def survive(workload, endpoints, mutations):
     return [op.error for op in record.history if op.error]
 
 
+@pytest.mark.full
 @pytest.mark.parametrize(
     ("name", "use"),
-    [
-        pytest.param("log", "test", marks=pytest.mark.full),
-        pytest.param("groups", "run", marks=pytest.mark.full),
-        *(
-            pytest.param(name, "run", marks=pytest.mark.nightly)
-            for name in ("log", "consumers", "compacted", "transactions")
-        ),
-    ],
+    [("log", "test"), *((name, "run") for name in ("groups", "log", "consumers", "compacted", "transactions"))],
 )
 def test_mutated_kafka_answers(name, use):
     async def run():

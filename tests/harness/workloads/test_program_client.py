@@ -45,7 +45,7 @@ def in_memory(name, defect, **options):
     return cancellation.run(exercise(name, f"exec:{sys.executable} -IS {program} {defect}", **options))
 
 
-OTHERS = [pytest.param(name, marks=pytest.mark.variant) for name in ("set", "txn", "bank", "queue", "stream")]
+OTHERS = [pytest.param(name, marks=pytest.mark.full) for name in ("set", "txn", "bank", "queue", "stream")]
 
 
 @pytest.mark.parametrize("name", ["kv", *OTHERS])
@@ -137,9 +137,9 @@ def test_open_has_its_own_limit_and_the_schema_is_created_once():
     ("build", "command"),
     [
         pytest.param("", "node {}/client.js", id="javascript"),
-        pytest.param("go build client.go", "{}/client", id="go", marks=pytest.mark.nightly),
-        pytest.param("cargo build", "{}/target/debug/client", id="rust", marks=pytest.mark.nightly),
-        pytest.param("", f"java -cp {GSON} {{}}/Client.java", id="java", marks=pytest.mark.nightly),
+        pytest.param("go build client.go", "{}/client", id="go"),
+        pytest.param("cargo build", "{}/target/debug/client", id="rust"),
+        pytest.param("", f"java -cp {GSON} {{}}/Client.java", id="java"),
     ],
 )
 def test_the_examples_work(build, command, tmp_path):

@@ -232,7 +232,6 @@ func TestTheSystem(t *testing.T) {
 """
 
 
-@pytest.mark.nightly
 @pytest.mark.external
 @pytest.mark.skipif(not shutil.which("go"), reason="go is not installed")
 def test_go_test_does_not_pass_from_its_cache(tmp_path: Path) -> None:

@@ -103,7 +103,6 @@ def leaves(answer: Any, path: str = "") -> Iterator[tuple[str, Any]]:
 
 @pytest.mark.slow
 @pytest.mark.external
-@pytest.mark.nightly
 @pytest.mark.skipif(REASON is not None, reason=str(REASON))
 def test_every_difference_from_kafka_is_documented(tmp_path: Path) -> None:
     with started_brokers(1, **AS_KAFKA) as brokers, apache_kafka(tmp_path, "127.0.0.1") as address:

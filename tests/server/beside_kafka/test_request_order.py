@@ -11,7 +11,7 @@ from conversation import Conversation
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.full
 def test_a_request_sees_the_effect_of_the_one_before_it() -> None:
     with started_brokers(1) as brokers, contextlib.closing(Conversation(str(brokers.addresses[1].kafka))) as talk:
         talk.wait_for_coordinators()

@@ -15,7 +15,7 @@ def client(brokers: Brokers) -> AiokafkaClient:
     return AiokafkaClient(brokers.bootstrap)
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 @pytest.mark.parametrize("one", claims_for(PROFILE), ids=lambda one: one.name)
 def test_aiokafka(one: Claim, client: AiokafkaClient, brokers: Brokers) -> None:
     hold(one, client, brokers)

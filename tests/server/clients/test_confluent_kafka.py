@@ -15,7 +15,7 @@ def client(brokers: Brokers) -> ConfluentClient:
     return ConfluentClient(brokers.bootstrap)
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 @pytest.mark.parametrize("one", claims_for(PROFILE), ids=lambda one: one.name)
 def test_confluent_kafka(one: Claim, client: ConfluentClient, brokers: Brokers) -> None:
     hold(one, client, brokers)

@@ -14,7 +14,6 @@ REASON = FRANZ_GO.unavailable()
 pytestmark = [
     pytest.mark.slow,
     pytest.mark.external,
-    pytest.mark.nightly,
     pytest.mark.skipif(REASON is not None, reason=str(REASON)),
 ]
 

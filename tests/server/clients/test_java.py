@@ -12,7 +12,7 @@ from console_tools import TOOL_CLAIMS
 from java_client import CURRENT, PREVIOUS, java_client, unavailable
 from json_client import JsonClient
 
-pytestmark = [pytest.mark.slow, pytest.mark.external, pytest.mark.nightly]
+pytestmark = [pytest.mark.slow, pytest.mark.external]
 
 
 def marked(profile: Profile) -> list[pytest.MarkDecorator]:

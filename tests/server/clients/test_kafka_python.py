@@ -19,7 +19,7 @@ def client(brokers: Brokers) -> Iterator[KafkaPythonClient]:
         yield client
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 @pytest.mark.parametrize("one", claims_for(PROFILE), ids=lambda one: one.name)
 def test_kafka_python(one: Claim, client: KafkaPythonClient, brokers: Brokers) -> None:
     hold(one, client, brokers)

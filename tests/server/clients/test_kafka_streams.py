@@ -25,7 +25,6 @@ KILLS = 4
 pytestmark = [
     pytest.mark.slow,
     pytest.mark.external,
-    pytest.mark.nightly,
     pytest.mark.skipif(missing_program("java", "javac") is not None, reason="a JDK is not installed"),
     pytest.mark.skipif(not JARS.exists(), reason=f"{JARS} is not there: scripts/fetch-kafka-clients.sh fetches it"),
 ]

@@ -11,7 +11,6 @@ REASON = unavailable()
 pytestmark = [
     pytest.mark.slow,
     pytest.mark.external,
-    pytest.mark.sampled,
     pytest.mark.skipif(REASON is not None, reason=str(REASON)),
 ]
 

@@ -216,7 +216,7 @@ def java(secured: Secured, mechanism: str, topic: str, group: str) -> list[bytes
 
 
 def needs(reason: str | None) -> list[pytest.MarkDecorator]:
-    return [pytest.mark.external, pytest.mark.nightly, pytest.mark.skipif(reason is not None, reason=str(reason))]
+    return [pytest.mark.external, pytest.mark.skipif(reason is not None, reason=str(reason))]
 
 
 CLIENTS = [
@@ -233,7 +233,7 @@ def kcat_s_scram_is_wrong(client: object, mechanism: str) -> bool:
     return client is kcat and mechanism != "PLAIN"
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 @pytest.mark.parametrize("mechanism", ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"])
 @pytest.mark.parametrize("client", CLIENTS)
 def test_a_user_writes_and_reads_what_she_may_and_nothing_else(
@@ -250,7 +250,6 @@ def test_a_user_writes_and_reads_what_she_may_and_nothing_else(
 
 
 @pytest.mark.external
-@pytest.mark.nightly
 @pytest.mark.skipif(java_unavailable(CURRENT.version) is not None, reason=str(java_unavailable(CURRENT.version)))
 def test_kafka_s_own_tools_make_users_and_rights(secured: Secured) -> None:
     root = ("--bootstrap-server", secured.servers, "--command-config", str(secured.java("PLAIN", "root", "of all")))

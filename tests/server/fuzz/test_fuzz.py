@@ -23,7 +23,7 @@ from seatrial.server.kafka.protocol.apis import APIS
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.full
 @pytest.mark.parametrize("target", ["kafka", "raft"])
 def test_damaged_inputs_harm_nobody(target: str) -> None:
     """As `make fuzz`, with a thousandth of its inputs."""
@@ -61,7 +61,7 @@ def break_the_framing() -> Any:
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.full
 @pytest.mark.parametrize(
     ("bug", "told"),
     [
@@ -90,7 +90,7 @@ def test_a_request_that_never_ends_is_found() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.full
 @given(st.sampled_from(sorted(APIS)), st.integers(-1, 20), st.binary(max_size=60))
 def test_any_body_of_any_api_is_answered_or_refused(key: int, version: int, body: bytes) -> None:
     loop = asyncio.new_event_loop()
@@ -111,7 +111,6 @@ def test_any_body_of_a_raft_frame_is_decoded_or_refused(kind: int, body: bytes) 
 
 @pytest.mark.slow
 @pytest.mark.external
-@pytest.mark.sampled
 @pytest.mark.parametrize("target", ["kafka", "raft"])
 def test_a_coverage_guided_fuzzer_finds_nothing_either(target: str, tmp_path: Path) -> None:
     pytest.importorskip("atheris", reason="atheris is not installed: pip install atheris")

@@ -276,7 +276,7 @@ async def every_refusal(client: Client, group: str) -> dict[str, int]:
     return {name: await request for name, request in requests.items()}
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 @pytest.mark.parametrize(
     "refusal", [E.NOT_COORDINATOR, pytest.param(E.COORDINATOR_LOAD_IN_PROGRESS, marks=pytest.mark.slow)]
 )

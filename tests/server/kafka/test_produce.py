@@ -321,7 +321,7 @@ def test_versions_that_are_advertised_for_old_clients_alone_are_not_served(versi
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.full
 @pytest.mark.parametrize("where", ["topic", "broker"])
 def test_no_setting_lets_in_what_could_not_be_replicated(where: str) -> None:
     async def scenario() -> None:

@@ -79,7 +79,7 @@ def test_an_oversized_pattern_is_rejected(text: str) -> None:
         TopicPattern(text)
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 @pytest.mark.parametrize("text", ["(a*)*b", "(a|a|aa)+b", pytest.param("(.?){999}b", marks=pytest.mark.slow)])
 def test_no_expression_takes_long(text: str) -> None:
     """A backtracking matcher would not come to an end here."""

@@ -159,7 +159,7 @@ def test_a_request_that_makes_no_sense_is_refused_with_what_is_wrong(
     run(scenario)
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_without_a_majority_reads_fail_definitely_and_sent_writes_do_not(run: Callable[..., None]) -> None:
     async def scenario(nodes: Nodes) -> None:
         nodes.cluster.wires.isolate(nodes.status["leader"].replica.node.node_id)

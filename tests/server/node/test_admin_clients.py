@@ -101,7 +101,7 @@ def offset_at(admin: AdminClient, name: str, spec: Any) -> int:
     return int(offset)
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_a_topic_grows_by_either_client(cluster: Servers, confluent: AdminClient, python: Any) -> None:
     name = new_topic(confluent, [1, 2, 3])
     confluent.create_partitions([NewPartitions(name, 3)])[name].result(PATIENCE_S)
@@ -110,7 +110,7 @@ def test_a_topic_grows_by_either_client(cluster: Servers, confluent: AdminClient
     fill(cluster, name, 1)
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_settings_are_changed_and_read_back_by_either_client(confluent: AdminClient, python: Any) -> None:
     name = new_topic(confluent, [1, 2, 3], retention_ms="1000000")
     changes = [
@@ -140,7 +140,7 @@ def test_settings_are_changed_and_read_back_by_either_client(confluent: AdminCli
     until(lambda: values()[1] == "7", values, PATIENCE_S)
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_records_are_deleted_by_either_client(cluster: Servers, confluent: AdminClient, python: Any) -> None:
     name = new_topic(confluent, [1, 2, 3])
     fill(cluster, name, 30)
@@ -151,7 +151,7 @@ def test_records_are_deleted_by_either_client(cluster: Servers, confluent: Admin
     assert offset_at(confluent, name, SPECS.earliest()) == 20
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_a_partition_moves_with_its_records(cluster: Servers, confluent: AdminClient, python: Any) -> None:
     name = new_topic(confluent, [1, 2])
     fill(cluster, name, 20)

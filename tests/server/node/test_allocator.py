@@ -30,7 +30,7 @@ def page_faults(how: str) -> int:
     return int(run.stdout)
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 @pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="only glibc has these settings")
 def test_freed_memory_is_used_again_without_the_kernel() -> None:
     pages = BLOCKS * (1 << 20) // 4096

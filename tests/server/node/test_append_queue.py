@@ -72,7 +72,7 @@ def test_an_append_that_may_not_wait_is_rejected_and_a_waiting_one_can_be_withdr
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.full
 def test_a_leader_that_is_none_any_more_refuses_what_waits(run_cluster: Callable[..., None]) -> None:
     async def scenario(cluster: GroupCluster) -> None:
         leader = await cluster.leader()

@@ -138,7 +138,7 @@ def run(tmp_path: Path) -> Any:
     return start
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_every_replica_shows_the_last_record_of_each_key_and_frees_its_disk(run: Any) -> None:
     async def scenario(cluster: NodeCluster, topic: Keyed) -> None:
         await topic.create(1, 2, 3)
@@ -167,7 +167,7 @@ def test_every_replica_shows_the_last_record_of_each_key_and_frees_its_disk(run:
     run(scenario)
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_a_deleted_key_is_gone_with_its_tombstone(run: Any) -> None:
     async def scenario(cluster: NodeCluster, topic: Keyed) -> None:
         await topic.create(1, 2, 3)
@@ -185,7 +185,7 @@ def test_a_deleted_key_is_gone_with_its_tombstone(run: Any) -> None:
     run(scenario)
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_a_partition_waits_for_replicas_of_a_release_that_does_not_know_compaction(run: Any) -> None:
     async def scenario(cluster: NodeCluster, topic: Keyed) -> None:
         known = cluster.nodes[3].introductions._knowing
@@ -205,7 +205,7 @@ def test_a_partition_waits_for_replicas_of_a_release_that_does_not_know_compacti
     run(scenario)
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_nothing_is_compacted_while_the_disk_is_nearly_full(run: Any) -> None:
     """It takes room before it frees any; and a setting counts from the moment on when it is changed."""
 
@@ -228,7 +228,7 @@ def test_nothing_is_compacted_while_the_disk_is_nearly_full(run: Any) -> None:
     run(scenario)
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_a_run_that_meets_too_many_keys_leaves_the_rest_to_the_next(run: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(compaction_run, "KEYS_MAX", 3)
     monkeypatch.setattr(compaction_run, "STEP_BYTES", 1)
@@ -248,7 +248,7 @@ def test_a_run_that_meets_too_many_keys_leaves_the_rest_to_the_next(run: Any, mo
     run(scenario)
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_nothing_is_lost_and_nothing_comes_back_while_nodes_restart_and_replicas_move(run: Any) -> None:
     """Also while records are deleted from the front, and with leaders that are lost in the middle of a compaction."""
 

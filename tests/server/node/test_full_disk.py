@@ -82,7 +82,7 @@ def resident(node: Server) -> int:
     return found
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_a_full_disk_refuses_records_serves_reads_and_takes_records_again_when_there_is_room(
     tmp_path: Path, small_disk: Path
 ) -> None:
@@ -114,7 +114,7 @@ def test_a_full_disk_refuses_records_serves_reads_and_takes_records_again_when_t
         assert len(node.events("starting")) == 1
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_a_follower_whose_disk_is_full_stays_up_and_catches_up_when_records_are_deleted(
     tmp_path: Path, small_disk: Path
 ) -> None:

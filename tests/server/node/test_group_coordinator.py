@@ -419,7 +419,7 @@ def test_a_leader_tells_of_its_shards_only_where_somebody_has_no_replica() -> No
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.full
 def test_a_node_imports_nothing_of_groups_before_somebody_asks_for_one() -> None:
     """It would take ten milliseconds of its start."""
     program = "import sys, seatrial.server.node; print(*(name for name in sys.modules if 'seatrial' in name))"

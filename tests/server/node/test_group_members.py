@@ -45,7 +45,7 @@ async def changed(cluster: Any, *changes: tuple[int, int]) -> None:
     )
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_a_learner_is_filled_by_a_snapshot_promoted_and_knows_the_members_after_a_start(run_cluster: Run) -> None:
     async def scenario(cluster: Any) -> None:
         for count in range(40):

@@ -227,7 +227,7 @@ def is_shared(group: list[Member], partitions: int = PARTITIONS) -> bool:
 # ---- confluent-kafka (librdkafka) ----------------------------------------------------------------------------------
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 @by_both_protocols
 def test_members_share_the_partitions_and_hand_them_on_when_one_leaves(shared: Servers, protocol: str) -> None:
     topic, name = filled_topic(shared), f"share-{protocol}"
@@ -241,7 +241,7 @@ def test_members_share_the_partitions_and_hand_them_on_when_one_leaves(shared: S
         until(lambda: {n for m in group for n in m.values} >= set(range(120)), lambda: [m.values for m in group])
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 @by_both_protocols
 def test_a_member_that_dies_without_a_word_is_missed_when_its_session_ends(shared: Servers, protocol: str) -> None:
     topic, name = filled_topic(shared), f"dies-{protocol}"
@@ -259,7 +259,7 @@ def test_a_member_that_dies_without_a_word_is_missed_when_its_session_ends(share
         until(lambda: len(lives.assigned) == PARTITIONS, lambda: lives.assigned)
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 @by_both_protocols
 def test_a_group_goes_on_where_it_had_committed(shared: Servers, protocol: str) -> None:
     topic, name = filled_topic(shared), f"resume-{protocol}"
@@ -272,7 +272,7 @@ def test_a_group_goes_on_where_it_had_committed(shared: Servers, protocol: str) 
     assert sorted(second.values) == list(range(60, 90))
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_a_cooperative_rebalance_takes_from_nobody_more_than_it_must(shared: Servers) -> None:
     topic = filled_topic(shared)
     how: Any = {"partition_assignment_strategy": "cooperative-sticky"}
@@ -287,7 +287,7 @@ def test_a_cooperative_rebalance_takes_from_nobody_more_than_it_must(shared: Ser
         assert all(len(member.assigned & before) == 2 for member, before in zip(group, kept, strict=False))
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_a_static_member_is_restarted_without_a_rebalance(shared: Servers) -> None:
     topic = filled_topic(shared)
     how: Any = {"group.instance.id": "two", "session.timeout.ms": 20_000}
@@ -307,7 +307,7 @@ def test_a_static_member_is_restarted_without_a_rebalance(shared: Servers) -> No
             assert (one.rebalances, one.lost) == (0, 0)
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_members_are_upgraded_one_after_the_other_while_the_group_reads(shared: Servers) -> None:
     """Both protocols in one group, and nothing is lost; who is replaced leaves before the next one comes."""
     topic = filled_topic(shared)
@@ -331,7 +331,7 @@ def test_members_are_upgraded_one_after_the_other_while_the_group_reads(shared: 
         assert described(shared, "upgraded").type.name == "CONSUMER"
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_an_administrator_sees_and_deletes_groups(shared: Servers) -> None:
     topic = filled_topic(shared)
     admin = AdminClient({"bootstrap.servers": shared.bootstrap})
@@ -356,7 +356,7 @@ def test_an_administrator_sees_and_deletes_groups(shared: Servers) -> None:
         admin.delete_consumer_groups(["admin"])["admin"].result(20)
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_a_new_topic_of_an_old_name_is_read_from_its_beginning(shared: Servers) -> None:
     topic = filled_topic(shared)
     with members(1, shared, "renewed", topic) as (member,):
@@ -375,7 +375,7 @@ def test_a_new_topic_of_an_old_name_is_read_from_its_beginning(shared: Servers) 
     assert committed(shared, "renewed", topic) == {}
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_the_topic_that_holds_groups_is_shown_to_nobody_and_cannot_be_touched(shared: Servers) -> None:
     topic = filled_topic(shared)
     with members(1, shared, "any", topic) as (member,):
@@ -403,7 +403,7 @@ def coordinator_of(cluster: Servers, group: str, partitions: int = 3) -> Server:
     return cluster.leader(f"__consumer_offsets/{abs(signed) % partitions}")
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 @by_both_protocols
 def test_no_committed_offset_is_lost_and_the_group_goes_on_when_coordinators_die(tmp_path: Path, protocol: str) -> None:
     """Two members read and commit one by one; their coordinator is killed, twice, and comes back."""
@@ -438,7 +438,7 @@ def test_no_committed_offset_is_lost_and_the_group_goes_on_when_coordinators_die
 # ---- aiokafka ------------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_aiokafka_members_share_commit_and_resume(shared: Servers) -> None:
     from aiokafka import AIOKafkaConsumer
     from aiokafka import TopicPartition as AioPartition
@@ -492,7 +492,7 @@ def test_aiokafka_members_share_commit_and_resume(shared: Servers) -> None:
 # ---- kafka-python --------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 @pytest.mark.filterwarnings("ignore::DeprecationWarning")  # of kafka-python, in how it reads its own files
 def test_kafka_python_members_share_commit_and_resume_and_its_admin_sees_them(shared: Servers) -> None:
     from kafka import KafkaAdminClient, KafkaConsumer
@@ -552,7 +552,6 @@ def test_kafka_python_members_share_commit_and_resume_and_its_admin_sees_them(sh
 
 
 @pytest.mark.external
-@pytest.mark.sampled
 @pytest.mark.skipif(shutil.which("kcat") is None, reason="kcat is not installed (Debian: kcat)")
 def test_kcat_reads_as_a_group_and_resumes(shared: Servers) -> None:
     topic = filled_topic(shared)

@@ -35,7 +35,7 @@ def leader_and_follower(cluster: Servers) -> tuple[Server, Server]:
     return leader, next(server for server in cluster if server is not leader)
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_without_the_flag_there_are_no_hooks(tmp_path: Path) -> None:
     with servers(tmp_path, 1) as cluster:
         node = cluster.nodes[1]
@@ -46,7 +46,7 @@ def test_without_the_flag_there_are_no_hooks(tmp_path: Path) -> None:
         assert node.events("TEST_HOOKS") == []
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_hooks_are_loud_in_the_log_and_refuse_what_cannot_be(tmp_path: Path) -> None:
     with servers(tmp_path, 1, "--test-hooks") as cluster:
         node = cluster.nodes[1]
@@ -72,7 +72,7 @@ def test_hooks_are_loud_in_the_log_and_refuse_what_cannot_be(tmp_path: Path) -> 
         assert HTTP.get(f"{node.http}{FILTERS}").json()["filters"] == []
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_a_follower_without_appends_lags_and_catches_up_when_they_flow_again(tmp_path: Path) -> None:
     with servers(tmp_path, 3, "--test-hooks") as cluster:
         leader, follower = leader_and_follower(cluster)
@@ -88,7 +88,7 @@ def test_a_follower_without_appends_lags_and_catches_up_when_they_flow_again(tmp
         until(lambda: all(holds(follower, key) for key in keys), cluster.describe)
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_held_appends_arrive_in_a_burst_when_they_are_released(tmp_path: Path) -> None:
     with servers(tmp_path, 3, "--test-hooks") as cluster:
         leader, follower = leader_and_follower(cluster)

@@ -81,7 +81,7 @@ async def trickle(socks: list[socket.socket], first: bytes) -> None:
                 left.remove(sock)
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_slow_clients_hold_no_memory_keep_nobody_waiting_and_are_closed_after_their_time(tmp_path: Path) -> None:
     """Some send a byte of a frame now and then, some declare 100 MB and stop, some stop within the frame's size."""
 
@@ -114,7 +114,7 @@ def test_slow_clients_hold_no_memory_keep_nobody_waiting_and_are_closed_after_th
     against_a_node(tmp_path, scenario, "--request-arrival-max-ms", "1000")
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_ten_thousand_idle_clients_cost_a_node_little_and_another_is_served(tmp_path: Path) -> None:
     if raise_file_limit(IDLE + 1_000) < IDLE + 1_000:
         pytest.skip(f"this process may not open {IDLE + 1_000} files (ulimit -Hn)")
@@ -137,7 +137,7 @@ def test_ten_thousand_idle_clients_cost_a_node_little_and_another_is_served(tmp_
     against_a_node(tmp_path, scenario, "--max-connections", str(IDLE + 10))
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_clients_beyond_the_limit_are_rejected_and_the_reason_is_logged(tmp_path: Path) -> None:
     async def scenario(node: Server) -> None:
         socks = await connected(node.kafka, 20)
@@ -157,7 +157,7 @@ def test_clients_beyond_the_limit_are_rejected_and_the_reason_is_logged(tmp_path
     against_a_node(tmp_path, scenario, "--max-connections", "20")
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 @pytest.mark.parametrize("api_key", [METADATA, CREATE_TOPICS])
 def test_a_hundred_thousand_topics_in_one_request_keep_nobody_waiting(tmp_path: Path, api_key: int) -> None:
     async def scenario(node: Server) -> None:
@@ -179,7 +179,7 @@ def test_a_hundred_thousand_topics_in_one_request_keep_nobody_waiting(tmp_path: 
     against_a_node(tmp_path, scenario)
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_as_many_topics_as_one_request_may_create_are_answered_within_its_time(tmp_path: Path) -> None:
     """They took over a minute, in which a node looked at all of them for each that came: up to 1.5 s at a time."""
 
@@ -197,7 +197,7 @@ def test_as_many_topics_as_one_request_may_create_are_answered_within_its_time(t
     against_a_node(tmp_path, scenario)
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_consumers_that_take_no_answers_hold_little_and_the_others_are_served(tmp_path: Path) -> None:
     """Twenty ask for 3 GB together, of records that are no longer in memory, and read nothing of it."""
     consumers, asked, records, size = 20, 200, 120, 800_000

@@ -222,7 +222,7 @@ def test_a_frame_that_cannot_be_closes_its_own_connection_and_says_why(garbage: 
     run(scenario, frame_bytes=1 << 20)
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_connections_that_rest_hold_no_buffers() -> None:
     async def scenario(bench: Bench) -> None:
         tracemalloc.start()

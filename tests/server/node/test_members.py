@@ -83,7 +83,7 @@ def equal(cluster: NodeCluster, numbers: list[int], group: str) -> bool:
     return len({(r.last_applied, r.machine.digest) if r else None for r in replicas}) == 1 and None not in replicas
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_a_node_that_joins_is_given_what_there_is_and_votes(run: Callable[..., None]) -> None:
     async def scenario(cluster: NodeCluster) -> None:
         for count in range(30):
@@ -98,7 +98,7 @@ def test_a_node_that_joins_is_given_what_there_is_and_votes(run: Callable[..., N
     run(scenario)
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_a_node_waits_to_be_added_by_an_operator(run: Callable[..., None]) -> None:
     async def scenario(cluster: NodeCluster) -> None:
         node = await cluster.start(4, join=())
@@ -112,7 +112,7 @@ def test_a_node_waits_to_be_added_by_an_operator(run: Callable[..., None]) -> No
     run(scenario)
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_a_cluster_of_another_name_and_a_second_node_of_the_same_id_are_refused_for_good(
     run: Callable[..., None],
 ) -> None:
@@ -175,7 +175,7 @@ def test_an_invalid_change_is_rejected_with_a_reason(run: Callable[..., None]) -
     run(scenario, founders=1)
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_a_learner_of_a_partition_follows_and_can_be_made_a_replica(run: Callable[..., None]) -> None:
     async def scenario(cluster: NodeCluster) -> None:
         await topic(cluster, "t", (1, 2))
@@ -196,7 +196,7 @@ def test_a_learner_of_a_partition_follows_and_can_be_made_a_replica(run: Callabl
     run(scenario)
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_a_replica_that_moved_away_comes_back_empty_and_is_filled(run: Callable[..., None]) -> None:
     async def scenario(cluster: NodeCluster) -> None:
         await topic(cluster, "t", (1, 2))
@@ -212,7 +212,7 @@ def test_a_replica_that_moved_away_comes_back_empty_and_is_filled(run: Callable[
     run(scenario)
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_a_removed_founder_hears_of_it_stops_serving_and_its_partitions_move(run: Callable[..., None]) -> None:
     async def scenario(cluster: NodeCluster) -> None:
         await topic(cluster, "t", (1, 2), (2, 1))
@@ -231,7 +231,7 @@ def test_a_removed_founder_hears_of_it_stops_serving_and_its_partitions_move(run
     run(scenario)
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_a_node_whose_disk_is_gone_is_replaced_while_it_is_down(run: Callable[..., None]) -> None:
     async def scenario(cluster: NodeCluster) -> None:
         await topic(cluster, "t", (1, 2, 3))
@@ -249,7 +249,7 @@ def test_a_node_whose_disk_is_gone_is_replaced_while_it_is_down(run: Callable[..
     run(scenario)
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 @pytest.mark.parametrize("replaced", [True, False], ids=["replaced", "removed"])
 def test_a_founder_that_never_came_up_can_be_replaced_and_removed(run: Callable[..., None], replaced: bool) -> None:
     """It was answered 404: nobody but the configuration knows of a voter that never registered."""
@@ -281,7 +281,7 @@ def test_a_founder_that_never_came_up_can_be_replaced_and_removed(run: Callable[
     run(scenario, absent=(3,))
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_the_command_lists_waits_and_tells_refusals(run: Callable[..., None], capsys: Any) -> None:
     async def scenario(cluster: NodeCluster) -> None:
         await topic(cluster, "t", (1, 2))
@@ -329,7 +329,7 @@ def test_a_command_that_finds_nobody_exits_2_and_a_bad_one_64(capsys: pytest.Cap
     assert "usage: seatrial members" in capsys.readouterr().err
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_any_node_takes_a_promotion_and_refuses_it_until_the_learner_has_caught_up(run: Callable[..., None]) -> None:
     async def scenario(cluster: NodeCluster) -> None:
         body = {"node_id": 4, "raft_addr": f"{cluster.prefix}.4:7101", "learner": True}
@@ -390,7 +390,7 @@ def records(partition: HostedPartition) -> dict[int, int]:
     return found
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_partitions_that_move_at_random_under_load_lose_and_double_nothing(run: Callable[..., None]) -> None:
     """Records are appended while replicas move, nodes restart and leaders change."""
 
@@ -428,7 +428,7 @@ def test_partitions_that_move_at_random_under_load_lose_and_double_nothing(run: 
     run(scenario)
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_a_node_that_was_away_while_its_leader_joined_is_told_by_others_who_that_is(run: Callable[..., None]) -> None:
     """It refused the new leader as a stranger, and nobody else could tell it: it stayed behind for ever."""
 
@@ -455,7 +455,7 @@ def test_a_node_that_was_away_while_its_leader_joined_is_told_by_others_who_that
     run(scenario)
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_nodes_without_a_common_group_leader_between_them_know_that_the_other_is_up(run: Callable[..., None]) -> None:
     """They once took each other for dead, so that a client could not learn from one who leads on the other."""
 
@@ -475,7 +475,7 @@ def test_nodes_without_a_common_group_leader_between_them_know_that_the_other_is
     run(scenario)
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_a_leader_hands_over_to_the_preferred_replica_when_a_client_asks_for_it(run: Callable[..., None]) -> None:
     async def scenario(cluster: NodeCluster) -> None:
         await topic(cluster, "t", (1, 2, 3))
@@ -498,7 +498,7 @@ def test_a_leader_hands_over_to_the_preferred_replica_when_a_client_asks_for_it(
     run(scenario)
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_a_node_without_a_replica_tells_clients_who_leads(run: Callable[..., None]) -> None:
     """It named the preferred leader for as long as that was up, and a client that reads many partitions of a large
     cluster never had an answer that was right for all of them."""

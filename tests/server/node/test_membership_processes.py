@@ -110,7 +110,7 @@ def equal_replicas(cluster: list[Server], group: str) -> None:
     until(lambda: None not in states() and len(set(states())) == 1, states)
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_a_node_joins_catches_up_votes_and_the_leader_can_be_removed_with_nothing_lost(tmp_path: Path) -> None:
     with servers(tmp_path, 3, *FAST) as cluster:
         create_topic(cluster, "t", 2, 3)
@@ -147,7 +147,7 @@ def test_a_node_joins_catches_up_votes_and_the_leader_can_be_removed_with_nothin
             equal_replicas(others, group)
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_a_removed_node_that_is_started_again_stays_out_and_disturbs_nobody(tmp_path: Path) -> None:
     with servers(tmp_path, 4, *FAST, *STABLE_LEADERS) as cluster:
         leader = cluster.leader("metadata")
@@ -167,7 +167,7 @@ def test_a_removed_node_that_is_started_again_stays_out_and_disturbs_nobody(tmp_
         assert (again.status_code, again.json()["code"]) == (409, "NODE_REMOVED")
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_a_node_without_its_directory_is_refused_in_place_and_replaced_by_a_new_one(tmp_path: Path) -> None:
     with servers(tmp_path, 3, *FAST) as cluster:
         create_topic(cluster, "t", 1, 3)
@@ -191,7 +191,7 @@ def test_a_node_without_its_directory_is_refused_in_place_and_replaced_by_a_new_
         assert consume(bootstrap, "t", 50) == list(range(50))
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_a_partition_moves_with_its_data_and_a_change_in_progress_blocks_another(tmp_path: Path) -> None:
     with servers(tmp_path, 4, *FAST) as cluster:
         create_topic(cluster, "t", 1, 2)
@@ -234,7 +234,7 @@ def test_a_partition_moves_with_its_data_and_a_change_in_progress_blocks_another
         equal_replicas([cluster.nodes[node] for node in (*new, old[0])], "t/0")
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_a_learner_stays_one_until_it_is_promoted(tmp_path: Path) -> None:
     with servers(tmp_path, 3, *FAST) as cluster:
         leader = cluster.leader("metadata")
@@ -259,7 +259,7 @@ def test_a_learner_stays_one_until_it_is_promoted(tmp_path: Path) -> None:
         until(lambda: state_of(leader, 4) == "voter" and voters(fourth, "kv") == [1, 2, 3, 4], cluster.describe)
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_a_joined_node_finds_the_others_again_after_a_start_without_asking_anyone(tmp_path: Path) -> None:
     with servers(tmp_path, 3, *FAST) as cluster:
         fourth = cluster.join(4)

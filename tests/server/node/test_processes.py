@@ -54,7 +54,7 @@ def consume_all(bootstrap: str, topic: str, count: int) -> list[bytes]:
     return found
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 @pytest.mark.parametrize("idempotent", [False, True])
 def test_confluent_produces_across_a_leader_kill_and_reads_everything_acknowledged(
     tmp_path: Path, idempotent: bool
@@ -94,7 +94,7 @@ def test_confluent_produces_across_a_leader_kill_and_reads_everything_acknowledg
             assert found == [b"%d" % number for number in range(300)]
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_aiokafka_produces_and_consumes_across_a_leader_kill(tmp_path: Path) -> None:
     from aiokafka import AIOKafkaConsumer, AIOKafkaProducer
     from aiokafka import TopicPartition as AioPartition
@@ -128,7 +128,7 @@ def test_aiokafka_produces_and_consumes_across_a_leader_kill(tmp_path: Path) -> 
         asyncio.run(scenario(cluster))
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_compare_and_set_with_sessions_counts_exactly_once_across_a_leader_kill(tmp_path: Path) -> None:
     """Each increment is retried, with its session, until it has an answer: the count must be the number of them."""
 
@@ -162,7 +162,7 @@ def test_compare_and_set_with_sessions_counts_exactly_once_across_a_leader_kill(
                 assert HTTP.get(f"{server.http}/api/v1/kv/count", timeout=10).content == b"60"
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_a_killed_node_comes_back_and_all_replicas_are_equal(tmp_path: Path) -> None:
     with servers(tmp_path) as cluster:
         create_topic(cluster, "t")
@@ -213,7 +213,7 @@ def talk(server: Server, data: bytes, *, half: bool = False) -> bytes:
         return answer
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_bad_kafka_frames_end_their_own_connection_and_nothing_else(tmp_path: Path) -> None:
     with servers(tmp_path, 1) as cluster:
         server = cluster.nodes[1]
@@ -237,7 +237,7 @@ def test_bad_kafka_frames_end_their_own_connection_and_nothing_else(tmp_path: Pa
         assert consume_all(cluster.bootstrap, "t", 1) == [b"still here"]
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_a_batch_with_a_wrong_checksum_is_refused_as_corrupt_and_not_appended(tmp_path: Path) -> None:
     from kafka.record.memory_records import MemoryRecordsBuilder
 
@@ -306,7 +306,7 @@ def test_a_port_in_use_is_one_clear_line_and_its_own_status(tmp_path: Path) -> N
     assert f"--kafka-addr {prefix}.1:9092 is in use" in only_line(text, "fatal")
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 @pytest.mark.parametrize("change", [("--node-id", "2"), ("--cluster-id", "other")])
 def test_a_data_directory_of_another_node_or_cluster_is_refused_and_left_alone(
     tmp_path: Path, change: tuple[str, str]
@@ -325,7 +325,7 @@ def test_a_data_directory_of_another_node_or_cluster_is_refused_and_left_alone(
         assert before == {p: p.read_bytes() for p in sorted(server.directory.rglob("*")) if p.is_file()}
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_a_data_directory_in_use_is_refused(tmp_path: Path) -> None:
     with servers(tmp_path, 1) as cluster, leased_network() as prefix:
         status, text = run_to_end(
@@ -344,7 +344,7 @@ def limited_files(size: int) -> Callable[[], None]:
     return limit
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_a_node_that_cannot_write_stops_with_its_own_status_and_the_others_go_on(tmp_path: Path) -> None:
     with servers(tmp_path) as cluster:
         create_topic(cluster, "t")
@@ -371,7 +371,7 @@ def test_a_node_that_cannot_write_stops_with_its_own_status_and_the_others_go_on
 # ---- starting and stopping -----------------------------------------------------------------------------------------
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_sigterm_hands_the_lead_over_and_exits_0(tmp_path: Path) -> None:
     with servers(tmp_path) as cluster:
         create_topic(cluster, "t", 3)
@@ -387,7 +387,7 @@ def test_sigterm_hands_the_lead_over_and_exits_0(tmp_path: Path) -> None:
         assert successor["term"] <= max(terms) + 1, (successor, terms)
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_ports_accept_connections_within_half_a_second_of_spawn(tmp_path: Path) -> None:
     """With three nodes starting at once on two cores that they have for themselves: three times the CPU time that a
     node needs until all its ports accept, shared by two.  (Wall time would measure who else uses this machine.)"""
@@ -452,14 +452,14 @@ def accepts(address: str) -> bool:
     return True
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_unsafe_switches_print_a_loud_warning(tmp_path: Path) -> None:
     with servers(tmp_path, 1, "--unsafe", "stale-reads") as cluster:
         warning: dict[str, Any] = cluster.nodes[1].events("UNSAFE")[0]
         assert (warning["level"], warning["switches"]) == ("warning", "stale-reads")
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 @pytest.mark.parametrize("switches", [(), ("ack-before-commit",), ("stale-reads",)])
 def test_planted_bugs_answer_without_a_majority_and_the_server_as_shipped_does_not(
     tmp_path: Path, switches: tuple[str, ...]
@@ -482,7 +482,7 @@ def test_planted_bugs_answer_without_a_majority_and_the_server_as_shipped_does_n
         assert (read == 200) == ("stale-reads" in switches), read
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_metrics_are_prometheus_text_with_lag_on_the_leader(tmp_path: Path) -> None:
     with servers(tmp_path) as cluster:
         create_topic(cluster, "t")

@@ -51,7 +51,7 @@ class Many:
         await eventually(lambda: self.resting() >= COUNT, lambda: (self.resting(), self.terms()))
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_idle_groups_stop_talking_and_keep_their_leaders(run_cluster: Callable[..., None]) -> None:
     async def scenario(cluster: Any) -> None:
         many = Many(cluster)
@@ -66,7 +66,7 @@ def test_idle_groups_stop_talking_and_keep_their_leaders(run_cluster: Callable[.
     run_cluster(scenario)
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_a_write_to_a_quiet_group_needs_no_election(run_cluster: Callable[..., None]) -> None:
     async def scenario(cluster: Any) -> None:
         many = Many(cluster)
@@ -85,7 +85,7 @@ def test_a_write_to_a_quiet_group_needs_no_election(run_cluster: Callable[..., N
     run_cluster(scenario)
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_the_groups_of_a_dead_quiet_leader_elect_new_ones(run_cluster: Callable[..., None]) -> None:
     async def scenario(cluster: Any) -> None:
         many = Many(cluster)
@@ -96,7 +96,7 @@ def test_the_groups_of_a_dead_quiet_leader_elect_new_ones(run_cluster: Callable[
     run_cluster(scenario)
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_a_quiet_leader_that_is_cut_off_steps_down(run_cluster: Callable[..., None]) -> None:
     async def scenario(cluster: Any) -> None:
         many = Many(cluster)
@@ -112,7 +112,7 @@ def test_a_quiet_leader_that_is_cut_off_steps_down(run_cluster: Callable[..., No
     run_cluster(scenario)
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_a_group_that_is_closed_at_its_quiet_leader_gets_another_one(run_cluster: Callable[..., None]) -> None:
     """Its host goes on beating for its other groups: it must not vouch for a leader that is gone."""
 
@@ -133,7 +133,7 @@ def test_a_group_that_is_closed_at_its_quiet_leader_gets_another_one(run_cluster
     run_cluster(scenario)
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_the_followers_of_a_resting_group_count_as_in_sync_until_their_node_is_silent(
     run_cluster: Callable[..., None],
 ) -> None:
@@ -157,7 +157,7 @@ def test_the_followers_of_a_resting_group_count_as_in_sync_until_their_node_is_s
     run_cluster(scenario)
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_groups_beyond_the_election_limit_take_turns_even_if_none_can_win(
     run_cluster: Callable[..., None],
 ) -> None:
@@ -180,7 +180,7 @@ def test_groups_beyond_the_election_limit_take_turns_even_if_none_can_win(
     run_cluster(scenario)
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 @pytest.mark.parametrize("gives_way", [True, False])
 def test_a_new_group_is_left_to_its_preferred_leader_but_not_for_ever(
     run_cluster: Callable[..., None], monkeypatch: pytest.MonkeyPatch, gives_way: bool
@@ -205,7 +205,7 @@ def test_a_new_group_is_left_to_its_preferred_leader_but_not_for_ever(
     run_cluster(scenario)
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_few_groups_never_fall_quiet(run_cluster: Callable[..., None]) -> None:
     async def scenario(cluster: Any) -> None:
         leader = await cluster.leader()

@@ -104,7 +104,7 @@ def run(tmp_path: Path) -> Any:
     return start
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_zero_copy_fetches_match_ordinary_reads_from_any_offset_on_any_replica(run: Any) -> None:
     async def scenario(cluster: NodeCluster, topic: Topic) -> None:
         await topic.write(80)
@@ -125,7 +125,7 @@ def test_zero_copy_fetches_match_ordinary_reads_from_any_offset_on_any_replica(r
     run(scenario)
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 @pytest.mark.parametrize("isolation", [0, 1], ids=["uncommitted", "committed"])
 def test_consumers_of_leader_and_followers_are_sent_the_same_bytes(run: Any, isolation: int) -> None:
     async def scenario(cluster: NodeCluster, topic: Topic) -> None:
@@ -163,7 +163,7 @@ def test_consumers_of_leader_and_followers_are_sent_the_same_bytes(run: Any, iso
     run(scenario)
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_a_node_tells_of_a_stored_record_that_has_rotted(run: Any) -> None:
     async def scenario(cluster: NodeCluster, topic: Topic) -> None:
         await topic.leader.put(encode_append(batch([b"sound" * 10_000]), record_count=1))

@@ -56,7 +56,7 @@ def test_a_change_that_is_not_completed_is_waited_for() -> None:
 NODES = st.sets(st.integers(1, 7), min_size=1, max_size=5)
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 @settings(max_examples=200, deadline=None)
 @given(NODES, NODES, NODES, NODES)
 def test_every_target_is_reached_and_voters_are_always_caught_up_learners_first(

@@ -367,7 +367,7 @@ def test_a_log_that_cannot_be_read_back_ends_the_node_and_nothing_more_leaves_it
     run_cluster(scenario)
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_a_large_state_is_written_once_for_as_much_as_it_holds_and_keeps_no_longer_log(run_cluster: Run) -> None:
     """With a snapshot for every few writes, each of them the whole state, the disk did nothing else."""
 

@@ -148,7 +148,7 @@ async def cut_beginning(cluster: NodeCluster, replicas: int) -> None:
     await cluster.until(is_cut, lambda: states(cluster))
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_records_beyond_the_retention_size_are_deleted_everywhere_and_their_space_is_freed(
     run: Callable[..., None],
 ) -> None:
@@ -174,7 +174,7 @@ def test_records_beyond_the_retention_size_are_deleted_everywhere_and_their_spac
     run(scenario)
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_records_beyond_the_retention_time_are_deleted_when_the_setting_says_so(run: Callable[..., None]) -> None:
     async def scenario(cluster: NodeCluster) -> None:
         await topic(cluster)
@@ -189,7 +189,7 @@ def test_records_beyond_the_retention_time_are_deleted_when_the_setting_says_so(
     run(scenario)
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_records_that_are_old_when_they_are_written_stay_until_the_next_check(run: Callable[..., None]) -> None:
     """A test that writes old records, with their own times, must be able to read them."""
 
@@ -211,7 +211,7 @@ def test_records_that_are_old_when_they_are_written_stay_until_the_next_check(ru
     run(scenario)
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_offsets_are_looked_up_among_what_is_kept(run: Callable[..., None]) -> None:
     async def scenario(cluster: NodeCluster) -> None:
         await topic(cluster)
@@ -228,7 +228,7 @@ def test_offsets_are_looked_up_among_what_is_kept(run: Callable[..., None]) -> N
     run(scenario)
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_no_kept_record_is_lost_while_logs_are_cut_replicas_move_and_nodes_restart(run: Callable[..., None]) -> None:
     """A replica that moves in finds the beginning of the log gone, and may be sent on by one that was sent it."""
 

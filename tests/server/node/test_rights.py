@@ -307,7 +307,7 @@ async def prepare(root: RawClient) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.full
 def test_each_request_takes_its_right_and_no_other(run: Callable[..., None]) -> None:
     async def scenario(nodes: SecureNodes) -> None:
         users = {f"may-{int(key)}": f"secret-{int(key)}" for key in CASES}

@@ -260,7 +260,7 @@ async def put(cluster: NodeCluster, number: int, key: str, value: bytes = b"v") 
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.full
 def test_a_follower_whose_disk_is_full_serves_on_and_catches_up_without_a_restart(
     run: Callable[[Scenario], None],
 ) -> None:
@@ -292,7 +292,7 @@ def test_a_follower_whose_disk_is_full_serves_on_and_catches_up_without_a_restar
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.full
 def test_a_node_without_disk_space_transfers_its_leaderships_and_does_not_take_them_back(
     run: Callable[[Scenario], None],
 ) -> None:
@@ -310,7 +310,7 @@ def test_a_node_without_disk_space_transfers_its_leaderships_and_does_not_take_t
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.full
 def test_without_room_on_a_majority_writes_are_refused_reads_and_deletions_go_on_and_all_returns(
     run: Callable[[Scenario], None],
 ) -> None:

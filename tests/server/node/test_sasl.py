@@ -63,7 +63,7 @@ def admin(nodes: SecureNodes, number: int, user: str, password: str, mechanism: 
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.full
 def test_users_that_an_admin_client_makes_log_in_at_every_node_by_every_mechanism(run: Callable[..., None]) -> None:
     async def scenario(nodes: SecureNodes) -> None:
         def made() -> None:
@@ -108,7 +108,7 @@ def test_users_that_an_admin_client_makes_log_in_at_every_node_by_every_mechanis
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.full
 def test_nothing_is_served_before_a_login_and_a_failed_one_ends_the_connection(run: Callable[..., None]) -> None:
     async def scenario(nodes: SecureNodes) -> None:
         early = await nodes.connect()
@@ -163,7 +163,7 @@ def test_old_clients_send_their_tokens_without_a_request_around_them(run: Callab
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.full
 def test_where_sessions_end_clients_log_in_again_as_the_same_user(run: Callable[..., None]) -> None:
     async def scenario(nodes: SecureNodes) -> None:
         nodes.know({ROOT[0]: ROOT[1], "alice": "secret"})
@@ -229,7 +229,7 @@ def test_a_certificate_s_owner_is_named_as_kafka_names_it() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.full
 def test_the_http_api_knows_the_same_users_and_their_rights(run: Callable[..., None]) -> None:
     async def scenario(nodes: SecureNodes) -> None:
         nodes.know({ROOT[0]: ROOT[1], "alice": "secret"})
@@ -266,7 +266,7 @@ def test_the_http_api_knows_the_same_users_and_their_rights(run: Callable[..., N
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.full
 def test_users_wait_until_every_node_knows_what_they_are(run: Callable[..., None]) -> None:
     """Node 2 greets the other one as an older release does, until it is upgraded."""
 

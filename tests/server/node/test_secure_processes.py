@@ -21,7 +21,7 @@ pytestmark = pytest.mark.slow
 DEADLINE_S = 60
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 @pytest.mark.parametrize("uvloop", ["true", "false"])
 def test_a_client_with_a_certificate_writes_over_tls_and_one_without_does_not(uvloop: str, tmp_path: Path) -> None:
     authority = trustme.CA()
@@ -48,7 +48,7 @@ def test_a_client_with_a_certificate_writes_over_tls_and_one_without_does_not(uv
             AdminClient(trusting).list_topics(timeout=2)
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 @pytest.mark.parametrize("of", ["kafka", "http"])
 def test_a_node_with_useless_certificates_ends_before_it_touches_its_directory(of: str, tmp_path: Path) -> None:
     node = ["--node-id", "1", "--data-dir", str(tmp_path / "data"), "--kafka-addr", "127.0.0.1:0"]
@@ -61,7 +61,7 @@ def test_a_node_with_useless_certificates_ends_before_it_touches_its_directory(o
     assert not (tmp_path / "data").exists()
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_over_https_a_node_joins_and_is_promoted_and_a_new_certificate_is_taken(tmp_path, monkeypatch, capsys):
     def members(server, action="list", *arguments):
         members_command(action, arguments, MembersOptions(http=server.http, json=True))

@@ -124,7 +124,7 @@ def run(tmp_path: Path) -> Callable[[Scenario], None]:
     return start
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_batches_wait_for_the_coordinator_in_their_order_and_the_end_closes_the_transaction(
     run: Callable[[Scenario], None],
 ) -> None:
@@ -142,7 +142,7 @@ def test_batches_wait_for_the_coordinator_in_their_order_and_the_end_closes_the_
     run(scenario)
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_a_batch_that_may_not_join_and_one_that_was_fenced_are_refused(run: Callable[[Scenario], None]) -> None:
     async def scenario(scene: Scene) -> None:
         for knows_abortable, error in ((False, E.INVALID_TXN_STATE), (True, E.TRANSACTION_ABORTABLE)):
@@ -164,7 +164,7 @@ def test_a_batch_that_may_not_join_and_one_that_was_fenced_are_refused(run: Call
     run(scenario)
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_a_batch_that_waits_behind_a_zombies_is_not_fenced_with_it(run: Callable[[Scenario], None]) -> None:
     async def scenario(scene: Scene) -> None:
         fenced = scene.producer
@@ -179,7 +179,7 @@ def test_a_batch_that_waits_behind_a_zombies_is_not_fenced_with_it(run: Callable
     run(scenario)
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_an_end_that_is_told_again_changes_nothing(run: Callable[[Scenario], None]) -> None:
     async def scenario(scene: Scene) -> None:
         await scene.write(0)
@@ -194,7 +194,7 @@ def test_an_end_that_is_told_again_changes_nothing(run: Callable[[Scenario], Non
     run(scenario)
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_a_transaction_whose_topic_is_deleted_ends_all_the_same(run: Callable[[Scenario], None]) -> None:
     async def scenario(scene: Scene) -> None:
         await scene.write(0)

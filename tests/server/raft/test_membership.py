@@ -145,7 +145,7 @@ def _majorities(voters: tuple[NodeId, ...]) -> list[set[NodeId]]:
     return [set(chosen) for chosen in combinations(voters, majority_size(len(voters)))]
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 @given(simple_configurations(), CHANGES, st.booleans())
 def test_no_two_quorums_of_neighbouring_configurations_are_disjoint(
     before: Configuration, changes: list[tuple[int, NodeId]], explicit_leave: bool
@@ -164,7 +164,7 @@ def test_no_two_quorums_of_neighbouring_configurations_are_disjoint(
         assert all(one & other for one in _majorities(before.voters) for other in _majorities(entered.voters))
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 @given(simple_configurations(), CHANGES, st.booleans())
 def test_encoding_and_decoding_round_trip(
     before: Configuration, changes: list[tuple[int, NodeId]], explicit_leave: bool
@@ -182,7 +182,7 @@ def test_the_unknown_configuration_is_encoded_as_well() -> None:
     assert decode_configuration(encode_configuration(unknown)) == unknown
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 @given(st.binary(max_size=60))
 def test_any_other_bytes_are_refused_in_one_way(data: bytes) -> None:
     try:

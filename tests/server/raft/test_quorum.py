@@ -20,7 +20,7 @@ def has_majority(values: list[int], at: int) -> bool:
     return sum(value >= at for value in values) * 2 > len(values)
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 @settings(deadline=None)
 @given(incoming=VALUES, outgoing=st.one_of(st.just([]), VALUES))
 def test_the_joint_index_is_the_highest_that_both_majorities_have(incoming: list[int], outgoing: list[int]) -> None:
@@ -41,7 +41,7 @@ def test_any_two_majorities_overlap(voters: set[NodeId]) -> None:
     assert len(voters) < 2 * size <= len(voters) + 2
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 @settings(deadline=None, max_examples=50)
 @given(
     incoming=VOTERS,

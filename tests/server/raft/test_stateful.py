@@ -337,7 +337,7 @@ AnyOrder.TestCase.settings = settings(
     deadline=None,
     suppress_health_check=list(HealthCheck),
 )
-test_any_order_of_events_is_safe = pytest.mark.slow(pytest.mark.sampled(AnyOrder.TestCase))
+test_any_order_of_events_is_safe = pytest.mark.slow(pytest.mark.full(AnyOrder.TestCase))
 
 
 def walk(seed: int, steps: int) -> CheckedNetwork:
@@ -419,7 +419,7 @@ def heal(network: CheckedNetwork) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.full
 @pytest.mark.parametrize("block", range(10))
 def test_a_random_walk_is_safe_and_ends_well_once_the_storm_is_over(block: int) -> None:
     for seed in range(block * 5, block * 5 + 5):

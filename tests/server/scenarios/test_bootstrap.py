@@ -49,7 +49,6 @@ def serves_everywhere(site: Site) -> None:
         assert site.get(site.nodes[0], f"at-{node}") == str(node)
 
 
-@pytest.mark.sampled
 @processes
 @pytest.mark.parametrize("source", ["flags", "environment", "toml"])
 def test_bootstrap_by_command_line_environment_or_toml(source: str, tmp_path: Path) -> None:
@@ -60,7 +59,6 @@ def test_bootstrap_by_command_line_environment_or_toml(source: str, tmp_path: Pa
         serves_everywhere(site)
 
 
-@pytest.mark.sampled
 @processes
 def test_bootstrap_of_nodes_that_are_each_told_in_another_way(tmp_path: Path) -> None:
     """Where settings come from makes no difference in a cluster, nor for a node that is restarted with others."""
@@ -73,7 +71,6 @@ def test_bootstrap_of_nodes_that_are_each_told_in_another_way(tmp_path: Path) ->
         assert site.get(1, "x") == "1"
 
 
-@pytest.mark.sampled
 @processes
 def test_bootstrap_where_a_flag_beats_the_environment_and_that_beats_the_file(tmp_path: Path) -> None:
     """A node that is told three numbers takes the flag's; it is the one that its peers hear of."""
@@ -115,7 +112,6 @@ async def test_nodes_started_in_any_order(cluster: ScenarioCluster) -> None:
     await safe(cluster)
 
 
-@pytest.mark.sampled
 @pytest.mark.environments("sim", reason="nobody waits for minutes where they are real")
 @pytest.mark.cluster(
     boot=False, timeout=1000, system="own", options={"heartbeat_ms": 3000, "election_timeout_ms": 12000}
@@ -142,7 +138,7 @@ async def test_nodes_started_minutes_apart(cluster: ScenarioCluster) -> None:
     await cluster.verify(timeout=90)
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 @pytest.mark.real
 @pytest.mark.parametrize("nodes", [pytest.param(n, marks=pytest.mark.cluster(nodes=n)) for n in (1, 2, 4, 7)])
 async def test_bootstrap_of_any_size(cluster: ScenarioCluster, nodes: int) -> None:
@@ -198,7 +194,6 @@ async def test_whole_cluster_restarted_in_another_order(cluster: ScenarioCluster
 # -- told wrongly
 
 
-@pytest.mark.sampled
 @processes
 def test_a_peer_list_with_a_wrong_address_serves_and_is_mended_by_a_restart(tmp_path: Path) -> None:
     """A node that looks for another where nobody is serves with the third; told rightly, it reaches all.
@@ -221,7 +216,6 @@ def test_a_peer_list_with_a_wrong_address_serves_and_is_mended_by_a_restart(tmp_
         serves_everywhere(site)
 
 
-@pytest.mark.sampled
 @processes
 @pytest.mark.parametrize(
     ("peers", "says"),
@@ -240,7 +234,6 @@ def test_a_peer_list_that_makes_no_sense_is_refused_with_an_example(peers: str, 
         assert not site.directory(1).exists()
 
 
-@pytest.mark.sampled
 @processes
 def test_the_same_data_directory_twice(tmp_path: Path) -> None:
     """The second process is refused, says why, and changes nothing; the first goes on serving."""
@@ -255,7 +248,6 @@ def test_the_same_data_directory_twice(tmp_path: Path) -> None:
         site.put(1, "x", "2")
 
 
-@pytest.mark.sampled
 @processes
 def test_the_data_directory_of_another_node(tmp_path: Path) -> None:
     """A node that is given its neighbour's directory is refused: its vote could be given twice."""
@@ -285,7 +277,6 @@ def ended_group(process: subprocess.Popen[str]) -> bool:
     return False
 
 
-@pytest.mark.sampled
 @processes
 @pytest.mark.parametrize(("script", "nodes"), [("three-nodes.sh", 3), ("five-nodes.sh", 5)])
 def test_scripts_for_three_and_five_nodes(script: str, nodes: int, tmp_path: Path) -> None:
@@ -317,7 +308,6 @@ def test_scripts_for_three_and_five_nodes(script: str, nodes: int, tmp_path: Pat
     assert set(PORTS) == {"raft", "kafka", "http"}
 
 
-@pytest.mark.sampled
 @processes
 def test_a_script_ends_when_a_node_cannot_start(tmp_path: Path) -> None:
     """It says which node it was, ends the others, and fails: half a cluster is not left running."""

@@ -72,7 +72,7 @@ async def test_duplicate_write_prevention_across_a_leader_change(cluster: Scenar
     await cluster.verify()
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 @pytest.mark.parametrize("loss", [pytest.param("kill", marks=pytest.mark.real), "pause", "isolate"])
 async def test_leader_failure_under_load(cluster: ScenarioCluster, loss: str) -> None:
     """Of all that was acknowledged under load nothing is lost or doubled, and the service comes back by itself."""

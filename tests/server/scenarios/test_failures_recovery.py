@@ -35,7 +35,6 @@ async def expect_everywhere(cluster: ScenarioCluster, written: dict[str, int]) -
     await cluster.verify()
 
 
-@pytest.mark.sampled
 @pytest.mark.cluster(system="own")
 async def test_snapshot_restore_after_failure(cluster: ScenarioCluster) -> None:
     """After a power failure each node begins with its snapshot and the entries behind it, and has everything."""
@@ -56,7 +55,7 @@ async def test_snapshot_restore_after_failure(cluster: ScenarioCluster) -> None:
     await expect_everywhere(cluster, written)
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 @pytest.mark.real
 @pytest.mark.cluster(system="own")
 async def test_rolling_restart_under_load(cluster: ScenarioCluster) -> None:
@@ -139,7 +138,7 @@ async def test_recovery_from_damaged_files(cluster: ScenarioCluster, kind: str) 
     await expect_everywhere(cluster, written)
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 @pytest.mark.real
 @pytest.mark.cluster(system="own")
 async def test_performance_under_failure(cluster: ScenarioCluster) -> None:

@@ -27,7 +27,7 @@ BATCH = 10  # records
 PATIENT = {"election_timeout_ms": "3000"}  # so that a late message is no reason to elect
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 @pytest.mark.real
 async def test_concurrent_consumers_half_of_them_on_followers(cluster: ScenarioCluster) -> None:
     """Ten consumers, half of them on followers, get identical data, and the followers bear their part of it.
@@ -80,7 +80,6 @@ async def test_monotonic_reads_across_replicas(cluster: ScenarioCluster) -> None
     await cluster.verify()
 
 
-@pytest.mark.sampled
 async def test_readers_that_wander_among_nodes_that_fail_see_one_log(cluster: ScenarioCluster) -> None:
     """Readers that change nodes after each answer, while nodes are killed and cut off, get every record once, in one
     order, and none that is not in the log at the end."""
@@ -247,7 +246,7 @@ async def is_named(cluster: ScenarioCluster, leader: int, node: int) -> bool:
     return (await spread(cluster, leader))[node] > 0
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 @pytest.mark.real
 @pytest.mark.cluster(system="own", options=PATIENT)
 async def test_lag_metrics_under_a_delayed_link(cluster: ScenarioCluster) -> None:

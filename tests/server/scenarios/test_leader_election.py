@@ -109,7 +109,6 @@ async def test_majority_required(cluster: ScenarioCluster) -> None:
     await safe(cluster)
 
 
-@pytest.mark.sampled
 @pytest.mark.cluster(nodes=7)
 async def test_rapid_successive_leader_failures(cluster: ScenarioCluster) -> None:
     """Three leaders die, each once it has acknowledged a write; each term is later, and the fourth has them all."""
@@ -261,7 +260,6 @@ async def test_node_with_missing_entries_is_not_elected(cluster: ScenarioCluster
     await safe(cluster)
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     "nodes", [pytest.param(nodes, marks=pytest.mark.cluster(nodes=nodes)) for nodes in (3, 4, 5, 6, 7)]
 )

@@ -43,7 +43,6 @@ def test_every_entry_names_a_scenario_and_a_mutant() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
 @pytest.mark.timeout(DEADLINE_S + 20)
 @pytest.mark.parametrize("entry", SAMPLE, ids=lambda entry: f"{entry['mutant']}-{entry['suite']}")
 def test_scenario_fails_on_its_mutant(entry: dict[str, Any], tmp_path: Path) -> None:

@@ -200,7 +200,6 @@ async def test_node_that_does_not_lead_names_the_leader(cluster: ScenarioCluster
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
 def test_node_of_another_cluster_is_refused(tmp_path: Path) -> None:
     """A node that was told another cluster's name gets nothing from these, says so, and takes no part in any vote."""
     with serving(tmp_path, 3) as site:
@@ -220,7 +219,6 @@ def test_node_of_another_cluster_is_refused(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
 def test_bytes_that_are_no_messages_close_their_own_connection_alone(tmp_path: Path) -> None:
     """Junk, a frame that claims gigabytes, and a caller that says nothing leave a serving cluster in its term."""
     with serving(tmp_path, 3) as site:
@@ -279,7 +277,7 @@ async def loses_and_regains_a_leader(cluster: ScenarioCluster) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.full
 @LOCAL
 @pytest.mark.real
 @pytest.mark.cluster(system="own", options={"transport": "grpc"}, timeout=120)
@@ -314,7 +312,6 @@ def on_processes(body: Callable[[ScenarioCluster], Coroutine[Any, Any, None]], *
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
 @pytest.mark.parametrize("transport", ["framed", "grpc"])
 def test_mutual_tls_cluster_loses_and_regains_a_leader(transport: str, tmp_path: Path) -> None:
     """The same once more, with every node showing a certificate of the cluster's authority."""
@@ -323,7 +320,6 @@ def test_mutual_tls_cluster_loses_and_regains_a_leader(transport: str, tmp_path:
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
 @pytest.mark.parametrize("transport", ["framed", "grpc"])
 def test_node_with_a_stranger_s_certificate_stays_outside(transport: str, tmp_path: Path) -> None:
     """A node whose certificate is of another authority reaches nobody and elects nobody; with a right one it joins."""
@@ -352,7 +348,6 @@ def test_node_with_a_stranger_s_certificate_stays_outside(transport: str, tmp_pa
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
 def test_nodes_of_two_transports_do_not_meet_and_say_why(tmp_path: Path) -> None:
     """Two framed nodes go on; one that speaks gRPC stays outside, and names the setting to look at."""
     with serving(tmp_path, 3) as site:

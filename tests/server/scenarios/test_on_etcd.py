@@ -55,9 +55,7 @@ def test_what_is_tried_is_known_to_pass() -> None:
 @pytest.mark.slow
 @pytest.mark.external
 @pytest.mark.timeout(DEADLINE_S + 10)
-@pytest.mark.parametrize(
-    "suite", [name if name == "replication" else pytest.param(name, marks=pytest.mark.nightly) for name in SCENARIOS]
-)
+@pytest.mark.parametrize("suite", SCENARIOS)
 def test_etcd_passes(suite: str, tmp_path: Path) -> None:
     binary = find_binary(KNOWN["version"])
     if binary is None:

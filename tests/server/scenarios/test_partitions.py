@@ -118,7 +118,6 @@ async def test_symmetric_split_of_an_even_cluster(cluster: ScenarioCluster) -> N
     await safe(cluster)
 
 
-@pytest.mark.sampled
 @pytest.mark.cluster(nodes=5)
 async def test_cascading_partitions(cluster: ScenarioCluster) -> None:
     """One leader after the other is cut off: five nodes bear it twice, stop at the third, and go on as nodes return."""
@@ -256,7 +255,6 @@ async def test_partition_and_crash_at_once(cluster: ScenarioCluster) -> None:
     await safe(cluster)
 
 
-@pytest.mark.sampled
 @pytest.mark.cluster(nodes=5)
 async def test_partial_partition_of_clients(cluster: ScenarioCluster) -> None:
     """Clients that reach only the smaller side are not served; those at any node of the larger one are, and a client
@@ -276,7 +274,6 @@ async def test_partial_partition_of_clients(cluster: ScenarioCluster) -> None:
     await safe(cluster)
 
 
-@pytest.mark.sampled
 async def test_random_restarts_under_latency(cluster: ScenarioCluster) -> None:
     """On slow links nodes restart at random under load: nothing acknowledged is lost, and all agree in the end."""
     rng = cluster.rng.child("restarts")

@@ -89,7 +89,6 @@ KAFKA_LOAD: dict[str, Callable[[], bool | Workload]] = {
     sorted(kind for kind, fault in FAULTS.items() if fault.needs in ("", "links", "messages")),
 )
 @pytest.mark.cluster(nodes=4, system="own")
-@pytest.mark.variant
 async def test_each_kind_of_fault_under_load(cluster: ScenarioCluster, kind: str) -> None:
     """Strikes of one kind, at targets of the seed's: they bite, and cost the clients no acknowledged operation."""
     plan = plan_for(cluster, kind, seconds_for_one(kind))
@@ -196,7 +195,6 @@ async def test_random_kills_leave_it_alive_as_long_as_a_majority_is(cluster: Sce
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
 def test_seatrial_run_with_all_faults(tmp_path: Path) -> None:
     """`seatrial run --faults all`: chaos with every kind of fault that the simulator has, and no checker objects."""
     out, nodes = tmp_path / "run", 5

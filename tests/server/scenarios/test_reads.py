@@ -303,7 +303,6 @@ async def reads_by_lease_until(cluster: ScenarioCluster, leader: int, over: asyn
     return answered
 
 
-@pytest.mark.sampled
 @BY_LEASE
 async def test_a_lease_ends_before_another_leader_can_write(cluster: ScenarioCluster) -> None:
     """A leader that is cut off goes on answering from its lease, and has stopped before anybody else's write is

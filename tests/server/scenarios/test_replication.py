@@ -45,7 +45,7 @@ async def _reads(cluster: ScenarioCluster, node: int, expected: list[tuple[int, 
     return len(found) == len(expected)
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 @pytest.mark.real
 async def test_data_replication_of_many_keys(cluster: ScenarioCluster) -> None:
     """Many keys, written through every node in turn, are all in every node's own copy."""
@@ -75,7 +75,7 @@ async def test_follower_restart(cluster: ScenarioCluster) -> None:
     await cluster.verify()
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 @pytest.mark.real
 async def test_catch_up_after_being_offline(cluster: ScenarioCluster) -> None:
     """A node that was killed and missed many writes, some of them twice, has the last of each after it is back."""
@@ -108,7 +108,7 @@ async def test_consistency_on_all_nodes(cluster: ScenarioCluster) -> None:
     await cluster.verify()
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 @pytest.mark.parametrize("megabytes", [1, 4, pytest.param(16, marks=pytest.mark.real)])
 @pytest.mark.cluster(system="own", options={"max_message_bytes": 17 * MEGABYTE})
 async def test_large_messages(cluster: ScenarioCluster, megabytes: int) -> None:
@@ -141,7 +141,7 @@ async def test_a_message_over_the_limit_is_refused_clearly(cluster: ScenarioClus
     await cluster.verify()
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 @pytest.mark.real
 @pytest.mark.cluster(system="own")
 async def test_large_values(cluster: ScenarioCluster) -> None:

@@ -150,7 +150,7 @@ COMMANDS = st.one_of(
 )
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 @settings(max_examples=60, deadline=None)
 @given(commands=st.lists(COMMANDS | st.none(), max_size=25), cut=st.integers(0, 25))
 def test_a_snapshot_in_the_middle_changes_nothing(commands: list[Command | None], cut: int) -> None:

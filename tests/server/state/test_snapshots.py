@@ -100,7 +100,7 @@ def as_entries(steps: list[tuple[bool, bytes]]) -> list[Entry]:
     return entries
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 @pytest.mark.parametrize("name", MACHINES)
 @settings(max_examples=20, deadline=None)
 @given(data=st.data())
@@ -124,7 +124,7 @@ def test_a_snapshot_in_between_makes_no_difference(name: str, data: st.DataObjec
     assert restored.applied_index == straight.applied_index == len(entries)
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 @settings(max_examples=60, deadline=None)
 @given(data=st.data())
 def test_a_partition_that_gets_the_kept_entries_alone_comes_to_the_same_state_at_every_one_of_them(

@@ -173,7 +173,7 @@ def all_damages(built: Built, kind: str) -> Iterator[tuple[str, Any, Place | Non
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.full
 @pytest.mark.parametrize("kind", ["cut", "flip", "tear", "scramble"])
 @pytest.mark.parametrize("segment_bytes", [100_000, 600, 1])
 def test_data_that_the_watermark_shows_as_durable_is_never_truncated(kit: Any, kind: str, segment_bytes: int) -> None:
@@ -183,7 +183,7 @@ def test_data_that_the_watermark_shows_as_durable_is_never_truncated(kit: Any, k
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.full
 @pytest.mark.parametrize("kind", ["flip", "tear", "scramble"])
 @pytest.mark.parametrize("segment_bytes", [100_000, 600, 1])
 def test_a_later_batch_proves_an_earlier_one_durable(kit: Any, kind: str, segment_bytes: int) -> None:
@@ -213,7 +213,7 @@ def proven_behind(built: Built, place: Place) -> bool:
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.full
 @pytest.mark.parametrize("segment_bytes", [100_000, 600, 1])
 def test_a_lost_tail_without_its_watermark_leaves_a_prefix(kit: Any, segment_bytes: int) -> None:
     """The tail of the last segment and the watermark are gone: nothing is left to tell, but no entry is wrong."""
@@ -420,7 +420,7 @@ def prefix(states: list[tuple[list[Entry], int]], number: int, found: list[Entry
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.full
 def test_acknowledged_saves_survive_any_power_cut(kit: Any) -> None:
     outcomes = []
     for seed in range(300):
@@ -430,7 +430,7 @@ def test_acknowledged_saves_survive_any_power_cut(kit: Any) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.full
 def test_acknowledged_saves_survive_a_kill(kit: Any) -> None:
     for seed in range(300, 400):
         kit.fatal.clear()

@@ -101,7 +101,7 @@ def test_installing_a_snapshot_that_the_log_contains(kit: Any) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.full
 def test_making_a_snapshot_and_compacting_behind_it(kit: Any) -> None:
     async def life(group: Any, done: list[str]) -> None:
         for index in (3, 9, 12):

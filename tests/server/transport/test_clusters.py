@@ -102,7 +102,7 @@ async def survives_a_leader_kill(cluster: Cluster) -> None:
     assert await asyncio.to_thread(consume, bootstrap(), 4) == [b"1", b"2", b"3", b"4"]
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 @pytest.mark.parametrize("options", ["grpc", "framed with TLS", "grpc with TLS"])
 def test_three_processes_serve_and_survive_a_leader_kill(options: str, authority: trustme.CA, tmp_path: Path) -> None:
     transport, _, tls = options.partition(" with ")
@@ -120,7 +120,7 @@ def test_three_processes_serve_and_survive_a_leader_kill(options: str, authority
     asyncio.run(run())
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 @pytest.mark.parametrize("transport", ["framed", "grpc"])
 def test_a_cut_link_of_one_direction_is_one_on_each_transport(transport: str) -> None:
     """A leader whose words do not get out, though it hears the others, is replaced; it follows after the heal."""
@@ -146,7 +146,7 @@ def serve(tmp_path: Path, *options: str) -> tuple[int, str]:
     return ended.returncode, ended.stderr
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_a_node_with_bad_tls_files_refuses_to_start_and_leaves_nothing_behind(
     authority: trustme.CA, tmp_path: Path
 ) -> None:

@@ -114,7 +114,7 @@ def test_every_message_class_has_a_frame() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.full
 @given(group=number, message=any_message)
 @settings(max_examples=400, deadline=None)
 def test_a_message_comes_back_as_it_went(group: int, message: Any) -> None:
@@ -124,7 +124,7 @@ def test_a_message_comes_back_as_it_went(group: int, message: Any) -> None:
     assert seen(back[1]) == seen(message)
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 @given(beats=st.lists(st.tuples(number, number, number, number), max_size=20))
 def test_heartbeats_of_many_groups_share_a_frame(beats: list[tuple[int, ...]]) -> None:
     buffers: list[Buffer] = []
@@ -135,7 +135,7 @@ def test_heartbeats_of_many_groups_share_a_frame(beats: list[tuple[int, ...]]) -
     assert [(g, m.term, m.leader_commit, m.read_round) for g, m in back] == beats  # type: ignore[union-attr]
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 @given(answers=st.lists(st.tuples(number, number, number), max_size=20))
 def test_heartbeat_responses_of_many_groups_share_a_frame(answers: list[tuple[int, ...]]) -> None:
     buffers: list[Buffer] = []
@@ -153,7 +153,7 @@ def decodes_or_refuses(kind: int, body: bytes) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.full
 @given(kind=st.one_of(st.integers(0, 255), st.sampled_from(sorted(_DECODERS))), body=st.binary(max_size=300))
 @settings(max_examples=500, deadline=None)
 def test_garbage_is_refused_and_nothing_else_happens(kind: int, body: bytes) -> None:
@@ -161,7 +161,7 @@ def test_garbage_is_refused_and_nothing_else_happens(kind: int, body: bytes) -> 
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.full
 @given(message=any_message, at=st.integers(0, 400), flip=st.integers(1, 255), cut=st.booleans())
 @settings(max_examples=500, deadline=None)
 def test_a_damaged_message_is_refused_or_is_another_message(message: Any, at: int, flip: int, cut: bool) -> None:

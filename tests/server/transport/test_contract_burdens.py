@@ -20,7 +20,7 @@ from seatrial.server.transport.service import RaftService
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.full
 def test_a_frame_that_does_not_come_to_its_end_costs_its_connection_and_no_other(nodes: Any) -> None:
     async def scenario() -> None:
         first, second = await nodes.pair(frame_s_max=0.3)
@@ -39,7 +39,7 @@ def test_a_frame_that_does_not_come_to_its_end_costs_its_connection_and_no_other
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.full
 def test_strangers_have_room_for_each_other_alone_and_never_push_a_peer_out(nodes: Any) -> None:
     async def scenario() -> None:
         first, second = await nodes.pair(connections_max=4, dead_after_s=30.0)

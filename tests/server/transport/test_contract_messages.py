@@ -65,7 +65,7 @@ def test_snapshots_go_by_a_connection_of_their_own(nodes: Any) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.full
 def test_a_snapshot_stream_does_not_hold_up_heartbeats(nodes: Any) -> None:
     """Heartbeats overtake snapshot chunks that were queued before them, which one shared connection cannot do."""
 
@@ -118,7 +118,7 @@ def test_filters_of_both_sides_act_on_one_message(nodes: Any) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.full
 def test_a_busy_connection_that_gets_through_is_never_given_up(nodes: Any) -> None:
     async def scenario() -> None:
         first, _ = await nodes.pair(dead_after_s=1)

@@ -119,7 +119,7 @@ def nothing_leaves(node: Any) -> Callable[[], bool]:
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.full
 def test_unreachable_peer_that_accepts_and_reads_nothing_costs_bounded_memory(plain_nodes: Any) -> None:
     async def scenario() -> None:
         nodes = plain_nodes
@@ -154,7 +154,7 @@ def test_unreachable_peer_that_accepts_and_reads_nothing_costs_bounded_memory(pl
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.full
 def test_a_peer_that_takes_no_bytes_is_given_up_and_dialled_again(plain_nodes: Any) -> None:
     async def scenario() -> None:
         nodes = plain_nodes

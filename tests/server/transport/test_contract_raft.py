@@ -147,7 +147,7 @@ def test_propose_on_a_non_leader_fails_with_not_leader_that_names_the_leader(nod
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.full
 def test_three_nodes_over_real_sockets_elect_and_replicate(nodes: Nodes) -> None:
     async def scenario() -> None:
         cluster = RaftNodes(nodes)
@@ -166,7 +166,7 @@ def test_three_nodes_over_real_sockets_elect_and_replicate(nodes: Nodes) -> None
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.full
 def test_two_of_three_nodes_over_real_sockets_elect_again_when_the_leader_is_gone(nodes: Nodes) -> None:
     async def scenario() -> None:
         cluster = RaftNodes(nodes)

@@ -20,7 +20,7 @@ class Refusals(list[tuple[int, Rejected]]):
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.full
 def test_a_removed_node_is_disconnected_and_rejected_when_it_reconnects(nodes: Any) -> None:
     async def scenario() -> None:
         told = Refusals()
@@ -41,7 +41,7 @@ def test_a_removed_node_is_disconnected_and_rejected_when_it_reconnects(nodes: A
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.full
 def test_a_node_that_comes_with_another_directory_is_refused_and_with_its_own_accepted(nodes: Any) -> None:
     async def scenario() -> None:
         told = Refusals()

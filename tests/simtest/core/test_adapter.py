@@ -40,7 +40,7 @@ def case(seed: int) -> Case:
     )
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_another_core_lives_through_power_cuts_and_serves() -> None:
     for seed in range(3):
         outcome = run_case(case(seed), make_core=making(answers_early=False))

@@ -84,7 +84,7 @@ def test_a_failing_read_ends_a_leader_that_helps_a_node_catch_up() -> None:
     assert survived(case_with(lag, behind, fault("io-error", mode="read", nodes=(1, 2))))["io-error"] == (1, 1)
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 @pytest.mark.parametrize("change", MEMBERSHIP_CHANGES)
 def test_every_change_of_members_is_carried_out(change: str) -> None:
     nodes = {"replace": (1, 4), "remove": (1,), "promote": (4,)}.get(change, (4,))
@@ -140,7 +140,7 @@ def test_a_case_of_another_level_is_refused() -> None:
         run_case(Case(level="full", seed=1))
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_a_commit_that_its_leader_did_not_outlive_is_a_commit() -> None:
     """A false alarm, found by a swarm: the leader sent its commit index, and crashed before it was looked at."""
     crashes = tuple(

@@ -20,7 +20,7 @@ print([run_case(draw_case(seed, "core")).digest for seed in (1, 2)])
 """
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_fresh_processes_with_other_environments_give_the_same_digests() -> None:
     printed = set()
     for hash_seed in ("0", "1", "random"):
@@ -54,7 +54,7 @@ def test_a_violation_and_its_digest_come_again() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.full
 @pytest.mark.parametrize("first", range(0, 150, 50))
 def test_correct_code_is_valid_on_every_seed(first: int) -> None:
     for seed in range(first, first + 50):

@@ -12,7 +12,7 @@ SEEDS = range(8)
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.full
 def test_the_last_record_of_each_key_stays_while_leaders_are_cut_off_killed_paused_and_handed_over() -> None:
     """That it would be noticed is shown by the mutants of compaction, which are hunted in the same cases."""
     ran = list(outcomes([compactions(seed, "full") for seed in SEEDS], "full", run_quietly, jobs=1))

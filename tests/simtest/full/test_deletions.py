@@ -12,7 +12,7 @@ SEEDS = range(4)
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.full
 def test_nothing_that_is_kept_is_lost_where_records_are_deleted_between_power_cuts() -> None:
     """And no log starts again where it had been deleted; that this would be noticed is shown by the mutants."""
     ran = list(outcomes([deletions(seed, "full") for seed in SEEDS], "full", run_quietly, jobs=1))

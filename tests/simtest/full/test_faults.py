@@ -79,7 +79,7 @@ def members(fault: MakeFault) -> list[FaultSpec]:
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.full
 @pytest.mark.parametrize(
     ("plan", "seconds", "spares"),
     [
@@ -118,7 +118,7 @@ DAMAGE: dict[str, dict[str, Any]] = {
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.full
 @pytest.mark.parametrize("kind", DAMAGE)
 def test_damage_to_one_node_of_three_breaks_no_promise(kind: str, make_case: MakeCase, make_fault: MakeFault) -> None:
     faults = [
@@ -137,7 +137,7 @@ def test_every_kind_of_this_level_is_tried_here(make_fault: MakeFault) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.full
 def test_damage_beyond_the_budget_is_told(make_case: MakeCase, make_fault: MakeFault) -> None:
     """Two of three nodes lose their disks: no protocol survives that, and the run must say so."""
     faults = [make_fault("wipe", 1.2, 0.2, nodes=(1, 2))]
@@ -146,7 +146,7 @@ def test_damage_beyond_the_budget_is_told(make_case: MakeCase, make_fault: MakeF
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.full
 def test_a_message_filter_is_attached_to_nodes_that_start_while_it_lasts(
     make_case: MakeCase, make_fault: MakeFault
 ) -> None:

@@ -16,7 +16,7 @@ MOVED = "a coordinator ended with its lead"
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.full
 @pytest.mark.parametrize("draw", [group_hand_overs, consumer_hand_overs])
 def test_no_commit_is_lost_when_coordinators_are_cut_off_killed_paused_and_handed_over(
     draw: Callable[[int, Level], Case],

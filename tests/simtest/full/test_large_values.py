@@ -12,7 +12,7 @@ SEEDS = range(6)
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.full
 def test_large_values_and_records_are_kept_whole_under_faults() -> None:
     """And every node takes one in the end; that this would be noticed is shown by a mutant of the HTTP listener."""
     ran = list(outcomes([large_values(seed, "full") for seed in SEEDS], "full", run_quietly, jobs=1))

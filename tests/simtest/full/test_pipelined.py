@@ -37,7 +37,7 @@ def test_offsets_that_go_back_are_out_of_order() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.full
 def test_more_than_a_leader_takes_at_once_is_written_in_its_order() -> None:
     waited = 0
     for case, outcome in outcomes([full_windows(seed, "full") for seed in range(3)], "full", run_quietly, jobs=1):

@@ -28,7 +28,7 @@ def digest(case: Case) -> tuple[str, int]:
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.full
 def test_a_case_gives_the_same_trace_in_every_process_with_the_trace_on_or_off(
     make_case: MakeCase, make_fault: MakeFault
 ) -> None:
@@ -50,7 +50,7 @@ def test_a_case_gives_the_same_trace_in_every_process_with_the_trace_on_or_off(
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.full
 @pytest.mark.parametrize("seed", [3, 146, 166])
 def test_a_swarm_of_faults_breaks_no_promise(seed: int) -> None:
     """Each of these once found something: a term that was never durable, replicas that only fragile nodes had."""
@@ -63,7 +63,7 @@ def test_a_swarm_of_faults_breaks_no_promise(seed: int) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.full
 def test_an_acknowledgement_before_the_commit_is_found(make_case: MakeCase, make_fault: MakeFault) -> None:
     """Leaders that are cut off, then crash, take with them what they alone had acknowledged."""
     faults = []
@@ -80,7 +80,7 @@ def test_an_acknowledgement_before_the_commit_is_found(make_case: MakeCase, make
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.full
 def test_a_stale_read_is_found(make_case: MakeCase, make_fault: MakeFault) -> None:
     """Each node in turn is cut off, so that the leader is; it answers with what it knew."""
     faults = []
@@ -94,7 +94,7 @@ def test_a_stale_read_is_found(make_case: MakeCase, make_fault: MakeFault) -> No
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.full
 def test_a_vote_given_twice_is_found_and_the_run_can_end_there(make_case: MakeCase, make_fault: MakeFault) -> None:
     """The switch also lets the election timers coincide; crashes of all make for many elections."""
     faults = [make_fault("crash", 0.6 + 0.7 * place, 0.1, nodes=(1, 2, 3), mode="kill") for place in range(4)]
@@ -111,7 +111,7 @@ def test_a_vote_given_twice_is_found_and_the_run_can_end_there(make_case: MakeCa
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.full
 def test_first_violations_of_cases_that_run_together_come_in_the_order_of_the_cases(make_case: MakeCase) -> None:
     fine, far = make_case(seconds=0.3), make_case(seconds=0.3, network=Network(delay_us=(2_000_000, 2_000_001)))
     with single_runner("full") as runner:
@@ -121,7 +121,7 @@ def test_first_violations_of_cases_that_run_together_come_in_the_order_of_the_ca
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.full
 def test_a_cluster_in_which_no_producer_can_start_has_not_recovered(make_case: MakeCase, monkeypatch) -> None:
     async def refuse(producer):
         raise KafkaError("no producer id")
@@ -132,7 +132,7 @@ def test_a_cluster_in_which_no_producer_can_start_has_not_recovered(make_case: M
     assert "did not get an append to t0/0" in violation.message
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_a_case_of_another_level_is_refused() -> None:
     with pytest.raises(ValueError, match="is for the core level"):
         run_case(Case(level="core", seed=1))

@@ -66,6 +66,6 @@ def test_a_transaction_hangs_when_its_coordinator_is_done_without_a_marker(logs:
     assert logs.decide(S.COMMITTED) == ["hanging-transaction"]
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_a_transaction_hangs_when_no_coordinator_knows_it(logs: Logs) -> None:
     assert logs.write() == ["hanging-transaction"]

@@ -16,7 +16,7 @@ MARKS = {
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.full
 def test_each_input_has_its_effect_once_when_coordinators_are_cut_off_killed_paused_and_handed_over() -> None:
     """And no transaction is torn, and nothing that was aborted is read; see `checkers.exactly_once`.
 
@@ -29,7 +29,7 @@ def test_each_input_has_its_effect_once_when_coordinators_are_cut_off_killed_pau
     assert {mark for _, outcome in ran for mark in outcome.marks} >= MARKS
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_a_swarm_has_transactions_in_some_cases() -> None:
     loads = [draw_case(seed, "full").load for seed in range(200)]
     assert 8 <= sum(load.transformers > 0 for load in loads) <= 40

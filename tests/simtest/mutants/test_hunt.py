@@ -29,7 +29,7 @@ def hunting_process(*arguments: str) -> dict[str, object]:
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.full
 @pytest.mark.timeout(1200)
 @BY_NAME
 def test_a_mutant_is_found_on_its_recorded_case(path: Path) -> None:
@@ -41,7 +41,7 @@ def test_a_mutant_is_found_on_its_recorded_case(path: Path) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.full
 @BY_NAME
 def test_the_untouched_code_is_valid_on_the_recorded_case(path: Path) -> None:
     result = hunting_process(path.stem, "--case", str(path), "--untouched")
@@ -49,7 +49,7 @@ def test_the_untouched_code_is_valid_on_the_recorded_case(path: Path) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.full
 def test_a_hunt_draws_seeds_until_a_mutant_is_found_and_then_tries_the_untouched_code() -> None:
     told: list[MutantResult] = []
     results = hunt_mutants(["change-before-own-commit", "vote-before-save"], seeds_max=30, jobs=2, progress=told.append)
@@ -62,7 +62,7 @@ def test_a_hunt_draws_seeds_until_a_mutant_is_found_and_then_tries_the_untouched
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.full
 def test_a_case_that_does_not_lead_to_the_bug_finds_nothing(tmp_path: Path) -> None:
     quiet = tmp_path / "quiet.toml"
     quiet.write_text(Case(level="core", seed=1, duration_us=1_000_000).to_toml())
@@ -74,7 +74,7 @@ def test_a_case_that_does_not_lead_to_the_bug_finds_nothing(tmp_path: Path) -> N
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.full
 def test_without_the_bug_nothing_is_found_where_the_bug_was() -> None:
     path = next(path for path in CASES if path.stem == "commit-older-terms")
     assert not hunting_process(path.stem, "--case", str(path), "--untouched")["found"]

@@ -37,14 +37,14 @@ def run(program: str) -> subprocess.CompletedProcess[str]:
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.full
 def test_planted_bug_is_in_what_is_imported_afterwards() -> None:
     done = run(PROGRAM.format(module=MAJORITY.module, before=MAJORITY.before, after=MAJORITY.after))
     assert done.stdout == "3 1 SourceFileLoader Case\n", done.stderr
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.full
 def test_bytecode_of_a_planted_bug_is_not_kept() -> None:
     run(PROGRAM.format(module=MAJORITY.module, before=MAJORITY.before, after=MAJORITY.after))
     done = run("from seatrial.server.raft.quorum import majority_size; print(majority_size(5))")
@@ -52,7 +52,7 @@ def test_bytecode_of_a_planted_bug_is_not_kept() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.full
 def test_planting_what_does_not_fit_is_refused_in_the_process_itself() -> None:
     done = run(PROGRAM.format(module=MAJORITY.module, before="no such text", after=""))
     assert done.returncode != 0

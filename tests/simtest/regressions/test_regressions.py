@@ -17,7 +17,7 @@ FILES = sorted(Path(__file__).parent.glob("*.toml"))
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.full
 @pytest.mark.parametrize("path", FILES, ids=lambda path: path.stem)
 def test_a_bug_that_was_found_once_does_not_come_back(path: Path) -> None:
     case = Case.load_file(path)

@@ -86,7 +86,7 @@ def seatrial(build, tmp_path):
     ("bug", "anomalies"),
     [
         pytest.param("none", set()),
-        pytest.param("command", {"command-failed", "assertion-failed"}, marks=pytest.mark.nightly),
+        ("command", {"command-failed", "assertion-failed"}),
     ],
 )
 def test_a_template_is_the_workload(bug, anomalies, seatrial, tmp_path):

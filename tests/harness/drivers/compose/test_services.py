@@ -189,7 +189,6 @@ def test_an_image_of_another_architecture_is_refused(build):
         fetch(f"docker-archive:{build('app', architecture='s390x')}")
 
 
-@pytest.mark.nightly
 def test_an_application_on_the_host_is_explored_on_the_databases_of_a_project(build, compose, tmp_path):
     pytest.importorskip("psycopg")
     pytest.importorskip("redis")

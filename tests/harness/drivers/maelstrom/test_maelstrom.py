@@ -26,20 +26,19 @@ from seatrial.lifetimes import cancellation
 from seatrial.scenario import CheckFailed
 
 NODE = Path(__file__).with_name("maelstrom_node.py")
-NIGHTLY, FULL = pytest.mark.nightly, pytest.mark.full
 BUGS = [
-    pytest.param("echo", "truncates", "wrong-echo", marks=NIGHTLY),
-    pytest.param("unique-ids", "counts", "duplicated", marks=NIGHTLY),
-    pytest.param("broadcast", "no-retry", "lost", marks=FULL),
-    pytest.param("g-set", "no-retry", "lost", marks=NIGHTLY),
-    pytest.param("g-counter", "no-retry", "out-of-bounds", marks=NIGHTLY),
-    pytest.param("pn-counter", "no-retry", "out-of-bounds", marks=NIGHTLY),
-    pytest.param("kafka", "commits-ahead", "uncommitted-offset", marks=NIGHTLY),
-    pytest.param("kafka", "local", "lost-write", marks=NIGHTLY),
-    pytest.param("lin-kv", "local", "nonlinearizable", marks=NIGHTLY),
-    pytest.param("lin-kv", "lww-kv", "nonlinearizable", marks=NIGHTLY),
-    pytest.param("txn-list-append", "local", "incompatible-order", marks=NIGHTLY),
-    pytest.param("txn-rw-register", "local", "G", marks=FULL),
+    ("echo", "truncates", "wrong-echo"),
+    ("unique-ids", "counts", "duplicated"),
+    ("broadcast", "no-retry", "lost"),
+    ("g-set", "no-retry", "lost"),
+    ("g-counter", "no-retry", "out-of-bounds"),
+    ("pn-counter", "no-retry", "out-of-bounds"),
+    ("kafka", "commits-ahead", "uncommitted-offset"),
+    ("kafka", "local", "lost-write"),
+    ("lin-kv", "local", "nonlinearizable"),
+    ("lin-kv", "lww-kv", "nonlinearizable"),
+    ("txn-list-append", "local", "incompatible-order"),
+    ("txn-rw-register", "local", "G"),
 ]
 
 
@@ -68,6 +67,7 @@ def run(workload, bug="", fault=partition, **settings):
     return cancellation.run(body())
 
 
+@pytest.mark.full
 @pytest.mark.parametrize(("workload", "bug", "anomaly"), BUGS)
 def test_a_correct_node_passes_and_a_planted_bug_is_found(workload, bug, anomaly, monkeypatch):
     run(workload)
@@ -77,7 +77,7 @@ def test_a_correct_node_passes_and_a_planted_bug_is_found(workload, bug, anomaly
     assert any(one.name.startswith(anomaly) for verdict in failed.value.verdicts for one in verdict.anomalies)
 
 
-@pytest.mark.nightly
+@pytest.mark.full
 def test_ids_from_the_timestamp_oracle_are_unique():
     run("unique-ids", "lin-tso")
 
@@ -90,7 +90,7 @@ def test_a_run_reports_its_messages_per_operation(tmp_path):
     assert "2 messages per operation" in done.stdout, done.stdout + done.stderr
 
 
-@pytest.mark.nightly
+@pytest.mark.full
 def test_a_power_failure_loses_only_what_was_not_synced(monkeypatch):
     async def blackout(cluster, traffic):
         if reason := cluster.unsupported_reason("power"):

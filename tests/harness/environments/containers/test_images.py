@@ -137,7 +137,6 @@ def test_a_power_failure_loses_what_redis_in_an_image_did_not_sync(appendfsync, 
 
 
 @real
-@pytest.mark.nightly
 @pytest.mark.parametrize(("appendfsync", "validity"), [("no", "INVALID"), ("always", "VALID")])
 def test_redis_in_an_image_is_explored(appendfsync, validity, build, tmp_path):
     system = redis_system(build, tmp_path, appendfsync)
@@ -148,7 +147,6 @@ def test_redis_in_an_image_is_explored(appendfsync, validity, build, tmp_path):
 
 
 @real
-@pytest.mark.nightly
 def test_postgres_starts_although_its_entrypoint_switches_user(build, tmp_path):
     if not (found := sorted(Path("/usr/lib/postgresql").glob("*/bin/initdb"))):
         pytest.skip("Debian's PostgreSQL is not installed")

@@ -49,7 +49,7 @@ def on_linux(directory, *arguments):
 
 @pytest.mark.skipif(not shutil.which("unshare"), reason="unshare is not installed")
 @pytest.mark.skipif(not Path("/proc/net/if_inet6").exists(), reason="this kernel has no IPv6")
-@pytest.mark.parametrize("count", [15, pytest.param(1000, marks=[pytest.mark.nightly, pytest.mark.timeout(900)])])
+@pytest.mark.parametrize("count", [15, pytest.param(1000, marks=pytest.mark.timeout(900))])
 @pytest.mark.parametrize("topic", TOPICS)
 def test_generated_calls_have_the_same_results(topic, count, engine, tmp_path):
     program = [PROGRAMS / "generated_calls.py", topic]
@@ -65,7 +65,6 @@ def test_tcp_gives_up_when_its_options_say_so(case, engine):
     assert under_engine(engine, PROGRAMS / "cut_connections.py", case)[1].strip() == CUT_CONNECTIONS[case]
 
 
-@pytest.mark.nightly
 @pytest.mark.parametrize("case", [case for case in CUT_CONNECTIONS if case != "all_retries"])
 def test_linux_gives_up_with_the_same_results(case):
     output = subprocess.check_output([*PYTHON, PROGRAMS / "cut_connections.py", case], text=True, timeout=120)

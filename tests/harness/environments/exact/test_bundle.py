@@ -109,7 +109,7 @@ def replayed(run):
 @pytest.mark.full
 @pytest.mark.usefixtures("engine")
 class TestUnderTheEngine:
-    @pytest.mark.parametrize("seed", [0, 1, *(pytest.param(n, marks=pytest.mark.nightly) for n in range(2, 20))])
+    @pytest.mark.parametrize("seed", range(20))
     def test_any_use_of_files_repeats_after_they_are_deleted(self, seed, tmp_path):
         rng, files = random.Random(seed), tmp_path / "files"
         paths = random_tree(files, rng)

@@ -65,7 +65,6 @@ def test_a_stripped_go_program_has_lines_too(as_node, stripped_go, tmp_path):
 
 
 @pytest.mark.external
-@pytest.mark.nightly
 @needs_go
 @pytest.mark.parametrize("twin", ["sound", "buggy"])
 def test_the_lines_of_a_go_program_agree_with_its_own_coverage_tool(twin, as_node, stripped_go, tmp_path):

@@ -98,7 +98,7 @@ def test_time_stands_still_nothing_can_be_written_and_a_crash_stops(as_node, deb
 
 
 @needs("gdb")
-@pytest.mark.parametrize("seed", [0, 1, *(pytest.param(n, marks=pytest.mark.nightly) for n in range(2, 20))])
+@pytest.mark.parametrize("seed", range(20))
 def test_no_sequence_of_commands_changes_the_execution(seed, as_node, debuggee, tmp_path, capfd):
     choices = ["break add", "tbreak tick", "break write", "break mmap", "watch ticks", "awatch total", "delete"]
     choices += ["continue", "next", "step", "finish", "stepi 40", "nexti 9", "thread 2", "thread 4", "backtrace"] * 2
@@ -158,7 +158,6 @@ def test_gdb_reads_the_threads_and_variables_of_a_core(as_node, debuggee, tmp_pa
 
 
 @needs("go", "dlv")
-@pytest.mark.nightly
 def test_delve_reads_the_goroutines_and_variables_of_a_core(as_node, debuggee, tmp_path):
     (tmp_path / "main.go").write_text(GO_PROGRAM)
     program = Path(debuggee).with_name("greeter")

@@ -69,7 +69,7 @@ def test_a_node_that_moves_data_or_waits_does_not_use_up_its_calls(program, as_n
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.full
 @pytest.mark.parametrize(
     ("mode", "loop", "function"),
     [("rereads-forever", "node 1 loops", "read_again"), ("reopens", "(node 1) seems to loop", "await_file")],

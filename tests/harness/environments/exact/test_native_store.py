@@ -74,7 +74,7 @@ def test_the_sound_twin_passes_although_its_threads_are_held(checkout):
     "command",
     [
         "run --env exact --faults none --duration 1s",
-        pytest.param("search --faults kill", marks=pytest.mark.nightly),
+        "search --faults kill",
     ],
 )
 def test_the_lines_of_runs_that_were_deleted_are_in_the_lcov_file(command, checkout, tmp_path):

@@ -156,7 +156,7 @@ def generate_script(rng):
 
 
 @NEEDS_FILTER
-@pytest.mark.parametrize("count", [15, pytest.param(300, marks=[pytest.mark.nightly, pytest.mark.timeout(900)])])
+@pytest.mark.parametrize("count", [15, pytest.param(300, marks=pytest.mark.timeout(900))])
 def test_generated_calls_leave_the_same_bytes_in_exact_and_in_local(count, engine, tmp_path):
     scripts = [generate_script(random.Random(seed)) for seed in range(count)]
     exact = in_exact(scripts, engine, tmp_path)

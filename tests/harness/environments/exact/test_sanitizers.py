@@ -78,7 +78,6 @@ def test_a_c_program_with_a_sanitizer(sanitizer, message, stack, as_node, tmp_pa
 
 
 @pytest.mark.slow
-@pytest.mark.nightly
 @pytest.mark.external
 @pytest.mark.skipif(not shutil.which("go"), reason="go is not installed")
 def test_a_go_program_with_the_race_detector(as_node, tmp_path):

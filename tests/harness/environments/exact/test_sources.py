@@ -49,7 +49,6 @@ def lines_in_gdb(program, addresses):
 @pytest.mark.slow
 @pytest.mark.full
 @pytest.mark.parametrize("build", BUILDS)
-@pytest.mark.variant
 def test_lines_agree_with_gdb(tmp_path, build):
     *command, source = build.split()
     for tool in (command[0], "gdb"):

@@ -77,7 +77,6 @@ def test_a_silent_crash_names_its_function_and_line(mode, line, program, as_node
 
 @pytest.mark.full
 @pytest.mark.skipif(not shutil.which("gdb"), reason="needs gdb")
-@pytest.mark.variant
 def test_the_place_of_a_crash_is_the_one_in_gdbs_backtrace(program, as_node):
     command = ["gdb", "-nx", "-batch", "-ex", "run", "-ex", "backtrace", "--args", program, "segv-in-libc", "0", "0"]
     shown = subprocess.run(command, capture_output=True, text=True, timeout=60, check=True).stdout

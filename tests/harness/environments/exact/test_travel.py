@@ -136,7 +136,6 @@ def test_gdb_finds_the_lost_write_with_the_libraries_of_the_bundle(laptop):
     assert re.search(expected, done.stdout, re.DOTALL), done.stdout
 
 
-@pytest.mark.nightly
 @pytest.mark.external
 @pytest.mark.skipif(not (shutil.which("gdb") and shutil.which("go")), reason="gdb or go is not installed")
 def test_the_guides_steps_lead_from_the_verdict_to_etcds_faulty_line(tmp_path):
@@ -153,7 +152,6 @@ def test_the_guides_steps_lead_from_the_verdict_to_etcds_faulty_line(tmp_path):
     assert re.search(expected, printed, re.DOTALL), printed
 
 
-@pytest.mark.nightly
 def test_shrinking_names_the_decisive_fault(laptop):
     printed = seatrial(laptop, "run", "found/trial.toml", "--shrink", "--out", "shrunk").stdout
     decisive = re.search(r"decisive    fault 2 of 3, power-failure at (\S+) s", printed)
@@ -206,7 +204,6 @@ def replay_in_guest(run, seed, directory):
     return subprocess.run(qemu, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=850).stdout
 
 
-@pytest.mark.nightly
 @pytest.mark.external
 @pytest.mark.skipif(
     not (KERNEL and shutil.which("qemu-system-x86_64") and shutil.which("busybox")),

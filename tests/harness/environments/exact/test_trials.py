@@ -93,7 +93,6 @@ def test_an_image_is_refused_before_it_is_fetched(tmp_path):
     assert "cannot run images or Compose projects" in done.stderr
 
 
-@pytest.mark.nightly
 def test_a_follower_that_never_reconnects_is_invalid(tmp_path):
     """If the leader is cut off instead, no leader is elected again, and that is UNKNOWN in every environment."""
     faults = [{"at_us": 1_000_000, "duration_us": 2_000_000, "kind": "isolate", "target": "follower"}]
@@ -133,7 +132,6 @@ def test_the_engine_cuts_and_delays_clients_but_not_status_polls(tmp_path):
     assert {sample.get("role") for sample in samples if began.time_ns < sample["time_ns"] < ended.time_ns} == {"leader"}
 
 
-@pytest.mark.nightly
 @pytest.mark.parametrize(("bug", "validity"), [("udp", "VALID"), ("unix-socket", "UNKNOWN")])
 def test_partitions_reach_udp_but_not_unix_sockets(bug, validity, tmp_path):
     options = ("--faults", "partition", "--duration", "15s", "--option", f"bug={bug}")
@@ -147,8 +145,8 @@ def test_partitions_reach_udp_but_not_unix_sockets(bug, validity, tmp_path):
         ("etcd", "etcd"),
         ("redis", "redis-server"),
         pytest.param("pysyncobj", sys.executable, id="pysyncobj"),
-        pytest.param("nats", "go", marks=pytest.mark.nightly),
-        pytest.param("zookeeper", "mvn", marks=pytest.mark.nightly),
+        ("nats", "go"),
+        ("zookeeper", "mvn"),
     ],
 )
 def test_a_named_system_replays(system, program, tmp_path):

@@ -262,7 +262,6 @@ def requires(need):
 
 
 @pytest.mark.full
-@pytest.mark.variant
 def test_process_faults_reach_every_process(shape):
     async def check(cluster, records):
         await check_pause(cluster, records)
@@ -280,7 +279,6 @@ def test_process_faults_reach_every_process(shape):
 
 
 @pytest.mark.full
-@pytest.mark.variant
 def test_host_faults_reach_every_process(shape):
     checks = {"limits": check_limits, "clocks": check_clocks, "output": check_output, "disks": check_disks}
 
@@ -303,7 +301,6 @@ def test_host_faults_reach_every_process(shape):
 
 @pytest.mark.full
 @requires("power")
-@pytest.mark.variant
 def test_a_power_failure_loses_the_unsynced_write_of_every_worker(shape):
     async def check(cluster, records):
         contents, evidence = await check_power_failure(cluster, records, PowerFailure(written_back_s=600))
@@ -315,7 +312,6 @@ def test_a_power_failure_loses_the_unsynced_write_of_every_worker(shape):
 
 @pytest.mark.full
 @requires("images")
-@pytest.mark.variant
 def test_a_power_failure_on_ext4_keeps_the_synced_write_of_every_worker(shape):
     async def check(cluster, records):
         contents, evidence = await check_power_failure(cluster, records, Ext4PowerFailure())

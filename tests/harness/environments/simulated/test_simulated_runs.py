@@ -63,7 +63,7 @@ def test_the_same_trial_gives_the_same_history_in_another_process_watched_or_not
     assert {sample.node for sample in watched.load_statuses()} == {1, 2, 3}
 
 
-@pytest.mark.nightly
+@pytest.mark.full
 def test_a_machine_without_a_c_compiler_simulates_too(tmp_path: Path) -> None:
     """No shim, so compiled clients would see the real time: the server refused their records, and runs differed."""
     without = {"PATH": str(tmp_path), "XDG_CACHE_HOME": str(tmp_path)}

@@ -125,7 +125,6 @@ def test_each_kind_of_undefined_behavior_counts(tmp_path):
 
 @pytest.mark.slow
 @pytest.mark.external
-@pytest.mark.nightly
 @pytest.mark.skipif(not shutil.which("go"), reason="go is not installed")
 def test_the_race_detector_of_go(tmp_path):
     source = tmp_path / "with space"

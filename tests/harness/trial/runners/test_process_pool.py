@@ -32,7 +32,7 @@ def test_every_item_gets_its_result_once_from_several_processes() -> None:
     assert sorted(in_batches(range(50), square, 3)) == [(number, number * number) for number in range(50)]
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_a_dead_process_costs_one_item_and_names_it() -> None:
     results = dict(in_batches(range(30), square_or_die, 2))
     assert results.pop(13) == "the worker process exited without a result"

@@ -36,7 +36,7 @@ def judge(run):
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.full
 def test_the_worst_verdict_counts_and_only_what_is_not_valid_is_kept(tmp_path):
     (tmp_path / "mine.py").write_text(BY_SEED)
     words = ["--checker", "mine.py:judge", "--duration", "1s", "--repeat", "3", "--jobs", "2", "--junit", "j.xml"]
@@ -68,7 +68,7 @@ def test_the_first_seed_has_the_same_plan_as_a_single_run(tmp_path, monkeypatch)
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.full
 def test_a_system_that_does_not_start_is_not_tried_with_every_seed(tmp_path):
     words = ["--option", "users_file=missing.toml", "--repeat", "500", "--json"]
     done = warm.run([*RUN, *words], cwd=tmp_path, timeout=110)
@@ -78,7 +78,7 @@ def test_a_system_that_does_not_start_is_not_tried_with_every_seed(tmp_path):
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.full
 @pytest.mark.parametrize(("number", "status"), [(signal.SIGTERM, 2), (signal.SIGKILL, -9)])
 def test_no_run_outlives_the_search(tmp_path, request, number, status):
     search = subprocess.Popen([*RUN, "--duration", "10m", "--repeat", "2"], cwd=tmp_path)

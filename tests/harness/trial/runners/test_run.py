@@ -187,7 +187,6 @@ class Registers(Client):
     assert "log.txt" in (tmp_path / "run" / "report.html").read_text()
 
 
-@pytest.mark.nightly
 @pytest.mark.external
 def test_the_known_bug_of_etcd_is_found(tmp_path: Path) -> None:
     """Issue 13766. Each kill is triggered by the commit that persists the consistent index too early."""
@@ -244,7 +243,6 @@ def test_a_stored_trial_runs_again_and_its_history_can_be_checked_again(tmp_path
 
 @pytest.mark.full
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM, signal.SIGKILL])
-@pytest.mark.variant
 def test_nothing_is_left_when_the_run_is_ended(number: signal.Signals, tmp_path: Path) -> None:
     options = ["--workload", "kv", "--faults", "pause", "--duration", "60s", "--out", str(tmp_path / "run")]
     history = RunDirectory(tmp_path / "run").history

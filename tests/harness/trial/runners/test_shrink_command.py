@@ -14,7 +14,7 @@ LAUNCH = [sys.executable, "-c", "from seatrial.cli.launcher import main; main()"
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.full
 def test_a_trial_that_failed_is_left_with_the_faults_that_it_takes(tmp_path: Path) -> None:
     words = ["--env", "sim", "--workload", "kv", "--faults", "partition", "--option", "unsafe=stale-reads"]
     words += ["--duration", "6s", "--seed", "2", "--out", "run", "--shrink"]

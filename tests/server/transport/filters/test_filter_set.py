@@ -168,7 +168,7 @@ def test_named_rules_are_repeated_exactly_by_the_same_stream(bench: Any, make: A
 FAIR = [name for name, rule in RULES.items() if rule.fair]
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 @given(
     names=st.lists(st.sampled_from(FAIR), min_size=1, max_size=4),
     seed=st.integers(0, 1000),

@@ -79,14 +79,14 @@ def test_every_mark_of_the_core_has_an_owner() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.full
 def test_a_short_search_reaches_what_is_often_reached() -> None:
     report = hunt(range(SEEDS), Draw(level="core"), jobs=2)
     assert report.failing == []
     assert OFTEN - set(report.marks) == set()
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_a_mark_is_named_once_in_the_code() -> None:
     names: Counter[str] = Counter()
     for package in PACKAGES["full"]:

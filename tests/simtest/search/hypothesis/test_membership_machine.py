@@ -156,7 +156,7 @@ class Members(RuleBasedStateMachine):
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.full
 def test_members_may_come_and_go_in_any_order() -> None:
     run_state_machine_as_test(
         Members,
@@ -189,7 +189,7 @@ class ForgetfulMembers(Members):
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.full
 def test_the_rules_catch_a_core_that_forgets_changes_of_members() -> None:
     with pytest.raises(SafetyViolation):
         run_state_machine_as_test(

@@ -20,7 +20,7 @@ BRISK = Case(level="core", seed=0, disk=Disk(sync_us=(5_000, 20_000)), load=Load
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.full
 @settings(max_examples=40)
 @given(case=cases(kinds=sorted(ON_LINKS | ON_NODES), nodes=4))
 def test_every_case_that_is_drawn_can_be_carried_out(case: Case) -> None:
@@ -39,7 +39,7 @@ def test_a_kind_without_a_simple_form_is_refused() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.full
 @settings(max_examples=25, suppress_health_check=list(HealthCheck))
 @given(case=cases(like=BRISK))
 def test_raft_keeps_its_promises_under_any_plan(case: Case) -> None:
@@ -52,7 +52,7 @@ def make_forgetful_core(config: RaftConfig, *arguments: Any, **keywords: Any) ->
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.full
 def test_a_core_that_forgets_its_vote_is_caught_and_shrunk_to_a_few_faults() -> None:
     """A plan that is stored as data shrinks to between 1 and 4 faults, and its seed shrinks to a small number."""
 
@@ -76,7 +76,7 @@ def test_a_core_that_forgets_its_vote_is_caught_and_shrunk_to_a_few_faults() -> 
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.full
 @settings(max_examples=40)
 @given(plan=faults(), data=st.data())
 def test_plans_hold_no_more_faults_than_asked_for(plan: tuple[object, ...], data: st.DataObject) -> None:

@@ -28,7 +28,7 @@ def test_a_case_file_reads_back_as_the_case_and_says_what_went_wrong() -> None:
         assert f"# Recorded with Python {platform.python_version()}." in text
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 def test_a_pasted_test_runs_the_very_case() -> None:
     """For any case that the swarm draws: the source is executed over a level that notes what it is given."""
     for level in ("core", "full"):

@@ -251,7 +251,7 @@ def test_a_case_that_does_not_fail_is_refused() -> None:
         shrink(crowded(), when(lambda case: False))
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 @given(items=st.lists(st.integers(0, 9), max_size=30), needed=st.sets(st.integers(0, 9), max_size=3))
 def test_a_shrunk_list_has_nothing_left_to_leave_out(items: list[int], needed: set[int]) -> None:
     def fails(kept: list[int]) -> bool:

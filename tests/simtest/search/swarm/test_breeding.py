@@ -16,7 +16,7 @@ from seatrial.simtest.search.corpus import CHILDREN_MAX, LINE_MAX, Corpus
 SHORT = Draw(level="core", duration_us=500_000, nodes=3)
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 @pytest.mark.parametrize("level", ["core", "full"])
 def test_the_longest_lines_stay_within_the_budget(level):
     for first in range(0, 20 * LINE_MAX, LINE_MAX):
@@ -43,7 +43,7 @@ def test_the_command_of_a_bred_case_replays_it(capsys):
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.full
 def test_the_next_search_breeds_from_what_the_last_one_found(tmp_path):
     checkpoint = Checkpoint(tmp_path, SHORT)
     corpus = checkpoint.corpus()

@@ -15,7 +15,7 @@ SECOND_US = 1_000_000
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.full
 @pytest.mark.parametrize("level", ["core", "full"])
 def test_thousands_of_drawn_cases_are_within_the_budget(level: str) -> None:
     for seed in range(1_000):
@@ -23,7 +23,7 @@ def test_thousands_of_drawn_cases_are_within_the_budget(level: str) -> None:
         assert over_budget(case) is None, seed
 
 
-@pytest.mark.sampled
+@pytest.mark.full
 @settings(max_examples=60)
 @given(
     seed=st.integers(0, 2**40),

@@ -15,7 +15,7 @@ SHORT = Draw(level="core", duration_us=500_000, nodes=3)
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.full
 def test_a_hunt_adds_up_what_its_cases_came_to() -> None:
     told: list[int] = []
     report = hunt(range(20, 26), SHORT, jobs=2, on_progress=lambda report: told.append(report.done))

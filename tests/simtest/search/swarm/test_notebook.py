@@ -48,7 +48,7 @@ def test_a_directory_with_another_file_of_that_name_is_refused(
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.full
 def test_a_budget_ends_the_search_and_the_second_repeats_no_seed(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -36,7 +36,7 @@ def written(case: Case, directory: Path) -> str:
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.full
 def test_sound_seeds_are_valid_with_their_numbers(capsys: pytest.CaptureFixture[str]) -> None:
     assert run_arguments([*CORE, "--seeds", "3", "--jobs", "1"]) == 0
     printed = capsys.readouterr()
@@ -46,7 +46,7 @@ def test_sound_seeds_are_valid_with_their_numbers(capsys: pytest.CaptureFixture[
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.full
 def test_json_is_one_object_and_nothing_else(capsys: pytest.CaptureFixture[str]) -> None:
     assert run_arguments([*CORE, "--seeds", "2", "--first-seed", "5", "--json"]) == 0
     printed = capsys.readouterr()
@@ -86,7 +86,7 @@ def test_the_trace_is_printed_line_by_line_and_changes_nothing(capsys: pytest.Ca
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.full
 def test_a_failure_is_shrunk_saved_and_comes_as_a_test(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     """The pause and all settings but the leases go; the drift and the cut stay, on fewer links."""
     path = written(stale_lease(), tmp_path)

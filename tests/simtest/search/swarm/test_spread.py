@@ -17,7 +17,7 @@ import pytest
 from seatrial.cli.parser import run_arguments
 from seatrial.simtest.search.campaign import Draw, Report, hunt
 
-pytestmark = [pytest.mark.slow, pytest.mark.external, pytest.mark.sampled]
+pytestmark = [pytest.mark.slow, pytest.mark.external]
 DRAW = Draw(level="core", duration_us=1_000_000)
 SEEDS = range(200)
 UP_S = 60

@@ -46,7 +46,7 @@ def test_arrays_of_a_case_file_stand_on_one_line() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.full
 @pytest.mark.parametrize("level", LEVELS)
 def test_every_kind_mode_and_size_is_drawn(level: Level) -> None:
     cases = [draw_case(seed, level) for seed in range(600)]
@@ -113,7 +113,7 @@ def _both_ways(cut: frozenset[tuple[int, int]]) -> bool:
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.full
 @pytest.mark.parametrize("size", [4, 5, 6, 7, 9])
 def test_cuts_have_the_shapes_they_are_named_after(size: int) -> None:
     nodes = range(1, size + 1)
