@@ -1,12 +1,46 @@
-"""The assumptions under which a check is sound.
+"""The assumptions under which a check is sound, and the edition from which it applies.
 
 Invariant: a check is made only if its assumption is declared or observed. Otherwise the run lists it as not tested.
+A check of a later edition than the system's sends no request and fails nothing.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Collection
-from dataclasses import dataclass
+from dataclasses import KW_ONLY, dataclass
+from enum import StrEnum
+
+
+class Edition(StrEnum):
+    """A set of checks, requests and hooks that a system has agreed to. Each includes those before it."""
+
+    BASE = "0.6"  # for a system that declares none; proof of harm belongs here, even if its check is new
+    V0_7 = "0.7"
+
+    @classmethod
+    def newest(cls) -> Edition:
+        return list(cls)[-1]
+
+    @classmethod
+    def parse(cls, value: object) -> Edition:
+        """Return the edition that a user has written. Raises ValueError."""
+        if not isinstance(value, str):
+            raise ValueError(f"edition must be text in quotes, as in {cls.newest().line}, not {value!r:.40}")
+        if value not in list(cls):
+            raise ValueError(
+                f"this release of Seatrial does not know the edition {value!r:.40}; "
+                f"upgrade Seatrial, or write {cls.newest().line}"
+            )
+        return cls(value)
+
+    @property
+    def line(self) -> str:
+        """The line that declares it, in a system file or in a driver's class."""
+        return f'edition = "{self}"'
+
+    def includes(self, other: Edition) -> bool:
+        editions = list(Edition)
+        return editions.index(self) >= editions.index(other)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -38,14 +72,35 @@ class Check:
     Attributes:
         summary: A noun phrase, such as "one leader per term".
         anomalies: The names of the anomalies that it reports. Without any, it is all that its checker does.
+        edition: The first edition in which it sends its requests and can fail a run.
+        switch: How the user switches it off, such as "set majority_serves = false". Each of its findings says so.
     """
 
     summary: str
     assumes: Assumption
     anomalies: Collection[str] = ()
+    _: KW_ONLY
+    edition: Edition
+    switch: str = ""
+
+    def __post_init__(self) -> None:
+        if self.edition is not Edition.BASE and not self.switch:
+            raise TypeError(f"the check of {self.summary} needs an edition, so it must name the key that disables it")
+
+    def applies_in(self, edition: Edition) -> bool:
+        """Return whether its anomalies are failures for a system of this edition. Otherwise they are warnings."""
+        return edition.includes(self.edition)
+
+    def obstacle(self, edition: Edition) -> str:
+        """Return the check and the reason why a system may not get its requests or hooks, or "" if it may."""
+        if objection := self.objection():
+            return objection
+        if self.applies_in(edition):
+            return ""
+        return f"{self.summary}, because the system's file or driver lacks the line {self.edition.line}"
 
     def objection(self) -> str:
-        """Return the check and the reason why it may not be made, or "" if it may."""
+        """Return the check and the reason why its assumption does not hold, or "" if it holds."""
         assumption = self.assumes
         if assumption.holds:
             return ""

@@ -2,6 +2,7 @@
 
 import pytest
 
+from seatrial.assumptions import Edition
 from seatrial.checkers.assumed import check_if_assumed
 from seatrial.checkers.base import Evidence
 from seatrial.checkers.majority import MajorityRecord, MajorityServes
@@ -29,7 +30,9 @@ def judged(*, declared=None, served_without=1, commit_index=7, outcome=OpType.IN
                 history.append(Op(index=len(history), time_ns=time_ns, client=client, type=kind, f="write", node=3))
     statuses = [StatusSample(time_ns=0, node=1, group="g", term=1, commit_index=commit_index)]
     checker = MajorityServes(MajorityRecord(faults=required, limit_s=30, declared=declared))
-    verdict, omissions = check_if_assumed(checker, Evidence(history=history, faults=faults, statuses=statuses))
+    verdict, omissions = check_if_assumed(
+        checker, Evidence(history=history, faults=faults, statuses=statuses), Edition.BASE
+    )[:2]
     return [anomaly.name for anomaly in verdict.anomalies], len(omissions)
 
 

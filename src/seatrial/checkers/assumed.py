@@ -1,4 +1,4 @@
-"""Runs a checker under its assumptions.
+"""Runs a checker under its assumptions and the system's edition.
 
 The checkers of a history state none, because each runs only if a workload or the user names it.
 """
@@ -7,10 +7,10 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import replace
-from typing import Final, Protocol, runtime_checkable
+from typing import Final, NamedTuple, Protocol, runtime_checkable
 
-from seatrial.assumptions import Check
-from seatrial.checkers.base import Checker, Evidence, Validity, Verdict, run_checkers
+from seatrial.assumptions import Check, Edition
+from seatrial.checkers.base import Anomaly, Checker, Evidence, Validity, Verdict, run_checkers
 from seatrial.checkers.counts import Count
 from seatrial.checkers.problems import Omission, OmissionKind
 from seatrial.history import History
@@ -48,28 +48,61 @@ def require_assumption(checker: Checker) -> None:
         raise TypeError(f"the checker {checker.name} must return its checks and their assumptions from `checks`")
 
 
-def check_if_assumed(checker: Checker, evidence: Evidence) -> tuple[Verdict, list[Omission]]:
-    """Run a checker, except for its checks whose assumption does not hold. Return those as omissions."""
+class Checked(NamedTuple):
+    """A checker's verdict, the checks that it did not make, and the anomalies that only a later edition rejects."""
+
+    verdict: Verdict
+    omissions: Sequence[Omission] = ()
+    warnings: Sequence[Anomaly] = ()
+
+
+def check_if_assumed(checker: Checker, evidence: Evidence, edition: Edition) -> Checked:
+    """Run a checker, except for its checks whose assumption does not hold. Those of later editions only warn."""
     checks = checker.checks(evidence) if isinstance(checker, ClusterChecker) else ()
-    skipped = [(check, objection) for check in checks if (objection := check.objection())]
-    omissions = [Omission(NOT_TESTED + why, OmissionKind.ASSUMPTION, check.summary) for check, why in skipped]
-    for check, objection in skipped:
-        if not check.anomalies:
-            return Verdict.skipped(checker.name, objection), omissions
+    objections = [(check, check.objection()) for check in checks]
+    omissions = [Omission(NOT_TESTED + why, OmissionKind.ASSUMPTION, check.summary) for check, why in objections if why]
+    for check, objection in objections:
+        if objection and not check.anomalies:
+            return Checked(Verdict.skipped(checker.name, objection), omissions)
     (verdict,) = run_checkers([checker], evidence)
-    for check, objection in skipped:
-        verdict = _without(verdict, check.anomalies, NOT_TESTED + objection)
-    return verdict, omissions
+    warnings: list[Anomaly] = []
+    for check, objection in objections:
+        found = [anomaly for anomaly in verdict.anomalies if _reports(check, anomaly)]
+        if not found:
+            continue
+        if objection:
+            verdict = _with_note(_without(verdict, found), f"{found[0].message}; {NOT_TESTED}{objection}")
+        elif check.applies_in(edition):
+            advised = (_advised(one, check, edition) if _reports(check, one) else one for one in verdict.anomalies)
+            verdict = replace(verdict, anomalies=tuple(advised))
+        else:
+            verdict = _without(verdict, found)
+            warnings += [_advised(anomaly, check, edition) for anomaly in found]
+    return Checked(verdict, omissions, warnings)
 
 
-def _without(verdict: Verdict, names: Collection[str], why: str) -> Verdict:
-    """Return the verdict with a note in place of the anomalies that have these names."""
-    excused = [anomaly for anomaly in verdict.anomalies if anomaly.name in names]
-    if not excused:
-        return verdict
+def with_advice(message: str, check: Check, edition: Edition) -> str:
+    """Return a finding's message with the key that disables its check, or a warning's with the line that enables it."""
+    if not check.applies_in(edition):
+        return f"{message}; to fail on this, add {check.edition.line} to the system's file or driver"
+    return f"{message} (if this is intended, {check.switch})" if check.switch else message
+
+
+def _advised(anomaly: Anomaly, check: Check, edition: Edition) -> Anomaly:
+    return replace(anomaly, message=with_advice(anomaly.message, check, edition))
+
+
+def _reports(check: Check, anomaly: Anomaly) -> bool:
+    return not check.anomalies or anomaly.name in check.anomalies
+
+
+def _without(verdict: Verdict, anomalies: Collection[Anomaly]) -> Verdict:
+    names = {anomaly.name for anomaly in anomalies}
     kept = tuple(anomaly for anomaly in verdict.anomalies if anomaly.name not in names)
     counts = {name: count for name, count in verdict.stats.get("anomalies", {}).items() if name not in names}
-    notes = [*verdict.stats.get("notes", ()), f"{excused[0].message}; {why}"]
     validity = verdict.validity if kept else Validity.UNKNOWN if verdict.reason else Validity.VALID
-    stats = {**verdict.stats, "anomalies": counts, "notes": notes}
-    return replace(verdict, validity=validity, anomalies=kept, stats=stats)
+    return replace(verdict, validity=validity, anomalies=kept, stats={**verdict.stats, "anomalies": counts})
+
+
+def _with_note(verdict: Verdict, note: str) -> Verdict:
+    return replace(verdict, stats={**verdict.stats, "notes": [*verdict.stats.get("notes", ()), note]})

@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from itertools import pairwise, takewhile
 from typing import Final
 
-from seatrial.assumptions import Check, given_by
+from seatrial.assumptions import Check, Edition, given_by
 from seatrial.checkers.base import Anomaly, Evidence, Verdict, stalled_ns
 from seatrial.checkers.findings import Findings
 from seatrial.history import StatusSample
@@ -38,7 +38,8 @@ class CatchUp:
     name = "catch-up"
 
     def checks(self, evidence: Evidence) -> list[Check]:
-        return [Check("the progress of replicas", given_by("every replica that reports its state follows the others"))]
+        assumption = given_by("every replica that reports its state follows the others")
+        return [Check("the progress of replicas", assumption, edition=Edition.BASE)]
 
     def check(self, evidence: Evidence) -> Verdict:
         healed_ns = max([evidence.duration_ns, *(fault.time_ns for fault in evidence.faults)])

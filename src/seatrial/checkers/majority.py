@@ -10,7 +10,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import Final, NamedTuple
 
-from seatrial.assumptions import Assumption, Check
+from seatrial.assumptions import Assumption, Check, Edition
 from seatrial.checkers.access import access_of
 from seatrial.checkers.base import Anomaly, Evidence, Verdict, stalled_ns
 from seatrial.checkers.findings import Findings
@@ -59,7 +59,7 @@ class MajorityServes:
             declared=self.record.declared,
             observed=lambda: self._is_observed(evidence),
         )
-        return [Check("that a majority keeps serving", assumption)]
+        return [Check("that a majority keeps serving", assumption, edition=Edition.BASE)]
 
     def _is_observed(self, evidence: Evidence) -> bool:
         """Return whether no node stalled the system, or one did that a consensus protocol has done without before."""

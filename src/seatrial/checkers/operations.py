@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import Final
 
-from seatrial.assumptions import Assumption, Check, given_by
+from seatrial.assumptions import Assumption, Check, Edition, given_by
 from seatrial.checkers.access import DECLARED_CHANGE
 from seatrial.checkers.base import Anomaly, Evidence, Verdict
 from seatrial.checkers.findings import Findings
@@ -47,8 +47,15 @@ class Operations:
 
     def checks(self, evidence: Evidence) -> list[Check]:
         checks = [
-            Check("that every request ends", given_by("a declared operation ends"), [REQUEST_HANGS]),
-            Check("the answers of replicas", given_by("a declared read returns replicated state"), [DIFFERENT_ANSWERS]),
+            Check(
+                "that every request ends", given_by("a declared operation ends"), [REQUEST_HANGS], edition=Edition.BASE
+            ),
+            Check(
+                "the answers of replicas",
+                given_by("a declared read returns replicated state"),
+                [DIFFERENT_ANSWERS],
+                edition=Edition.BASE,
+            ),
         ]
         if not self.record.recalled:
             return checks
@@ -60,7 +67,7 @@ class Operations:
             advice="see survives_on_all_nodes",
             declared=crash in self.record.survives,
         )
-        return [*checks, Check("that answers survive a restart", durability, [ANSWER_CHANGED])]
+        return [*checks, Check("that answers survive a restart", durability, [ANSWER_CHANGED], edition=Edition.BASE)]
 
     def check(self, evidence: Evidence) -> Verdict:
         record = self.record

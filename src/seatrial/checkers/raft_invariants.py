@@ -17,7 +17,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 
-from seatrial.assumptions import Assumption, Check, given_by
+from seatrial.assumptions import Assumption, Check, Edition, given_by
 from seatrial.checkers.base import Anomaly, Evidence, Verdict
 from seatrial.checkers.findings import Findings
 from seatrial.checkers.one_leader import Tenure, have_committed_concurrently, tenures_of, two_leaders
@@ -40,10 +40,15 @@ class RaftInvariants:
     name = "raft-invariants"
 
     def checks(self, evidence: Evidence) -> list[Check]:
-        checks = [Check("Raft's invariants", given_by("the terms and indexes of a status mean what they do in Raft"))]
+        assumption = given_by("the terms and indexes of a status mean what they do in Raft")
+        checks = [Check("Raft's invariants", assumption, edition=Edition.BASE)]
         samples = _answered(evidence)
         if any(sample.term is not None for sample in samples) and len({sample.node for sample in samples}) > 1:
-            checks.append(Check("one leader per term", self._one_leader(evidence), ["two-leaders-in-one-term"]))
+            checks.append(
+                Check(
+                    "one leader per term", self._one_leader(evidence), ["two-leaders-in-one-term"], edition=Edition.BASE
+                )
+            )
         return checks
 
     def _one_leader(self, evidence: Evidence) -> Assumption:

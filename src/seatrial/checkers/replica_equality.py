@@ -16,7 +16,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
-from seatrial.assumptions import Check, given_by
+from seatrial.assumptions import Check, Edition, given_by
 from seatrial.checkers.base import Anomaly, Evidence, Verdict
 from seatrial.checkers.findings import LISTED_MAX, Findings
 from seatrial.history import StatusSample
@@ -30,7 +30,8 @@ class ReplicaEquality:
     name = "replica-equality"
 
     def checks(self, evidence: Evidence) -> list[Check]:
-        return [Check("the equality of replicas", given_by("replicas at the same applied index have the same digest"))]
+        assumption = given_by("replicas at the same applied index have the same digest")
+        return [Check("the equality of replicas", assumption, edition=Edition.BASE)]
 
     def check(self, evidence: Evidence) -> Verdict:
         if not evidence.statuses:

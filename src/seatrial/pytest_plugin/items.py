@@ -118,8 +118,10 @@ def _run_test(item: pytest.Function, running: Running) -> None:
         item.obj = function
     if not is_given(item):  # Each example's cluster was checked when it stopped.
         executor.cluster.node_checks.demand_at_end()
-    for death in executor.cluster.node_checks.dead_threads:
-        _report_warning(item, printable_line(death.describe()))
+    checks = executor.cluster.node_checks
+    for problem in (*checks.dead_threads, *checks.edition_warnings.values()):
+        _report_warning(item, printable_line(problem.describe()))
+    checks.edition_warnings.clear()
 
 
 def _report_warning(item: pytest.Item, text: str) -> None:

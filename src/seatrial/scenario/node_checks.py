@@ -12,8 +12,9 @@ from typing import Final
 
 from seatrial.checkers.assertions import Assertions
 from seatrial.checkers.base import Checker, Validity, Verdict
-from seatrial.checkers.problems import THREAD_DIED, Problem
+from seatrial.checkers.problems import THREAD_DIED, Problem, Signature
 from seatrial.harness.cluster.cluster import Cluster
+from seatrial.harness.cluster.driver_edition import edition_of
 from seatrial.harness.environments.local.cluster import ProcessCluster
 from seatrial.harness.environments.registry import ENVIRONMENTS
 from seatrial.harness.trial.judge.checking import FROM_OUTSIDE, Checks, node_checkers
@@ -35,6 +36,7 @@ class NodeChecks:
     Attributes:
         expected: The nodes whose exits the test has announced.
         dead_threads: The threads that have died in the nodes. As in a single run, they fail nothing.
+        edition_warnings: What would have failed a check under a later edition than the system's.
         have_failed: Whether a check has failed in a way that would also fail every later test on this cluster.
     """
 
@@ -42,6 +44,7 @@ class NodeChecks:
         """`cluster` records what the test does, and `inner` is the cluster that it wraps."""
         self.expected: set[int] = set()
         self.dead_threads: list[Problem] = []
+        self.edition_warnings: dict[Signature, Problem] = {}
         self.have_failed = False
         self._cluster = cluster
         self._inner = inner
@@ -114,10 +117,12 @@ class NodeChecks:
     def _judge(self, record: RunRecord, checks: Checks) -> Sequence[Verdict]:
         """Add the exits and the logs of the nodes to the record, and return the judge's verdicts."""
         inner = self._inner
+        record = replace(record, observed=replace(record.observed, edition=edition_of(inner.driver)))
         if not ENVIRONMENTS[self._cluster.env].is_simulated:  # The simulator itself reports a server that fails.
             record = replace(record, exits=inner.crashes(), observed=replace(record.observed, nodes=inner.nodes))
         result = judge_live(record, checks, inner.run if isinstance(inner, ProcessCluster) else None)
         self.dead_threads = [one for one in result.problems.values() if one.signature.anomaly == THREAD_DIED]
+        self.edition_warnings |= {warning.signature: warning for warning in result.warnings}
         return result.verdicts
 
     def _failures(self, expected: Expectations) -> list[Verdict]:

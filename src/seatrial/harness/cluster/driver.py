@@ -162,6 +162,8 @@ class Driver:
     A node is the process that `start` describes and all of its descendants, including those that daemonize.
     """
 
+    # "0.7" enables the checks and requests of that edition. A class that extends a named system must set it too.
+    edition: str | None
     # Port name -> port number. Nodes communicate over the port `peer`.
     ports: Mapping[str, int] = {"peer": 7000}
     # per_link: each node gets its own list of peer addresses. per_destination: all nodes get the same addresses.

@@ -9,7 +9,7 @@ from collections.abc import Collection, Iterator, Sequence
 from pathlib import Path
 from typing import Final, Protocol
 
-from seatrial.assumptions import Assumption, Check
+from seatrial.assumptions import Assumption, Check, Edition
 from seatrial.fault_traits import Trait
 from seatrial.harness.cluster.driver import TOTAL_CRASHES, Driver
 
@@ -82,7 +82,7 @@ class Survival:
             advice="if not, add a fault such as kill:all, or set survives_on_all_nodes",
             declared=not self.majority_assumed_by,
         )
-        yield Check("the loss of a majority", needs_no_majority)
+        yield Check("the loss of a majority", needs_no_majority, edition=Edition.BASE)
         if Trait.STOPS_PROCESS not in traits:
             return
         crash = total_crash_of(traits)
@@ -99,7 +99,7 @@ class Survival:
             observed=self._has_stored_data,
         )
         for assumption in (survives, stores_data):
-            yield Check("a crash of a majority or all nodes", assumption)
+            yield Check("a crash of a majority or all nodes", assumption, edition=Edition.BASE)
 
     def _infers_storage_from_files(self) -> bool:
         """Return whether the nodes' files are examined to find out if the system stores data."""

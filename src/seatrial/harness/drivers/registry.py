@@ -13,7 +13,9 @@ from importlib.machinery import NamespaceLoader
 from pathlib import Path
 from typing import Any
 
+from seatrial.assumptions import Edition
 from seatrial.harness.cluster.driver import LOG_EVENTS, Driver, LinkStyle
+from seatrial.harness.cluster.driver_edition import edition_of, require_known_edition
 from seatrial.harness.cluster.errors import CannotRunHere
 from seatrial.harness.drivers import companions, older_build, programs
 from seatrial.harness.drivers.compose.driver import ComposeDriver
@@ -188,10 +190,13 @@ def _without_own_names(driver: Driver) -> Driver:
     own = {name for each in (driver, *bases) for name in vars(each) if name in vars(Driver) and name[0] != "_"}
     members = {name: getattr(driver, name) for name in own - hidden - {"name", "group"}}
     wrapper: Driver = type(type(driver).__name__, (Driver,), members)(driver.version)
+    require_known_edition(driver)
+    wrapper.edition = edition_of(driver)
     return wrapper
 
 
 def _check_declarations(driver: Driver) -> None:
+    require_known_edition(driver)
     if isinstance(driver.critical_processes, str):
         raise ValueError("critical_processes must be a list of names, not a string")
     if driver.failpoints and driver.failpoints.port not in ("", *driver.ports):
@@ -219,10 +224,10 @@ def _instance(system: object, version: str | None, options: Mapping[str, Any], i
         raise ValueError(f"expected the name of a system or a subclass of seatrial.api.Driver, got {system!r}")
     system = system_name(system)
     if system in DRIVERS:
-        return programs.create(DRIVERS[system], system, version, options)
+        return _named(DRIVERS[system], system, version, options)
     if system in BUILT_IN:
         _require_known_options(system, options)
-        driver = programs.create(_built_in(system), system, version, options)
+        driver = _named(_built_in(system), system, version, options)
         driver.name = system
         return driver
     if system.startswith("maelstrom:"):
@@ -239,6 +244,13 @@ def _instance(system: object, version: str | None, options: Mapping[str, Any], i
         return TomlDriver(Path(system), options, is_companion=is_companion)
     known = sorted(map(shown_name, (*DRIVERS, *BUILT_IN)))
     raise ValueError(unknown_name_message("system", system, known, more=", or FILE.toml or FILE.py:NAME for your own"))
+
+
+def _named(kind: type[Driver], system: str, version: str | None, options: Mapping[str, Any]) -> Driver:
+    """Return the driver of a named system. Its class has no edition, so that a user's subclass inherits none."""
+    driver = programs.create(kind, system, version, options)
+    driver.edition = Edition.newest()
+    return driver
 
 
 def _require_known_options(system: str, options: Mapping[str, Any]) -> None:

@@ -2,6 +2,7 @@
 
 # Only name, command and the port `peer` are required. ./FILE is a file beside this one.
 name = "mystore"
+edition = "0.7"                         # enables the checks and requests that this release added
 command = ["mystore", "--id", "{node}", "--data", "{data_dir}", "--listen", "{peer_address}", "{peers}"]
 image = "mystore:1.2"                   # runs `command` in this image; optional: entrypoint, user, data,
                                         # working_dir, stop_signal
@@ -199,6 +200,7 @@ class TomlDriver(Driver):
         for key, value in structs.asdict(system).items():
             if key in vars(Driver) and not callable(vars(Driver)[key]):
                 setattr(self, key, value)
+        self.edition = system.edition
         self.ports = {name: int(str(port).partition("+")[0]) for name, port in system.ports.items()}
         self.node_ports = [name for name, port in system.ports.items() if "+" in str(port)]
         self.service = Service(**structs.asdict(system.service)) if system.service else None

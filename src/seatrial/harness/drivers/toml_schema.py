@@ -11,6 +11,7 @@ from typing import Annotated, Any, Final, Literal, get_args, get_origin
 import msgspec
 from msgspec import Meta
 
+from seatrial.assumptions import Edition
 from seatrial.harness.cluster.driver import OPERATIONS, TOTAL_CRASHES, Companion, Failpoints
 from seatrial.harness.cluster.spec import NODES_MAX
 from seatrial.harness.drivers.packages.installer import Packages
@@ -125,6 +126,7 @@ class SystemFile(Table, frozen=True):
     """A system's TOML file. `toml_driver` documents the keys."""
 
     name: Name
+    edition: Any = None  # `Edition.parse` checks it.
     command: Command = ()
     image: Name = ""
     entrypoint: Command = ()
@@ -203,6 +205,7 @@ def load(file: Path, *, needs_peer: bool) -> tuple[SystemFile, list[str]]:
     """
     try:
         table = toml_of(read_settings(file))
+        Edition.parse(table.get("edition", Edition.BASE))  # A later edition would explain any unknown keys.
     except OSError as error:
         meant = nearest(file.name, [other.name for other in file.parent.glob("*.toml")])
         hint = f"; did you mean {file.with_name(meant)}?" if meant else ""

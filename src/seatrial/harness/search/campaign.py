@@ -105,6 +105,7 @@ class Campaign:
     large_values_refused: str = ""  # the reason of a trial in which the system acknowledged none of them
     documented: Counter[str] = field(default_factory=Counter)
     omissions: dict[str, tuple[str, int]] = field(default_factory=dict)  # a text and its trials, by its template
+    edition_warnings: dict[str, str] = field(default_factory=dict)  # the first message of each anomaly
     exceptions: dict[str, Group] = field(default_factory=dict)
     _doubts: dict[tuple[int | None, str], Group] = field(default_factory=dict)  # with any unusual number of nodes
     directories: set[Path] = field(default_factory=set)
@@ -121,6 +122,8 @@ class Campaign:
         for omission in summary.not_tested:
             text, trials = self.omissions.get(template_of(omission.text), (omission.text, 0))
             self.omissions[template_of(omission.text)] = text, trials + 1
+        for warning in summary.edition_warnings:
+            self.edition_warnings.setdefault(warning.signature.anomaly, warning.describe())
         for error in examination.exceptions:
             group = self._group(error.name, f"{error.text} ({error.place})", example)
             _add_to(self.exceptions.setdefault(template_of(error.text), group), group)
@@ -332,6 +335,7 @@ class Campaign:
             ],
             "unknown": [group.to_data() for group in self.doubts],
             "exceptions": [group.to_data() for group in self.exceptions.values()],
+            "edition_warnings": list(self.edition_warnings.values()),
             "documented": dict(self.documented),
             "not_tested": list(self._omitted()),
             "trials": self.trials,

@@ -48,6 +48,8 @@ def format_summary(system: str, result: Mapping[str, Any]) -> str:
         is_fixed = entry["answer"] == Answer.FIXED
         evidence = entry["evidence"] if is_fixed else f"cannot tell whether it is fixed: {entry['evidence']}"
         lines += ["", format_row("fixed" if is_fixed else "not seen", entry["title"]), format_row("", evidence)]
+    for warning in result.get("edition_warnings", ()):
+        lines += ["", format_row("warning", warning)]
     for group in result["unknown"]:
         lines += _group("unknown", group["message"], group)
     for group in result["exceptions"]:

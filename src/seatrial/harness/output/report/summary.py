@@ -245,6 +245,7 @@ class RunSummary(msgspec.Struct, frozen=True, kw_only=True):
     stats: dict[str, Json] = {}
     checkers: tuple[CheckerSummary, ...] = ()
     problems: tuple[Problem, ...] = ()
+    edition_warnings: tuple[Problem, ...] = ()  # what would be problems under a later edition
     doubts: tuple[Doubt, ...] = ()
     not_tested: tuple[Omission, ...] = ()
     established: tuple[Count, ...] = ()
@@ -299,6 +300,11 @@ class RunSummary(msgspec.Struct, frozen=True, kw_only=True):
         """A sentence for each kind of thread that died or stop that hung, which fails only a search."""
         deaths = [problem for problem in self.problems if problem.signature.anomaly in (THREAD_DIED, STOP_HANGS)]
         return [f"{death.describe()}; `seatrial search` fails on this" for death in deaths]
+
+    @property
+    def warnings(self) -> list[str]:
+        """A sentence for each thing that went wrong without failing the run."""
+        return [*self.dead_threads, *(warning.describe() for warning in self.edition_warnings)]
 
     @property
     def tested(self) -> str:

@@ -45,7 +45,7 @@ from seatrial.harness.trial.judge.cross_check import (
     find_failed_undos,
 )
 from seatrial.harness.trial.judge.established import established_by
-from seatrial.harness.trial.judge.result import Result, identity_of_crash, signature_of
+from seatrial.harness.trial.judge.result import Result, identity_of_crash, problem_of, signature_of
 from seatrial.harness.trial.judge.run_record import RunRecord, StatusTraits
 from seatrial.harness.trial.judge.stuck_stops import stuck_stops
 from seatrial.harness.trial.live.convergence import with_wait_named
@@ -105,12 +105,13 @@ class Checks:
 def judge(record: RunRecord, checks: Checks) -> Result:
     """Run the checkers, discount failures that the harness may have caused, and check that the run tested enough."""
     evidence, observed = record.evidence, record.observed
-    of_history = [check_if_assumed(checker, evidence) for checker in checks.history]
-    cluster_checkers = [*checks.cluster, *_checkers_of(observed.claims)]
-    of_cluster = [check_if_assumed(checker, evidence) for checker in cluster_checkers]
-    history_verdicts = [verdict for verdict, _ in of_history]
-    cluster_verdicts = [record.expected.review(verdict) for verdict, _ in of_cluster]
-    skipped = [omission for _, omissions in (*of_history, *of_cluster) for omission in omissions]
+    cluster_checkers = (*checks.cluster, *_checkers_of(observed.claims))
+    of_history = [check_if_assumed(checker, evidence, observed.edition) for checker in checks.history]
+    of_cluster = [check_if_assumed(checker, evidence, observed.edition) for checker in cluster_checkers]
+    history_verdicts = [checked.verdict for checked in of_history]
+    cluster_verdicts = [record.expected.review(checked.verdict) for checked in of_cluster]
+    skipped = [omission for checked in (*of_history, *of_cluster) for omission in checked.omissions]
+    warnings = [anomaly for checked in (*of_history, *of_cluster) for anomaly in checked.warnings]
     verdicts = [*history_verdicts, *cluster_verdicts, *_verdicts_of_observations(record)]
     verdicts = discount_harness_outages(verdicts, evidence)
     if observed.claims is not None and observed.claims.disclaimed:
@@ -124,6 +125,7 @@ def judge(record: RunRecord, checks: Checks) -> Result:
         verdicts.append(Verdict(checker=HOST, validity=Validity.UNKNOWN, reason=observed.host_warning))
     # If the engine refused a syscall, it may have caused the violations, so `review` turns INVALID into UNKNOWN.
     result = _result_of(observed.environment.departures.review(verdicts), assessment, record)
+    result = result.with_warnings(problem_of(anomaly, evidence.history) for anomaly in warnings)
     accounts: list[Count | Omission] = [*result.not_tested, *skipped, *established_by(evidence)]
     for checker, verdict in zip(cluster_checkers, cluster_verdicts, strict=True):
         accounts += account_of(checker, evidence, verdict)

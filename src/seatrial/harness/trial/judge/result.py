@@ -32,6 +32,7 @@ class Result:
         problems: Everything that went wrong, by signature, including what leaves a single run's validity unaffected.
         doubts: The reasons why the run is not a pass, even if it has no problem.
         not_tested: The things that it was not able or not allowed to test.
+        warnings: What would be problems under a later edition than the system's. They fail nothing.
         established: How much its checks established.
     """
 
@@ -39,6 +40,7 @@ class Result:
     problems: dict[Signature, Problem] = field(default_factory=dict)
     doubts: Sequence[Doubt] = ()
     not_tested: Sequence[Omission] = ()
+    warnings: Sequence[Problem] = ()
     established: Sequence[Count] = ()
 
     @classmethod
@@ -56,6 +58,13 @@ class Result:
     @property
     def validity(self) -> Validity:
         return merge(self.verdicts)
+
+    def with_warnings(self, warnings: Iterable[Problem]) -> Result:
+        """Add the first warning with each signature."""
+        firsts: dict[Signature, Problem] = {}
+        for warning in (*self.warnings, *warnings):
+            firsts.setdefault(warning.signature, warning)
+        return replace(self, warnings=[*firsts.values()])
 
     def with_documented(self, statement_for: Callable[[Anomaly], str], evidence: Evidence) -> Result:
         """Mark the problems of which the system's manual permits every occurrence.

@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 
 import msgspec
 
+from seatrial.assumptions import Edition
 from seatrial.checkers.base import Evidence, Verdict
 from seatrial.checkers.problems import Problem
 from seatrial.harness.cluster.driver import Driver
@@ -83,6 +84,7 @@ class Observations:
     """
 
     format: int = 1
+    edition: Edition = Edition.BASE
     nodes: tuple[int, ...] = ()
     events: int = 0
     faults_ns: int = 0

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from functools import partial
 from typing import Final
 
-from seatrial.assumptions import Assumption, Check
+from seatrial.assumptions import Assumption, Check, Edition
 from seatrial.checkers.problems import STOP_HANGS, Omission, Problem, Signature
 from seatrial.fault_traits import Trait
 from seatrial.history import FaultEvent
@@ -26,7 +26,9 @@ def stuck_stops(faults: Sequence[FaultEvent]) -> Iterator[Problem | Omission]:
             otherwise="other nodes were faulty meanwhile" if has_stopped else "no node ever exited on SIGTERM",
             observed=partial(_was_only_fault, stop, grace_s, faults) if has_stopped else lambda: False,
         )
-        if objection := Check(f"why a node had to be killed after {grace_s:g} s", assumption).objection():
+        if objection := Check(
+            f"why a node had to be killed after {grace_s:g} s", assumption, edition=Edition.BASE
+        ).objection():
             yield Omission(f"not tested: {objection}")
             continue
         message = f"node {stop.targets[0]} had not exited {grace_s:g} s after SIGTERM, although other stops completed"

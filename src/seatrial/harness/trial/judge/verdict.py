@@ -102,6 +102,7 @@ def decided(result: Result, evidence: Evidence) -> dict[str, Json]:
         "problems": msgspec.to_builtins([*result.problems.values()]),
         "doubts": msgspec.to_builtins([*result.doubts]),
         "not_tested": msgspec.to_builtins([*result.not_tested]),
+        "edition_warnings": msgspec.to_builtins([*result.warnings]),
         "established": msgspec.to_builtins([*result.established]),
     }
 

@@ -59,8 +59,8 @@ class RepeatedRuns:
                 report = _existing(RunDirectory(Path(run.run_directory)).report)
                 lines += ["", describe_run(run), f"  replay  {run.replay}"]
                 lines += [f"  report  {shlex.quote(report)}"] if report else []
-        deaths = {text: run.seed for run in reversed(self.runs) for text in run.dead_threads}
-        lines += [printable(f"warning  seed {seed}: {text}") for text, seed in deaths.items()]
+        warnings = {text: run.seed for run in reversed(self.runs) for text in run.warnings}
+        lines += [printable(f"warning  seed {seed}: {text}") for text, seed in warnings.items()]
         if bit:
             effective = ", ".join(f"{kind} {times:,}" for kind, times in sorted(bit.items()))
             lines += ["", f"faults that took effect: {effective}"]

@@ -18,6 +18,7 @@ from seatrial.checkers.registry import by_model
 from seatrial.env import RealClock
 from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.driver import Driver
+from seatrial.harness.cluster.driver_edition import edition_of
 from seatrial.harness.cluster.errors import ClusterError, NodeExited
 from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.cluster.survival import objection_on_only_node
@@ -188,6 +189,7 @@ def conclude(
     ended_early = bool(collected.unfinished) and collected.faults_ns < trial.duration_s * 1e9
     claims = claims_of(trial, ended_early=ended_early, observed=collected.observed)
     observed = Observations(
+        edition=edition_of(driver),
         nodes=tuple(cluster.nodes),
         events=collected.recorder.events,
         faults_ns=collected.faults_ns,

@@ -1,0 +1,60 @@
+"""Reads the edition that a driver declares.
+
+Invariant: a driver that was written before Seatrial gave a name a meaning may use that name for its own purpose.
+"""
+
+from __future__ import annotations
+
+import dis
+import inspect
+import re
+from collections.abc import Iterator
+from functools import cache, cached_property
+from types import CodeType
+from typing import Final
+
+from seatrial.assumptions import Edition
+
+_EDITION_FORMAT: Final = re.compile(r"0\.\d+(\.\d+)?")
+
+
+def edition_of(driver: object) -> Edition:
+    """Return a driver's edition. A value such as "enterprise" describes the system itself, and declares none."""
+    value = inspect.getattr_static(driver, "edition", None)
+    return next((edition for edition in Edition if edition == value), Edition.BASE)
+
+
+def require_known_edition(driver: object) -> None:
+    """Raise ValueError if a driver means to declare an edition, but this release does not have it."""
+    value = inspect.getattr_static(driver, "edition", None)
+    if _EDITION_FORMAT.fullmatch(str(value)) and not uses_itself(driver, "edition"):
+        Edition.parse(value)
+
+
+def uses_itself(driver: object, name: str) -> bool:
+    """Return whether another method of the user's classes reads an attribute, or calls a method, with this name."""
+    classes = (kind for kind in type(driver).__mro__ if not kind.__module__.startswith("seatrial."))
+    return any(_class_reads(kind, name) for kind in classes)
+
+
+@cache
+def _class_reads(kind: type, name: str) -> bool:
+    others = (member for its_name, member in vars(kind).items() if its_name != name)
+    return any(name in _attributes_read_by(code) for code in map(_code_of, others) if code)
+
+
+def _code_of(member: object) -> CodeType | None:
+    if isinstance(member, property):
+        member = member.fget
+    elif isinstance(member, cached_property):
+        member = member.func
+    elif isinstance(member, classmethod):
+        member = member.__func__
+    return getattr(inspect.unwrap(member), "__code__", None) if callable(member) else None
+
+
+def _attributes_read_by(code: CodeType) -> Iterator[str]:
+    yield from (step.argval for step in dis.get_instructions(code) if step.opname in ("LOAD_ATTR", "LOAD_METHOD"))
+    for constant in code.co_consts:
+        if isinstance(constant, CodeType):
+            yield from _attributes_read_by(constant)
