@@ -62,3 +62,22 @@ def test_a_failure_gets_its_report_and_bundle_on_request_and_then_replays_by_its
     digest = json.loads((run.root / "exact.json").read_text())["digest"]
     assert "replaying the programs in the bundle" in replay.stderr
     assert f"digest {digest}" in replay.stderr
+
+
+LOADS_LIBRARIES = """
+import ctypes, pathlib, shutil, tempfile
+
+with tempfile.TemporaryDirectory() as scratch:
+    for number in range(400):
+        ctypes.CDLL(shutil.copyfile(pathlib.Path(__file__).with_name("own.so"), f"{scratch}/{number}.so")).own
+
+def judge(run):
+    return []
+"""
+
+
+def test_a_library_that_a_trial_loads_is_not_taken_for_one_of_the_template(example, tmp_path):
+    subprocess.run(["cc", "-shared", "-xc", "-o", tmp_path / "own.so", "-"], input=b"void own(void) {}", check=True)
+    (tmp_path / "native.py").write_text(LOADS_LIBRARIES)
+    job = Job(trial_in(example, checkers=(f"{tmp_path}/native.py:judge",)), 1)
+    assert [run.summary.validity for _, run in run_jobs([job], Repeats(runs=1), tmp_path / "runs")] == ["VALID"]

@@ -1,6 +1,10 @@
 /* The attributes of files that would differ between runs: inode numbers and times. */
 #include "engine.h"
 
+/* A copy of the template numbers its inodes from the start again. Its dynamic loader remembers the template's numbers,
+ * and would take a new library with such a number for one that is already loaded. */
+enum { FIRST_INODE = 2, FIRST_INODE_OF_TEMPLATE = 1 << 30 };
+
 static Map inodes;
 
 /* Inodes are numbered in the order in which the run first sees them. */
@@ -9,7 +13,8 @@ Inode *inode_of(dev_t device, ino_t number) {
     Inode *inode = map_get(&inodes, device, number);
     if (!inode) {
         inode = allocate(sizeof *inode);
-        *inode = (Inode){.number = inodes.count + 2, .modified = time_of(0, CLOCK_REALTIME)};
+        ino_t first = options.parking ? FIRST_INODE_OF_TEMPLATE : FIRST_INODE;
+        *inode = (Inode){.number = first + inodes.count, .modified = time_of(0, CLOCK_REALTIME)};
         inode->accessed = inode->modified;
         map_put(&inodes, device, number, inode);
     }
