@@ -86,7 +86,7 @@ class Rng:
         Args:
             name: The stream's purpose. The same name always gives the same stream.
         """
-        digest = hashlib.blake2b(f"{self.seed}/{name}".encode(), digest_size=8).digest()
+        digest = hashlib.blake2b(f"{self.seed}/{name}".encode(errors="surrogatepass"), digest_size=8).digest()
         return Rng(int.from_bytes(digest, "big"))
 
     def uniform(self, low: float, high: float) -> float:

@@ -54,6 +54,7 @@ from seatrial.inputs import plugins
 from seatrial.inputs.suggestions import unknown_name_message
 from seatrial.inputs.system_names import shown_name
 from seatrial.lifetimes import cancellation
+from seatrial.text.surrogates import decode_json, encode_json
 from seatrial.text.terminal import printable, printable_line
 from seatrial.text.wording import plural
 
@@ -103,10 +104,10 @@ def explore_command(subject: Subject, limits: Limits, *, out: Path | None, json:
 def resume_command(root: Path, limits: Limits, *, allow_code: bool, json: bool, junit_file: Path | None) -> int:
     """Continue the exploration in a directory, with a new budget. Raises BadTrial if there is none."""
     try:
-        resumed = msgspec.json.decode((root / CHECKPOINT).read_bytes(), type=Checkpoint)
+        resumed = decode_json((root / CHECKPOINT).read_bytes(), Checkpoint)
     except (OSError, msgspec.DecodeError) as error:
         raise BadTrial(f"--resume needs a run directory in which experiments have run: {error}") from error
-    subject = provenance.trusted(msgspec.json.encode(resumed.subject), root, resumed.subject, allow_code=allow_code)
+    subject = provenance.trusted(encode_json(resumed.subject), root, resumed.subject, allow_code=allow_code)
     modes_of([*resumed.modes, *(fault.mode for trail in resumed.findings for fault in trail)])
     _validate(subject, limits := replace(limits, modes=resumed.modes))
     run = partial(_explore, subject, limits, claimed(root), resumed, quiet=json)
@@ -130,8 +131,8 @@ def _explore_in(
     def save(result: Exploration) -> None:
         saved[:] = [result]
         checkpoint = result.checkpoint()
-        files.write(root / CHECKPOINT, msgspec.json.encode(checkpoint).decode())
-        provenance.remember(msgspec.json.encode(checkpoint.subject), root, checkpoint.subject)
+        files.write(root / CHECKPOINT, encode_json(checkpoint).decode())
+        provenance.remember(encode_json(checkpoint.subject), root, checkpoint.subject)
 
     if not quiet:
         options = ", ".join(f"{key}={value}" for key, value in subject.effective_options().items())
@@ -175,7 +176,7 @@ def replay_command(directory: Path, *, allow_code: bool, json: bool, junit_file:
     """Replay a stored finding against the current program. Raises BadTrial if the directory holds no finding."""
     try:
         manifest = (directory / RECIPE).read_bytes()
-        recipe = msgspec.json.decode(manifest, type=Recipe)
+        recipe = decode_json(manifest, Recipe)
     except (OSError, msgspec.DecodeError) as error:
         raise BadTrial(f"--replay needs a finding's directory, such as runs/NAME/findings/1: {error}") from error
     if not recipe.trail or any(fault.mode not in MODES for fault in recipe.trail):

@@ -20,6 +20,7 @@ from seatrial.harness.trial.judge.stored_run import as_check_result
 from seatrial.harness.trial.judge.verdict import results, write_with_report
 from seatrial.history import AnyRecord, Op, OpType
 from seatrial.scenario import ScenarioCluster
+from seatrial.text.surrogates import decode_json, encode_json
 from seatrial.text.terminal import printable_line
 
 RECORD: Final = "requests.json"
@@ -30,7 +31,7 @@ def write_run(run: RunDirectory, cluster: ScenarioCluster, explored: Explored, r
     """Write the records, the verdict and the report. Return the content of verdict.json."""
     _write_records(run.history, _operations(explored.sent))
     _write_records(run.faults, cluster.records.faults)
-    write_whole(run.root / RECORD, msgspec.json.encode(explored).decode() + "\n")
+    write_whole(run.root / RECORD, encode_json(explored).decode() + "\n")
     document = _judge(run, explored, cluster.nodes) | {
         "seed": cluster.seed,
         "replay": replay,
@@ -48,8 +49,8 @@ def check_stored(root: Path, *, report: Path | None, as_json: bool) -> int:
     run = RunDirectory(root)
     try:
         run.reject_outside_links()
-        explored = msgspec.json.decode((root / RECORD).read_text("utf-8-sig"), type=Explored)
-        stored = msgspec.json.decode(run.verdict.read_text("utf-8-sig"), type=dict) if run.verdict.exists() else {}
+        explored = decode_json((root / RECORD).read_text("utf-8-sig"), Explored)
+        stored = decode_json(run.verdict.read_text("utf-8-sig"), dict) if run.verdict.exists() else {}
         document = stored | _judge(run, explored, stored.get("node_ids", ())) | {"run_directory": str(root)}
         document["report"] = None if report is None else str(render(run, document, to=report))
     except (OSError, ValueError, msgspec.DecodeError) as error:

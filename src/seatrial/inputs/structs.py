@@ -8,6 +8,7 @@ from typing import Any, Final, TypeVar
 import msgspec
 
 from seatrial.inputs.suggestions import invalid_choice_message, unknown_name_message
+from seatrial.text.surrogates import decode_json
 
 T = TypeVar("T")
 _PLACE: Final = re.compile(r" - at `(?:key in )?\$?(.*)`$")
@@ -24,10 +25,10 @@ def parse_struct(table: object, kind: type[T]) -> T:
         raise ValueError(explained(error, kind)) from error
 
 
-def parse_struct_json(data: bytes, kind: type[T]) -> T:
-    """Decode the JSON object in `data` as `kind`. Raises ValueError."""
+def parse_struct_json(data: bytes, kind: type[T], *, any_text: bool = False) -> T:
+    """Decode the JSON object in `data` as `kind`. `any_text` allows lone surrogates. Raises ValueError."""
     try:
-        return msgspec.json.decode(data, type=kind)
+        return decode_json(data, kind) if any_text else msgspec.json.decode(data, type=kind)
     except msgspec.ValidationError as error:
         raise ValueError(explained(error, kind)) from error
     except (msgspec.DecodeError, UnicodeDecodeError) as error:

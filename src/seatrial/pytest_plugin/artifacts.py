@@ -111,7 +111,7 @@ def _write(run: RunDirectory, executor: Executor, verdict: dict[str, Json]) -> d
         for node in cluster.nodes:
             logs = run.node(node)
             logs.mkdir(parents=True, exist_ok=True)
-            (logs / "stderr.log").write_text(cluster.log_tail(node, LOG_LINES_KEPT), encoding="utf-8")
+            (logs / "stderr.log").write_text(cluster.log_tail(node, LOG_LINES_KEPT), "utf-8", "backslashreplace")
     return write_with_report(run, verdict)
 
 

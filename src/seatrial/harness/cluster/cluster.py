@@ -23,7 +23,6 @@ from seatrial.harness.cluster.consensus import Consensus
 from seatrial.harness.cluster.cues import Cues
 from seatrial.harness.cluster.database_proxies import DatabaseProxy
 from seatrial.harness.cluster.driver import DRIVER_NEEDS, Driver, NoAnswer, driver_lacks, options_lack
-from seatrial.harness.cluster.driver_calls import encodable
 from seatrial.harness.cluster.errors import CannotRunHere, ClusterError, DeadlineExceeded, NodeExited
 from seatrial.harness.cluster.links import SHARE, LinkFault, Message
 from seatrial.harness.cluster.log_tail import LogTail, emit_rare_lines
@@ -42,6 +41,7 @@ from seatrial.harness.cluster.survival import Survival
 from seatrial.history import Assertion
 from seatrial.inputs.system_names import shown_name
 from seatrial.lifetimes.cancellation import cancel_and_wait
+from seatrial.text.surrogates import encodable
 
 T = TypeVar("T")
 CutMode: TypeAlias = Literal["hold", "reset"]

@@ -18,6 +18,7 @@ from seatrial.harness.cluster.node import Node
 from seatrial.harness.cluster.status import UP, NodeStatus
 from seatrial.inputs import plugins
 from seatrial.lifetimes import cancellation
+from seatrial.text.surrogates import encodable
 
 DIGEST_ATTEMPTS = 3
 # The cluster's HTTP client. A driver keeps none of its own, because it can outlive the cluster and its event loop.
@@ -152,8 +153,3 @@ def _is_int64(value: object) -> bool:
 
 def _is_encodable_text(value: object) -> bool:
     return isinstance(value, str) and value == encodable(value)
-
-
-def encodable(text: str) -> str:
-    """Escape the lone surrogates that JSON can contain, because they cannot be written to a file."""
-    return text.encode(errors="backslashreplace").decode()

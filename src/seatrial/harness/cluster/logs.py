@@ -10,6 +10,8 @@ from typing import Final
 
 import msgspec
 
+from seatrial.text.surrogates import decode_json, encodable
+
 COMPLAINT: Final = re.compile(r"(?i)panic|fatal|error|exception|corrupt|\b(ERR|FTL|WRN|bad)\b")
 # A stack frame of Rust, Go, Java or JavaScript, and the line break between the place and the message of Rust's panic.
 NOISE: Final = re.compile(
@@ -35,11 +37,11 @@ def message_of(line: str) -> str:
     if not line.startswith("{"):
         return line.strip()
     try:
-        record = msgspec.json.decode(line.encode(errors="replace"), type=_Record)
+        record = decode_json(line, _Record)
     except (msgspec.DecodeError, RecursionError):
         return line.strip()
     text = f"{record.msg}: {record.error}" if record.error else record.msg
-    return " ".join(text.split())
+    return encodable(" ".join(text.split()))
 
 
 def pattern_of(line: str) -> str:

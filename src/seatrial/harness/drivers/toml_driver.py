@@ -296,7 +296,7 @@ class TomlDriver(Driver):
         for name, content in self._files.items() if is_first else ():
             path = node.directory / name
             path.parent.mkdir(parents=True, exist_ok=True)
-            path.write_text(fill(content, words))
+            path.write_text(fill(content, words), errors="surrogateescape")
         template = self._with_bootstrap_or_join_arguments((is_first and system.first_command) or system.command, node)
         return self._words.command(template, words) if template else ()
 

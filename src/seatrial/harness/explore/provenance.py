@@ -20,6 +20,7 @@ import msgspec
 from seatrial.harness.explore.subject import Subject
 from seatrial.harness.trial.settings.model import BadTrial
 from seatrial.inputs import plugins
+from seatrial.text.surrogates import decode_json, encode_json
 
 CODE: Final = "code"  # The directory of a finding that holds the copies of the user's files.
 COPY_BYTES_MAX: Final = 64 << 20
@@ -72,7 +73,7 @@ def remember(manifest: bytes, directory: Path, subject: Subject) -> None:
     """Record that this user's exploration of `subject` wrote `manifest`, and the code in `directory`."""
     with suppress(OSError, RuntimeError):  # Without a writable home directory, a replay requires --allow-code.
         (record := _record(manifest, directory)).parent.mkdir(0o700, parents=True, exist_ok=True)
-        record.write_bytes(msgspec.json.encode(subject.with_absolute_paths()))
+        record.write_bytes(encode_json(subject.with_absolute_paths()))
 
 
 def trusted(manifest: bytes, directory: Path, stored: Subject, *, allow_code: bool) -> Subject:
@@ -81,7 +82,7 @@ def trusted(manifest: bytes, directory: Path, stored: Subject, *, allow_code: bo
     The user's original files are preferred to the stored copies, so that a replay tests a fix.
     """
     try:
-        original = msgspec.json.decode(_record(manifest, directory).read_bytes(), type=Subject)
+        original = decode_json(_record(manifest, directory).read_bytes(), Subject)
     except (OSError, RuntimeError, msgspec.DecodeError):
         original = None
     if original is not None and all(old.exists() for old, _ in copies(original, stored)):

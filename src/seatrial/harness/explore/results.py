@@ -30,6 +30,7 @@ from seatrial.harness.explore.subject import Subject
 from seatrial.harness.explore.verdict import distinct_findings, verdict_of
 from seatrial.harness.output.report.html import render_exploration
 from seatrial.harness.output.rundir import write_whole
+from seatrial.text.surrogates import encode_json
 from seatrial.text.terminal import printable_line
 from seatrial.text.wording import plural
 
@@ -119,10 +120,10 @@ def _write_finding(result: Exploration, finding: Finding, directory: Path, files
         symptom=symptom.kind,
         description=description,
         replays=found.replays,
-        origin=hashlib.sha256(msgspec.json.encode(result.subject.with_absolute_paths())).hexdigest()[:16],
+        origin=hashlib.sha256(encode_json(result.subject.with_absolute_paths())).hexdigest()[:16],
     )
     with files.attempt(directory / RECIPE):
-        write_whole(directory / RECIPE, msgspec.json.format(msgspec.json.encode(recipe)).decode())
+        write_whole(directory / RECIPE, json.dumps(msgspec.to_builtins(recipe), indent=2))
         provenance.remember((directory / RECIPE).read_bytes(), directory, result.subject)
     dropped = {one.file: one.describe() for one in damage.dropped(outcome.state)}
     others = dict.fromkeys(one.fault.describe() for one in finding.failures)

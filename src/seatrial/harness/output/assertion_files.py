@@ -20,6 +20,7 @@ import msgspec
 
 from seatrial.harness.output.rundir import RunDirectory, write_whole, writing
 from seatrial.history import Assertion
+from seatrial.text.surrogates import decode_json
 
 VARIABLE: Final = "ANTITHESIS_SDK_LOCAL_OUTPUT"
 SHARED: Final = "sdk.jsonl"  # The file in $ANTITHESIS_OUTPUT_DIR to which programs without an SDK append.
@@ -116,7 +117,7 @@ def read(files: Iterable[Path]) -> list[Assertion]:
 def _assertions(file: Path, node: int | None) -> Iterator[Assertion]:
     source, stored = file.parents[1].name, file.with_name(EXCUSES)
     text = stored.read_bytes() if stored.is_file() and not stored.is_symlink() else b"{}"
-    excuses = msgspec.json.decode(text, type=dict[str, tuple[str, ...]])
+    excuses = decode_json(text, dict[str, tuple[str, ...]])
     for record in _records(file):
         if isinstance(record, str):
             yield Assertion(name=record, outcome="unreadable", node=node, source=source)

@@ -161,7 +161,7 @@ def client_log_of(run: RunDirectory) -> Iterator[None]:
     """Send this process's library logs to a file, so that they do not mix with the output. Raises CannotRecord."""
     path = run.client_log
     with writing(path):
-        handler = _Quiet(path, encoding="utf-8")
+        handler = _Quiet(path, encoding="utf-8", errors="backslashreplace")
     handler.setFormatter(logging.Formatter("%(asctime)s %(levelname)s %(name)s: %(message)s"))
     root = logging.getLogger()
     root.addHandler(handler)

@@ -32,7 +32,7 @@ def recorded(value: Json | bytes) -> Json:
     if isinstance(value, str) and len(value) <= TEXT_MAX:
         return value
     if isinstance(value, bytes | str):
-        data = value if isinstance(value, bytes) else value.encode()
+        data = value if isinstance(value, bytes) else value.encode(errors="surrogatepass")
         if isinstance(value, bytes) and len(data) <= TEXT_MAX // 2:
             return f"bytes:{data.hex()}"
         return f"{len(data)} bytes:{hashlib.blake2b(data, digest_size=12).hexdigest()}"

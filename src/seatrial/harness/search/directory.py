@@ -52,7 +52,7 @@ class Listing(msgspec.Struct, frozen=True):
         if not (root / RESULT).is_file():
             return None
         try:
-            return parse_struct_json((root / RESULT).read_bytes(), cls)
+            return parse_struct_json((root / RESULT).read_bytes(), cls, any_text=True)
         except (OSError, ValueError) as error:
             raise BadTrial(f"{root / RESULT}: {error}") from error
 

@@ -8,7 +8,6 @@ from dataclasses import replace
 from functools import partial
 from typing import Final
 
-import msgspec
 from msgspec import structs
 
 from seatrial.checkers.problems import Signature
@@ -25,6 +24,7 @@ from seatrial.harness.trial.shrinking.reproduction import Reproduction, measure,
 from seatrial.harness.trial.shrinking.script import Script, without_kinds
 from seatrial.harness.trial.shrinking.shrink import shrink
 from seatrial.harness.trial.shrinking.verification import verify
+from seatrial.text.surrogates import encode_json
 from seatrial.text.wording import plural
 
 # These times are for each finding, and come on top of the search's budget. A long search gives each a share of that.
@@ -130,7 +130,7 @@ class FollowUp:
         bench = self._benches.bench(budget, is_wanted)
 
         def run(trials: Sequence[Trial]) -> list[Attempt]:
-            keys = [msgspec.json.encode(trial) for trial in trials]
+            keys = [encode_json(trial) for trial in trials]
             new = {key: trial for key, trial in zip(keys, trials, strict=True) if key not in self._attempts}
             if new:
                 self._attempts.update(zip(new, bench.run(list(new.values())), strict=True))

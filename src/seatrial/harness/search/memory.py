@@ -14,6 +14,7 @@ from seatrial.harness.output.rundir import write_whole
 from seatrial.harness.trial.settings.model import BadTrial
 from seatrial.inputs.structs import parse_struct_json
 from seatrial.inputs.system_names import shown_name
+from seatrial.text.surrogates import encode_json
 
 MEMORY: Final = "learned.json"
 FORMAT: Final = 1
@@ -38,7 +39,7 @@ class Memory(msgspec.Struct, kw_only=True):
         return self.drawn + self.varied
 
     def save(self, path: Path) -> None:
-        write_whole(path, msgspec.json.encode(self).decode() + "\n")
+        write_whole(path, encode_json(self).decode() + "\n")
 
 
 def load_memory(path: Path, system: str) -> Memory:
@@ -46,7 +47,7 @@ def load_memory(path: Path, system: str) -> Memory:
     try:
         if not path.exists():
             Memory(system=system).save(path)
-        memory = parse_struct_json(path.read_bytes(), Memory)
+        memory = parse_struct_json(path.read_bytes(), Memory, any_text=True)
         if memory.format > FORMAT:
             raise ValueError(f"it has format {memory.format}; upgrade Seatrial to read it")
         if memory.system != system:

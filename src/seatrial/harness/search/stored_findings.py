@@ -23,6 +23,7 @@ from seatrial.harness.trial.settings.prepared import Prepared
 from seatrial.harness.trial.shrinking.reproduction import Reproduction
 from seatrial.inputs.files import toml_of
 from seatrial.inputs.structs import parse_struct
+from seatrial.text.surrogates import with_encodable_texts
 
 FORMAT: Final = 1
 LOG_LINES_MAX: Final = 4
@@ -155,4 +156,5 @@ def load_findings(path: Path, base: Trial) -> list[StoredFinding]:
 
 
 def encode_findings(findings: Sequence[StoredFinding]) -> str:
-    return (HEADER + msgspec.toml.encode(_File(finding=list(findings)))).decode()
+    data = with_encodable_texts(msgspec.to_builtins(_File(finding=list(findings))))
+    return (HEADER + msgspec.toml.encode(data)).decode()

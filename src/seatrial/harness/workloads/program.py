@@ -24,11 +24,10 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final, Self
 
-import msgspec
-
 from seatrial.harness.cluster.node import Node
 from seatrial.inputs.plugins import BadExtension, PlainError
 from seatrial.lifetimes.processes import die_with_parent
+from seatrial.text.surrogates import decode_json
 
 Body = dict[str, Any]
 
@@ -90,7 +89,7 @@ def encode(source: str, target: str, body: Mapping[str, Any]) -> bytes:
 def decode(line: bytes, *, needs_type: bool = True) -> Body:
     """Return the message on a line. Raises ValueError, whose text shows the line, unless it has a body with a type."""
     try:
-        message: Body = msgspec.json.decode(line.removeprefix(codecs.BOM_UTF8))
+        message: Body = decode_json(line.removeprefix(codecs.BOM_UTF8), dict)
         if isinstance(message["body"].get("type"), str) or not needs_type:
             return message
     except (ValueError, LookupError, TypeError, AttributeError, RecursionError):

@@ -30,7 +30,7 @@ from typing import Any, TypeAlias
 import msgspec
 from starlette.applications import Starlette
 from starlette.requests import Request
-from starlette.responses import JSONResponse, Response, StreamingResponse
+from starlette.responses import Response, StreamingResponse
 from starlette.routing import Route
 
 from seatrial.applications.feed import FeedRequest
@@ -41,7 +41,7 @@ from seatrial.harness.cluster.status import NodeStatus
 from seatrial.harness.faults.registry import by_name
 from seatrial.harness.output.report.spacetime import draw_messages
 from seatrial.harness.output.view.frame import MESSAGES_NS, SHOWN, commit_rates, events_at, faults_at, on_links, shades
-from seatrial.harness.output.view.http import PAGE, refusal, refused
+from seatrial.harness.output.view.http import PAGE, JsonResponse, refusal, refused
 from seatrial.history import to_json
 from seatrial.inputs import plugins
 from seatrial.inputs.structs import parse_struct_json
@@ -231,7 +231,7 @@ class ControlApi:
         requested = [self._with_links(fault.to_json()) for fault in self.faults.active()]
         recorded = faults_at(events, now_ns, self._cluster.nodes) if self.planned else []
         described = {fault.get("description") for fault in requested}
-        return JSONResponse(
+        return JsonResponse(
             {
                 "system": self._cluster.system,
                 "variables": self._cluster.variables,
@@ -253,34 +253,34 @@ class ControlApi:
         )
 
     async def nodes(self, request: Request) -> Response:
-        return JSONResponse([described for described, _ in await self._nodes()])
+        return JsonResponse([described for described, _ in await self._nodes()])
 
     async def leader(self, request: Request) -> Response:
         group = request.path_params["group"]
         leader = await self._cluster.leader(group)
-        return refused(404, f"{group!r} has no leader") if leader is None else JSONResponse({"node": leader})
+        return refused(404, f"{group!r} has no leader") if leader is None else JsonResponse({"node": leader})
 
     async def all_faults(self, request: Request) -> Response:
         if request.method == "POST":
             body = parse_struct_json(await request.body(), FaultRequest)
             target = body.target if body.links is None else body.links
             begun = await self.faults.begin(body.fault, target, body.settings, body.duration_s)
-            return JSONResponse(begun.to_json(), 201)
+            return JsonResponse(begun.to_json(), 201)
         if request.method == "DELETE":
-            return JSONResponse([fault.to_json() for fault in await self.faults.end_all()])
-        return JSONResponse([fault.to_json() for fault in self.faults.active()])
+            return JsonResponse([fault.to_json() for fault in await self.faults.end_all()])
+        return JsonResponse([fault.to_json() for fault in self.faults.active()])
 
     async def one_fault(self, request: Request) -> Response:
         number = request.path_params["number"]
         ended = await self.faults.end(number)
-        return refused(404, f"fault {number} is not active") if ended is None else JSONResponse(ended.to_json())
+        return refused(404, f"fault {number} is not active") if ended is None else JsonResponse(ended.to_json())
 
     async def records(self, request: Request) -> Response:
         body = parse_struct_json(await request.body(), FeedRequest)
         if body.url:
             _require_local(request, "`url`")
         await self._cluster.applications.feed(self._cluster.bootstrap_servers, body.feed())
-        return JSONResponse({}, 202)
+        return JsonResponse({}, 202)
 
     async def drain(self, request: Request) -> Response:
         """Handle `POST /drain`, which waits until a consumer group has committed its whole input.
@@ -293,7 +293,7 @@ class ControlApi:
         await self._cluster.applications.finish()
         if body.input is not None and body.group is not None:
             await self._cluster.wait_for_commits(body.input, body.group, body.timeout_s)
-        return JSONResponse({})
+        return JsonResponse({})
 
     async def verdict(self, request: Request) -> Response:
         """Handle `POST /verdict`. It first waits until everything that `POST /records` requested has been sent."""
@@ -319,7 +319,7 @@ class ControlApi:
             "stood_still_ms": stats.pop("stood_still_ms"),
         }
         self._application = {**names, "time_ns": self._cluster.records.now_ns(), **described}
-        return JSONResponse(described)
+        return JsonResponse(described)
 
     @contextlib.asynccontextmanager
     async def _without_planned_faults(self, shape: Shape) -> AsyncIterator[Sequence[str]]:

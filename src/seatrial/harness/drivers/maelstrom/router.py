@@ -186,7 +186,7 @@ class Router:
 
     def _encode(self, source: str, target: str, body: Body) -> bytes:
         message = {"id": next(self._message_ids), "src": source, "dest": target, "body": body}
-        return json.dumps(message, separators=(",", ":"), ensure_ascii=False).encode() + b"\n"
+        return json.dumps(message, separators=(",", ":"), ensure_ascii=False).encode(errors="backslashreplace") + b"\n"
 
     def _route(self, node: int, line: bytes) -> None:
         try:

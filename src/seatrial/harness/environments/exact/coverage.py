@@ -8,6 +8,8 @@ from typing import Final, Literal, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
+from seatrial.text.surrogates import decode_json, encode_json
+
 COVERAGE: Final = "coverage.json"
 
 
@@ -55,14 +57,14 @@ class Coverage(msgspec.Struct, frozen=True, kw_only=True):
     def of_run(cls, run: Path) -> Coverage:
         """Read a run directory's coverage, which is empty unless the run was under the engine. Raises ValueError."""
         try:
-            return msgspec.json.decode((run / COVERAGE).read_bytes(), type=cls)
+            return decode_json((run / COVERAGE).read_bytes(), cls)
         except FileNotFoundError:
             return cls()
         except (OSError, msgspec.DecodeError) as error:
             raise ValueError(f"cannot read {run / COVERAGE}: {error}") from error
 
     def save(self, run: Path) -> None:
-        (run / COVERAGE).write_bytes(msgspec.json.encode(self) + b"\n")
+        (run / COVERAGE).write_bytes(encode_json(self) + b"\n")
 
     def merged(self, other: Coverage) -> Coverage:
         """Return the blocks that either run has reached. The records of held (suspended) threads are dropped."""

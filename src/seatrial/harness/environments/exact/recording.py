@@ -20,6 +20,7 @@ import msgspec
 from seatrial.harness.environments.exact.build import short_digest, source_digest
 from seatrial.harness.environments.exact.execution import ErrorExit, Execution
 from seatrial.harness.environments.exact.sharing import KEYED, keyed_digest
+from seatrial.text.surrogates import decode_json, encode_json
 
 CHECKPOINT_NS: Final = 100_000_000  # A checkpoint is taken up to this long after its nominal time.
 HIDDEN: Final = ("__pycache__", ".pytest_cache", ".hypothesis")  # The engine omits these from listings.
@@ -70,12 +71,12 @@ class Recording(msgspec.Struct, frozen=True, kw_only=True):
     def load(cls, path: Path) -> Recording:
         """Read a recording. Raises ValueError."""
         try:
-            return msgspec.json.decode(path.read_bytes().removeprefix(b"\xef\xbb\xbf"), type=cls)
+            return decode_json(path.read_bytes().removeprefix(b"\xef\xbb\xbf"), cls)
         except (OSError, msgspec.DecodeError) as error:
             raise ValueError(f"cannot read the recording {path}: {error}; remove it to start a new run") from error
 
     def save(self, path: Path) -> None:
-        path.write_bytes(msgspec.json.encode(self) + b"\n")
+        path.write_bytes(encode_json(self) + b"\n")
 
     def divergence_ns(self, execution: Execution, before_ns: int | None = None) -> int | None:
         """Return the last time at which the execution was still the recorded one, or None if it never differed.

@@ -4,11 +4,10 @@ from __future__ import annotations
 
 from pathlib import Path
 
-import msgspec
-
 from seatrial.harness.environments.exact.bundle import Bundle, digest_of
 from seatrial.harness.environments.exact.recording import Launch
 from seatrial.sim.shim import cache_directory
+from seatrial.text.surrogates import encode_json
 
 
 def mark_as_own(bundle: Bundle, launch: Launch) -> None:
@@ -23,4 +22,4 @@ def is_own(bundle: Bundle, launch: Launch) -> bool:
 
 def _marker(bundle: Bundle, launch: Launch) -> Path:
     """The name covers the launch too, because that sets the engine's environment."""
-    return cache_directory() / "exact" / "packed" / digest_of(msgspec.json.encode([bundle.digest, launch]))
+    return cache_directory() / "exact" / "packed" / digest_of(encode_json([bundle.digest, launch]))

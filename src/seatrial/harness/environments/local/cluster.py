@@ -168,7 +168,7 @@ class ProcessCluster(Nodes, Cluster):
         if status is None or asyncio.get_running_loop().time() < excused_until:
             return
         how = f"{NodeExited.describe_status(status)} while it was stopping"
-        exited = NodeExited(process.name, status, crash_log_of(log.encode()), how=how)
+        exited = NodeExited(process.name, status, crash_log_of(log.encode(errors="backslashreplace")), how=how)
         exited.incarnation, exited.stopping = report.incarnation, True
         exited.cause = self._harness_cause(report.node, exited, process)
         self.unexpected_exits.append(exited)

@@ -140,7 +140,7 @@ def render_search(system: str, result: Mapping[str, Json], root: Path) -> str:
 
     def link(group: Mapping[str, Json]) -> str:
         report = RunDirectory(Path(group["run_directory"])).report
-        return quote(str(report.relative_to(root))) if report.is_file() else ""
+        return quote(bytes(report.relative_to(root))) if report.is_file() else ""
 
     template = _environment().get_template("search.html.j2")
     return template.render(system=system, result=result, link=link, plural=plural, css=_static("report.css"))

@@ -19,6 +19,7 @@ from seatrial.harness.output.record_file import RecordFile, stream_pairs
 from seatrial.harness.output.report.summary import RunSummary, load_summary
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.history import FaultEvent, MalformedRecord, MessageSeen, Op, OpType, Record, StatusSample
+from seatrial.text.surrogates import decode_json
 from seatrial.text.terminal import without_colors
 
 TAIL_BYTES = 12_000
@@ -173,7 +174,13 @@ class RecordReader(Generic[Record]):
             return []
         self._read += len(whole) + len(end)
         try:
-            records: list[Record] = self._decoder.decode_lines(whole)
+            return self._decode(whole)
         except msgspec.DecodeError as error:
             raise MalformedRecord(f"{self._path}: {error}") from error
+
+    def _decode(self, lines: bytes) -> list[Record]:
+        try:
+            records: list[Record] = self._decoder.decode_lines(lines)
+        except (msgspec.DecodeError, UnicodeError):  # The fast decoder rejects lone surrogates.
+            return [decode_json(line, self._decoder.type) for line in lines.split(b"\n") if line.strip()]
         return records

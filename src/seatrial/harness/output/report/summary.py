@@ -16,6 +16,7 @@ from seatrial.checkers.counts import Count
 from seatrial.checkers.problems import STOP_HANGS, THREAD_DIED, Doubt, DoubtKind, Omission, Problem, Signature
 from seatrial.history import Json
 from seatrial.inputs.system_names import BUILTIN, system_name
+from seatrial.text.surrogates import decode_json
 from seatrial.text.wording import plural as plural
 
 UNFINISHED = "UNFINISHED"
@@ -361,7 +362,7 @@ def load_summary(path: Path) -> RunSummary:
     if not path.exists():
         return RunSummary()
     try:
-        return msgspec.json.decode(path.read_bytes(), type=RunSummary)
+        return decode_json(path.read_bytes(), RunSummary)
     except msgspec.DecodeError as error:
         raise MalformedVerdict(f"{path}: {error}") from error
 

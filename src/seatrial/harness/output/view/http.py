@@ -15,11 +15,12 @@ from importlib.resources import files
 import uvicorn
 from starlette.applications import Starlette
 from starlette.requests import Request
-from starlette.responses import HTMLResponse, JSONResponse, Response
+from starlette.responses import HTMLResponse, Response
 from starlette.routing import Route
 
 from seatrial.http_guard import cross_site_error
 from seatrial.inputs.addresses import is_loopback, parse_address, show_address
+from seatrial.text.surrogates import encode_json
 
 PORTS_TRIED = 50
 PAGE_HEADERS = {
@@ -33,6 +34,15 @@ PAGE_FILES = {
     "/view.css": _STATIC.joinpath("view.css"),
     "/view.js": _STATIC.joinpath("view.js"),
 }
+
+
+class JsonResponse(Response):
+    """A response in JSON whose texts may hold lone surrogates."""
+
+    media_type = "application/json"
+
+    def render(self, content: object) -> bytes:
+        return encode_json(content)
 
 
 async def _page(request: Request) -> Response:
@@ -51,7 +61,7 @@ PAGE = [Route("/", _page), Route("/{name}.{kind}", _page_file)]
 
 
 def refused(status: int, message: str) -> Response:
-    return JSONResponse({"error": message}, status)
+    return JsonResponse({"error": message}, status)
 
 
 def refusal(request: Request, token: str) -> Response | None:

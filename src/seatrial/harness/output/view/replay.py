@@ -20,14 +20,14 @@ from typing import Any
 
 from starlette.applications import Starlette
 from starlette.requests import Request
-from starlette.responses import JSONResponse, Response
+from starlette.responses import Response
 from starlette.routing import Route
 
 from seatrial.harness.output.report.spacetime import draw_messages
 from seatrial.harness.output.report.summary import UNFINISHED, load_summary, one_sentence
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.output.view.frame import MESSAGES_NS, events_at, faults_at, nodes_at, rates, shades
-from seatrial.harness.output.view.http import PAGE, listen, refusal, refused, served, url_of
+from seatrial.harness.output.view.http import PAGE, JsonResponse, listen, refusal, refused, served, url_of
 from seatrial.harness.output.view.tail import Growing
 
 WINDOW_NS = 60_000_000_000  # the chart's window for a running trial
@@ -52,7 +52,7 @@ class RunView:
         if asked and not asked.isdecimal():
             return refused(400, f"at={asked}: expected nanoseconds since the run began")
         try:
-            return JSONResponse(self._state_at(int(asked) if asked else None))
+            return JsonResponse(self._state_at(int(asked) if asked else None))
         except (OSError, ValueError) as error:
             return refused(500, str(error))
 

@@ -16,6 +16,7 @@ from seatrial.harness.cluster.status import majority_of
 from seatrial.harness.environments.exact.event_loop import doze
 from seatrial.harness.output.rundir import RunDirectory, write_whole, writing
 from seatrial.history import MalformedRecord
+from seatrial.text.surrogates import decode_json, encode_json
 
 POLL_S = 0.05
 EXACT_POLL_S = 0.25
@@ -34,7 +35,7 @@ class _StoredCrash(msgspec.Struct):
 def store_crashes(run: RunDirectory, crashes: Sequence[NodeExited]) -> None:
     stored = [_StoredCrash(one.who, one.exit_status, one.how, one.log_tail, one.cause, one.stopping) for one in crashes]
     with writing(run.crashes):
-        write_whole(run.crashes, msgspec.json.encode(stored).decode() + "\n")
+        write_whole(run.crashes, encode_json(stored).decode() + "\n")
 
 
 def load_crashes(run: RunDirectory) -> list[NodeExited]:
@@ -42,7 +43,7 @@ def load_crashes(run: RunDirectory) -> list[NodeExited]:
     if not run.crashes.exists():
         return []
     try:
-        stored = msgspec.json.decode(run.crashes.read_bytes(), type=list[_StoredCrash])
+        stored = decode_json(run.crashes.read_bytes(), list[_StoredCrash])
     except msgspec.MsgspecError as error:
         raise MalformedRecord(f"{run.crashes}: {error}") from error
     crashes = [NodeExited(one.who, one.exit_status, one.log_tail, how=one.how) for one in stored]

@@ -121,7 +121,7 @@ def _print_summary_and_write_lcov(source: SourceCoverage, summary: CoverageSumma
         print(printable_line(f"{label:9} {function}"))
     if lcov is not None:
         try:
-            lcov.write_text("".join(f"{line}\n" for line in source.format_lcov()), encoding="utf-8")
+            lcov.write_text("".join(f"{line}\n" for line in source.format_lcov()), "utf-8", "surrogateescape")
         except OSError as error:
             return print_error(f"cannot write {lcov}: {error.strerror}")
     return 0

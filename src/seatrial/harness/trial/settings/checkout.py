@@ -11,6 +11,7 @@ import msgspec
 
 from seatrial.inputs.files import text_of
 from seatrial.inputs.plugins import file_of
+from seatrial.text.surrogates import decode_json, encode_json
 
 PATHS: Final = "paths.json"
 
@@ -32,7 +33,7 @@ def store_places(run: Path) -> None:
     """Write paths.json, if the run's trial.toml names a path in the checkout."""
     checkout = current_checkout()
     if f"{checkout}/" in (run / "trial.toml").read_text(encoding="utf-8"):
-        (run / PATHS).write_bytes(msgspec.json.encode(Places(str(checkout), str(run.resolve()))) + b"\n")
+        (run / PATHS).write_bytes(encode_json(Places(str(checkout), str(run.resolve()))) + b"\n")
 
 
 def relocation(run: Path) -> Callable[[str], str]:
@@ -43,7 +44,7 @@ def relocation(run: Path) -> Callable[[str], str]:
     if not (run / PATHS).is_file():
         return str
     try:
-        places = msgspec.json.decode(text_of((run / PATHS).read_bytes()), type=Places)
+        places = decode_json(text_of((run / PATHS).read_bytes()), Places)
     except msgspec.DecodeError as error:
         raise ValueError(f"{PATHS} beside it is damaged: {error}") from error
     original = Path(places.checkout)

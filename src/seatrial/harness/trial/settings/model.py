@@ -27,6 +27,7 @@ from seatrial.inputs.files import read_settings, toml_of
 from seatrial.inputs.plugins import file_of, local_imports
 from seatrial.inputs.structs import parse_struct
 from seatrial.inputs.suggestions import invalid_choice_message
+from seatrial.text.surrogates import encode_json
 
 FORMAT = 2
 RECORDING = "exact.json"
@@ -135,7 +136,7 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         names = [Path(name).name for name in (self.system, *self.faults)]
         inputs = (names, self.nodes, self.seed, float(self.duration_s), self.planner or 1)
         limits = [float(limit) for limit in self.fault_duration_s or ()]
-        return hashlib.sha256(msgspec.json.encode([inputs, limits])).hexdigest()[:16]
+        return hashlib.sha256(encode_json([inputs, limits])).hexdigest()[:16]
 
     @property
     def stored_plan(self) -> tuple[dict[str, Any], ...]:
@@ -231,7 +232,11 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
 
     def save(self, path: Path) -> None:
         fields = {k: v for k, v in msgspec.to_builtins(self).items() if v is not None and k != "recording"}
-        path.write_bytes(msgspec.toml.encode(fields))
+        try:
+            path.write_bytes(msgspec.toml.encode(fields))
+        except UnicodeEncodeError as error:
+            line = error.object.split("\n")[error.object.count("\n", 0, error.start)]
+            raise BadTrial(f"{path.name} cannot store a setting that is not valid UTF-8: {line.strip()}") from error
 
     def command(self, stored: Path) -> str:
         """Return the shell command that repeats this trial.

@@ -19,6 +19,7 @@ from seatrial.harness.trial.settings.model import BadTrial, Trial
 from seatrial.harness.trial.settings.planned import with_plan
 from seatrial.harness.trial.shrinking.attempts import Bench
 from seatrial.inputs.structs import parse_struct_json
+from seatrial.text.surrogates import encode_json
 
 FORMAT: Final = 1
 FAILURES_ENOUGH: Final = 8
@@ -147,7 +148,7 @@ def load_reproductions(run: RunDirectory) -> dict[Signature, Reproduction]:
     if not run.reproduction.exists():
         return {}
     try:
-        file = parse_struct_json(run.reproduction.read_bytes(), _File)
+        file = parse_struct_json(run.reproduction.read_bytes(), _File, any_text=True)
     except (OSError, ValueError) as error:
         raise BadTrial(f"{run.reproduction}: {error}") from error
     if file.format > FORMAT:
@@ -159,4 +160,4 @@ def store_reproductions(run: RunDirectory, measured: Mapping[Signature, Reproduc
     """Add measurements to those that a run directory has. Raises CannotRecord."""
     entries = [_Entry(*entry) for entry in (load_reproductions(run) | dict(measured)).items()]
     with writing(run.reproduction):
-        write_whole(run.reproduction, msgspec.json.encode(_File(measured=entries)).decode() + "\n")
+        write_whole(run.reproduction, encode_json(_File(measured=entries)).decode() + "\n")

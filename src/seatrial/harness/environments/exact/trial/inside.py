@@ -34,6 +34,7 @@ from seatrial.harness.trial.settings.prepared import Prepared
 from seatrial.harness.workloads.http_outcomes import open_client
 from seatrial.history import Assertion
 from seatrial.lifetimes import cancellation
+from seatrial.text.surrogates import decode_json, encode_json
 
 MARK: Final = b"\x1e"
 OUTCOME: Final = "outcome.json"
@@ -74,7 +75,7 @@ class _Relay(Console):
 
 
 def _send(*message: object) -> None:
-    os.write(1, MARK + msgspec.json.encode(message) + b"\n")
+    os.write(1, MARK + encode_json(message) + b"\n")
 
 
 def _carry_out(order: Order, run: RunDirectory) -> InsideResults:
@@ -119,12 +120,12 @@ def main() -> None:
     control(Request.PARK)
     random.seed()
     try:
-        order = msgspec.json.decode((WORK_DIRECTORY / ORDER).read_bytes(), type=Order)
+        order = decode_json((WORK_DIRECTORY / ORDER).read_bytes(), Order)
         (WORK_DIRECTORY / ORDER).unlink()
         outcome = _carry_out(order, RunDirectory(WORK_DIRECTORY))
     except (CouldNotRun, KeyboardInterrupt) as error:  # `loop_watchdog.Blocked` carries the reason
         outcome = InsideResults(problem=str(error))
     except Exception as error:  # A failure of the harness is reported outside, as UNKNOWN.
         outcome = InsideResults(problem=explain(error))
-    (WORK_DIRECTORY / OUTCOME).write_bytes(msgspec.json.encode(outcome))
+    (WORK_DIRECTORY / OUTCOME).write_bytes(encode_json(outcome))
     os._exit(0)  # A client's threads must not keep the run alive.

@@ -61,6 +61,7 @@ from seatrial.harness.trial.settings.prepared import Prepared
 from seatrial.harness.workloads.recorder import Recorder
 from seatrial.history import Json
 from seatrial.inputs.plugins import file_of, local_imports
+from seatrial.text.surrogates import decode_json, encode_json
 
 # The virtual time for start-up, late faults, recovery and final reads. Each also has a shorter limit of its own.
 SPARE_S: Final = 1800
@@ -121,9 +122,9 @@ class ExactRun:
 
     def use_programs_of(self, bundle: Bundle, recorded: Recording) -> None:
         """Run this trial with the programs of another execution, whose trial had the same system."""
-        stored = msgspec.json.decode(recorded.launch.order, type=Order)
+        stored = decode_json(recorded.launch.order, Order)
         trial = msgspec.structs.replace(stored.trial, **{name: getattr(self.trial, name) for name in PLAN_FIELDS})
-        order = msgspec.json.encode(msgspec.structs.replace(stored, trial=trial)).decode()
+        order = encode_json(msgspec.structs.replace(stored, trial=trial)).decode()
         launch = msgspec.structs.replace(recorded.launch, order=order)
         self.launcher = BundleLauncher(self._driver, msgspec.structs.replace(recorded, launch=launch), bundle)
 
@@ -131,7 +132,7 @@ class ExactRun:
         """Return the recorded order if the user's files are still where it says, because paths affect an execution."""
         trial = msgspec.structs.replace(self.trial, bundle=None).renamed(_absolute)
         if self.recorded is not None:
-            stored = msgspec.json.decode(self.recorded.launch.order, type=Order)
+            stored = decode_json(self.recorded.launch.order, Order)
             is_there = stored.directory == str(WORK_DIRECTORY) or Path(stored.directory).is_dir()
             if is_there and _users_texts(stored.trial) == _users_texts(trial):
                 return stored
@@ -155,7 +156,7 @@ class ExactRun:
             self._output = [*self._output[1 - OUTPUT_LINES_KEPT :], text]
             self._console.notice(text)
         with suppress(msgspec.DecodeError):  # The line has no message, or a user's code has printed the mark.
-            method, argument = msgspec.json.decode(encoded, type=Message)
+            method, argument = decode_json(encoded, Message)
             getattr(self._console, method)(argument)
 
     def _places_of(self, blocks: Iterable[Block | None], execution: Execution) -> Places:
@@ -178,7 +179,7 @@ class ExactRun:
             raise CouldNotRun(f"the trial had not finished after {execution.elapsed_ns / 1e9:.0f} virtual seconds")
         if not path.exists():
             raise CouldNotRun("\n".join([f"the harness ended with status {execution.status}", *self._output]))
-        outcome = msgspec.json.decode(path.read_bytes(), type=InsideResults)
+        outcome = decode_json(path.read_bytes(), InsideResults)
         path.unlink()
         if outcome.problem:
             loops = self._check_loops(execution, healed_ns=0, origin_ns=0)
@@ -265,7 +266,7 @@ class ExactRun:
 def _launcher_of(driver: Driver, order: Order, recorded: Recording | None) -> Launcher:
     return Launcher(
         driver,
-        msgspec.json.encode(order).decode(),
+        encode_json(order).decode(),
         modules=[exact_inside.__name__, exact_cluster.__name__],
         texts=[order.directory, *map(str, _users_files(order.trial)), *_users_texts(order.trial)],
         own_paths=[Path(order.directory), *_users_files(order.trial)],
@@ -326,7 +327,7 @@ def complete_exact(run: RunDirectory, verdict: dict[str, Json], others: Contrast
     inputs, paths = json.loads((postponed / USED_FILES).read_bytes())
     execution = Execution(inputs=inputs, paths=list(map(tuple, paths)), coverage=Coverage.of_run(run.root))
     recorded = Recording.load(run.root / RECORDING)
-    order = msgspec.json.decode(recorded.launch.order, type=Order)
+    order = decode_json(recorded.launch.order, Order)
     launcher = _launcher_of(Prepared.of(order.trial, with_workloads=False).driver, order, recorded)
     if "finding" in verdict:
         replay = Replay(launcher, ARGUMENTS, order.trial.seed)

@@ -17,6 +17,7 @@ from seatrial.harness.trial.settings.earlier_releases import upgraded
 from seatrial.harness.trial.settings.model import BadTrial, Trial
 from seatrial.inputs.files import PACKAGE, text_of
 from seatrial.inputs.plugins import file_of, suffix_of
+from seatrial.text.surrogates import decode_json
 
 SYSTEM_DIRECTORIES: Final = ("/usr", "/lib", "/lib64", "/bin", "/etc", "/proc", "/sys", "/dev")
 
@@ -98,5 +99,5 @@ def changed_own_files(recorded: Recording) -> list[str]:
 
 
 def _bundled_system(bundle: Bundle, recorded: Recording) -> Path | None:
-    file = file_of(msgspec.json.decode(recorded.launch.order)["trial"]["system"])
+    file = file_of(decode_json(recorded.launch.order, dict)["trial"]["system"])
     return file and bundle.file(str(file))
