@@ -7,6 +7,7 @@ from itertools import count
 import pytest
 
 from seatrial.api import Client, Driver, Evidence, Failed, Node, operation
+from seatrial.assumptions import Edition
 from seatrial.checkers.assumed import check_if_assumed
 from seatrial.checkers.operations import Operations
 from seatrial.env import RealClock, Rng
@@ -97,7 +98,7 @@ class Store:
 
         simulate(run, seed=1)
         record = collected.observed.operations
-        return *check_if_assumed(Operations(record), Evidence(history=History())), record.ignored
+        return *check_if_assumed(Operations(record), Evidence(history=History()), Edition.BASE)[:2], record.ignored
 
 
 def names_in(verdict):
