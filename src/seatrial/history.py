@@ -81,9 +81,11 @@ class FaultEvent:
     held_node: int | None = None
     held_call: str | None = None
     held_site: str | None = None
-    struck: Mapping[str, Json] | None = (
-        None  # for a storm's fault: its cue and its step, from which a script repeats it
-    )
+    # For a storm's fault: its cue and its step, from which a script repeats it.
+    struck: Mapping[str, Json] | None = None
+    # On a storm's heal: for each reaction and then each step, the number of faults `injected`, or else the `reason`.
+    rules: list[Mapping[str, Json]] | None = None
+    out_of_time: bool | None = None  # on skip: true if the run had no time left to try the fault
 
     def __post_init__(self) -> None:
         """Fill in the fields that an event from an earlier release lacks.

@@ -42,7 +42,7 @@ class CatchUp:
         return [Check("the progress of replicas", assumption, edition=Edition.BASE)]
 
     def check(self, evidence: Evidence) -> Verdict:
-        healed_ns = max([evidence.duration_ns, *(fault.time_ns for fault in evidence.faults)])
+        healed_ns = max([evidence.duration_ns, *(fault.time_ns for fault in evidence.faults if fault.type != "skip")])
         groups: dict[str, dict[int, list[StatusSample]]] = defaultdict(lambda: defaultdict(list))
         for sample in sorted(evidence.statuses, key=lambda sample: sample.time_ns):
             if sample.time_ns >= healed_ns and _position(sample) is not None:

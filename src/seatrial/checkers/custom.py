@@ -33,7 +33,8 @@ def _as_requested(evidence: Evidence) -> Evidence:
     storms = [event for event in evidence.faults if event.fault == STORM]
     requested = {event.id for event in storms if (event.evidence or {}).get(HANDWRITTEN)}
     generated = {event.id for event in storms} - requested
-    return replace(evidence, faults=[event for event in evidence.faults if event.id not in generated])
+    attempted = (event for event in evidence.faults if not event.out_of_time)
+    return replace(evidence, faults=[event for event in attempted if event.id not in generated])
 
 
 class _Object:

@@ -504,6 +504,8 @@ class ScenarioCluster(RecordedCluster):
                 began[event.id] = self._faults.inject(event.fault, event.description, event.targets, event.traits)
             elif event.type == "heal":
                 self._faults.heal_as(began[event.id], event)
+            elif not stop.is_set():
+                self._faults.skip(event)
 
         rng = self.rng.child(f"plan {len(self.records.faults)}")
         self.records.recorder.on_write = self.cues.observe_write

@@ -18,7 +18,7 @@ def followed(steps, cues, expected):
 
     async def main():
         taken = asyncio.Queue()
-        follower = ScriptFollower(steps, lambda step, cue, _: taken.put_nowait((step.kind, cue.node)))
+        follower = ScriptFollower(steps, lambda index, cue, _: taken.put_nowait((steps[index].kind, cue.node)))
         follower.begin()
         for cue in cues:
             follower.on_cue(cue)

@@ -341,3 +341,21 @@ def test_the_seats_of_a_script_are_counted_from_the_leader_at_its_start():
     steps = step(kind="partition", aim=Aim.LINK, seats=(2, 0)), step(kind="pause", aim=Aim.ONE, seats=(1,))
     events = run_storm([], script, leader=2, steps=steps)
     assert {event.targets: event.struck["seats"] for event in events[1:3]} == {(1,): (2, 0), (3,): (1,)}
+
+
+@pytest.mark.slow
+@pytest.mark.full
+@pytest.mark.parametrize("stores_data", [True, False])
+def test_a_storm_crashes_all_nodes_once_they_store_data_and_has_no_effect_otherwise(stores_data):
+    async def script(cluster, until):
+        if stores_data:
+            (cluster.run.node(1) / "data" / "first").write_text("write")
+        cluster.cues.observe_write(1)
+        elect(cluster, 1)
+        await (until("inject", 1) if stores_data else asyncio.sleep(0.01))
+
+    kill = Reaction(on=CueKind.ELECTION, kind="kill", aim=Aim.ALL, duration_ms=LONG)
+    late = Step(delay_ms=200_000, kind="pause", aim=Aim.ONE, duration_ms=1)
+    end = run_storm([kill], script, steps=(late,))[-1]
+    assert (end.bit, end.rules[0]["injected"], end.rules[1]) == (stores_data, stores_data, {"injected": 0})
+    assert ("wrote nothing" in end.rules[0].get("reason", "")) != stores_data

@@ -5,6 +5,7 @@ This module injects the faults and records them. `timetable` decides when, and `
 Invariants:
 - However the plan ends (completion, `stop`, cancellation or a failed fault), every fault is undone. All nodes are then
   up and all links healthy, or DeadlineExceeded reports what is not.
+- Unless the plan is cancelled, each of its faults has an `inject` or a `skip` event.
 - At most a minority of the nodes is out at once, unless the plan allows more.
 - Faults that name the same node start in their planned order. If one is late, the next is delayed as much.
 - A system call that triggers a fault is held until the fault has begun.
@@ -157,6 +158,7 @@ class _Turn:
     evidence: dict[str, Any] = field(default_factory=dict)  # The events that started and ended the fault.
     hold: Event | None = None  # The event that started the fault, if it holds a thread.
     began_ns: int = 0
+    has_outcome: bool = False  # Whether it has been recorded as injected or skipped.
     hits_nothing: bool = False  # Whether the fault crashes only nodes that were not serving anyway.
     strike: Strike | None = None  # The fault of a storm, which ends it in place of the timetable.
     # Closing this stack disarms the trigger and releases a blocked syscall.
@@ -297,6 +299,7 @@ class _Nemesis:
             if planned.ordered:
                 due_ns = await self._timetable.due_ns(start_of(number, planned))
                 if self._is_omitted(number, planned, due_ns):
+                    self._skip_for_lack_of_time(turn)
                     return
                 await self._timetable.until_ns(due_ns)
             else:
@@ -305,11 +308,16 @@ class _Nemesis:
             async with turn.trigger:
                 if planned.when is None or await self._triggered(turn, planned.when):
                     await (self._storm(turn, fault) if isinstance(fault, Storm) else self._try(turn))
+            if not turn.has_outcome:
+                self._skip_for_lack_of_time(turn)
         finally:
             self._timetable.reach(start_of(number, planned))
             self._timetable.reach(end_of(number, planned))
             if not turn.late_ns.done():
                 turn.late_ns.set_result(0)
+
+    def _skip_for_lack_of_time(self, turn: _Turn) -> None:
+        self._event("skip", turn, description=turn.fault.name, reason="the run had no time for it", out_of_time=True)
 
     async def _triggered(self, turn: _Turn, trigger: Trigger) -> bool:
         """Wait for the event that should start a fault, and return whether to inject the fault.
@@ -415,7 +423,7 @@ class _Nemesis:
             await runner.run(partial(self._timetable.until_end, turn.number, turn.planned, None))
         finally:
             injection.complete(runner.effect())
-            self._healed(turn, injection, None)
+            self._healed(turn, injection, None, rules=msgspec.to_builtins(runner.outcomes()))
 
     async def _strike(self, strike: Strike) -> None:
         """Inject one fault of a storm. Raises ClusterError if it could not start."""
@@ -502,7 +510,7 @@ class _Nemesis:
         if self._cluster.connected_majority() is None:
             self._timetable.reach(end_of(turn.number, turn.planned))
 
-    def _healed(self, turn: _Turn, injection: Injection, reason: str | None) -> None:
+    def _healed(self, turn: _Turn, injection: Injection, reason: str | None, **fields: Any) -> None:
         name = turn.fault.name
         self._outages.healed(turn.number)
         self._heals += 1
@@ -512,6 +520,8 @@ class _Nemesis:
         if injection.evidence.get("still_serving"):
             injection.bit = False
         self._bit[name] = self._bit.get(name, False) or injection.bit is not False
+        if turn.strike is not None:
+            turn.strike.took_effect = injection.bit is not False
         if not isinstance(turn.fault, Storm):
             self._past.append(_Healed(turn, self._now_ns(), injection.bit is not False))
         self._event(
@@ -522,6 +532,7 @@ class _Nemesis:
             bit=injection.bit,
             evidence=injection.evidence,
             reason=reason,
+            **fields,
         )
 
     def _halt_evidence(self, number: int, fault: Fault, before: Sequence[NodeState]) -> dict[str, Any]:
@@ -543,6 +554,7 @@ class _Nemesis:
         return evidence
 
     def _event(self, type: str, turn: _Turn, **fields: Any) -> None:
+        turn.has_outcome = True
         if turn.strike is not None and type == "inject":
             fields["struck"] = msgspec.to_builtins(turn.strike.record)
         if turn.hold is not None:
@@ -553,7 +565,7 @@ class _Nemesis:
                 type=type,
                 id=turn.number,
                 fault=turn.fault.name,
-                traits=tuple(sorted(turn.fault.traits)),
+                traits=() if type == "skip" else tuple(sorted(turn.fault.traits)),  # It has done nothing.
                 majority=self._cluster.connected_majority(),
                 **fields,
             )

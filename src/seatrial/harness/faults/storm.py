@@ -114,6 +114,26 @@ class Struck(msgspec.Struct, frozen=True, kw_only=True):
     circle: int = 0
 
 
+class RuleOutcome(msgspec.Struct, kw_only=True, omit_defaults=True):
+    """The result of one reaction or step of a storm.
+
+    Attributes:
+        injected: The number of its faults.
+        reason: If there was none, what prevented the last. It is empty if no fault was ever due.
+    """
+
+    injected: int
+    reason: str = ""
+
+    def note_injection(self) -> None:
+        self.injected += 1
+        self.reason = ""
+
+    def note_obstacle(self, reason: str) -> None:
+        if not self.injected:
+            self.reason = reason
+
+
 class Storm(Fault):
     """Inject overlapping faults in reaction to the cluster's events, for as long as writes keep succeeding.
 

@@ -25,7 +25,7 @@ from seatrial.harness.cluster.survival import NOT_TESTED
 from seatrial.harness.faults.base import Effect, Fault, log_uniform
 from seatrial.harness.faults.plan import build_fault
 from seatrial.harness.faults.registry import by_name
-from seatrial.harness.faults.storm import Aim, Reaction, Step, Storm, Struck
+from seatrial.harness.faults.storm import Aim, Reaction, RuleOutcome, Step, Storm, Struck
 from seatrial.harness.faults.storm_script import ScriptFollower
 from seatrial.harness.faults.targets import budget_of
 from seatrial.lifetimes.cancellation import cancel_and_wait
@@ -57,6 +57,7 @@ class Strike:
     cause: str  # the cue that it follows, as a sentence, or ""
     record: Struck
     has_begun: bool = False
+    took_effect: bool = False
     ended_at: float = math.inf
     over: asyncio.Event = field(default_factory=asyncio.Event)
 
@@ -80,6 +81,7 @@ class _Rule:
 
     reaction: Reaction
     rng: Rng
+    outcome: RuleOutcome = field(default_factory=lambda: RuleOutcome(injected=0))
     bucket_full_at: float = -math.inf  # the time at which its token bucket is full again
     lowest_ranked: tuple[float, str] = (math.inf, "")  # the rank and the text of the subject that it reacts to
     ranks: dict[str, float] = field(default_factory=dict)
@@ -128,7 +130,10 @@ class StormRunner:
         self._failover_s = storm.failover_ms / 1000
         self._circle = _circle_from(cluster.cues.leader, cluster.nodes)
         self._rules = [_Rule(reaction, rng.child(f"rule {n}")) for n, reaction in enumerate(storm.reactions)]
-        self._reason_to_spare_majority = _reason_to_spare_majority(storm, cluster)
+        self._step_outcomes = [RuleOutcome(injected=0) for _ in storm.script]
+        self._kinds = list(dict.fromkeys(rule.kind for rule in storm.rules))
+        self._reason_to_spare_majority = _reason_to_spare_majority(self._kinds, cluster)
+        self._has_effective_fault = False
         self._loop = asyncio.get_running_loop()
         self._began_at = self._committed_at = self._loop.time()
         self._restarting_s = 0.0  # summed over the nodes
@@ -182,14 +187,27 @@ class StormRunner:
         details = {"last_error": self._last_error, NOT_TESTED: self._reason_to_spare_majority}
         if self._is_dead.is_set():
             details["ended_by"] = "no write was acknowledged, although its faults had ended"
-        had_faults_and_commits = self._counted["faults"] > 0 and self._counted["commits"] > 0
-        # A storm that had to spare the majority always counts as effective. Its details report what was not tested.
-        took_effect = had_faults_and_commits or bool(self._reason_to_spare_majority)
+        details["note"] = self._why_ineffective()
         return Effect(
             counted=self._counted,
             details={name: text for name, text in details.items() if text},
-            bit=took_effect,
+            bit=not details["note"],
         )
+
+    def _why_ineffective(self) -> str:
+        if not self._counted["faults"]:
+            reasons = (outcome.reason for outcome in self.outcomes() if outcome.reason)
+            return f"it injected nothing ({next(reasons, 'none of its faults was due before its end')})"
+        if not self._has_effective_fault:
+            return "none of its faults had one"
+        # A storm that spares the majority injects single outages, which count without a write.
+        if not self._counted["commits"] and not self._reason_to_spare_majority:
+            return "no write was acknowledged during it"
+        return ""
+
+    def outcomes(self) -> list[RuleOutcome]:
+        """Return the outcome of each of `Storm.rules`."""
+        return [*(rule.outcome for rule in self._rules), *self._step_outcomes]
 
     def _tick(self, rule: _Rule) -> None:
         """Let a periodic rule strike with its chance, and schedule its next turn."""
@@ -258,6 +276,8 @@ class StormRunner:
         paused_failovers = self._failovers_since_commit() - self._storm.patience
         if paused_failovers >= RELIEF_FAILOVERS + DEAD_FAILOVERS:
             self._is_dead.set()
+            for outcome in self.outcomes():
+                outcome.note_obstacle(outcome.reason or "the storm ended early, because no write was acknowledged")
         elif paused_failovers >= RELIEF_FAILOVERS:
             for strike in self._active:
                 strike.end()
@@ -273,25 +293,37 @@ class StormRunner:
     def _strike(self, rule: _Rule, occurrence: _Occurrence) -> None:
         """Start a rule's fault, unless the storm is paused, the rule is rate-limited or the fault is not allowed."""
         now, refill_s = self._loop.time(), REFILL_FAILOVERS * self._failover_s
-        if self._is_over or self._is_paused() or not rule.has_token(now, refill_s):
+        if self._is_over or not rule.has_token(now, refill_s):
             return
+        if self._is_paused():
+            rule.outcome.note_obstacle("the storm was waiting for an acknowledged write")
+            return
+        self._reconsider_majority()
         nodes, settings = self._choose_targets(rule.reaction, occurrence.cue, rule.rng)
         fault = build_fault(rule.reaction.kind, settings)
-        if self._is_allowed(fault, nodes, occurrence.cue) and not self._is_too_costly(fault):
+        if obstacle := self._obstacle(fault, nodes, occurrence.cue):
+            rule.outcome.note_obstacle(obstacle)
+        elif self._is_too_costly(fault):
+            rule.outcome.note_obstacle("restarts had used up the storm's restart_share")
+        else:
             rule.use_token(now, refill_s)
             duration_ms = log_uniform(rule.reaction.duration_ms, rule.rng)
-            self._start(self._strike_of(rule.reaction, occurrence, fault, nodes, duration_ms), duration_ms / 1000)
+            self._start(self._strike_of(rule.reaction, occurrence, fault, nodes, duration_ms), rule.outcome)
 
-    def _take_step(self, step: Step, cue: Cue, cue_at: float) -> None:
+    def _take_step(self, index: int, cue: Cue, cue_at: float) -> None:
         """Start the fault of a script's step, unless it is not allowed."""
         if self._is_over:
             return
+        self._reconsider_majority()
+        step, outcome = self._storm.script[index], self._step_outcomes[index]
         nodes, settings = self._seated(step) if step.seats else self._choose_targets(step, cue, self._rng)
         fault = build_fault(step.kind, settings)
-        if self._is_allowed(fault, nodes, cue):
+        if obstacle := self._obstacle(fault, nodes, cue):
+            outcome.note_obstacle(obstacle)
+        else:
             # A step that does not take the first cue has to keep its distance in any smaller script too.
             occurrence = _Occurrence(cue, cue_at, previous_at=cue_at if step.wait_ms[0] else -math.inf)
-            self._start(self._strike_of(step, occurrence, fault, nodes, step.duration_ms), step.duration_ms / 1000)
+            self._start(self._strike_of(step, occurrence, fault, nodes, step.duration_ms), outcome)
         if self._script.is_finished and not self._storm.reactions:
             self._loop.call_later(SCRIPT_TAIL_FAILOVERS * self._failover_s, self._end_script)
 
@@ -301,10 +333,23 @@ class StormRunner:
         elif not self._is_over:
             self._loop.call_later(STALL_CHECK_FAILOVERS * self._failover_s, self._end_script)
 
-    def _is_allowed(self, fault: Fault, nodes: tuple[int, ...], cue: Cue) -> bool:
-        if not self._can_inject(fault, nodes):
-            return False
-        return not self._reason_to_spare_majority or self._is_safe_for_majority(fault, nodes, cue)
+    def _reconsider_majority(self) -> None:
+        """Stop sparing the majority if the reason is gone. The nodes may store their first data during the storm."""
+        if self._reason_to_spare_majority:
+            self._reason_to_spare_majority = _reason_to_spare_majority(self._kinds, self._cluster)
+
+    def _obstacle(self, fault: Fault, nodes: tuple[int, ...], cue: Cue) -> str:
+        """Return why the fault may not hit these nodes now, or "" if it may."""
+        if not nodes:
+            return "no node matched its aim"
+        needs_running_nodes = fault.needs != "links"
+        if needs_running_nodes and not set(nodes) <= set(self._cluster.running()):
+            return "one of its nodes was not running"
+        if self._has_conflict(fault, nodes):
+            return "an earlier fault was still active on its nodes"
+        if self._reason_to_spare_majority and not self._is_safe_for_majority(fault, nodes, cue):
+            return f"the storm avoided {self._reason_to_spare_majority}"
+        return ""
 
     def _strike_of(
         self, rule: Reaction | Step, occurrence: _Occurrence, fault: Fault, nodes: tuple[int, ...], duration_ms: float
@@ -351,12 +396,12 @@ class StormRunner:
             return Aim.LEADER
         return Aim.NODE if nodes == (cue.node,) else Aim.OTHER
 
-    def _start(self, strike: Strike, duration_s: float) -> None:
+    def _start(self, strike: Strike, outcome: RuleOutcome) -> None:
         """Inject a fault in the background and schedule its end. For an outage, also schedule a majority check."""
         self._active.append(strike)
         self._last_strike = strike
-        self._loop.call_later(duration_s, strike.end)
-        self._tasks.append(asyncio.ensure_future(self._execute(strike)))
+        self._loop.call_later(strike.record.step.duration_ms / 1000, strike.end)
+        self._tasks.append(asyncio.ensure_future(self._execute(strike, outcome)))
         failovers_without_majority_max = self._storm.standstill
         if strike.fault.takes_out and failovers_without_majority_max is not None:
             self._loop.call_later(failovers_without_majority_max * self._failover_s, self._restore_majority)
@@ -412,17 +457,14 @@ class StormRunner:
             return (nodes[0],), step.settings | {"peers": nodes[1:]}
         return tuple(sorted(set(nodes))), step.settings
 
-    def _can_inject(self, fault: Fault, nodes: tuple[int, ...]) -> bool:
-        """Return whether the nodes are running if they must be, and no active fault conflicts with this one."""
-        needs_running_nodes = fault.needs != "links"
-        if not nodes or (needs_running_nodes and not set(nodes) <= set(self._cluster.running())):
-            return False
+    def _has_conflict(self, fault: Fault, nodes: tuple[int, ...]) -> bool:
+        """Return whether an active fault is the same as this one, or suspends a node that this one would suspend."""
         ongoing = [(strike.fault, strike.nodes) for strike in self._active if not strike.over.is_set()]
         if (fault, nodes) in ongoing:
-            return False
+            return True
         would_suspend = not HALTING.isdisjoint(fault.traits)
         suspended = {node for strike in self._active if _suspends(strike) for node in strike.nodes}
-        return not would_suspend or suspended.isdisjoint(nodes)
+        return would_suspend and not suspended.isdisjoint(nodes)
 
     def _is_too_costly(self, fault: Fault) -> bool:
         """Return whether the fault requires a restart, and restarts have used up their share of the time so far."""
@@ -438,18 +480,24 @@ class StormRunner:
         largest_minority = budget_of(len(self._cluster.nodes))
         return has_recovered and is_periodic_outage and len(nodes) <= largest_minority
 
-    async def _execute(self, strike: Strike) -> None:
+    async def _execute(self, strike: Strike, outcome: RuleOutcome) -> None:
         """Run a strike until it is undone, and then emit the cues for the recovery of its nodes."""
         try:
             await self._inject(strike)
-            self._counted["faults"] += 1
         except ClusterError as error:  # For example, the node has just exited.
             self._counted["faults_not_injected"] += 1
             self._last_error = str(error)
+            outcome.note_obstacle(str(error))
             return
         finally:
             self._active.remove(strike)
             self._healed_at = self._loop.time()
+        if strike.has_begun:
+            self._counted["faults"] += 1
+            self._has_effective_fault |= strike.took_effect
+            outcome.note_injection()
+        else:
+            outcome.note_obstacle("the replay omitted it")
         if Trait.STOPS_PROCESS in strike.fault.traits:
             self._restarting_s += len(strike.nodes) * max(0, self._healed_at - strike.ended_at)
         if not strike.fault.takes_out:
@@ -458,10 +506,10 @@ class StormRunner:
             self._on_cue(Cue(CueKind.RECOVERY, node, f"was back after a {strike.fault.name}"))
 
 
-def _reason_to_spare_majority(storm: Storm, cluster: Cluster) -> str:
-    """Return why the storm's faults must not hit a majority of this cluster, or "" if they may."""
-    for reaction in storm.rules:
-        if reason := cluster.survival.objection(by_name(reaction.kind).traits):
+def _reason_to_spare_majority(kinds: Sequence[str], cluster: Cluster) -> str:
+    """Return why these kinds of fault must not hit a majority of this cluster, or "" if they may."""
+    for kind in kinds:
+        if reason := cluster.survival.objection(by_name(kind).traits):
             return reason
     return ""
 

@@ -56,6 +56,11 @@ class FaultLog:
             event = replace(event, traits=tuple(sorted(traits)))
         return self._note(event, targets=targets)
 
+    def skip(self, event: FaultEvent) -> None:
+        """Record the `skip` event of a planned fault."""
+        self._numbers += 1
+        self._note(event, id=self._numbers)
+
     def heal(self, began: FaultEvent, **changes: Any) -> None:
         """Record that a fault was healed. `changes` holds at least `bit`, which says whether the fault took effect."""
         self._readers.pop(began.id, None)
@@ -81,7 +86,10 @@ class FaultLog:
 
     def heal_as(self, began: FaultEvent, end: Injection | FaultEvent) -> None:
         """Record that a fault was healed, with the description, targets and evidence that it has at its end."""
-        self.heal(began, description=end.description, targets=end.targets, bit=end.bit, evidence=end.evidence)
+        rules = end.rules if isinstance(end, FaultEvent) else None
+        self.heal(
+            began, description=end.description, targets=end.targets, bit=end.bit, evidence=end.evidence, rules=rules
+        )
 
     def begin(self, fault: str, node: int) -> None:
         """Record that `fault` began on the node, unless it is already active there. Call `end` when it is over."""

@@ -18,7 +18,8 @@ def first_hung_request(history: History, faults: Sequence[FaultEvent]) -> Op | N
     The system has recovered once a write that began after that fault succeeds. A request has hung if it got no
     response, or if it ended without success after at least `HANG_NS`.
     """
-    healed_ns = max((event.time_ns for event in faults if event.fault != Preempt.name), default=0)
+    changes = (event for event in faults if event.type != "skip" and event.fault != Preempt.name)
+    healed_ns = max((event.time_ns for event in changes), default=0)
     has_recovered = False
     possibly_hung: dict[int, Op] = {}  # by index, in the order of the history
     for event, request in history.answered():  # For a response, `request` is its invocation. Otherwise it is None.

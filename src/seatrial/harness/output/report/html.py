@@ -154,7 +154,7 @@ def render_page(records: RunRecords) -> str:
 def _context(records: RunRecords) -> dict[str, Any]:
     summary, end_ns = records.summary, records.end_ns
     bins = sum_up(records.operations, end_ns)
-    faults = [FaultRow(span, end_ns) for span in records.faults]
+    faults = [FaultRow(span, end_ns) for span in records.faults if not span.began.out_of_time]
     nodes = node_lanes(records.statuses, records.nodes, end_ns)
     acknowledged = sum(operation.outcome is OpType.OK for operation in records.operations)
     anomalies = _anomalies(records, faults)

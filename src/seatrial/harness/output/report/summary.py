@@ -14,7 +14,7 @@ import msgspec
 from seatrial.checkers import verdict_text
 from seatrial.checkers.counts import Count
 from seatrial.checkers.problems import STOP_HANGS, THREAD_DIED, Doubt, DoubtKind, Omission, Problem, Signature
-from seatrial.history import Json
+from seatrial.history import STORM, Json
 from seatrial.inputs.system_names import BUILTIN, system_name
 from seatrial.text.surrogates import decode_json
 from seatrial.text.wording import plural as plural
@@ -383,7 +383,7 @@ def one_sentence(summary: RunSummary, *, acknowledged: int | None = None) -> str
         reasons = [c.brief_reason for c in summary.checkers if c.validity == "UNKNOWN" and c.reason]
         return _sentence("; ".join(reasons) or "nothing was checked") + " This is not a pass."
     if summary.validity == "VALID":
-        effective = sum(summary.faults.bit.values())
+        effective = sum(count for kind, count in summary.faults.bit.items() if kind != STORM)
         under = f", under {plural(effective, 'fault')} that took effect" if effective else ", without any fault"
         under = under if summary.system else ""  # a history file does not record faults
         skipped = sum(checker.state == NOT_CHECKED for checker in summary.checkers)

@@ -19,7 +19,13 @@ from seatrial.harness.cluster.links import NO_TRAFFIC
 from seatrial.harness.faults.base import node_names
 from seatrial.harness.trial.judge.cross_check import assisted_recovery
 from seatrial.harness.trial.judge.failover import untested_failover
-from seatrial.harness.trial.judge.fault_effects import missing_effect, objection_to
+from seatrial.harness.trial.judge.fault_effects import (
+    PlanPart,
+    missing_effect,
+    objection_to,
+    omissions_of_plan,
+    unmet_parts,
+)
 from seatrial.harness.trial.judge.idleness import Idleness
 from seatrial.harness.trial.live.recovery import LONGER_WAIT, Recovery
 from seatrial.harness.workloads.unreadable import unparsable_reads
@@ -45,6 +51,7 @@ class Claims:
 
     Attributes:
         kinds: The requested kinds of fault, each with the reason why it cannot be injected, or "".
+        plan: The faults, reactions and steps of the trial's own plan, if it has one.
         recovery: Whether the load continued after the last fault, so that the system had to serve it.
         stores: The key prefix of each workload whose checker passes if all reads are empty, by the workload's name.
         bypasses: The traffic between nodes that was seen outside the proxies.
@@ -58,6 +65,7 @@ class Claims:
     """
 
     kinds: Mapping[str, str] = field(default_factory=dict)
+    plan: Sequence[PlanPart] = ()
     recovery: bool = False
     stores: Mapping[str, str] = field(default_factory=dict)
     bypasses: Sequence[str] = ()
@@ -79,7 +87,7 @@ def faults_took_effect(claims: Claims, evidence: Evidence) -> Iterator[str]:
     for kind, obstacle in claims.kinds.items():
         events = [event for event in evidence.faults if event.fault == kind]
         effective = [event for event in events if event.type == "heal" and event.bit and event.id in began_ns]
-        reasons = {obstacle, *(event.reason or "" for event in events)} - {""}
+        reasons = {obstacle, *(event.reason or "" for event in events if not event.out_of_time)} - {""}
         why = ", and ".join(sorted(reasons)) or "use a longer --duration"
         advice = "use a longer --fault-duration, or omit it"
         if missing := missing_effect(kind, events, if_absent=f": {why}", if_ineffective=advice):
@@ -87,6 +95,11 @@ def faults_took_effect(claims: Claims, evidence: Evidence) -> Iterator[str]:
                 yield missing
         elif all(idle.covers_most_of(began_ns[heal.id], heal.time_ns) for heal in effective):
             yield f"the clients were idle during every {kind}: use --load-shape steady, and keep the workload sending"
+
+
+def plan_was_followed(claims: Claims, evidence: Evidence) -> Iterator[str]:
+    """Each part of the plan has an outcome, and each script ran to its end and injected each of its kinds of fault."""
+    return unmet_parts(claims.plan, evidence.faults)
 
 
 def network_was_covered(claims: Claims, evidence: Evidence) -> Iterator[str]:
@@ -210,6 +223,7 @@ def _describe_stalls(stalled_ns: Counter[str | None], end_ns: int) -> str:
 Rule = Callable[[Claims, Evidence], Iterator[str]]
 RULES: Final[Mapping[Rule, DoubtKind]] = {
     faults_took_effect: DoubtKind.FAULT_WITHOUT_EFFECT,
+    plan_was_followed: DoubtKind.FAULT_WITHOUT_EFFECT,
     network_was_covered: DoubtKind.CONDITION,
     system_recovered: DoubtKind.CONDITION,
     writes_were_applied: DoubtKind.CONDITION,
@@ -260,6 +274,7 @@ def _omissions(claims: Claims, evidence: Evidence) -> Iterator[Omission]:
     """Yield each thing that the run did not test, although it may be VALID."""
     for kind, why in excused_kinds(claims, evidence.faults).items():
         yield Omission(f"{kind} does not apply: {why}", OmissionKind.FAULT, kind)
+    yield from omissions_of_plan(claims.plan, evidence)
     for objection in filter(None, dict.fromkeys(map(objection_to, evidence.faults))):
         yield Omission(f"not tested: {objection}", OmissionKind.ASSUMPTION)
     if claims.audit and (read_only := claims.audit.stats.get(READ_ONLY_NODES)):

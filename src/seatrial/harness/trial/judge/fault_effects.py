@@ -1,12 +1,139 @@
-"""The rule that each kind of fault must have taken effect, which trials and application checks share."""
+"""The rules that each kind of fault must have taken effect, and that each part of a plan must have an outcome."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, replace
+from typing import Final
 
+import msgspec
+
+from seatrial.checkers.access import access_of
+from seatrial.checkers.base import Evidence
+from seatrial.checkers.problems import Omission, OmissionKind
 from seatrial.fault_traits import HALTING, Trait
+from seatrial.harness.cluster.cues import CueKind
 from seatrial.harness.cluster.survival import NOT_TESTED
-from seatrial.history import FaultEvent
+from seatrial.harness.faults.plan import FaultPlan
+from seatrial.harness.faults.registry import by_name
+from seatrial.harness.faults.storm import RuleOutcome, Step, Storm
+from seatrial.history import FaultEvent, OpType
+
+PARTS_NAMED_MAX: Final = 3
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class PlanPart:
+    """A planned fault, or a reaction or a step of a planned storm.
+
+    Attributes:
+        fault: The id of the fault or the storm.
+        rule: For a reaction or a step, its index in `Storm.rules`.
+    """
+
+    name: str
+    kind: str
+    fault: int
+    rule: int | None = None
+    is_step: bool = False
+
+
+def parts_of(plan: FaultPlan) -> list[PlanPart]:
+    """Return the parts that a run must account for. A generated storm's reactions are only chances of a fault."""
+    parts = []
+    for number, planned in enumerate(plan.faults):
+        fault = planned.build()
+        whole = PlanPart(name=f"the {fault.name} at {planned.at_us / 1e6:g} s", kind=fault.name, fault=number)
+        parts.append(whole)
+        if isinstance(fault, Storm):
+            is_generated = bool(planned.purpose)
+            parts += [part for part in _parts_of_storm(fault, whole) if part.is_step or not is_generated]
+    return parts
+
+
+def _parts_of_storm(storm: Storm, whole: PlanPart) -> Iterator[PlanPart]:
+    for index, rule in enumerate(storm.rules):
+        is_step = isinstance(rule, Step)
+        label = f"step {index - len(storm.reactions) + 1}" if is_step else f"reaction {index + 1}"
+        kind = by_name(rule.kind).name
+        yield replace(whole, name=f"{label} ({kind}) of {whole.name}", kind=kind, rule=index, is_step=is_step)
+
+
+def unmet_parts(parts: Sequence[PlanPart], faults: Sequence[FaultEvent]) -> Iterator[str]:
+    """Yield a sentence for each way in which a run fell so far short of its plan that it is not a pass."""
+    injected_kinds = {event.fault for event in faults if event.type == "inject"}
+    sentences = []
+    for part, outcome in _not_injected(parts, faults):
+        if outcome is None:
+            sentences.append(f"{part.name} has no outcome in faults.jsonl")
+        elif part.is_step and not outcome.reason:
+            sentences.append(f"{part.name} was not reached: move it earlier, or lengthen the storm and the trial")
+        elif part.is_step and part.kind not in injected_kinds:
+            sentences.append(f"{part.name} was not injected: {outcome.reason}")
+    yield from _abridged(sentences)
+
+
+def omissions_of_plan(parts: Sequence[PlanPart], evidence: Evidence) -> Iterator[Omission]:
+    """Yield the parts of a plan that were not injected, and the crashes that came too early to lose anything."""
+    missed = [
+        f"{part.name} ({outcome.reason or 'it was never due'})"
+        for part, outcome in _not_injected(parts, evidence.faults)
+        if outcome is not None
+    ]
+    if missed:
+        yield Omission(f"not injected: {', '.join(_abridged(missed))}", OmissionKind.FAULT, "plan")
+    for kind in _crashes_before_any_write(evidence) if parts else ():
+        text = f"not tested: whether data survives {kind}, which came before the first acknowledged write"
+        yield Omission(f"{text} (plan it later)", OmissionKind.FAULT, f"{kind} with data")
+
+
+def _not_injected(
+    parts: Sequence[PlanPart], faults: Sequence[FaultEvent]
+) -> Iterator[tuple[PlanPart, RuleOutcome | None]]:
+    """Yield each part that was not injected, with its outcome if the record has one."""
+    last_events = {event.id: event for event in faults}
+    for part in parts:
+        event = last_events.get(part.fault)
+        if event is None or event.type == "skip":
+            if part.rule is None:  # A storm that never began stands for its rules.
+                yield part, None if event is None else RuleOutcome(injected=0, reason=event.reason or "")
+        elif part.rule is not None:
+            outcome = _outcome_of_rule(event, part.rule)
+            if outcome is None or not outcome.injected:
+                yield part, outcome
+
+
+def _outcome_of_rule(storm: FaultEvent, index: int) -> RuleOutcome | None:
+    rules = storm.rules or []
+    return msgspec.convert(rules[index], RuleOutcome) if index < len(rules) else None
+
+
+def _abridged(texts: Sequence[str]) -> list[str]:
+    others = len(texts) - PARTS_NAMED_MAX
+    return [*texts[:PARTS_NAMED_MAX], f"and {others} more"] if others > 0 else list(texts)
+
+
+def _crashes_before_any_write(evidence: Evidence) -> list[str]:
+    """Return the kinds of fault that stop a process, and were last injected before a write was acknowledged."""
+    crashes = (event for event in evidence.faults if event.type == "inject" and event.has(Trait.STOPS_PROCESS))
+    last_ns = {event.fault: event.time_ns for event in crashes}
+    for op in evidence.history if last_ns else ():
+        if op.type is OpType.OK and access_of(op) != "read":
+            return [kind for kind, time_ns in last_ns.items() if time_ns < op.time_ns]
+    return []
+
+
+def cues_in(faults: Sequence[FaultEvent]) -> Iterator[str]:
+    """Yield the kind of each event of the cluster that started a fault. Outside a storm, that is "trigger"."""
+    for event in faults:
+        if event.type != "inject":
+            continue
+        if event.struck:
+            cue = event.struck["step"]["on"]
+            if cue not in (CueKind.CLOCK, CueKind.START):
+                yield cue
+        elif "trigger" in (event.evidence or {}):
+            yield "trigger"
 
 
 def missing_effect(

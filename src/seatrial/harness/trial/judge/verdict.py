@@ -67,6 +67,8 @@ def fault_counts(events: Iterable[FaultEvent]) -> tuple[dict[str, int], dict[str
     injected: Counter[str] = Counter()
     bit: Counter[str] = Counter()
     for event in events:
+        if event.out_of_time:
+            continue
         injected[event.fault] += event.type == "inject"
         bit[event.fault] += event.type == "heal" and event.bit is True
     return dict(injected), dict(bit)

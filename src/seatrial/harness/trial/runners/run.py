@@ -34,7 +34,7 @@ from seatrial.harness.output.record_file import FileHistory, RecordFile
 from seatrial.harness.output.report.console import Console
 from seatrial.harness.output.rundir import RecordWriter, RunDirectory, client_log_of, writing
 from seatrial.harness.trial.judge.checking import Checks
-from seatrial.harness.trial.judge.fault_effects import objection_to
+from seatrial.harness.trial.judge.fault_effects import objection_to, parts_of
 from seatrial.harness.trial.judge.run_record import EnvironmentRecord, Observations, RunRecord, StatusTraits, Wait
 from seatrial.harness.trial.judge.verdict import (
     amended,
@@ -195,7 +195,10 @@ def conclude(
         faults_ns=collected.faults_ns,
         statuses=StatusTraits.of(driver),
         claims=replace(
-            claims, omitted=_omitted(prepared, collected.faults), disclaimed=_disclaimed(prepared, collected.faults)
+            claims,
+            omitted=_omitted(prepared, collected.faults),
+            plan=parts_of(prepared.plan) if trial.plan and not ended_early else (),
+            disclaimed=_disclaimed(prepared, collected.faults),
         ),
         unfinished=collected.unfinished,
         wait=Wait(convergence_timeout(trial, driver), LONGER_WAIT),

@@ -203,7 +203,7 @@ class ExactRun:
             validity = Validity.UNKNOWN if reason else Validity.VALID
             more.append(Verdict(checker="replay", validity=validity, reason=reason))
         faults = self.run.load_faults()
-        healed_ns = outcome.origin_ns + max((event.time_ns for event in faults), default=0)
+        healed_ns = outcome.origin_ns + max((event.time_ns for event in faults if event.type != "skip"), default=0)
         more += self._check_loops(execution, healed_ns=healed_ns, origin_ns=outcome.origin_ns)
         if languages := " and ".join(execution.coverage.interpreters):
             self._console.notice(f"in {languages}, threads switch only at system calls, and coverage is not recorded")
