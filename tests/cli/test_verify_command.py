@@ -6,13 +6,22 @@ import pytest
 from tests.harness.trial.shrinking.pretend import LOST, RuleRunner, planned
 
 from seatrial.checkers.problems import Signature
-from seatrial.cli.verify_command import _Subject, _verify
+from seatrial.cli.verify_command import _Subject, _verify_all
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.search.directory import ListedFinding, Listing
 from seatrial.harness.trial.runners.benches import Benches
 from seatrial.harness.trial.shrinking.reproduction import Reproduction, store_reproductions
 
 CRASH = Signature("process-crashed", place="compact")
+
+
+@pytest.fixture
+def subject(tmp_path):
+    run, script = RunDirectory(tmp_path), planned(["isolate", "kill"])
+    problem = {"signature": {"anomaly": LOST.anomaly}, "message": "m"}
+    run.verdict.write_text(json.dumps({"validity": "INVALID", "problems": [problem]}))
+    store_reproductions(run, {LOST: Reproduction(20, 24)})
+    return _Subject(title="lost-write", signature=LOST, run=run, trial=script, kinds=["isolate", "kill"])
 
 
 @pytest.mark.slow
@@ -23,16 +32,21 @@ CRASH = Signature("process-crashed", place="compact")
         ([LOST], "still fails", "the script gives process-crashed in compact: m"),
     ],
 )
-def test_a_crash_counts_unless_the_search_has_found_it_in_another_run(findings, answer, evidence, tmp_path):
-    run, script = RunDirectory(tmp_path), planned(["isolate", "kill"])
-    problem = {"signature": {"anomaly": LOST.anomaly}, "message": "m"}
-    run.verdict.write_text(json.dumps({"validity": "INVALID", "problems": [problem]}))
-    store_reproductions(run, {LOST: Reproduction(20, 24)})
-    subject = _Subject(title="lost-write", signature=LOST, run=run, trial=script, kinds=["isolate", "kill"])
+def test_a_crash_counts_unless_the_search_has_found_it_in_another_run(findings, answer, evidence, subject, tmp_path):
     listing = Listing(findings=tuple(ListedFinding(one.anomaly, "seed-1", place=one.place) for one in findings))
-    crashes_once = RuleRunner(lambda trial, _: [CRASH] * (trial == script))
+    crashes_once = RuleRunner(lambda trial, _: [CRASH] * (trial == subject.trial))
 
-    verification = _verify(subject, Benches(crashes_once, tmp_path), listing, seconds=3600)
+    (verification,), _ = _verify_all([subject], Benches(crashes_once, tmp_path), listing, budget_s=3600)
 
     assert verification.answer == answer
     assert verification.describe().endswith(evidence)
+
+
+def test_an_interrupt_leaves_the_evidence_so_far(subject, tmp_path):
+    def interrupts(trial, kinds):
+        if trial.seed == 3:
+            raise KeyboardInterrupt
+        return []
+
+    results, was_interrupted = _verify_all([subject] * 2, Benches(RuleRunner(interrupts), tmp_path), Listing(), 3600)
+    assert was_interrupted and [(one.answer, one.passes) for one in results] == [("cannot tell", 3), ("cannot tell", 0)]

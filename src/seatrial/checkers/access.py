@@ -38,6 +38,11 @@ def access_of(request: Op) -> Access | None:
     return "read" if request.value is None else "write"
 
 
+def is_read_name(name: str) -> bool:
+    """Return whether every operation with this name only reads."""
+    return name in _READS or name.startswith(DECLARED_READ)
+
+
 def is_particular(request: Op) -> bool:
     """Return whether an operation is particular to its system or workload, and not one of the usual requests."""
     return not any(request.f in names for names in (_READS, _WRITES, _NEITHER))

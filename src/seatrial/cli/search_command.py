@@ -15,6 +15,7 @@ from itertools import count, islice
 from pathlib import Path
 from typing import Any, Final
 
+import msgspec
 from msgspec import structs
 
 from seatrial.env import RealClock
@@ -30,6 +31,7 @@ from seatrial.harness.search.finding_set import FindingSet
 from seatrial.harness.search.findings import examine, is_worth_keeping
 from seatrial.harness.search.follow_up import FollowUp
 from seatrial.harness.search.memory import MEMORY, Memory, load_memory
+from seatrial.harness.search.result import SearchResult
 from seatrial.harness.search.schedule import next_trial
 from seatrial.harness.search.stored_findings import StoredFinding, encode_findings, load_findings
 from seatrial.harness.search.summary import format_junit, format_progress, format_summary
@@ -83,13 +85,14 @@ def search_command(
         _note(f"resuming {memory_file} after {plural(memory.trials, 'trial')}")
     with new_output(out, fresh_directory(space.base)) as root:
         memory_files = [root / MEMORY, *([memory_file] if memory_file else [])]
-        result = _Search(space, repeats, root, stored, memory, memory_files).complete(lcov)
-        if resumed_findings is not None and result["findings_file"]:
-            write_whole(resumed_findings, Path(result["findings_file"]).read_text())
+        data = _Search(space, repeats, root, stored, memory, memory_files).complete(lcov)
+        result = msgspec.convert(data, SearchResult)
+        if resumed_findings is not None and result.findings_file:
+            write_whole(resumed_findings, Path(result.findings_file).read_text())
     if junit_file is not None:
         junit_file.write_bytes(format_junit(result))
-    print(json_library.dumps(result) if json else format_summary(_name_of(space), result))
-    return EXIT_STATUS[result["validity"]]
+    print(json_library.dumps(data) if json else format_summary(_name_of(space), result))
+    return EXIT_STATUS[result.validity]
 
 
 def _stored_findings(given: Path | None, resumed: Path | None, base: Trial) -> list[StoredFinding]:
@@ -148,12 +151,12 @@ class _Search:
         try:
             self.save(problem)  # The findings are safe before they and the coverage are examined, which can take long.
             self._complete_kept_runs()
-            result = self._with_coverage(self.save(problem), lcov, ended_early=bool(problem))
+            result = self._with_coverage(self.save(problem).to_data(), lcov, ended_early=bool(problem))
             self._write(result)
         except OSError as error:
             problem = self._describe_os_error(error)
             print_error(problem)
-            result = self._result(problem) | {"report": ""}
+            result = self._result(problem).to_data() | {"report": ""}
         return (error_object(problem) if problem else {}) | result
 
     def _describe_os_error(self, error: OSError) -> str:
@@ -168,16 +171,21 @@ class _Search:
         examine_code = partial(coverage_field, self._root, self._space.base, lcov, code_bytes_max=code_bytes_max)
         return amended(result, "the coverage", examine_code)
 
-    def _result(self, problem: str) -> dict[str, Any]:
+    def _result(self, problem: str) -> SearchResult:
         base = self._space.base
-        result = self._campaign.to_data(problem)
-        result |= {"system": base.system, "environment": base.environment, "seed": base.seed}
-        result |= {"options": dict(base.options), "requested_faults": list(base.faults)}
-        result |= {"why_not_exact": self._space.why_not_exact, "report": str(self._root / OVERVIEW)}
-        result |= {"varied_trials": 0, "kept_rounds": len(self._memory.rounds)}  # These keys are released.
-        return result | {"findings_file": ""}
+        return structs.replace(
+            self._campaign.result(problem),
+            system=base.system,
+            environment=base.environment,
+            seed=base.seed,
+            options=dict(base.options),
+            requested_faults=list(base.faults),
+            why_not_exact=self._space.why_not_exact,
+            report=str(self._root / OVERVIEW),
+            kept_rounds=len(self._memory.rounds),
+        )
 
-    def save(self, problem: str) -> dict[str, Any]:
+    def save(self, problem: str) -> SearchResult:
         """Write the search's files, and return the content of search.json. Raises OSError."""
         self._saved_us = self._clock.now_us()
         result = self._result(problem)
@@ -185,8 +193,8 @@ class _Search:
             self._campaign.coverage.save(self._root)
         if entries := self._campaign.to_store(self._space.base):
             write_whole(self._root / FINDINGS, encode_findings(entries))
-            result["findings_file"] = str(self._root / FINDINGS)
-        self._write(result)
+            result = structs.replace(result, findings_file=str(self._root / FINDINGS))
+        self._write(result.to_data())
         return result
 
     def _write(self, result: Mapping[str, Any]) -> None:

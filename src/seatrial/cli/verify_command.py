@@ -17,18 +17,20 @@ import msgspec
 
 from seatrial.checkers.problems import Signature
 from seatrial.env import RealClock
-from seatrial.exit_status import EXIT_STATUS, print_error
+from seatrial.exit_status import EXIT_STATUS, INTERRUPTED, error_object, print_error
 from seatrial.harness.drivers import registry as systems
 from seatrial.harness.environments.exact.template import templates
 from seatrial.harness.environments.exact.trial.replay import bench_of_bundle
-from seatrial.harness.output.report.summary import MalformedVerdict, load_summary
+from seatrial.harness.output.report.summary import MalformedVerdict, RunSummary, load_summary
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.search.directory import ListedFinding, Listing
-from seatrial.harness.search.summary import format_row
+from seatrial.harness.search.summary import format_row, unwrapped_rows
 from seatrial.harness.search.trials import similar_trials
+from seatrial.harness.trial.judge.stored_run import check_run
 from seatrial.harness.trial.runners.benches import Benches, Budget, jobs_for
 from seatrial.harness.trial.runners.repeat import Repeats, Runner
 from seatrial.harness.trial.runners.shrink_command import SMALLEST, keep_run
+from seatrial.harness.trial.runners.tested_build import Build, build_of
 from seatrial.harness.trial.settings.model import BadTrial, Trial
 from seatrial.harness.trial.settings.output_directory import fresh_directory, new_output
 from seatrial.harness.trial.settings.planned import with_stored_plan
@@ -57,6 +59,41 @@ class _Subject:
     trial: Trial
     kinds: Collection[str]
 
+    @property
+    def measured(self) -> Reproduction:
+        return load_reproductions(self.run).get(self.signature, Reproduction())
+
+
+class _Outcome(msgspec.Struct, frozen=True, kw_only=True):
+    """The result for one finding, as `--json` prints it."""
+
+    title: str
+    answer: Answer
+    evidence: str
+    before: Reproduction
+    passes: int
+    variations: int
+    without_verdict: int
+    tested_too_little: int
+    other_problems: list[str]
+    replay: str
+    report: str
+
+
+class _Progress:
+    """Prints the progress on one finding, and keeps its evidence for the case of an interrupt."""
+
+    def __init__(self, before: Reproduction) -> None:
+        self.so_far = Verification(before=before, variations_needed=0)
+
+    def __call__(self, so_far: Verification) -> None:
+        self.so_far = so_far
+        if (so_far.passes + so_far.variations + so_far.inconclusive) % RUNS_IN_A_LINE:
+            return
+        needed = (so_far.before.passes_needed or so_far.variations_needed) + so_far.variations_needed
+        others = f", and {so_far.inconclusive} did not count" if so_far.inconclusive else ""
+        _note(f"{min(so_far.passes + so_far.variations, needed)} of {needed} runs have passed{others}")
+
 
 def verify_command(
     directory: Path,
@@ -74,24 +111,43 @@ def verify_command(
     listing = Listing.of(directory) or Listing.around(subjects[0].run) or Listing()
     trial = subjects[0].trial
     repeats = Repeats(budget_s=budget_s, jobs=jobs_for(trial, jobs))
-    systems.prepare(Prepared.of(trial, with_workloads=False).driver)
-    clock = RealClock()
-    end_us = clock.now_us() + budget_s * 1e6
-    results: list[dict[str, Any]] = []
+    driver = Prepared.of(trial, with_workloads=False).driver
+    systems.prepare(driver)
+    build = build_of(trial, driver, subjects[0].run)
+    _note(f"testing {build.describe()}")
     with new_output(out, fresh_directory(trial)) as root, closing(Runner(repeats)) as runner:
         benches = Benches(runner, root)
         try:
-            for left, subject in zip(range(len(subjects), 0, -1), subjects, strict=True):
-                verification = _verify(subject, benches, listing, (end_us - clock.now_us()) / 1e6 / left)
-                results.append(_described(subject, verification, root / f"failure-{len(results) + 1}"))
+            verifications, was_interrupted = _verify_all(subjects, benches, listing, budget_s)
+            places = [root / f"failure-{number + 1}" for number in range(len(subjects))]
+            outcomes = list(map(_outcome_of, subjects, verifications, places))
         finally:
             benches.remove_runs()
     with suppress(OSError):  # It holds a run that still fails.
         root.rmdir()
-    answer = next(answer for answer in Answer if any(result["answer"] == answer for result in results))
-    result = {"validity": VALIDITIES[answer], "answer": answer, "findings": results}
-    print(json_library.dumps(result) if json else _format(answer, results))
+    answer = min((outcome.answer for outcome in outcomes), key=list(Answer).index)
+    error = error_object(INTERRUPTED) if was_interrupted else {}
+    result = {**error, "validity": VALIDITIES[answer], "answer": answer, "tested": build, "findings": outcomes}
+    print(json_library.dumps(msgspec.to_builtins(result)) if json else _format(answer, outcomes, build))
     return EXIT_STATUS[VALIDITIES[answer]]
+
+
+def _verify_all(
+    subjects: Sequence[_Subject], benches: Benches, listing: Listing, budget_s: float
+) -> tuple[list[Verification], bool]:
+    """Return the evidence on each finding, and whether an interrupt has cut it short."""
+    clock = RealClock()
+    end_us = clock.now_us() + budget_s * 1e6
+    progress = [_Progress(subject.measured) for subject in subjects]
+    done: list[Verification] = []
+    try:
+        for subject, on_progress in zip(subjects, progress, strict=True):
+            seconds = (end_us - clock.now_us()) / 1e6 / (len(subjects) - len(done))
+            done.append(_verify(subject, benches, listing, seconds, on_progress))
+    except KeyboardInterrupt:
+        print_error(INTERRUPTED)
+        return done + [replace(one.so_far, obstacle="it was interrupted") for one in progress[len(done) :]], True
+    return done, False
 
 
 def _subjects(directory: Path, anomaly: str | None, changes: Mapping[str, Any], binary: Path | None) -> list[_Subject]:
@@ -151,10 +207,12 @@ def _subject(
     return _Subject(title=title or signatures[0].describe(), signature=signature, run=run, trial=trial, kinds=kinds)
 
 
-def _verify(subject: _Subject, benches: Benches, listing: Listing, seconds: float) -> Verification:
-    print(printable(f"verifying {subject.title}"), file=sys.stderr, flush=True)
+def _verify(
+    subject: _Subject, benches: Benches, listing: Listing, seconds: float, on_progress: _Progress
+) -> Verification:
+    _note(f"verifying {subject.title}")
     is_in_time = _for_seconds(seconds)
-    before = load_reproductions(subject.run).get(subject.signature, Reproduction())
+    before = subject.measured.including(_with_counts(subject.run))
     known = listing.excused_beside(subject.signature, _signatures_of(subject.run))
     draw = similar_trials(subject.trial, listing.requested_faults or subject.kinds)
     check = partial(verify, subject.trial, counts=lambda signature: signature not in known, draw=draw)
@@ -163,14 +221,22 @@ def _verify(subject: _Subject, benches: Benches, listing: Listing, seconds: floa
         if first_run.answer is Answer.STILL_FAILS:
             return first_run
         before = _measure_with_bundle(subject, known, before, _for_seconds(MEASURING_SHARE * seconds))
-    return check(before, benches.bench(Budget(math.inf), is_in_time), on_progress=_print_progress)
+    return check(before, benches.bench(Budget(math.inf), is_in_time), on_progress=on_progress)
 
 
-def _print_progress(so_far: Verification) -> None:
-    passed = so_far.passes + so_far.variations
-    if (passed + so_far.inconclusive) % RUNS_IN_A_LINE == 0:
-        needed = (so_far.before.passes_needed or so_far.variations_needed) + so_far.variations_needed
-        print(f"{min(passed, needed)} of {needed} runs have passed", file=sys.stderr, flush=True)
+def _with_counts(run: RunDirectory) -> RunSummary:
+    """Return the result of a run. Releases before 0.7.0 stored no counts, so they are taken from its records."""
+    summary = load_summary(run.verdict)
+    if summary.established or not summary.acknowledged:
+        return summary
+    counted = RunSummary.of(check_run(run, allow_code=True))  # `verify` runs the directory's code anyway.
+    if counted.acknowledged < summary.acknowledged:
+        raise BadTrial(f"{run.history} is incomplete, so it is unknown what the failing run established")
+    return counted
+
+
+def _note(text: str) -> None:
+    print(printable(text), file=sys.stderr, flush=True)
 
 
 def _for_seconds(seconds: float) -> Callable[[], bool]:
@@ -186,7 +252,7 @@ def _measure_with_bundle(
     bench = bench_of_bundle(subject.run)
     if bench is None:
         return so_far
-    print("measuring how often the bundled programs fail", file=sys.stderr, flush=True)
+    _note("measuring how often the bundled programs fail")
     trial = with_stored_plan(subject.run.trial)
 
     def counts(signature: Signature) -> bool:
@@ -202,25 +268,28 @@ def _measure_with_bundle(
     return before
 
 
-def _described(subject: _Subject, verification: Verification, place: Path) -> dict[str, Any]:
-    """Return the result for one finding as `--json` prints it. A run that still fails is moved to `place`."""
+def _outcome_of(subject: _Subject, verification: Verification, place: Path) -> _Outcome:
+    """Return the result for one finding. A run that still fails is moved to `place`."""
     kept = verification.failure and keep_run(verification.failure, place)
-    return {
-        "title": subject.title,
-        "answer": verification.answer,
-        "evidence": verification.describe(),
-        "before": msgspec.to_builtins(verification.before),
-        "passes": verification.passes,
-        "variations": verification.variations,
-        "other_problems": [signature.describe() for signature in sorted(verification.others)],
-        "replay": shlex.join(["seatrial", "run", str(kept.trial)]) if kept else "",
-        "report": str(kept.report) if kept else "",
-    }
+    return _Outcome(
+        title=subject.title,
+        answer=verification.answer,
+        evidence=verification.describe(),
+        before=verification.before.rate,
+        passes=verification.passes,
+        variations=verification.variations,
+        without_verdict=verification.undecided,
+        tested_too_little=verification.weak,
+        other_problems=[signature.describe() for signature in sorted(verification.others)],
+        replay=shlex.join(["seatrial", "run", str(kept.trial)]) if kept else "",
+        report=str(kept.report) if kept else "",
+    )
 
 
-def _format(answer: Answer, results: Sequence[Mapping[str, Any]]) -> str:
+def _format(answer: Answer, outcomes: Sequence[_Outcome], build: Build) -> str:
     lines = []
-    for result in results:
-        lines += [f"{result['answer']}: {printable(result['title'])}", format_row("", result["evidence"])]
-        lines += [f"{key:9}{printable(result[key])}" for key in ("replay", "report") if result[key]]
-    return "\n".join([*lines, "", answer.upper()] if len(results) > 1 else lines)
+    for outcome in outcomes:
+        lines += [f"{outcome.answer}: {printable(outcome.title)}", format_row("", outcome.evidence)]
+        lines += unwrapped_rows(replay=outcome.replay, report=outcome.report)
+    lines += unwrapped_rows(tested=build.describe())
+    return "\n".join([*lines, "", answer.upper()] if len(outcomes) > 1 else lines)

@@ -55,8 +55,19 @@ def storm_failure(*storms, **fields):
     return failure_of(problem(**fields), FaultPlan.from_data(plan), events)
 
 
-def finished(*failures, faults=None, doubt="", documented="", omitted=(), directory="gone", cpu_s=0, **examined):
-    """Return a checked run with these failures. Its faults are theirs, or else one kill."""
+def finished(
+    *failures,
+    faults=None,
+    doubt="",
+    cause=None,
+    counts=(),
+    documented="",
+    omitted=(),
+    directory="gone",
+    cpu_s=0,
+    **examined,
+):
+    """Return a checked run with these failures. Its faults are theirs, or else one kill. `cause` explains the doubt."""
     if faults is None:
         kinds = [event.fault for one in failures[:1] for event in one.faults] or ["kill"]
         faults = {kind: kinds.count(kind) for kind in kinds}
@@ -68,7 +79,8 @@ def finished(*failures, faults=None, doubt="", documented="", omitted=(), direct
         stats={"ok": 5},
         faults=FaultCounts(injected=faults, bit=faults),
         problems=tuple(problems),
-        doubts=(Doubt(DoubtKind.INCOMPLETE, doubt),) * bool(doubt),
+        doubts=(Doubt(DoubtKind.INCOMPLETE, doubt, caused_by=cause and Signature(cause)),) * bool(doubt),
+        established=tuple(counts),
         not_tested=tuple(map(Omission, omitted)),
     )
     return Finished(summary, cpu_s, Examination(failures=list(failures), **examined))
@@ -97,4 +109,4 @@ def accepting(*failures, is_minimal=True):
 
 
 def summary_of(campaign):
-    return " ".join(format_summary("store", campaign.to_data()).split())
+    return " ".join(format_summary("store", campaign.result()).split())

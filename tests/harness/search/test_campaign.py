@@ -3,6 +3,7 @@
 import pytest
 from tests.harness.search.made_up import BASE, accepting, failure, finished, searched, summary_of
 
+from seatrial.checkers.counts import Count, CountKind
 from seatrial.env import Rng
 from seatrial.harness.environments.exact.coverage import Coverage, ProgramCoverage
 from seatrial.harness.output.report.summary import RunSummary
@@ -40,7 +41,7 @@ def test_a_search_that_tested_too_little_is_unknown(required, run, reason):
 
 
 def test_documented_behavior_is_skipped_but_does_not_earn_valid():
-    documented = finished(documented="by design", doubt="ended early")
+    documented = finished(documented="by design", doubt="ended early", cause="lost")
     assert searched(documented).to_data()["validity"] == "UNKNOWN"
     assert summary_of(searched(documented, finished())).startswith("VALID")
     assert "documented behavior in 1 trial: by design" in summary_of(searched(documented, finished()))
@@ -48,7 +49,7 @@ def test_documented_behavior_is_skipped_but_does_not_earn_valid():
 
 def test_a_trial_that_an_accepted_problem_cut_short_has_not_passed():
     known = failure("kill", name="term-went-back")
-    cut_short, of_pause = finished(known, doubt="ended early"), finished(faults={"pause": 1})
+    cut_short, of_pause = finished(known, doubt="ended early", cause="term-went-back"), finished(faults={"pause": 1})
 
     def outcome(*runs, required=()):
         return summary_of(searched(*runs, stored=accepting(known), kinds=["kill", "pause"], required=required))
@@ -125,3 +126,22 @@ def test_the_value_of_a_tunable_that_a_finding_always_had_is_mostly_avoided():
         campaign.add(trial, finished(*[failure("kill")] * fails))
     avoided = [campaign.avoided_tunables(Rng(seed)) for seed in range(100)]
     assert 60 < avoided.count({("trailing", "0")}) == 100 - avoided.count(set()) < 90
+
+
+def test_an_accepted_or_documented_problem_leaves_a_doubt_that_it_did_not_cause():
+    dead, doubt = failure("kill", name="thread-died", place="export_metrics"), "the replicas did not converge"
+    for run in (finished(dead, doubt=doubt), finished(documented="by design", doubt=doubt)):
+        result = searched(finished(dead), run, stored=accepting(dead)).result()
+        assert (result.validity, [group.message for group in result.unknown]) == ("UNKNOWN", [doubt])
+
+
+def test_omissions_and_doubts_with_similar_words_stay_apart():
+    texts = [f"{field} of show was not compared" for field in ("node_id", "row_count")]
+    result = searched(*(finished(omitted=[text, text], doubt=text) for text in texts)).result()
+    assert result.not_tested == [f"in 1 of 2 trials, {text}" for text in texts]
+    assert [group.message for group in result.unknown] == texts
+
+
+def test_a_search_adds_up_what_its_trials_established():
+    campaign = searched(*(finished(counts=[Count(CountKind.FAILOVERS, "", count)]) for count in (3, 4)))
+    assert campaign.to_data()["established"] == [{"kind": "failovers", "subject": "", "count": 7}]

@@ -48,16 +48,17 @@ def test_each_signature_is_reported_or_accepted_by_name_in_any_order(runs, accep
         for signatures, faults, is_attempt in ordered:
             run = finished(*(failure_with(signature, faults) for signature in signatures))
             (campaign.add_attempt if is_attempt else campaign.add)(BASE, run)
-        return campaign.to_data()
+        return campaign.result()
 
-    result = result_of(runs)
+    whole = result_of(runs)
+    result = whole.to_data()
     reported, passed = listed(result["findings"]), listed(result["accepted"])
     assert {signature for signatures, _, _ in runs for signature in signatures} == {*reported, *passed}
     assert set(passed) <= {signature for signature, _ in accepted}
     assert (result["validity"] == "INVALID") == bool(reported)
-    text, junit = format_summary("store", result), format_junit(result).decode()
+    text, junit = format_summary("store", whole), format_junit(whole).decode()
     assert all(signature.describe() in text and signature.describe() in junit for signature in reported)
-    shuffled = result_of(random.sample(runs, len(runs)))
+    shuffled = result_of(random.sample(runs, len(runs))).to_data()
     assert (shuffled["validity"], listed(shuffled["findings"])) == (result["validity"], reported)
 
 

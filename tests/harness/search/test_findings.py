@@ -10,7 +10,7 @@ from seatrial.checkers.problems import Doubt, DoubtKind
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.output.report.summary import Explanation, RunSummary
 from seatrial.harness.output.rundir import RunDirectory
-from seatrial.harness.search.findings import doubt_of, examine, failure_of
+from seatrial.harness.search.findings import doubts_of, examine, failure_of
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.history import FaultEvent, Op, OpType, to_json
 
@@ -64,7 +64,7 @@ def test_the_faults_of_a_storm_count_until_the_symptom_which_a_lost_write_is_not
 
 def test_a_fault_without_an_effect_is_the_only_reason_that_is_no_doubt():
     doubts = tuple(Doubt(kind, kind.value) for kind in DoubtKind)
-    assert doubt_of(RunSummary(doubts=doubts)) == "not-run; incomplete; condition; host; undecided"
+    assert [one.text for one in set(doubts) - set(doubts_of(RunSummary(doubts=doubts)))] == ["fault-without-effect"]
 
 
 def test_each_problem_that_is_not_documented_is_a_failure_with_its_explanation(tmp_path):

@@ -21,7 +21,7 @@ from seatrial.harness.search.follow_up import FollowUp
 from seatrial.harness.search.trials import Space
 from seatrial.harness.trial.runners.benches import Benches
 from seatrial.harness.trial.runners.repeat import Job
-from seatrial.harness.trial.shrinking.reproduction import load_reproductions
+from seatrial.harness.trial.shrinking.reproduction import Reproduction, load_reproductions
 
 SPACE = {"environment": "exact", "workloads": ("kv",), "faults": ("kill",), "seed": 0}
 STEPS_MAX = 20
@@ -124,3 +124,18 @@ def test_many_findings_of_a_costly_system_share_a_limited_time_and_all_are_repor
     assert len(findings) == len(kinds) and all(finding["shrink"] for finding in findings)
     following_up_s = 60 * (len(search.runner.trials) - len(kinds))
     assert 0 < following_up_s <= 7 * 60
+
+
+@pytest.mark.slow
+def test_an_entry_without_a_baseline_is_not_called_fixed_until_it_has_recurred(tmp_path):
+    def retried(entry, rule, name):
+        search = Search(rule, tmp_path / name, stored=[entry])
+        search.follow_up.retry(entry)
+        return search.campaign
+
+    first, base = Search(lost_after("kill"), tmp_path / "first"), Space.of(SPACE).base
+    first.after(["kill"])
+    old = structs.replace(first.campaign.to_store(base)[0], reproduction=Reproduction(4, 4))
+    assert "does not record" in retried(old, lost_after(), "old").result().verified[0].doubt
+    (completed,) = retried(old, lost_after("kill"), "again").to_store(base)
+    assert retried(completed, lost_after(), "new").result().verified[0].answer == "fixed"

@@ -1,9 +1,12 @@
 """findings.toml: what it stores, and which problems an entry covers."""
 
+import json
+
 import pytest
 from tests.harness.search.made_up import BASE, failure, finished, searched
 
-from seatrial.checkers.problems import Signature
+from seatrial.checkers.counts import Count, CountKind
+from seatrial.checkers.problems import Harm, Signature
 from seatrial.harness.search.stored_findings import Cause, Cover, StoredFinding, encode_findings, load_findings
 from seatrial.harness.search.summary import format_junit, format_summary
 from seatrial.harness.trial.settings.model import BadTrial
@@ -20,12 +23,12 @@ def test_a_stored_finding_is_accepted_seen_again_or_no_longer_seen(tmp_path, mon
     assert not again["is_new"]
     file.write_text("\ufeff" + text.replace('accepted = ""', 'accepted = "later"'), newline="\r\n")
     stored = load_findings(file, BASE)
-    result = searched(known, stored=stored).to_data()
-    assert (result["validity"], len(result["accepted"]), result["no_longer_seen"]) == ("VALID", 1, [])
+    result = searched(known, stored=stored).result()
+    assert (result.validity, len(result.accepted), result.no_longer_seen) == ("VALID", 1, [])
     assert b"<skipped" in format_junit(result) and b"<failure" not in format_junit(result)
     campaign = searched(other, stored=stored)
-    result = campaign.to_data()
-    assert (result["validity"], result["no_longer_seen"]) == ("INVALID", ["replica-divergence after kill"])
+    result = campaign.result()
+    assert (result.validity, result.no_longer_seen) == ("INVALID", ["replica-divergence after kill"])
     assert "not seen replica-divergence after kill" in format_summary("store", result)
     assert [one.accepted for one in campaign.to_store(BASE)] == ["later", ""]
     assert stored[0].trial_for(BASE).plan[0]["when"] == {"site": "file"}
@@ -38,8 +41,8 @@ def test_only_an_entry_that_is_shown_to_be_fixed_is_a_pass(passes, label, is_ski
     for finding in campaign.findings:
         finding.reproduction = Reproduction(5, 5)
     (tmp_path / "findings.toml").write_text(encode_findings(campaign.to_store(BASE)))
-    result = searched(finished(), stored=load_findings(tmp_path / "findings.toml", BASE), passes=passes).to_data()
-    assert (result["validity"], b"<skipped" in format_junit(result)) == ("VALID", is_skipped)
+    result = searched(finished(), stored=load_findings(tmp_path / "findings.toml", BASE), passes=passes).result()
+    assert (result.validity, b"<skipped" in format_junit(result)) == ("VALID", is_skipped)
     assert f"{label} replica-divergence after kill" in format_summary("store", result)
 
 
@@ -53,7 +56,7 @@ TEN_WORDS = "panic the log of the group has no entry after"
         ("nonlinearizable: known, see the tracker", "", Signature("nonlinearizable"), True),
         ("nonlinearizable after kill", "", Signature("lost-write"), False),
         ("lost after kill", "", Signature("lost-write"), False),
-        ("an old bug", "", Signature("lost-write"), False),
+        ("G1c after kill (see the tracker)", "", Signature("lost-write"), False),
         ("no-recovery after kill", "", Signature("no-recovery", "", "submit"), True),
         ("process-crashed after kill", "", Signature("process-crashed", "SIGSEGV"), True),
         ("process-crashed after kill", "", Signature("process-crashed", "panic gap"), False),
@@ -76,3 +79,37 @@ def test_a_bad_file_of_findings_is_rejected(text, message, tmp_path):
         (tmp_path / "findings.toml").write_text(text)
     with pytest.raises(BadTrial, match=message):
         load_findings(tmp_path / "findings.toml", BASE)
+
+
+@pytest.mark.parametrize("title", ["BUG-412: restarts drop data", "bug: drops", "data loss after kill", "flaky", ""])
+def test_an_entry_of_release_0_5_with_another_title_covers_its_harm_as_it_did(title):
+    entry = StoredFinding(title=title, accepted="known", cause=Cause(harm=Harm.DATA, faults=("kill",)), trial={})
+    assert entry.cover(Signature("lost-write"), ["kill"]) is Cover.CERTAIN
+    assert entry.cover(Signature("lost-write"), ["pause"]) is Cover.NONE
+    assert entry.cover(Signature("no-recovery"), ["kill"]) is Cover.NONE
+
+
+def load_with(accepted, directory):
+    text = encode_findings(searched(finished(failure("kill"), directory=directory / "run")).to_store(BASE))
+    (directory / "findings.toml").write_text(text.replace('accepted = ""', f"accepted = {json.dumps(accepted)}"))
+    return load_findings(directory / "findings.toml", BASE)
+
+
+@pytest.mark.parametrize("text", ["no", "No.", "FALSE", "0", " ", "-", "not yet", "no, we must fix it", "TODO", False])
+def test_a_denial_does_not_accept_a_finding(text, tmp_path):
+    with pytest.raises(BadTrial, match="accepted"):
+        load_with(text, tmp_path)
+
+
+@pytest.mark.parametrize(
+    "text", ["yes", "no fix is planned", "not a bug", "0.3 fixes it", "no-recovery is known", "#12", "TODO: fix in 2.0"]
+)
+def test_a_reason_may_begin_like_a_denial(text, tmp_path):
+    assert load_with(text, tmp_path)[0].accepted == text
+
+
+def test_an_entry_keeps_what_its_failing_run_established(tmp_path):
+    run = finished(failure("kill"), counts=[Count(CountKind.ACKNOWLEDGED, "do:add", 7)], directory=tmp_path / "run")
+    (tmp_path / "findings.toml").write_text(encode_findings(searched(run).to_store(BASE)))
+    (entry,) = load_findings(tmp_path / "findings.toml", BASE)
+    assert entry.reproduction.baseline == {CountKind.ACKNOWLEDGED: {"do:add": 7}}

@@ -23,7 +23,7 @@ def test_the_systems_text_stays_text(tmp_path):
 
 
 def junit_cases(campaign):
-    suite = ElementTree.fromstring(format_junit(campaign.to_data()))
+    suite = ElementTree.fromstring(format_junit(campaign.result()))
     return {case.get("name"): [child.tag for child in case] for case in suite}
 
 
@@ -41,7 +41,7 @@ def test_junit_fails_for_each_problem_and_has_an_error_if_the_search_has_no_verd
 def test_a_long_message_is_wrapped_but_a_command_stays_on_one_line():
     directory = "a long path " * 12
     campaign = searched(finished(failure("kill"), directory=directory, omitted=["a long reason " * 20]))
-    lines = format_summary("store", campaign.to_data()).splitlines()
+    lines = format_summary("store", campaign.result()).splitlines()
     assert [line.split()[0] for line in lines if len(line) > 100] == ["replay", "debug", "verify"]
     assert f"verify   seatrial verify '{directory}'" in lines
 
@@ -51,7 +51,7 @@ def test_a_fault_that_never_took_effect_is_listed_as_untested():
 
 
 def test_the_progress_has_no_negative_time_and_none_without_a_budget():
-    result = searched(finished(situations=["log a"]), finished(failure("kill"), cpu_s=3)).to_data()
+    result = searched(finished(situations=["log a"]), finished(failure("kill"), cpu_s=3)).result()
     assert format_progress(result, None) == "2 trials, 1 finding, last new behavior 3 CPU s ago"
     assert format_progress(result, -5).startswith("0 s left, 2 trials")
 

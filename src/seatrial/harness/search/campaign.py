@@ -5,17 +5,19 @@ Invariant: the directory of the smallest run with each signature or doubt is kep
 
 from __future__ import annotations
 
+import re
 import shlex
 import shutil
 from collections import Counter
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Hashable, Iterator, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
 
-import msgspec
+from msgspec import structs
 
-from seatrial.checkers.problems import NO_RECOVERY
+from seatrial.checkers.counts import Count, added_up
+from seatrial.checkers.problems import NO_RECOVERY, Doubt, Omission
 from seatrial.env import Rng
 from seatrial.harness.environments.exact.coverage import Coverage
 from seatrial.harness.environments.exact.trial.contrast import Contrast
@@ -23,8 +25,9 @@ from seatrial.harness.faults.generators.chains import STEP_WEIGHTS
 from seatrial.harness.faults.process import Preempt
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.search.finding_set import Finding, FindingSet, Tunable, tunables_of
-from seatrial.harness.search.findings import Examination, Failure, doubt_of
+from seatrial.harness.search.findings import Examination, Failure, doubts_of
 from seatrial.harness.search.log_lines import template_of
+from seatrial.harness.search.result import SearchResult, ShownFinding, ShownGroup, Situations, Verified
 from seatrial.harness.search.stored_findings import Cause, StoredFinding
 from seatrial.harness.search.story import story_of
 from seatrial.harness.trial.runners.finished import Finished
@@ -34,8 +37,6 @@ from seatrial.harness.trial.shrinking.reproduction import Reproduction
 from seatrial.harness.trial.shrinking.verification import Verification
 from seatrial.text.wording import plural
 
-FORMAT: Final = 1
-SITUATIONS: Final = ("site", "overlap", "log", "code")  # call sites, combinations of faults, log lines and blocks
 KNOWN_SHARE_MAX: Final = 0.25  # While a finding has occurred in more of the trials, the next ones avoid its cause.
 AVOIDANCE_MAX: Final = 0.9  # Other bugs may need the same value of a tunable.
 RECENT_SHARE: Final = 0.5  # A search still gains if it reached something new in this last share of its time.
@@ -55,17 +56,16 @@ class Group:
     first_cpu_s: float  # the CPU time of the search until the end of the first
     seeds: set[int] = field(default_factory=set)
 
-    def to_data(self) -> dict[str, Any]:
-        return {
-            "anomaly": self.name,
-            "message": self.message,
-            "after": [],
-            "seeds": sorted(self.seeds),
-            "first_cpu_s": round(self.first_cpu_s, 1),
-            "faults": self.example.faults,
-            "run_directory": str(self.example.directory),
-            "replay": self.example.summary.replay,
-        }
+    def shown(self) -> ShownGroup:
+        return ShownGroup(
+            anomaly=self.name,
+            message=self.message,
+            seeds=sorted(self.seeds),
+            first_cpu_s=round(self.first_cpu_s, 1),
+            faults=self.example.faults,
+            run_directory=str(self.example.directory),
+            replay=self.example.summary.replay,
+        )
 
 
 def examination_of(run: Finished) -> Examination:
@@ -104,10 +104,11 @@ class Campaign:
     tunables: Counter[Tunable] = field(default_factory=Counter)  # the number of trials with each value
     large_values_refused: str = ""  # the reason of a trial in which the system acknowledged none of them
     documented: Counter[str] = field(default_factory=Counter)
-    omissions: dict[str, tuple[str, int]] = field(default_factory=dict)  # a text and its trials, by its template
+    established: tuple[Count, ...] = ()
+    omissions: dict[Hashable, tuple[Omission, int]] = field(default_factory=dict)  # with its trials, by its identity
     edition_warnings: dict[str, str] = field(default_factory=dict)  # the first message of each anomaly
     exceptions: dict[str, Group] = field(default_factory=dict)
-    _doubts: dict[tuple[int | None, str], Group] = field(default_factory=dict)  # with any unusual number of nodes
+    _doubts: dict[tuple[int | None, Hashable], Group] = field(default_factory=dict)  # with any unusual size
     directories: set[Path] = field(default_factory=set)
 
     def add(self, trial: Trial, run: Finished, *, is_usual_size: bool = True) -> list[Failure]:
@@ -119,9 +120,9 @@ class Campaign:
         example = attempt_of(trial, run)
         self._count(trial, run)
         self.contrast.add(example.signatures, examination.coverage)
-        for omission in summary.not_tested:
-            text, trials = self.omissions.get(template_of(omission.text), (omission.text, 0))
-            self.omissions[template_of(omission.text)] = text, trials + 1
+        for identity, omission in {omission.identity: omission for omission in summary.not_tested}.items():
+            first, trials = self.omissions.get(identity, (omission, 0))
+            self.omissions[identity] = first, trials + 1
         for warning in summary.edition_warnings:
             self.edition_warnings.setdefault(warning.signature.anomaly, warning.describe())
         for error in examination.exceptions:
@@ -154,24 +155,28 @@ class Campaign:
     def _record_outcome(
         self, example: Attempt, run: Finished, failures: Sequence[Failure], *, is_usual_size: bool
     ) -> None:
-        """Count a trial as passed, or record why it has not passed."""
-        trial, doubt = example.trial, doubt_of(run.summary)
-        statements = {problem.documented for problem in run.summary.problems if problem.documented}
-        self.documented.update(statements)
-        if failures and doubt:
+        """Count a trial as passed, or record why it has not passed. A problem excuses only the doubts it caused."""
+        trial, doubts = example.trial, doubts_of(run.summary)
+        documented = [problem for problem in run.summary.problems if problem.documented]
+        self.documented.update({problem.documented for problem in documented})
+        failed = {failure.problem.signature for failure in failures}
+        if any(doubt.caused_by in failed for doubt in doubts):
             self.cut_short += 1
-            return
-        self.effective_until_end.update(kind for kind, count in run.summary.faults.bit.items() if count)
-        if statements:
-            return
-        if not doubt:
-            self.passed += 1
-        elif _has_refused_large_values(trial, run):
-            self.large_values_refused = doubt
         else:
-            size_that_may_not_start = None if is_usual_size or run.summary.was_checked else trial.nodes
-            group = self._group("unknown", doubt, example)
-            _add_to(self._doubts.setdefault((size_that_may_not_start, template_of(doubt)), group), group)
+            self.effective_until_end.update(kind for kind, count in run.summary.faults.bit.items() if count)
+        self.passed += not (doubts or documented)
+        causes = failed | {problem.signature for problem in documented}
+        unexplained = [doubt for doubt in doubts if doubt.caused_by not in causes]
+        if not unexplained:
+            return
+        reason = "; ".join(doubt.text for doubt in unexplained)
+        if _has_refused_large_values(trial, run):
+            self.large_values_refused = reason
+            return
+        size_that_may_not_start = None if is_usual_size or run.summary.was_checked else trial.nodes
+        key = size_that_may_not_start, frozenset(map(_identity_of, unexplained))
+        group = self._group("unknown", reason, example)
+        _add_to(self._doubts.setdefault(key, group), group)
 
     @property
     def unusable(self) -> dict[int, str]:
@@ -226,6 +231,7 @@ class Campaign:
         self.routine.update(examination.routine)
         self.checked += Counter({trial.nodes: summary.was_checked})
         self.operations += summary.acknowledged
+        self.established = added_up([*self.established, *summary.established])
         self.elections += summary.reached.elections or 0
         self.effective += Counter(summary.faults.bit)
 
@@ -269,8 +275,8 @@ class Campaign:
 
     def _omitted(self) -> Iterator[str]:
         """Yield a sentence for each thing that a trial, or the whole search, did not test."""
-        for text, trials in self.omissions.values():
-            yield text if trials == self.trials else f"in {trials} of {self.trials} trials, {text}"
+        for omission, trials in self.omissions.values():
+            yield omission.text if trials == self.trials else f"in {trials} of {self.trials} trials, {omission.text}"
         if self.cut_short and not self.findings.reported():
             yield f"the rest of {plural(self.cut_short, 'trial')} that an accepted problem ended early"
             if only_there := [kind for kind in self.kinds if kind in self.effective.keys() - self.effective_until_end]:
@@ -280,15 +286,24 @@ class Campaign:
 
     def to_store(self, base: Trial) -> list[StoredFinding]:
         """Return the entries of earlier searches, and one for each new finding."""
-        entries = list(self.findings.stored)
+        entries = [self._with_baseline(entry) for entry in self.findings.stored]
         for finding in self.findings.reported():
             if self.findings.entry_of(finding) is None:
                 cause = Cause.of(finding.failure, self.routine, is_minimal=finding.is_minimal)
-                trial, reproduction = finding.example.trial, finding.reproduction or Reproduction()
-                entries.append(StoredFinding.of(finding.title, cause, trial, base, reproduction))
+                reproduction = (finding.reproduction or Reproduction()).including(finding.example.summary)
+                entries.append(StoredFinding.of(finding.title, cause, finding.example.trial, base, reproduction))
         return entries
 
-    def _described(self, finding: Finding, related: Sequence[Finding] = (), accepted: str = "") -> dict[str, Any]:
+    def _with_baseline(self, entry: StoredFinding) -> StoredFinding:
+        """Complete an entry of release 0.6.0 or earlier, if its script has failed again."""
+        verification = next((one for retried, one in self.retried if retried is entry), None)
+        if entry.reproduction.has_baseline or verification is None:
+            return entry
+        if verification.failure is None or verification.is_failure_a_variation:
+            return entry
+        return structs.replace(entry, reproduction=entry.reproduction.including(verification.failure.summary))
+
+    def _described(self, finding: Finding, related: Sequence[Finding] = (), accepted: str = "") -> ShownFinding:
         """Return a finding as search.json lists it, with the findings that the page shows under it."""
         example, failure, signature = finding.example, finding.failure, finding.signature
         group = self._group(signature.anomaly, failure.problem.message, example)
@@ -296,62 +311,69 @@ class Campaign:
         can_debug = example.trial.runs_in.has_engine
         can_shrink = example.summary.is_invalid and not (finding.is_short or finding.is_minimal)
         trial_file = str(RunDirectory(example.directory).trial)
-        return group.to_data() | {
-            "title": finding.title,
-            "harm": str(signature.harm),
-            "error": signature.error,
-            "place": signature.place,
-            "after": list(failure.kinds),
-            "is_minimal": finding.is_minimal,
-            "is_new": not accepted and self.findings.entry_of(finding) is None,
-            "accepted": accepted,
-            "also": [other.signature.anomaly for other in related],
-            "related": [self._described(other) for other in related],
-            "story": story_of(failure, self.routine),
-            "debug": shlex.join(["seatrial", "debug", str(example.directory)]) if can_debug else "",
-            "shrink": shlex.join(["seatrial", "run", trial_file, "--shrink"]) if can_shrink else "",
-            "reproduction": msgspec.to_builtins(finding.reproduction),
-            "verify": shlex.join(["seatrial", "verify", str(example.directory)]),
-        }
+        shown = structs.replace(group.shown(), after=list(failure.kinds))
+        return ShownFinding(
+            **structs.asdict(shown),
+            title=finding.title,
+            harm=str(signature.harm),
+            error=signature.error,
+            place=signature.place,
+            is_minimal=finding.is_minimal,
+            is_new=not accepted and self.findings.entry_of(finding) is None,
+            accepted=accepted,
+            also=[other.signature.anomaly for other in related],
+            related=[self._described(other) for other in related],
+            story=story_of(failure, self.routine),
+            debug=shlex.join(["seatrial", "debug", str(example.directory)]) if can_debug else "",
+            shrink=shlex.join(["seatrial", "run", trial_file, "--shrink"]) if can_shrink else "",
+            reproduction=finding.reproduction and finding.reproduction.rate,
+            verify=shlex.join(["seatrial", "verify", str(example.directory)]),
+        )
 
     def to_data(self, problem: str = "") -> dict[str, Any]:
-        """Return the content of search.json. `problem` is the reason why the search ended early, if it did."""
+        return self.result(problem).to_data()
+
+    def result(self, problem: str = "") -> SearchResult:
+        """Return the result so far. `problem` is the reason why the search ended early, if it did."""
         reason = problem or self.shortcoming()
         without_finding = "UNKNOWN" if reason else "VALID"
-        situations = self._reached()
         findings = [self._described(first, related) for first, *related in self.findings.grouped()]
         accepted = [self._described(one, accepted=one.entry.accepted) for one in self.findings.accepted() if one.entry]
         unseen = [(entry, one) for entry, one in self.retried if not self.findings.has_seen(entry)]
-        return {
-            "format": FORMAT,
-            "validity": "INVALID" if findings else without_finding,
-            "reason": reason,
-            "findings": findings,
-            "accepted": accepted,
-            "no_longer_seen": [entry.title for entry, _ in unseen],
-            "verified": [
-                {"title": entry.title, "answer": str(verification.answer), "evidence": verification.describe()}
-                for entry, verification in unseen
+        return SearchResult(
+            validity="INVALID" if findings else without_finding,
+            reason=reason,
+            findings=findings,
+            accepted=accepted,
+            no_longer_seen=[entry.title for entry, _ in unseen],
+            verified=[
+                Verified(entry.title, verification.answer, verification.describe()) for entry, verification in unseen
             ],
-            "unknown": [group.to_data() for group in self.doubts],
-            "exceptions": [group.to_data() for group in self.exceptions.values()],
-            "edition_warnings": list(self.edition_warnings.values()),
-            "documented": dict(self.documented),
-            "not_tested": list(self._omitted()),
-            "trials": self.trials,
-            "rounds": self.episodes,
-            "operations": self.operations,
-            "elections": self.elections,
-            "cpu_s": round(self.cpu_s, 1),
-            "cpu_s_since_new_situation": round(self.cpu_s - self.novel_cpu_s, 1),
-            "is_still_gaining": self.novel_cpu_s >= (1 - RECENT_SHARE) * self.cpu_s,
-            "situations": {kind: situations[kind] for kind in SITUATIONS},
-            "progress": self.progress,
-            "nodes": sorted(self.checked),
-            "large_values_refused": self.large_values_refused,
-            "unusable_nodes": {str(nodes): why for nodes, why in self.unusable.items()},
-            "faults": {kind: self.effective[kind] for kind in self.kinds},
-        }
+            unknown=[group.shown() for group in self.doubts],
+            exceptions=[group.shown() for group in self.exceptions.values()],
+            edition_warnings=list(self.edition_warnings.values()),
+            documented=dict(self.documented),
+            not_tested=list(self._omitted()),
+            established=list(self.established),
+            trials=self.trials,
+            rounds=self.episodes,
+            operations=self.operations,
+            elections=self.elections,
+            cpu_s=round(self.cpu_s, 1),
+            cpu_s_since_new_situation=round(self.cpu_s - self.novel_cpu_s, 1),
+            is_still_gaining=self.novel_cpu_s >= (1 - RECENT_SHARE) * self.cpu_s,
+            situations=Situations(**self._reached()),
+            progress=self.progress,
+            nodes=sorted(self.checked),
+            large_values_refused=self.large_values_refused,
+            unusable_nodes={str(nodes): why for nodes, why in self.unusable.items()},
+            faults={kind: self.effective[kind] for kind in self.kinds},
+        )
+
+
+def _identity_of(doubt: Doubt) -> Hashable:
+    """Return the key that groups a doubt. An error without a subject has other ports and seeds in each trial."""
+    return doubt.identity if doubt.subject else (doubt.kind, re.sub(r"\d+", "", doubt.text))
 
 
 def _add_to(group: Group, of_one_run: Group) -> None:

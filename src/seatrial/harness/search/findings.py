@@ -9,7 +9,7 @@ from typing import Final
 import msgspec
 
 from seatrial.checkers.access import access_of
-from seatrial.checkers.problems import DoubtKind, Problem
+from seatrial.checkers.problems import Doubt, DoubtKind, Problem
 from seatrial.harness.cluster.logs import LINE_MAX, message_of
 from seatrial.harness.environments.exact.coverage import Coverage
 from seatrial.harness.faults.plan import FaultPlan
@@ -91,7 +91,7 @@ def examine(run: RunDirectory, summary: RunSummary) -> Examination:
     first_lines = first_of_each_template(logs)
     problems = [problem for problem in summary.problems if not problem.documented]
     failures = [_with_context(failure_of(problem, plan, events), first_lines, summary) for problem in problems]
-    is_inconclusive = len(problems) < len(summary.problems) or bool(doubt_of(summary) and not problems)
+    is_inconclusive = len(problems) < len(summary.problems) or bool(doubts_of(summary) and not problems)
     coverage = Coverage.of_run(run.root)
     return Examination(
         failures=failures,
@@ -105,9 +105,9 @@ def examine(run: RunDirectory, summary: RunSummary) -> Examination:
     )
 
 
-def doubt_of(summary: RunSummary) -> str:
+def doubts_of(summary: RunSummary) -> list[Doubt]:
     """Return why a run is not a pass, apart from faults without an effect. A search counts those over all its runs."""
-    return "; ".join(doubt.text for doubt in summary.doubts if doubt.kind is not DoubtKind.FAULT_WITHOUT_EFFECT)
+    return [doubt for doubt in summary.doubts if doubt.kind is not DoubtKind.FAULT_WITHOUT_EFFECT]
 
 
 def _routine_templates(first_lines: Mapping[str, LogLine], failures: Sequence[Failure]) -> list[str]:

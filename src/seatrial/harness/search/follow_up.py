@@ -44,6 +44,10 @@ TOTAL_PER_BUDGET_MAX: Final = 3
 GRACE_S: Final = 60.0
 UNMEASURED_RUNS: Final = 5  # of an entry that cannot be shown to be fixed
 RUNS_WITHOUT_ACCEPTED_FAULTS: Final = 2
+NO_BASELINE: Final = (
+    "the entry does not record what its failing runs established, so run `seatrial verify` on the directory of "
+    "the search that found it"
+)
 
 
 class FollowUp:
@@ -107,6 +111,8 @@ class FollowUp:
             counts=lambda signature: entry.has_signature(signature) or is_alike(signature),
             draw=draw,
         )
+        if entry.reproduction.failed and not entry.reproduction.has_baseline:
+            verification.obstacle = NO_BASELINE
         self._campaign.add_verification(entry, verification)
         self._benches.remove_empty_directories()
 

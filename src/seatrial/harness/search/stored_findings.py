@@ -14,7 +14,7 @@ from typing import Any, Final
 import msgspec
 from msgspec import structs
 
-from seatrial.checkers.problems import Harm, Signature
+from seatrial.checkers.problems import HARMS, LOSSES, NO_RECOVERY, OF_STATUSES, PROCESS_CRASHED, Harm, Signature
 from seatrial.harness.cluster.logs import COMPLAINT, pattern_of
 from seatrial.harness.search.findings import Failure
 from seatrial.harness.search.log_lines import template_of
@@ -29,6 +29,19 @@ FORMAT: Final = 1
 LOG_LINES_MAX: Final = 4
 ALWAYS_STORED: Final = ("nodes", "workloads", "seed")
 HEADER: Final = b"# For `seatrial search --findings`. To accept a finding, write the reason after `accepted`.\n\n"
+# A value of `accepted` that denies or postpones the decision. "no fix is planned" is a reason.
+_DENIAL: Final = re.compile(
+    r"""
+    \W+$
+    | \W* (?: n | not | off | 0 | none | null | nil | n/a | todo | tbd | pending ) \W*$
+    | \W* (?: no | nope | false | never | rejected | unaccepted | not (?:.yet|.accepted)+ )
+      (?: \W*$ | \s*[,;:(!.] | \s+- )
+    """,
+    re.IGNORECASE | re.VERBOSE,
+)
+_GENERATED_TITLE: Final = re.compile(r"(?:[a-z]|G[-\d])[\w-]*(?: after (?P<fault>[\w-]+)|$)")
+_USUAL_ANOMALY: Final = {Harm.DATA: "nonlinearizable", Harm.CRASH: PROCESS_CRASHED, Harm.OUTAGE: NO_RECOVERY}
+_KNOWN_ANOMALIES: Final = frozenset({*_USUAL_ANOMALY.values(), *HARMS, *LOSSES, *OF_STATUSES})
 
 
 class Cover(Enum):
@@ -99,15 +112,26 @@ class StoredFinding(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fi
 
     @property
     def signature(self) -> Signature:
-        """The stored signature. In a file of release 0.5.0, only the title names the anomaly."""
-        anomaly = self.cause.anomaly or re.split(r" after |[:,(]", self.title)[0].strip()
-        return Signature(anomaly, self.cause.error, self.cause.place)
+        """The stored signature. If the anomaly is unknown, the usual one of its harm stands in for it."""
+        return Signature(self._anomaly or _USUAL_ANOMALY[self.cause.harm], self.cause.error, self.cause.place)
+
+    @property
+    def _anomaly(self) -> str:
+        """In a file of release 0.5.0, only the title names the anomaly. It is "" if the user has replaced that."""
+        if self.cause.anomaly:
+            return self.cause.anomaly
+        name = re.split(r" after |[:,(]", self.title)[0].strip()
+        generated = _GENERATED_TITLE.match(self.title)
+        is_generated = generated is not None and generated["fault"] in (self.cause.faults or [None])
+        return name if is_generated or name in _KNOWN_ANOMALIES else ""
 
     def has_signature(self, signature: Signature) -> bool:
         """Return whether this entry describes a problem with the signature, as far as its release stored that."""
         stored = self.signature
-        if self.cause.anomaly or stored.anomaly != signature.anomaly:
+        if self.cause.anomaly:
             return stored == signature
+        if self._anomaly not in ("", signature.anomaly) or stored.harm is not signature.harm:
+            return False
         if stored.error:
             return stored.error == template_of(signature.error)
         # An entry without an error is not about a crash that logs one.
@@ -148,6 +172,11 @@ def load_findings(path: Path, base: Trial) -> list[StoredFinding]:
     if file.format > FORMAT:
         raise BadTrial(f"{path} has format {file.format}; upgrade Seatrial to read it")
     for finding in file.finding:
+        if _DENIAL.match(finding.accepted):
+            raise BadTrial(
+                f"{path}: the finding '{finding.title}' has accepted = {finding.accepted!r}, but any text accepts it; "
+                'write the reason to accept it, or "" to let it fail the search'
+            )
         try:
             Prepared.of(finding.trial_for(base))
         except ValueError as error:

@@ -183,6 +183,8 @@ class LeanHttp:
             raise httpx.ConnectTimeout(f"no connection to {netloc} within {CONNECT_S} s") from error
         except OSError as error:
             raise httpx.ConnectError(os.strerror(error.errno) if error.errno else str(error)) from error
+        if stale := self._open.get(netloc):  # The time at which its finalizer would close it depends on Python.
+            stale.close()
         self._open[netloc] = stream
         return stream
 

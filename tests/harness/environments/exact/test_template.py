@@ -51,7 +51,8 @@ def test_a_seed_gives_one_history_after_any_trial_and_in_any_directory(example, 
 
 def test_a_failure_gets_its_report_and_bundle_on_request_and_then_replays_by_itself(example, tmp_path):
     (tmp_path / "mine.py").write_text(OBJECTS)
-    trial = trial_in(example, checkers=(f"{tmp_path}/mine.py:judge",))
+    # The whole numbers would be floats after decoding, and the bundle must still be recognized as this user's.
+    trial = trial_in(example, checkers=(f"{tmp_path}/mine.py:judge",), fault_duration_s=(1, 2))
     jobs = [Job(trial, seed, completes=False) for seed in (1, 2)]
     assert [run.summary.validity for _, run in run_jobs(jobs, Repeats(runs=2), tmp_path)] == ["INVALID"] * 2
     run = RunDirectory(tmp_path / "seed-2")

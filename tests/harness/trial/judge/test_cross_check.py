@@ -58,8 +58,8 @@ def test_other_operations_are_not(facts, operation):
 @pytest.mark.parametrize(("count", "validity"), [(0, Validity.INVALID), (1, Validity.UNKNOWN)])
 def test_a_side_effect_of_the_harness_excuses_an_outage_and_a_stuck_replica_and_nothing_else(cause, count, validity):
     found = [
-        Verdict(checker=name, validity=Validity.INVALID, anomalies=(Anomaly(name="found", message=""),))
-        for name in ("availability", "catch-up", "linearizability")
+        Verdict(checker=name, validity=Validity.INVALID, anomalies=(Anomaly(name=name, message=""),))
+        for name in ("unavailable", "replica-stuck", "nonlinearizable")
     ]
     outage, stuck, other = discount_harness_outages(found, evidence_of({cause: count}))
     assert (outage.validity, stuck.validity, other) == (validity, validity, found[2])
@@ -68,3 +68,10 @@ def test_a_side_effect_of_the_harness_excuses_an_outage_and_a_stuck_replica_and_
 def test_a_restart_that_the_driver_requests_is_reported():
     assert assisted_recovery(evidence_of({"restarted_for_recovery": [1]})).endswith("requests, after: pause")
     assert assisted_recovery(evidence_of({"restarted_for_recovery": []})) is None
+
+
+def test_wrong_data_and_the_doubt_both_stay_if_one_checker_also_found_an_excused_outage():
+    hang, loss = (Anomaly(name=name, message="") for name in ("request-hangs", "answer-changed"))
+    found = Verdict(checker="operations", validity=Validity.INVALID, anomalies=(hang, loss))
+    kept, doubt = discount_harness_outages([found], evidence_of({"deadlines_distorted": 1}))
+    assert (kept.validity, kept.anomalies, doubt.validity) == (Validity.INVALID, (loss,), Validity.UNKNOWN)

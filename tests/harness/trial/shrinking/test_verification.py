@@ -1,9 +1,14 @@
 """A right fix is called fixed, a wrong one is not, and too little evidence is called that."""
 
-import pytest
-from tests.harness.trial.shrinking.pretend import LOST, bench_of, injections_of, planned, storming
+from dataclasses import replace
 
-from seatrial.checkers.problems import Signature
+import pytest
+from msgspec import structs
+from tests.harness.trial.shrinking.pretend import LOST, attempt, bench_of, injections_of, planned, storming
+
+from seatrial.checkers.counts import Count, CountKind
+from seatrial.checkers.problems import Doubt, DoubtKind, Signature
+from seatrial.harness.trial.shrinking.attempts import Bench
 from seatrial.harness.trial.shrinking.reproduction import Reproduction
 from seatrial.harness.trial.shrinking.script import Fidelity, Script
 from seatrial.harness.trial.shrinking.verification import Answer, verify
@@ -76,3 +81,46 @@ def test_a_problem_that_does_not_count_is_still_named():
     verification = verify(SCRIPT, OFTEN, bench_of(crashes_once)[0], counts=LOST.__eq__)
     assert verification.answer is Answer.FIXED
     assert verification.describe().endswith("other runs still gave process-crashed in compact")
+
+
+def passing_with(fields_of):
+    """Return a bench whose runs have no problem, and the fields that a function gives for their seeds."""
+
+    def run(trial):
+        passed = attempt(trial, never)
+        return replace(passed, summary=structs.replace(passed.summary, **fields_of(trial.seed)))
+
+    return Bench(run=lambda trials: [*map(run, trials)])
+
+
+@pytest.mark.parametrize(
+    ("before", "period", "answer"),
+    [
+        (Reproduction(4, 4), 2, "cannot tell"),
+        (Reproduction(4, 4), 10, "fixed"),
+        (Reproduction(8, 48), 10, "cannot tell"),
+    ],
+)
+def test_runs_without_a_verdict_are_reported_and_must_be_much_rarer_than_the_failure(before, period, answer):
+    unknown = {"validity": "UNKNOWN", "doubts": (Doubt(DoubtKind.INCOMPLETE, "no final read"),)}
+    verification = verify(SCRIPT, before, passing_with(lambda seed: {} if seed % period else unknown))
+    assert verification.answer == answer and "had no verdict: no final read" in verification.describe()
+
+
+@pytest.mark.parametrize(
+    ("now", "answer", "evidence"),
+    [
+        ({"write": 40, "delete": 1}, "fixed", "0 of 10 now"),
+        (
+            {"write": 6, "delete": 2},
+            "cannot tell",
+            "too little to count: 6 acknowledged `write` operations (50 before)",
+        ),
+        ({"write": 50}, "cannot tell", "together had no acknowledged `delete` operations (2 before)"),
+    ],
+)
+def test_a_build_that_refuses_requests_is_not_fixed(now, answer, evidence):
+    before = Reproduction(4, 4, {CountKind.ACKNOWLEDGED: {"write": 50, "delete": 2}})
+    counts = [Count(CountKind.ACKNOWLEDGED, *item) for item in now.items()]
+    verification = verify(SCRIPT, before, passing_with(lambda _: {"established": counts}))
+    assert verification.answer == answer and evidence in verification.describe()

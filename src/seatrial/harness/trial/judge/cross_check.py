@@ -8,11 +8,9 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
-from seatrial.checkers.availability import Availability
 from seatrial.checkers.base import Evidence, Validity, Verdict
-from seatrial.checkers.catch_up import CatchUp
-from seatrial.checkers.majority import MajorityServes
-from seatrial.checkers.operations import Operations
+from seatrial.checkers.problems import Harm
+from seatrial.harness.trial.judge.result import signature_of
 from seatrial.history import FaultEvent, Op, OpType
 
 # A client cannot complete these without a server. It can complete others, such as a poll, from its own buffers.
@@ -103,10 +101,13 @@ def discount_harness_outages(verdicts: Sequence[Verdict], evidence: Evidence) ->
     if not causes:
         return list(verdicts)
     reason = f"the outage may have been caused by the harness: {causes[0]}"
-    of_outages = (Availability().name, CatchUp().name, Operations.name, MajorityServes.name)
-    return [
-        replace(verdict, validity=Validity.UNKNOWN, anomalies=(), reason=reason)
-        if verdict.checker in of_outages and verdict.validity is Validity.INVALID
-        else verdict
-        for verdict in verdicts
-    ]
+    return [part for verdict in verdicts for part in _without_outages(verdict, reason)]
+
+
+def _without_outages(verdict: Verdict, reason: str) -> list[Verdict]:
+    """Turn the outages of a verdict into a doubt. Its wrong data and crashes stay, because no delay explains them."""
+    others = tuple(anomaly for anomaly in verdict.anomalies if signature_of(anomaly).harm is not Harm.OUTAGE)
+    if verdict.validity is not Validity.INVALID or len(others) == len(verdict.anomalies):
+        return [verdict]
+    doubt = replace(verdict, validity=Validity.UNKNOWN, anomalies=(), reason=reason)
+    return [replace(verdict, anomalies=others), doubt] if others else [doubt]

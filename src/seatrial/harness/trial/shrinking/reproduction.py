@@ -14,10 +14,12 @@ from seatrial.checkers.problems import Signature
 from seatrial.harness.faults.episodes import episodes_of, plan_of
 from seatrial.harness.faults.plan import FaultPlan, PlannedFault
 from seatrial.harness.faults.storm import Storm
+from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.output.rundir import RunDirectory, write_whole, writing
 from seatrial.harness.trial.settings.model import BadTrial, Trial
 from seatrial.harness.trial.settings.planned import with_plan
 from seatrial.harness.trial.shrinking.attempts import Bench
+from seatrial.harness.trial.shrinking.baseline import Baseline, baseline_of
 from seatrial.inputs.structs import parse_struct_json
 from seatrial.text.surrogates import encode_json
 
@@ -35,14 +37,34 @@ Count = Annotated[int, msgspec.Meta(ge=0, le=1_000_000)]
 
 
 class Reproduction(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The number of runs with new seeds in which a script has failed alike, and the number of all such runs."""
+    """The number of runs with new seeds in which a script has failed alike, and the number of all such runs.
+
+    `established` is the least that every failing run established. Releases before 0.7.0 did not store it.
+    """
 
     failed: Count = 0
     runs: Count = 0
+    established: Baseline | msgspec.UnsetType = msgspec.UNSET
 
     def __post_init__(self) -> None:
         if self.failed > self.runs:
             raise ValueError("`failed` is greater than `runs`")
+
+    @property
+    def rate(self) -> Reproduction:
+        return Reproduction(self.failed, self.runs)
+
+    @property
+    def has_baseline(self) -> bool:
+        return self.established is not msgspec.UNSET
+
+    @property
+    def baseline(self) -> Baseline:
+        return {} if self.established is msgspec.UNSET else self.established
+
+    def including(self, failure: RunSummary) -> Reproduction:
+        """Return the same rate, with a baseline that this failing run meets too."""
+        return structs.replace(self, established=baseline_of(failure, self.baseline if self.has_baseline else None))
 
     @property
     def passes_needed(self) -> int | None:
@@ -77,15 +99,15 @@ def measure(
 
     A run fails if it has a signature that `counts`. Its verification must count those too.
     """
-    failed, runs = so_far.failed, so_far.runs
-    after_used_seeds = structs.replace(trial, seed=trial.seed + RUNS_MAX * runs)
+    after_used_seeds = structs.replace(trial, seed=trial.seed + RUNS_MAX * so_far.runs)
     for tried, attempt in enumerate(bench.attempts(with_new_seeds(after_used_seeds)), start=1):
-        failed += any(map(counts, attempt.signatures))
-        runs += attempt.summary.was_checked
-        is_known = (Reproduction(failed, runs).passes_needed or PASSES_MAX) <= FEW_PASSES
-        if is_known or failed >= FAILURES_ENOUGH or tried >= RUNS_MAX:
+        so_far = structs.replace(so_far, runs=so_far.runs + attempt.summary.was_checked)
+        if any(map(counts, attempt.signatures)):
+            so_far = structs.replace(so_far.including(attempt.summary), failed=so_far.failed + 1)
+        is_known = (so_far.passes_needed or PASSES_MAX) <= FEW_PASSES
+        if is_known or so_far.failed >= FAILURES_ENOUGH or tried >= RUNS_MAX:
             break
-    return Reproduction(failed, runs)
+    return so_far
 
 
 def with_new_seeds(trial: Trial) -> Iterator[Trial]:

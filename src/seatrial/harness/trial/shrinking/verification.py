@@ -1,11 +1,12 @@
 """Decides whether today's build still has a failure, by running its script and variations of it.
 
-Invariant: only runs that are VALID and have no problem count as evidence of a fix.
+Invariant: a run of the script is evidence of a fix only if it is VALID, has no problem, and established about as much
+as the failing runs did.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from itertools import count
@@ -13,19 +14,24 @@ from typing import Final, NamedTuple
 
 from msgspec import structs
 
-from seatrial.checkers.problems import Problem, Signature
+from seatrial.checkers.counts import Count, added_up
+from seatrial.checkers.problems import DoubtKind, Problem, Signature
 from seatrial.env import Rng
 from seatrial.harness.faults.base import log_uniform
 from seatrial.harness.faults.plan import FaultPlan, PlannedFault
 from seatrial.harness.faults.storm import Aim, Step
+from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.trial.settings.planned import with_plan
 from seatrial.harness.trial.shrinking.attempts import Attempt, Bench
+from seatrial.harness.trial.shrinking.baseline import Shortfall, shortfalls_of_all, shortfalls_of_run
 from seatrial.harness.trial.shrinking.reproduction import Reproduction, in_one_run, portable, repeats_of, with_new_seeds
 from seatrial.harness.trial.shrinking.script import making_room, with_steps_changed
 from seatrial.text.wording import plural
 
 INCONCLUSIVE_RUNS_MAX: Final = 10  # more than the passing ones
+UNDECIDED_SHARE_MAX: Final = 0.2  # of all runs
+SHORTFALLS_SHOWN: Final = 4
 VARIED_SEEDS: Final = 500_000  # the distance of their seeds from those of the script's own runs
 TIME_SCALES: Final = (1 / 6, 6.0)
 RATE_SCALE_MAX: Final = 3.0
@@ -59,8 +65,13 @@ class Verification:
 
     Attributes:
         passes: The runs of the script that have passed.
-        inconclusive: The runs that had neither a pass nor a problem that counts. `reason` is that of the last.
-        unchecked: Those of them that ended before they could be checked.
+        inconclusive: The runs that had neither a pass nor a problem that counts.
+        undecided: Those of them without a verdict. `reason` is that of the last.
+        undecided_scripts: Those without a verdict that were no variations.
+        unchecked: Those that ended before they could be checked.
+        weak: Those that tested too little. `weakness` says what the last one lacked.
+        established: The sums over the runs that have passed.
+        obstacle: The reason why no number of passes shows a fix, if there is one.
         others: The problems that were seen, but do not count.
         failure: The run that had `problem`, which ended the verification.
     """
@@ -70,8 +81,14 @@ class Verification:
     passes: int = 0
     variations: int = 0
     inconclusive: int = 0
+    undecided: int = 0
+    undecided_scripts: int = 0
     unchecked: int = 0
     reason: str = ""
+    weak: int = 0
+    weakness: str = ""
+    established: Sequence[Count] = ()
+    obstacle: str = ""
     others: set[Signature] = field(default_factory=set)
     failure: Attempt | None = None
     problem: Problem | None = None
@@ -81,31 +98,91 @@ class Verification:
     def answer(self) -> Answer:
         if self.failure is not None:
             return Answer.STILL_FAILS
-        needed = self.before.passes_needed
-        is_proven = needed is not None and self.passes >= needed and self.variations >= self.variations_needed
-        return Answer.FIXED if is_proven else Answer.CANNOT_TELL
+        return Answer.CANNOT_TELL if self._objection() else Answer.FIXED
+
+    @property
+    def is_hopeless(self) -> bool:
+        return self.inconclusive > self.passes + self.variations + INCONCLUSIVE_RUNS_MAX
+
+    def add(self, run: RunSummary, *, is_variation: bool) -> None:
+        """Count a run that had no problem that counts. A variation has another load, so its counts may be lower."""
+        if run.validity != "VALID" or run.problems:
+            self._add_inconclusive(run, is_variation=is_variation)
+            return
+        if is_variation:
+            self.variations += 1
+        elif shortfalls := shortfalls_of_run(run.established, self.before.baseline):
+            self.inconclusive += 1
+            self.weak, self.weakness = self.weak + 1, _listed(shortfalls)
+            return
+        else:
+            self.passes += 1
+        self.established = added_up([*self.established, *run.established])
+
+    def _add_inconclusive(self, run: RunSummary, *, is_variation: bool) -> None:
+        self.inconclusive += 1
+        doubts = [doubt for doubt in run.doubts if doubt.caused_by is None]
+        self.others |= {problem.signature for problem in run.problems}
+        if run.problems and not doubts:
+            return
+        if {doubt.kind for doubt in doubts} == {DoubtKind.FAULT_WITHOUT_EFFECT}:
+            self.weak, self.weakness = self.weak + 1, self.weakness or run.reason
+            return
+        self.undecided += 1
+        self.undecided_scripts += not is_variation
+        self.unchecked += not run.was_checked
+        self.reason = run.reason or run.validity
 
     def describe(self) -> str:
         """Return the evidence for the answer as a sentence."""
         if self.problem is not None:
             what = "a variation of the script" if self.is_failure_a_variation else "the script"
             return f"{what} gives {self.problem.signature.describe()}: {self.problem.message}"
-        others = ", ".join(signature.describe() for signature in sorted(self.others))
-        return f"{self._counts()}; other runs still gave {others}" if others else self._counts()
+        parts = [self._counts()]
+        if self.weak:
+            parts.append(f"{plural(self.weak, 'run')} tested too little to count: {self.weakness}")
+        if self.undecided:
+            parts.append(f"{plural(self.undecided, 'run')} had no verdict: {self.reason}")
+        if self.others:
+            parts.append(f"other runs still gave {', '.join(other.describe() for other in sorted(self.others))}")
+        return "; ".join(filter(None, [*parts, self._objection()]))
 
     def _counts(self) -> str:
         now = f"0 of {self.passes} now; {plural(self.variations, 'variation')} passed too"
-        counts = f"{self.before.describe()} before, and {now}"
-        if self.answer is Answer.FIXED:
-            return counts
         if not self.before.runs:
-            counts = f"it was not measured how often the script failed before, and it failed {now}"
-        if self.inconclusive > self.passes:
-            return f"{counts}; {plural(self.inconclusive, 'run')} had no verdict: {self.reason}"
-        if self.before.passes_needed is None:
-            return f"{counts}; that proves nothing, so search again"
-        needed = f"{self.before.passes_needed} passes and {self.variations_needed} variations are needed"
-        return f"{counts}; {needed}, so use a longer --budget"
+            return f"it was not measured how often the script failed before, and it failed {now}"
+        return f"{self.before.describe()} before, and {now}"
+
+    def _objection(self) -> str:
+        """Return why the runs so far do not show a fix, or ""."""
+        needed = self.before.passes_needed
+        if self.obstacle:
+            return self.obstacle
+        if self._has_many_undecided():
+            return "the runs without a verdict may hide the failure"
+        if needed is None:
+            return "that proves nothing, so search again"
+        if self.passes < needed or self.variations < self.variations_needed:
+            advice = "" if self.inconclusive > self.passes else ", so use a longer --budget"
+            return f"{needed} passes and {self.variations_needed} variations are needed{advice}"
+        if shortfalls := shortfalls_of_all(self.established, self.before.baseline):
+            return f"all passing runs together had {_listed(shortfalls)}"
+        return ""
+
+    def _has_many_undecided(self) -> bool:
+        """Return whether they are a large share, or at least half as frequent as the failure was."""
+        if self.undecided > UNDECIDED_SHARE_MAX * (self.passes + self.variations + self.inconclusive):
+            return True
+        if not (self.undecided_scripts and self.before.failed):
+            return False
+        share = self.undecided_scripts / (self.undecided_scripts + self.passes)
+        return share >= self.before.failed / self.before.runs / 2
+
+
+def _listed(shortfalls: Sequence[Shortfall]) -> str:
+    shown = ", ".join(shortfall.describe() for shortfall in shortfalls[:SHORTFALLS_SHOWN])
+    others = len(shortfalls) - SHORTFALLS_SHOWN
+    return f"{shown}, and {others} more" if others > 0 else shown
 
 
 def verify(
@@ -133,16 +210,8 @@ def verify(
             evidence.problem = attempt.problem(min(signatures, key=lambda signature: (signature.rank, signature)))
             evidence.failure, evidence.is_failure_a_variation = attempt, is_variation
             break
-        evidence.others |= attempt.signatures
-        if attempt.summary.validity != "VALID" or attempt.summary.problems:
-            evidence.inconclusive += 1
-            evidence.unchecked += not attempt.summary.was_checked
-            evidence.reason = attempt.summary.reason or "it had an accepted or documented problem"
-        elif is_variation:
-            evidence.variations += 1
-        else:
-            evidence.passes += 1
-        if evidence.inconclusive > evidence.passes + evidence.variations + INCONCLUSIVE_RUNS_MAX:
+        evidence.add(attempt.summary, is_variation=is_variation)
+        if evidence.is_hopeless:
             break
         on_progress(evidence)
     return evidence

@@ -128,16 +128,17 @@ class ExactRun:
         launch = msgspec.structs.replace(recorded.launch, order=order)
         self.launcher = BundleLauncher(self._driver, msgspec.structs.replace(recorded, launch=launch), bundle)
 
-    def _choose_order(self) -> Order:
+    def _choose_order(self) -> str:
         """Return the recorded order if the user's files are still where it says, because paths affect an execution."""
         trial = msgspec.structs.replace(self.trial, bundle=None).renamed(_absolute)
         if self.recorded is not None:
             stored = decode_json(self.recorded.launch.order, Order)
             is_there = stored.directory == str(WORK_DIRECTORY) or Path(stored.directory).is_dir()
             if is_there and _users_texts(stored.trial) == _users_texts(trial):
-                return stored
+                return self.recorded.launch.order
         has_relative_paths = trial.system not in systems.BUILT_IN or trial.client or trial.options
-        return Order(trial=trial, directory=str(Path.cwd() if has_relative_paths else WORK_DIRECTORY))
+        order = Order(trial=trial, directory=str(Path.cwd() if has_relative_paths else WORK_DIRECTORY))
+        return encode_json(order).decode()
 
     def execute(self, **changes: Any) -> Execution:
         """Run the trial, with these changes to the engine's settings."""
@@ -263,10 +264,12 @@ class ExactRun:
             recording.save(self.run.root / RECORDING)
 
 
-def _launcher_of(driver: Driver, order: Order, recorded: Recording | None) -> Launcher:
+def _launcher_of(driver: Driver, encoded: str, recorded: Recording | None) -> Launcher:
+    """Return the launcher of an encoded `Order`. Encoding a recorded one again could change it, such as 6 to 6.0."""
+    order = decode_json(encoded, Order)
     return Launcher(
         driver,
-        encode_json(order).decode(),
+        encoded,
         modules=[exact_inside.__name__, exact_cluster.__name__],
         texts=[order.directory, *map(str, _users_files(order.trial)), *_users_texts(order.trial)],
         own_paths=[Path(order.directory), *_users_files(order.trial)],
@@ -328,7 +331,7 @@ def complete_exact(run: RunDirectory, verdict: dict[str, Json], others: Contrast
     execution = Execution(inputs=inputs, paths=list(map(tuple, paths)), coverage=Coverage.of_run(run.root))
     recorded = Recording.load(run.root / RECORDING)
     order = decode_json(recorded.launch.order, Order)
-    launcher = _launcher_of(Prepared.of(order.trial, with_workloads=False).driver, order, recorded)
+    launcher = _launcher_of(Prepared.of(order.trial, with_workloads=False).driver, recorded.launch.order, recorded)
     if "finding" in verdict:
         replay = Replay(launcher, ARGUMENTS, order.trial.seed)
         verdict = amended(verdict, "the suspects", partial(_with_suspects, run, verdict, replay, others))

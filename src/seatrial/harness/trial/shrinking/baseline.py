@@ -1,0 +1,87 @@
+"""Compares what passing runs established with what the failing runs of the same script did.
+
+A build that refuses most writes, or no longer reports its term, passes without being fixed.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator, Sequence
+from typing import Annotated, Final, NamedTuple
+
+import msgspec
+
+from seatrial.checkers.access import is_read_name
+from seatrial.checkers.counts import Count, CountKind, total
+from seatrial.checkers.problems import Harm
+from seatrial.harness.output.report.summary import RunSummary
+
+# The least that every failing run established, by kind and subject.
+Baseline = dict[CountKind, dict[str, Annotated[int, msgspec.Meta(ge=1)]]]
+
+SHARE_MIN: Final = 0.5  # of the acknowledged operations of each kind, apart from chance
+# The kinds that are compared. Failovers and reads after crashes are not, because the bug itself may have caused them.
+NOUNS: Final = {
+    CountKind.ACKNOWLEDGED: "acknowledged `{}` operations",
+    CountKind.CUES: "faults on the cue `{}`",
+    CountKind.STATUS_FIELDS: "comparisons of the status field `{}`",
+    CountKind.FAULTS: "`{}` faults that took effect",
+    CountKind.CHECKS: "completed `{}` checks",
+    CountKind.ANSWER_FIELDS: "comparisons of the answer field `{}`",
+    CountKind.ANSWERS_COMPARED: "answers to `{}` compared between nodes",
+    CountKind.ANSWERS_RECALLED: "answers to `{}` compared across a restart",
+}
+IN_EACH_RUN: Final = (CountKind.CUES, CountKind.STATUS_FIELDS)  # Whether a run has the others depends on its seed.
+
+
+class Shortfall(NamedTuple):
+    """A count of the failing runs, and the smaller number of today's build."""
+
+    before: Count
+    now: int
+
+    def describe(self) -> str:
+        noun = NOUNS[self.before.kind].format(self.before.subject)
+        return f"{self.now or 'no'} {noun} ({self.before.count} before)"
+
+
+def baseline_of(failure: RunSummary, earlier: Baseline | None = None) -> Baseline:
+    """Return the least that a failing run, and the `earlier` ones if there are any, have all established."""
+    had_outage = any(problem.signature.harm is Harm.OUTAGE for problem in failure.problems)
+    baseline: Baseline = {}
+    for one in failure.established:
+        count = one.count
+        if had_outage and is_read_name(one.subject):  # The clients kept reading while the run waited for the cluster.
+            count = 1
+        if earlier is not None:
+            count = min(count, earlier.get(one.kind, {}).get(one.subject, 0))
+        if count and one.kind in NOUNS:
+            baseline.setdefault(one.kind, {})[one.subject] = count
+    return baseline
+
+
+def shortfalls_of_run(established: Sequence[Count], baseline: Baseline) -> list[Shortfall]:
+    """Return the reasons why one passing run is no evidence of a fix."""
+    return [one for one in _compared(established, baseline) if one.now < _needed_in_run(one.before)]
+
+
+def shortfalls_of_all(established: Sequence[Count], baseline: Baseline) -> list[Shortfall]:
+    """Return what all passing runs together lack. This covers the things that are too rare to require of each."""
+    return [one for one in _compared(established, baseline) if one.now < _needed_in_all(one.before)]
+
+
+def _needed_in_run(before: Count) -> float:
+    if before.kind is CountKind.ACKNOWLEDGED:
+        return SHARE_MIN * before.count - math.sqrt(before.count)  # The root is the deviation of a random count.
+    return 1 if before.kind in IN_EACH_RUN else 0
+
+
+def _needed_in_all(before: Count) -> int:
+    """A failing run that waits for its cluster samples the statuses for much longer than a passing one."""
+    return 1 if before.kind is CountKind.STATUS_FIELDS else before.count
+
+
+def _compared(established: Sequence[Count], baseline: Baseline) -> Iterator[Shortfall]:
+    for kind in NOUNS:
+        for subject, count in baseline.get(kind, {}).items():
+            yield Shortfall(Count(kind, subject, count), total(established, kind, subject))

@@ -1,0 +1,34 @@
+"""`verify` names the files that it tests, and what has changed."""
+
+import json
+import os
+import shlex
+
+import pytest
+
+from seatrial.harness.cluster.driver import Driver
+from seatrial.harness.output.rundir import RunDirectory
+from seatrial.harness.trial.runners.tested_build import build_of
+from seatrial.harness.trial.settings.model import Trial
+
+
+@pytest.mark.parametrize(
+    ("age_s", "version", "options", "text"),
+    [
+        (60, "1", {}, "my store.py (unchanged since the failure)"),
+        (-60, "1", {}, "my store.py (changed since the failure: my store.py)"),
+        (60, "1", {"sync": "on"}, "my store.py (unchanged since the failure; with sync=on)"),
+        (60, "2", {}, "store 2 (the failure had version 1)"),
+    ],
+)
+def test_a_script_is_named_with_its_changes(age_s, version, options, text, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    run, script, driver = RunDirectory(tmp_path / "run"), tmp_path / "my store.py", Driver()
+    driver.name, driver.program_version = "store", version
+    script.touch()
+    run.node(1).mkdir(parents=True)
+    run.command_line(1).write_text(shlex.join(["python3", str(script), str(run.trial)]))
+    run.verdict.write_text(json.dumps({"versions": {"store": "1"}}))
+    Trial().save(run.trial)
+    os.utime(run.trial, (0, script.stat().st_ctime + age_s))
+    assert build_of(Trial(options=options), driver, run).describe() == text
