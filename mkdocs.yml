@@ -43,6 +43,7 @@ nav:
       - start/ci.md
   - Connect your system:
       - guides/connect-a-client.md
+      - guides/grpc.md
       - guides/write-a-driver.md
       - start/rust.md
   - Other systems:

@@ -79,7 +79,7 @@ def is_long_search(page: Path, words: list[str]) -> bool:
 
 def files_of(page: Page) -> dict[str, str]:
     """Return the files that the page shows, by name."""
-    return dict(re.findall(r"```(?:python|toml)\n# file: (\S+)\n(.*?)```", page.read_text(), flags=re.DOTALL))
+    return dict(re.findall(r"```\w+\n(?:#|//) file: (\S+)\n(.*?)```", page.read_text(), flags=re.DOTALL))
 
 
 def untested(page: Page) -> list[str]:
