@@ -197,6 +197,17 @@ def _collect_clients():
     gc.collect()
 
 
+@pytest.fixture(scope="session")
+def engine():
+    """The path of the exact engine. The test is skipped if this host cannot run it."""
+    from seatrial.harness.environments.exact.availability import unavailable
+    from seatrial.harness.environments.exact.build import built
+
+    if reason := unavailable():
+        pytest.skip(reason)
+    return built()
+
+
 def _of_the_process():
     handlers = {number.name: signal.getsignal(number) for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)}
     return {**handlers, "blocked signals": signal.pthread_sigmask(signal.SIG_BLOCK, []), "directory": Path.cwd()}

@@ -6,7 +6,6 @@ fail as users.toml records, and each search must pass.
 
 import io
 import os
-import platform
 import re
 import shutil
 import subprocess
@@ -21,7 +20,7 @@ import pytest
 from tests import warm
 
 from seatrial.harness.environments.local.linux.disk_faults import unavailable as without_disk_faults
-from seatrial.harness.environments.local.netns.client import unavailable as without_namespaces
+from seatrial.harness.environments.registry import EXACT
 
 CORPUS = Path(__file__).with_name("corpus")
 USERS = tomllib.loads((CORPUS / "users.toml").read_text())
@@ -74,8 +73,8 @@ def run_script(script, **settings):
 
 @pytest.mark.parametrize(("script", "passes"), list(cases()))
 def test_the_user_passes(script, passes, programs, tmp_path):
-    if "exact" in script and (platform.machine() != "x86_64" or without_namespaces()):
-        pytest.skip("the engine requires x86-64 and user namespaces")
+    if "exact" in script and (reason := EXACT.unavailable()):
+        pytest.skip(reason)
     if "explore" in script and (reason := without_disk_faults()):
         pytest.skip(reason)
     shutil.copytree(CORPUS, tmp_path, dirs_exist_ok=True)

@@ -12,7 +12,6 @@ import io
 import json
 import os
 import pkgutil
-import platform
 import re
 import shutil
 import subprocess
@@ -27,7 +26,7 @@ from tests import warm
 
 from seatrial.cli.parser import command_line, run_arguments
 from seatrial.harness.environments.local.linux.disk_faults import unavailable
-from seatrial.harness.environments.local.netns.client import unavailable as without_namespaces
+from seatrial.harness.environments.registry import EXACT
 
 RELEASES = ("10572d9d", "f97a83e3", "1268d4fa", "6c81ff5d")
 ARCHIVES = {name: zipfile.ZipFile(Path(__file__).with_name(f"{name}.zip")) for name in RELEASES}
@@ -73,10 +72,7 @@ def with_raftkv(release):
 
 
 OF_0_5 = pytest.mark.parametrize("release", ["6c81ff5d"], indirect=True)
-NEEDS_ENGINE = pytest.mark.skipif(
-    platform.machine() != "x86_64" or without_namespaces() is not None,
-    reason="the engine requires x86-64 and user namespaces",
-)
+NEEDS_ENGINE = pytest.mark.usefixtures("engine")
 
 
 def test_every_option_is_still_offered():
@@ -166,8 +162,8 @@ def test_the_stored_plan_is_reported_checked_and_run_again(release):
 def test_the_stored_exact_run_keeps_its_verdict_and_is_not_claimed_to_replay(release):
     assert seatrial(release, "report", "exact")[0] == 0
     assert seatrial(release, "check", "exact")[0] == 1
-    if platform.machine() != "x86_64" or without_namespaces():
-        pytest.skip("the engine requires x86-64 and user namespaces")
+    if reason := EXACT.unavailable():
+        pytest.skip(reason)
     status, output = seatrial(release, "run", "exact/trial.toml", "--out", "again")
     assert status == 1 and "replayed exactly" not in output, output
     assert injected(release / "again") == injected(release / "exact")

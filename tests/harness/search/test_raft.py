@@ -9,8 +9,6 @@ from pathlib import Path
 import pytest
 import tomli_w
 
-from seatrial.harness.cluster.errors import CannotRunHere
-from seatrial.harness.environments.exact.execution import Settings, execute
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.history import OpType
 
@@ -19,14 +17,8 @@ RAFT = Path(__file__).parents[3] / "examples" / "raft"
 
 
 @pytest.fixture(scope="module")
-def raft(tmp_path_factory):
+def raft(engine, tmp_path_factory):
     """Build the store, and return a function that gives the options for it with some mistakes."""
-    try:
-        failure = execute(["/bin/true"], Settings(seed=0)).failure
-    except CannotRunHere as error:
-        failure = str(error)
-    if failure:
-        pytest.skip(failure)
     program = tmp_path_factory.mktemp("raft") / "raftkv"
     subprocess.run([shutil.which("cc") or "gcc", "-O1", "-o", program, RAFT / "raftkv.c"], check=True)
     system = shutil.copy(RAFT / "raftkv.toml", program.parent)

@@ -7,8 +7,7 @@ from pathlib import Path
 import pytest
 
 from seatrial.cli.parser import run_arguments
-from seatrial.harness.cluster.driver import Driver
-from seatrial.harness.search.trials import Space, exact_obstacle
+from seatrial.harness.search.trials import Space
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.trial.settings.prepared import Prepared
 from seatrial.harness.trial.settings.resolver import resolve
@@ -72,12 +71,6 @@ def test_the_users_choices_hold_in_every_trial():
 def test_bad_options_are_rejected(options, message, capsys):
     assert run_arguments(["search", *shlex.split(options)]) == 64
     assert message in capsys.readouterr().err
-
-
-@pytest.fixture
-def engine():
-    if exact_obstacle(Trial(), Driver(), has_named_faults=False):
-        pytest.skip("this host cannot run --env exact")
 
 
 @pytest.mark.slow

@@ -100,12 +100,9 @@ class Exact(Local):
     has_engine = True
 
     def unavailable(self) -> str | None:
-        import platform
-        import shutil
+        from seatrial.harness.environments.exact.availability import unavailable
 
-        if platform.machine() != "x86_64" or not any(map(shutil.which, ("cc", "gcc", "clang"))):
-            return "it requires Linux on x86-64 and a C compiler"
-        return NETNS.unavailable()
+        return super().unavailable() or unavailable()
 
     def start(self, spec: ClusterSpec, *, boot: bool = True, driver: Driver | None = None) -> Starting:
         """Start a cluster. The caller must itself run under the engine."""

@@ -4,30 +4,13 @@ from pathlib import Path
 
 import pytest
 
-from seatrial.harness.cluster.errors import CannotRunHere
 from seatrial.harness.environments.exact.blocks.cache import disassembling, table_directory
-from seatrial.harness.environments.exact.build import built
 from seatrial.harness.environments.exact.control import Request
 from seatrial.harness.environments.exact.execution import Settings, execute
 from seatrial.harness.environments.exact.surroundings import shares
 from seatrial.harness.environments.exact.template import templates
 
 PROGRAMS = Path(__file__).with_name("programs")
-
-
-@pytest.fixture(scope="session")
-def engine():
-    """The engine as users get it. Tests are skipped only if the host cannot run it."""
-    try:
-        path = built()
-    except CannotRunHere as reason:
-        if "failed:" in str(reason):
-            raise
-        pytest.skip(str(reason))
-    failure = execute(["/bin/true"], Settings(seed=0), engine=path).failure
-    if "user namespaces" in failure:
-        pytest.skip(failure)
-    return path
 
 
 @pytest.fixture(scope="module")

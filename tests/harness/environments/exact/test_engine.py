@@ -1,5 +1,6 @@
 """The engine behaves like Linux, repeats exactly, and ends with a reason when it cannot."""
 
+import json
 import os
 import re
 import select
@@ -11,6 +12,8 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
+import tomli_w
+from tests.harness import in_process
 
 import seatrial
 from seatrial.harness.environments.exact.build import SOURCES, built
@@ -20,6 +23,7 @@ from seatrial.harness.environments.local.subreaper import descendants
 pytestmark = [pytest.mark.slow, pytest.mark.full]
 
 PROGRAMS = Path(__file__).with_name("programs")
+RAFT = Path(__file__).parents[4] / "examples" / "raft"
 CASES = [
     "threads",
     "thread_exits",
@@ -98,6 +102,23 @@ def test_the_engine_has_no_warnings_and_is_clean_under_the_sanitizers(conformanc
         execution, output = run(command, sanitized, files_out=tmp_path, trace=tmp_path / "trace")
         assert (execution.failure, output[-7:]) == ("", "passed\n"), command
         assert execution.digest == run(command, engine)[0].digest
+
+
+def test_a_storm_is_clean_under_the_sanitizers(engine, tmp_path, monkeypatch):
+    """A storm uses what single programs do not: the template, cues, cut links, kills and power failures."""
+    shutil.copy(RAFT / "raftkv.toml", tmp_path)
+    subprocess.run(["cc", "-g", "-o", tmp_path / "raftkv", RAFT / "raftkv.c"], check=True)
+    cues = {"isolate": "election", "kill": "message", "power-failure": "sync", "pause": "clock"}
+    timing = {"delay_ms": [1, 400], "duration_ms": [50, 400], "chance": 0.5}
+    settings = {"reactions": [{"on": cue, "kind": kind, **timing} for kind, cue in cues.items()]}
+    storm = {"kind": "storm", "target": "all", "at_us": 500_000, "duration_us": 15_000_000, "settings": settings}
+    (tmp_path / "storm.toml").write_text(tomli_w.dumps({"plan": [storm]}))
+    options = "--system raftkv.toml --env exact --plan storm.toml --duration 16s --rate 10 --seed 1 --no-bundle --json"
+
+    monkeypatch.setattr("seatrial.harness.environments.exact.execution.built", lambda: built(SANITIZED))
+    done = in_process.run(tmp_path, "run", *options.split())
+    assert done.returncode == 0, done
+    assert json.loads(done.stdout)["faults"]["injected"].keys() >= cues.keys()
 
 
 def test_the_seed_decides_the_schedule_and_all_entropy(conformance, engine):
