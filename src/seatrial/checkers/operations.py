@@ -2,20 +2,41 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
+from functools import cached_property
 from typing import Final
 
 from seatrial.assumptions import Assumption, Check, Edition, given_by
 from seatrial.checkers.access import DECLARED_CHANGE
+from seatrial.checkers.answers.anomalies import anomalies_of, summary_of
+from seatrial.checkers.answers.comparison import Comparison
+from seatrial.checkers.answers.log import Declaration, Entry, Repetition
+from seatrial.checkers.answers.rules import ANSWER_CHANGED, DIFFERENT_ANSWERS, UNREADABLE, UNREPLICATED_CHANGE
+from seatrial.checkers.answers.tally import speakers
 from seatrial.checkers.base import Anomaly, Evidence, Verdict
+from seatrial.checkers.counts import Count, CountKind
 from seatrial.checkers.findings import Findings
-from seatrial.checkers.problems import REQUEST_HANGS
+from seatrial.checkers.problems import REQUEST_HANGS, Omission, OmissionKind
 from seatrial.fault_traits import Trait
 from seatrial.history import OpType
 
-DIFFERENT_ANSWERS: Final = "different-answers"
-ANSWER_CHANGED: Final = "answer-changed"
+ENDING: Final = Check(
+    "that every request ends", given_by("a declared operation ends"), [REQUEST_HANGS], edition=Edition.BASE
+)
+AGREEMENT: Final = Check(
+    "the answers of replicas",
+    given_by("a declared read returns replicated state"),
+    [DIFFERENT_ANSWERS, UNREADABLE],
+    edition=Edition.BASE,
+)
+REPLICATION: Final = Check(
+    "that each change reaches every replica",
+    given_by("the fields that a change sets are replicated"),
+    [UNREPLICATED_CHANGE],
+    edition=Edition.V0_7,
+    switch="add these fields to `ignore` in the declaration of the read",
+)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -23,42 +44,51 @@ class OperationsRecord:
     """The observations of a healthy cluster's operations.
 
     Attributes:
-        compared: The number of requests whose answers were compared between nodes.
-        recalled: The number of requests whose answers were compared with those before a fault.
-        repeated: The number of requests that had timed out, and were sent again.
-        ignored: A sentence for each part of the answers that was not compared.
+        origin_ns: The time in the history at which the log begins.
+        expects_replication: Whether the run waited for differences that had also arisen before any fault.
         survives: The crashes that the system claims to survive on all nodes.
+        advice: The words that tell the user how to give a request more time.
+        anomalies, compared, recalled, repeated, ignored: The conclusions that release 0.6.0 stored instead of a log.
     """
 
+    declared: Sequence[Declaration] = ()
+    log: Sequence[Entry] = ()
+    origin_ns: int = 0
+    expects_replication: bool = False
+    repetitions: Sequence[Repetition] = ()
+    survives: Sequence[str] = ()
+    advice: str = ""
     anomalies: Sequence[Anomaly] = ()
     compared: int = 0
     recalled: int = 0
     repeated: int = 0
     ignored: Sequence[str] = ()
-    survives: Sequence[str] = ()
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class Operations:
     """Reports requests that never end, replicas that answer differently, and answers that change in a fault."""
 
     record: OperationsRecord
     name = "operations"
 
+    @cached_property
+    def _comparison(self) -> Comparison:
+        comparison = Comparison(self.record.declared, expects_replication=self.record.expects_replication)
+        for entry in self.record.log:
+            comparison.add(entry)
+        return comparison
+
     def checks(self, evidence: Evidence) -> list[Check]:
-        checks = [
-            Check(
-                "that every request ends", given_by("a declared operation ends"), [REQUEST_HANGS], edition=Edition.BASE
-            ),
-            Check(
-                "the answers of replicas",
-                given_by("a declared read returns replicated state"),
-                [DIFFERENT_ANSWERS],
-                edition=Edition.BASE,
-            ),
-        ]
-        if not self.record.recalled:
-            return checks
+        checks = [ENDING, AGREEMENT, REPLICATION]
+        if self.record.recalled or self._reads_of_objects():
+            checks.append(self._survival(evidence))
+        return checks
+
+    def _reads_of_objects(self) -> list[str]:
+        return [one.name for one in self.record.declared if one.reads and one.has_key]
+
+    def _survival(self, evidence: Evidence) -> Check:
         loses_unsynced_data = any(event.has(Trait.LOSES_UNSYNCED_DATA) for event in evidence.faults)
         crash = "power-failure" if loses_unsynced_data else "kill"
         durability = Assumption(
@@ -67,12 +97,71 @@ class Operations:
             advice="see survives_on_all_nodes",
             declared=crash in self.record.survives,
         )
-        return [*checks, Check("that answers survive a restart", durability, [ANSWER_CHANGED], edition=Edition.BASE)]
+        return Check("that answers survive a restart", durability, [ANSWER_CHANGED], edition=Edition.BASE)
 
     def check(self, evidence: Evidence) -> Verdict:
-        record = self.record
-        stats = {"compared": record.compared, "recalled": record.recalled, "repeated": record.repeated}
-        return replace(Findings(self.name, record.anomalies).verdict(stats), examined=sum(stats.values()))
+        record, tally = self.record, self._comparison.tally
+        hangs = [self._hang(one) for one in record.repetitions if one.has_ended is False]
+        anomalies = [*record.anomalies, *anomalies_of(self._comparison, record.origin_ns), *hangs]
+        stats = {
+            "compared": record.compared + tally.compared,
+            "recalled": record.recalled + tally.recalled,
+            "repeated": record.repeated + sum(one.has_ended is not None for one in record.repetitions),
+        }
+        findings = Findings(self.name, anomalies, listed_max=len(anomalies))  # No signature may go unlisted.
+        return replace(findings.verdict(stats), examined=sum(stats.values()))
+
+    def _hang(self, repetition: Repetition) -> Anomaly:
+        node, operation = repetition.node, repetition.operation
+        message = (
+            f"{speakers([node])} did not respond to the operation {operation} within {repetition.waited_s:g} s, "
+            f"although no fault was active and the cluster was healthy: {self.record.advice}"
+        )
+        detail = {"error": operation}
+        return Anomaly(name=REQUEST_HANGS, message=message, node=node, time_ns=repetition.time_ns, detail=detail)
+
+    def account(self, evidence: Evidence, verdict: Verdict) -> Iterator[Count | Omission]:
+        for sentence in self.record.ignored:
+            yield Omission(f"not compared: {sentence}", OmissionKind.FIELD)
+        for habits in self._comparison.habits.values():
+            yield from habits.omissions()
+            yield from self._comparison.tally.account(habits)
+        yield from self._across_restarts(evidence)
+        yield from self._undecided()
+        yield from self._untried(evidence)
+
+    def _across_restarts(self, evidence: Evidence) -> Iterator[Count | Omission]:
+        stops = [event for event in evidence.faults if event.type == "inject" and event.has(Trait.STOPS_PROCESS)]
+        if not stops or self._survival(evidence).objection():
+            return
+        moments_ns = sorted(event.time_ns - self.record.origin_ns for event in stops)
+        for read in self._reads_of_objects():
+            objects, missed = self._comparison.tally.across(read, moments_ns)
+            yield Count(CountKind.ANSWERS_RECALLED, read, objects)
+            if missed:
+                restarts = f"{missed} of the {len(stops)} restarts" if objects else "a restart"
+                text = (
+                    f"not tested: that the answers to {read} survive {restarts}, because no lasting object was read "
+                    "before and afterwards without a change in between"
+                )
+                yield Omission(text, OmissionKind.RESTART, read)
+
+    def _undecided(self) -> Iterator[Omission]:
+        for signature, mismatch in {one.signature: one for one in self._comparison.undecided()}.items():
+            text = f"not decided: {summary_of(mismatch)}, but the run could not confirm or refute that"
+            yield Omission(text, OmissionKind.CHECK, f"{signature.anomaly} of {signature.error}")
+        for operation in dict.fromkeys(one.operation for one in self.record.repetitions if one.has_ended is None):
+            text = f"not decided: the operation {operation} timed out, and the run ended before it could be repeated"
+            yield Omission(text, OmissionKind.CHECK, f"{REQUEST_HANGS} of {operation}")
+
+    def _untried(self, evidence: Evidence) -> Iterator[Omission]:
+        """Yield the declared changes of which the load has no acknowledged request."""
+        changes = {DECLARED_CHANGE + one.name: one.name for one in self.record.declared if not one.reads}
+        outcomes = {(op.f, op.type) for op in evidence.history} if changes else set()
+        for f, name in changes.items():
+            if (f, OpType.OK) not in outcomes:
+                why = "was never accepted" if (f, OpType.INVOKE) in outcomes else "the load of this seed left out"
+                yield Omission(f"not tested: the operation {name}, which {why}", OmissionKind.OPERATION, f)
 
 
 class AcceptedChanges:

@@ -159,6 +159,7 @@ class OmissionKind(StrEnum):
     FAULT = "fault"  # a kind of fault, or a part of the plan
     OPERATION = "operation"  # an operation that was never sent or never accepted
     FIELD = "field"  # a part of the answers or statuses that was not compared
+    RESTART = "restart"  # a declared read of which no object was compared across a restart
     OTHER = "other"  # Releases before 0.7.0 stored no kind.
 
 

@@ -21,6 +21,8 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from seatrial.checkers.access import access_of
+from seatrial.checkers.answers.anomalies import summary_of
+from seatrial.checkers.operations import REPLICATION
 from seatrial.cli.doctor.behavior import observe, try_operations
 from seatrial.env import RealClock, Rng
 from seatrial.harness.cluster.driver import NoAnswer
@@ -369,10 +371,11 @@ async def _check_requests(cluster: ProcessCluster, workload: Workload, report: R
 async def _check_operations(cluster: ProcessCluster, workload: OperationsWorkload, report: Report) -> list[str]:
     """Try each declared operation, and show its answer. Return those that did not end, or could not be read."""
     await workload.setup(endpoints_of(cluster), timeout=REQUEST_TIMEOUT_S)
-    assert workload.watch is not None
     problems = []
-    for f, outcome in workload.watch.outcomes.items():
-        operation = workload.requests.operations[f]
+    for operation in (*workload.requests.changes, *workload.requests.reads):
+        outcome = workload.log.outcomes.get(operation.f)
+        if outcome is None:  # An earlier read has timed out.
+            continue
         if outcome.type is OpType.OK:
             report.add("tried", f"{operation.name}: {json_library.dumps(outcome.value):.100}")
         elif outcome.is_refusal and outcome.type is OpType.FAIL and not operation.reads:
@@ -381,8 +384,13 @@ async def _check_operations(cluster: ProcessCluster, workload: OperationsWorkloa
             )
         else:
             problems.append(f"the operation {operation.name} failed on every node: {outcome.error}")
-    for ignored in workload.watch.ignored:
-        report.add("note", f"not compared: {ignored}")
+    comparison = workload.log.comparison
+    for habits in comparison.habits.values():
+        for omission in habits.omissions():
+            report.add("note", omission.text)
+    for mismatch in {one.signature: one for one in comparison.undecided()}.values():
+        advice = f"if this is intended, {REPLICATION.switch}"
+        report.add("note", f"the nodes differ after a change: {summary_of(mismatch)}; {advice}")
     return problems
 
 

@@ -1,319 +1,230 @@
-"""Compares the answers of a quiet cluster to the declared reads: between its nodes, and with those before a fault.
+"""Asks every node the declared reads, and logs each answer or error. It decides what to ask, and never what is wrong.
 
-A field is unstable if it differs between nodes after sequential changes without any fault, or if it keeps changing on
-one node. An answer expires if the same changes to a new key, without any fault, also lead to an answer that changes.
-
-Invariant: everything that is not compared is listed in `ignored`. These requests are not part of the history.
+Invariant: every method may be cancelled, and the log then shows how far it got. These requests are not in the history.
 """
 
 from __future__ import annotations
 
 import asyncio
-import json
-from collections import Counter, defaultdict
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-from dataclasses import dataclass, replace
-from itertools import combinations
-from typing import Final, NamedTuple
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import replace
+from typing import Final
 
-from seatrial.checkers.answers import (
-    Fields,
-    counter_at,
-    describe_difference,
-    differing_paths,
-    fields_of,
-    reordered_paths,
+from msgspec import structs
+
+from seatrial.checkers.access import DECLARED_CHANGE, DECLARED_READ
+from seatrial.checkers.answers.log import (
+    PREFIX,
+    UNUSED_KEY,
+    Change,
+    Controlled,
+    Failure,
+    Purpose,
+    Question,
+    Reading,
+    Reply,
+    Survey,
+    Surveyed,
 )
-from seatrial.checkers.base import Anomaly
-from seatrial.checkers.operations import ANSWER_CHANGED, DIFFERENT_ANSWERS
+from seatrial.checkers.problems import Signature
 from seatrial.env import Rng
 from seatrial.harness.workloads.base import Client, Completion, Request
-from seatrial.harness.workloads.operation_requests import PREFIX, OperationRequests
-from seatrial.harness.workloads.operations import Operation
-from seatrial.history import Json, OpType
+from seatrial.harness.workloads.operation_log import OperationLog
+from seatrial.harness.workloads.operation_requests import OperationRequests
+from seatrial.history import OpType
 
 CALIBRATION_S: Final = 5.0
+UNTOUCHED_S: Final = 0.2
 PAUSE_S_MIN: Final = 0.05
 PAUSE_S_MAX: Final = 2.0
-CHANGES_MAX: Final = 3  # A field that changes more often on one node is not merely catching up.
+SURVEY_PATIENCES_MAX: Final = 3  # A node may need all of its time to recover, and only then show a difference.
+ROUND_S_MAX: Final = 60.0  # for one node's answers to all questions
 EXPIRY_S_MAX: Final = 120.0
+COPIES_PER_SIGNATURE: Final = 4
 KEPT_KEYS: Final = 6
-AGE: Final = "age_s"  # In an anomaly's detail, the seconds since the earlier of its two answers.
-
-
-class Question(NamedTuple):
-    f: str
-    key: str
-
-
-@dataclass(frozen=True, slots=True)
-class Answer:
-    node: int | None
-    value: Json
-    fields: Fields
-    seen_s: float  # by the clock of the event loop
-
-    @property
-    def speaker(self) -> str:
-        return "the system" if self.node is None else f"node {self.node}"
-
-    @property
-    def text(self) -> str:
-        return f"{json.dumps(self.value):.200}"
-
-
-Answers = Mapping[Question, Sequence[Answer]]
 
 
 class AnswerWatch:
-    """The comparisons of one run.
+    """The surveys of one run. `new_client` receives a timeout, and `request_s` is the usual one."""
 
-    Attributes:
-        compared, recalled: The numbers of comparisons between nodes, and with earlier answers.
-        outcomes: For each operation, a completion of it: a successful one, if there was any.
-    """
-
-    def __init__(self, requests: OperationRequests, new_client: Callable[[], Client]) -> None:
-        self.compared = self.recalled = 0
-        self.outcomes: dict[str, Completion] = {}
+    def __init__(
+        self, requests: OperationRequests, log: OperationLog, new_client: Callable[[float], Client], request_s: float
+    ) -> None:
         self._requests = requests
+        self._log = log
+        self._comparison = log.comparison
         self._new_client = new_client
+        self._request_s = request_s
         self._rng = Rng(0)
         self._now = asyncio.get_running_loop().time
-        # The next three hold paths, by the name of the read.
-        self._unstable: defaultdict[str, set[str]] = defaultdict(set)
-        self._expiring: defaultdict[str, set[str]] = defaultdict(set)
-        self._unordered: defaultdict[str, set[str]] = defaultdict(set)
-        self._remembered: dict[Question, Answer] = {}
         self._discarded = 0  # the number of the oldest keys
-        self._began = self._now()
-
-    @property
-    def ignored(self) -> list[str]:
-        """A sentence for each part of the answers that has not been compared."""
-        sentences = []
-        for read in self._requests.reads:
-            reasons = {
-                "{} of {}, as declared": read.ignore,
-                "{} of {}, which differed without a fault": self._unstable[read.f],
-                "whether {} of {} survives a restart, because it changed without one": self._expiring[read.f],
-                "the order of {} of {}, which varied": self._unordered[read.f],
-            }
-            sentences += [text.format(", ".join(sorted(paths)), read.name) for text, paths in reasons.items() if paths]
-            outcome = self.outcomes.get(read.f)
-            if outcome is not None and outcome.type is not OpType.OK:
-                sentences.append(f"{read.name}, which was never answered (last error: {outcome.error})")
-        return sentences
 
     async def calibrate(self) -> None:
-        """Try every operation, one at a time, and learn which fields are unstable. No other request may be sent."""
+        """Try every operation, one at a time, and read the results. No other request may be sent."""
         requests = self._requests
-        keys = [requests.new_key()]
-        for change in requests.changes:
+        await self._survey(Purpose.UNTOUCHED, [], UNTOUCHED_S)
+        keys = []
+        # A change without a key comes first, because it could erase the results of the others.
+        for change in sorted(requests.changes, key=lambda change: change.has_key):
             keys.append(key := requests.new_key())
             for step in dict.fromkeys((requests.changes[0].f, change.f)):
                 await self._send_to_any(requests.request(requests.operations[step], key, self._rng))
-        answers = await self._settled(self._questions(keys), CALIBRATION_S)
-        again = await self._ask(list(answers))
-        for question, of_nodes in answers.items():
-            if requests.keys[question.key].is_final:
-                for one, other in combinations([*of_nodes, *again[question]], 2):
-                    self._unstable[question.f].update(self._difference(question, one, other))
-        self._remember(answers)
+        await self._survey(Purpose.CALIBRATION, keys, CALIBRATION_S)
+        if disputed := self._undecided_keys():  # Only a second object shows whether a field merely names its node.
+            copies = [await self._copy(key) for key in disputed]
+            await self._survey(Purpose.CALIBRATION, [*disputed, *copies], CALIBRATION_S)
+        await self._survey(Purpose.REPETITION, keys)
         await self.discard_old_keys()
 
     async def discard_old_keys(self) -> None:
         """Reset all but the newest keys, if a change can. Each may have a log and a leader, which cost CPU time."""
         requests = self._requests
         resets = [change for change in requests.changes if change.resets and change.has_key]
-        old = list(requests.keys)[self._discarded : -KEPT_KEYS] if resets else []
-        self._discarded += len(old)
-        for key in old:
-            await self._send_to_any(requests.request(resets[-1], key, self._rng))
-        self._remembered = {asked: answer for asked, answer in self._remembered.items() if asked.key not in old}
+        if not resets:
+            return
+        undecided = set(self._undecided_keys())
+        for key in requests.keys[self._discarded : -KEPT_KEYS]:
+            self._discarded += 1
+            if key not in undecided:
+                await self._send_to_any(requests.request(resets[-1], key, self._rng))
 
-    async def check(self, keys: Sequence[str], timeout: float) -> list[Anomaly]:
-        """Compare the answers about these retired keys. The replicas get `timeout` seconds to agree."""
-        answers = await self._settled(self._questions(keys), timeout)
-        self.compared += sum(len(of_nodes) > 1 for of_nodes in answers.values())
-        for question, of_nodes in answers.items():
-            if pair := self._disagreement(question, of_nodes):
-                return [self._different_answers(question, *pair, timeout)]
-        anomalies = await self._fallen_counters(answers, timeout) or await self._changed_answers(answers, timeout)
-        self._remember(answers)
-        return anomalies
+    async def take_baseline(self, keys: Sequence[str]) -> None:
+        """Read these retired keys once, so that the next check has answers to compare with. The load may go on."""
+        await self._survey(Purpose.BASELINE, keys)
 
-    def _questions(self, keys: Sequence[str]) -> list[Question]:
-        reads = self._requests.reads
-        return [Question(read.f, key) for read in reads for key in (keys if read.has_key else keys[:1])]
+    async def check(self, keys: Sequence[str], timeout: float) -> None:
+        """Read these retired keys, and those that are still undecided. The nodes get `timeout` seconds to agree."""
+        await self._survey(Purpose.CHECK, [*self._undecided_keys(), *keys], timeout)
+        is_first = True
+        while suspects := self._simplest_suspects():
+            await self._watch_copies(suspects, [], timeout)
+            if is_first:  # All nodes may have been replaying their logs, so they are asked again.
+                await self._survey(Purpose.CHECK, self._undecided_keys(), timeout)
+                is_first = False
+            await self._watch_keyless_changes(suspects, timeout)
+            self._log.add(Controlled(tuple(suspects)))
 
-    def _remember(self, answers: Answers) -> None:
-        for question, of_nodes in answers.items():
-            if of_nodes and self._read_of(question).has_key:
-                self._remembered[question] = of_nodes[0]
+    def _undecided_keys(self) -> list[str]:
+        return list(dict.fromkeys(one.question.key for one in self._comparison.undecided()))
 
-    def _read_of(self, question: Question) -> Operation:
-        return self._requests.operations[question.f]
+    # -- the experiment on expiry
 
-    def _difference(self, question: Question, one: Answer, other: Answer, more: Collection[str] = ()) -> list[str]:
-        """Return the paths at which two answers differ, apart from unstable ones and `more`."""
-        self._unordered[question.f].update(reordered_paths(one.fields, other.fields))
-        ignored = {*self._read_of(question).ignore, *self._unstable[question.f], *more}
-        return differing_paths(one.fields, other.fields, ignored)
+    def _simplest_suspects(self) -> list[str]:
+        """Return a few keys for each signature. What is learned from few operations applies to the most objects."""
+        by_signature: defaultdict[Signature, list[str]] = defaultdict(list)
+        for suspect in self._comparison.suspects():
+            by_signature[suspect.signature].append(suspect.question.key)
+        simplest = []
+        for keys in by_signature.values():
+            keys.sort(key=lambda key: len(self._comparison.objects.operations(key)))
+            simplest += keys[:COPIES_PER_SIGNATURE]
+        return list(dict.fromkeys(simplest))
 
-    def _disagreement(self, question: Question, answers: Sequence[Answer]) -> tuple[Answer, Answer] | None:
-        return next((pair for pair in combinations(answers, 2) if self._difference(question, *pair)), None)
+    async def _watch_keyless_changes(self, keys: Sequence[str], timeout: float) -> None:
+        """Repeat the experiment with the changes without a key that the suspects have met, which may act late."""
+        remaining = [one.question.key for one in self._comparison.suspects() if one.question.key in keys]
+        keyless = {one.operation: one for key in remaining for one in self._comparison.objects.keyless_changes(key)}
+        if keyless:
+            await self._watch_copies(list(dict.fromkeys(remaining)), keyless.values(), timeout)
 
-    async def _settled(self, questions: Sequence[Question], timeout: float) -> Answers:
-        """Repeat each question until the nodes agree on it, or the time is up. Return their last answers."""
-        began = self._now()
-        answers = dict(await self._ask(questions))
-        changes: Counter[tuple[Question, int | None, str]] = Counter()
-        while self._now() - began < timeout:
-            disputed = [question for question in questions if self._disagreement(question, answers[question])]
-            if not disputed:
-                break
-            await asyncio.sleep(min(max(self._now() - began, PAUSE_S_MIN), PAUSE_S_MAX))
-            for question, newer in (await self._ask(disputed)).items():
-                changes.update(self._changes(question, answers[question], newer))
-                answers[question] = newer
-            for (question, _, path), count in changes.items():
-                if count > CHANGES_MAX:
-                    self._unstable[question.f].add(path)
-        return answers
+    async def _watch_copies(self, keys: Sequence[str], keyless: Iterable[Change], timeout: float) -> None:
+        """Copy some objects, and read the copies before and after as much time as the run has taken."""
+        copies = []
+        for key in keys:
+            copies.append(await self._copy(key))
+            await self._survey(Purpose.CONTROL, copies[-1:], timeout)
+        for change in keyless:
+            await self._repeat(change, change.key)
+            await self._survey(Purpose.CONTROL, copies, timeout)
+        await asyncio.sleep(min(self._log.now_ns() / 1e9, EXPIRY_S_MAX))
+        await self._survey(Purpose.CONTROL, copies, timeout)
 
-    def _changes(
-        self, question: Question, older: Sequence[Answer], newer: Sequence[Answer]
-    ) -> Iterable[tuple[Question, int | None, str]]:
-        """Yield each path whose value has changed on a node."""
-        before = {answer.node: answer for answer in older}
-        for answer in newer:
-            for path in self._difference(question, before.get(answer.node, answer), answer):
-                yield question, answer.node, path
+    async def _copy(self, key: str) -> str:
+        """Repeat a key's changes on a new key, and return that."""
+        copy = self._requests.new_key()
+        for change in self._comparison.objects.changes(key):
+            await self._repeat(change, copy)
+        return copy
 
-    async def _fallen_counters(self, answers: Answers, timeout: float) -> list[Anomaly]:
-        """Report a counter that stays below its peak. Unlike a whole answer, that holds after an interrupted change."""
-        self.recalled += sum(bool(of_nodes and self._floors(question)) for question, of_nodes in answers.items())
-        deadline = self._now() + timeout
-        while low := [question for question, of_nodes in answers.items() if self._fallen(question, of_nodes)]:
-            if self._now() >= deadline and (fallen := self._fallen(low[0], answers[low[0]])):
-                return [self._changed_answer(low[0], *fallen, "no change that resets it was sent")]
-            await asyncio.sleep(PAUSE_S_MAX)
-            answers = await self._ask(low)
-        return []
-
-    def _floors(self, question: Question) -> dict[str, Answer]:
-        """Return an answer with the highest value of each counter of a read, by the counter's path."""
-        read, record = self._read_of(question), self._requests.keys[question.key]
-        if record.was_reset or not read.has_key:
-            return {}
-        peaks = {path: peak for path, peak in record.peaks.items() if path in read.grows}
-        return {path: Answer(None, {path: top}, {path: [str(top)]}, seen_s) for path, (top, seen_s) in peaks.items()}
-
-    def _fallen(self, question: Question, answers: Sequence[Answer]) -> tuple[Answer, Answer, list[str]] | None:
-        """Return an earlier answer, one of these whose counter is lower or absent, and the path of that counter."""
-        for path, floor in self._floors(question).items():
-            for answer in answers:
-                value = counter_at(answer.fields, path)
-                if value is None or value < floor.value[path]:
-                    return floor, answer, [path]
-        return None
-
-    async def _changed_answers(self, answers: Answers, timeout: float) -> list[Anomaly]:
-        for question, of_nodes in answers.items():
-            earlier = self._remembered.get(question)
-            if earlier is None or not of_nodes or not self._requests.keys[question.key].is_final:
-                continue
-            self.recalled += 1
-            if not self._difference(question, earlier, of_nodes[0], self._expiring[question.f]):
-                continue
-            await self._observe_expiry(question, timeout)
-            # All nodes may have been replaying their logs, so they are asked again.
-            for latest in (await self._settled([question], timeout))[question][:1]:
-                if paths := self._difference(question, earlier, latest, self._expiring[question.f]):
-                    return [self._changed_answer(question, earlier, latest, paths, "no change was sent in between")]
-        return []
-
-    async def _observe_expiry(self, question: Question, timeout: float) -> None:
-        """Repeat a key's changes on a new key, and note the fields that change by themselves in as much time."""
-        control = Question(question.f, self._requests.new_key())
-        for change in self._requests.keys[question.key].accepted:
-            await self._send_to_any(replace(change, key=control.key))
-        before = (await self._settled([control], timeout))[control]
-        await asyncio.sleep(min(self._now() - self._began, EXPIRY_S_MAX))
-        after = (await self._settled([control], timeout))[control]
-        if before and after:
-            self._expiring[question.f].update(self._difference(control, before[0], after[0]))
+    async def _repeat(self, change: Change, key: str) -> None:
+        await self._send_to_any(Request(DECLARED_CHANGE + change.operation, PREFIX + key, change.value))
 
     async def _send_to_any(self, request: Request) -> None:
         """Send a change to one node after another until one accepts it, because only a leader may do so."""
         for node in self._requests.nodes:
-            (completion,) = await self._send([replace(request, node=node)])
+            (completion,) = await self._send([replace(request, node=node)], self._request_s)
             if completion.type is OpType.OK:
                 return
 
-    async def _ask(self, questions: Sequence[Question]) -> Answers:
-        """Ask every node once. A node that gives no answer is omitted."""
-        nodes, asked_s = self._requests.nodes, self._now()
-        series = ([Request(f, key, node=node) for f, key in questions] for node in nodes)
-        answers: dict[Question, dict[int | None, Answer]] = {question: {} for question in questions}
-        for completions in await asyncio.gather(*map(self._send, series)):
-            for question, completion in zip(questions, completions, strict=False):
-                if completion.type is OpType.OK:
-                    fields = fields_of(completion.value, question.key.removeprefix(PREFIX))
-                    answers[question][completion.node] = Answer(completion.node, completion.value, fields, asked_s)
-        return {question: list(by_node.values()) for question, by_node in answers.items()}
+    # -- surveys
 
-    async def _send(self, requests: Sequence[Request]) -> list[Completion]:
+    async def _survey(self, purpose: Purpose, keys: Sequence[str], patience_s: float = 0) -> None:
+        """Read these keys, and repeat each question for as long as that could change its outcome."""
+        reads, began, request_s = self._requests.reads, self._now(), self._request_s
+        # Each round ends with the unused key, which shows whether a node serves reads at all.
+        closing = [Question(read.name, UNUSED_KEY) for read in reads]
+        questions = [Question(read.name, key) for read in reads if read.has_key for key in dict.fromkeys(keys)]
+        slow: set[Question] = set()
+        self._log.add(Survey(purpose, self._log.now_ns(), round(patience_s * 1e9)))
+        rounds = 0
+        while True:
+            questions = [*(one for one in questions if one.key != UNUSED_KEY), *closing]
+            questions.sort(key=slow.__contains__)  # A read that hangs must not keep the others from being asked.
+            if timed_out := await self._ask(questions, request_s):
+                slow |= timed_out
+                request_s = max(request_s, min(2 * request_s, patience_s))
+            rounds += 1
+            questions, waited_s = self._comparison.pending(), self._now() - began
+            is_overdue = waited_s > SURVEY_PATIENCES_MAX * patience_s and rounds > 1
+            if is_overdue or not questions:
+                break
+            await asyncio.sleep(max(PAUSE_S_MIN, min(waited_s, patience_s / 4, PAUSE_S_MAX)))
+        self._log.add(Surveyed())
+
+    async def _ask(self, questions: Sequence[Question], request_s: float) -> set[Question]:
+        """Ask every node once, and log the readings. Return the questions that timed out."""
+        nodes, asked_ns = self._requests.nodes, self._log.now_ns()
+        series = ([Request(DECLARED_READ + read, PREFIX + key, node=node) for read, key in questions] for node in nodes)
+        completions = await asyncio.gather(*(self._send(requests, request_s) for requests in series))
+        by_node = dict(zip(nodes, map(iter, completions), strict=True))
+        timed_out = set()
+        for question in questions:
+            replies = [_reply(node, next(remaining, None)) for node, remaining in by_node.items()]
+            self._log.add(Reading(question, asked_ns, _merged(replies)))
+            if any(reply.failure is Failure.TIMED_OUT for reply in replies):
+                timed_out.add(question)
+            await asyncio.sleep(0)  # Comparing many large answers must not stall the event loop.
+        return timed_out
+
+    async def _send(self, requests: Sequence[Request], request_s: float) -> list[Completion]:
         """Send the requests in order, up to the first that times out."""
-        client = self._new_client()
+        client, deadline = self._new_client(request_s), self._now() + ROUND_S_MAX
         completions = []
         try:
             for request in requests:
                 completions.append(completion := await client.perform(request))
-                self._requests.completed(request, completion)
-                if completion.type is OpType.OK or request.f not in self.outcomes:
-                    self.outcomes[request.f] = completion
-                if completion.timed_out:
+                if completion.timed_out or self._now() > deadline:
                     break
         finally:
             await client.close()
         return completions
 
-    def _different_answers(self, question: Question, one: Answer, other: Answer, timeout: float) -> Anomaly:
-        paths = self._difference(question, one, other)
-        text = (
-            f"after {timeout:g} s without changes or faults, {one.speaker} answered {one.text} and {other.speaker} "
-            f"{other.text}"
-        )
-        return self._anomaly(DIFFERENT_ANSWERS, question, text, (one, other), paths)
 
-    def _changed_answer(
-        self, question: Question, earlier: Answer, latest: Answer, paths: list[str], although: str
-    ) -> Anomaly:
-        text = f"the answer was {earlier.text}, and later {latest.text}, although {although}"
-        anomaly = self._anomaly(ANSWER_CHANGED, question, text, (earlier, latest), paths)
-        # A lost object and a wrong value are different problems, so their signatures must differ.
-        is_gone = not any(path in latest.fields for path in paths)
-        error = f"{anomaly.detail['error']} is gone" if is_gone else anomaly.detail["error"]
-        return replace(anomaly, detail={**anomaly.detail, "error": error, AGE: self._now() - earlier.seen_s})
+def _reply(node: int | None, completion: Completion | None) -> Reply:
+    if completion is None:
+        return Reply((node,), failure=Failure.NOT_ASKED, error="earlier reads took too long")
+    if completion.type is OpType.OK:
+        return Reply((node,), completion.value, served_by=None if completion.node == node else completion.node)
+    failure = Failure.REFUSED if completion.is_refusal else Failure.DISCONNECTED
+    return Reply((node,), failure=Failure.TIMED_OUT if completion.timed_out else failure, error=completion.error or "")
 
-    def _anomaly(
-        self, name: str, question: Question, text: str, pair: tuple[Answer, Answer], paths: list[str]
-    ) -> Anomaly:
-        one, other = pair
-        read = self._read_of(question).name
-        changes = [self._requests.operations[change.f].name for change in self._requests.keys[question.key].accepted]
-        difference = describe_difference(one.fields, other.fields, paths)
-        return Anomaly(
-            name=name,
-            message=f"{read} {question.key.removeprefix(PREFIX)}: {difference}: {text}; the accepted changes were: "
-            f"{', '.join(changes) or 'none'}",
-            key=question.key,
-            detail={
-                "error": read,
-                "answers": [one.value, other.value],
-                "nodes": [one.node, other.node],
-                "paths": paths,
-            },
-        )
+
+def _merged(replies: Iterable[Reply]) -> tuple[Reply, ...]:
+    """Return one reply for all nodes that gave the same one."""
+    merged: dict[str, Reply] = {}
+    for reply in replies:
+        content = repr(structs.replace(reply, nodes=()))
+        earlier = merged[content].nodes if content in merged else ()
+        merged[content] = structs.replace(reply, nodes=(*earlier, *reply.nodes))
+    return tuple(merged.values())

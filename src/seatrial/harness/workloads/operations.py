@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from typing import Any, Final, TypeVar
 
 from seatrial.checkers.access import DECLARED_CHANGE, DECLARED_READ
+from seatrial.checkers.answers.log import Declaration
 
 Method = TypeVar("Method", bound=Callable[..., Any])
 _MARK: Final = "declared_operation"
@@ -35,6 +36,19 @@ class Operation:
     def f(self) -> str:
         """Its name in the history."""
         return f"{DECLARED_READ if self.reads else DECLARED_CHANGE}{self.name}"
+
+    @property
+    def declaration(self) -> Declaration:
+        """The part of it that a run stores."""
+        return Declaration(
+            name=self.name,
+            reads=bool(self.reads),
+            ignore=tuple(self.ignore),
+            grows=tuple(self.grows),
+            expires=bool(self.expires),
+            resets=bool(self.resets),
+            has_key=self.has_key,
+        )
 
 
 def operation(

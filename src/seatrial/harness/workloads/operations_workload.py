@@ -9,6 +9,7 @@ from typing import Any, Final
 
 import httpx
 
+from seatrial.checkers.answers.log import PREFIX
 from seatrial.checkers.base import Checker
 from seatrial.checkers.operations import AcceptedChanges
 from seatrial.env import Rng
@@ -19,17 +20,19 @@ from seatrial.harness.workloads.etcd.operations import EtcdOperations
 from seatrial.harness.workloads.http_outcomes import CONNECT_S, open_client
 from seatrial.harness.workloads.key_scope import ScopedChecker
 from seatrial.harness.workloads.kv_register import are_plain
-from seatrial.harness.workloads.operation_requests import PREFIX, OperationRequests
+from seatrial.harness.workloads.operation_log import OperationLog
+from seatrial.harness.workloads.operation_requests import OperationRequests
 from seatrial.harness.workloads.operations import operations_of
 from seatrial.harness.workloads.user_client import Client, Session
 from seatrial.harness.workloads.user_workload import prepared
+from seatrial.history import OpType
 
 NAME: Final = "operations"
 
 
 @dataclass(eq=False, kw_only=True)
 class OperationsWorkload:
-    """The workload of the client class `kind`. After `setup`, `watch` compares the answers of the nodes."""
+    """The workload of the client class `kind`. After `setup`, `watch` adds the answers of the nodes to `log`."""
 
     kind: type[Client] | None = None
     threads: bool = True
@@ -42,6 +45,7 @@ class OperationsWorkload:
 
     def __post_init__(self) -> None:
         self.requests = OperationRequests(operations_of(self.kind))
+        self.log = OperationLog(self.requests.operations.values())
         self.watch: AnswerWatch | None = None
 
     async def setup(self, endpoints: Sequence[Endpoint], *, timeout: float) -> None:
@@ -55,7 +59,7 @@ class OperationsWorkload:
         session = self.client(endpoints, 0, Rng(0))
         connect = partial(session.prepare, _do_nothing)
         await prepared(session, connect, self.name, timeout=timeout, schema=self.creates_schema)
-        self.watch = AnswerWatch(self.requests, partial(self.client, endpoints, 0, Rng(0)))
+        self.watch = AnswerWatch(self.requests, self.log, partial(self.client, endpoints, 0, Rng(0)), self.kind.timeout)
         await self.watch.calibrate()
 
     def generator(self, rng: Rng) -> OperationRequests:
@@ -78,7 +82,7 @@ class OperationsWorkload:
         open_fast = self.open_fast_http if is_built_in and are_plain(endpoints) else None
         open_http = partial(open_fast, answer_s=timeout) if open_fast else partial(self._open_http, timeout)
         sender = type(kind.__name__, (kind,), attributes)
-        return _Session(sender, endpoints, rng, open_http=open_http, threads=self.threads)
+        return _Session(sender, endpoints, rng, open_http=open_http, threads=self.threads, log=self.log)
 
     def _open_http(self, timeout: float) -> Any:
         http = self.open_http()
@@ -96,8 +100,16 @@ async def _do_nothing(client: Client) -> None:
     """Stand for a first request, so that only the connection is tested."""
 
 
+@dataclass(eq=False, kw_only=True)
 class _Session(Session):
-    """Passes keys without their prefix, because many systems allow no dot in a name."""
+    """Logs every outcome. It passes keys without their prefix, because many systems allow no dot in a name."""
+
+    log: OperationLog
 
     async def perform(self, request: Request) -> Completion:
-        return await super().perform(replace(request, key=(request.key or "").removeprefix(PREFIX)))
+        completion = Completion(type=OpType.INFO, error="cancelled")  # Such a change may still take effect.
+        try:
+            completion = await super().perform(replace(request, key=(request.key or "").removeprefix(PREFIX)))
+        finally:
+            self.log.completed(request, completion)
+        return completion

@@ -10,6 +10,7 @@ from seatrial.api import Client, Driver, Evidence, Failed, Node, operation
 from seatrial.assumptions import Edition
 from seatrial.checkers.assumed import check_if_assumed
 from seatrial.checkers.operations import Operations
+from seatrial.checkers.problems import OmissionKind
 from seatrial.env import RealClock, Rng
 from seatrial.harness.cluster.driver import NoAnswer
 from seatrial.harness.trial.live.collected import Collected
@@ -88,6 +89,7 @@ class Store:
             await self.workload.setup(NODES, timeout=5)
             check = OperationsCheck(self, [self.workload], NODES, collected, Rng(1), timeout=30, advice="wait longer")
             await check.prepare_episode()
+            await check.prepare_episode()
             await check.check()
             await asyncio.sleep(40)
             fault(self)
@@ -97,8 +99,10 @@ class Store:
             await check.check(is_final=True)
 
         simulate(run, seed=1)
-        record = collected.observed.operations
-        return *check_if_assumed(Operations(record), Evidence(history=History()), Edition.BASE)[:2], record.ignored
+        checker, evidence = Operations(collected.observed.operations), Evidence(history=History())
+        verdict, omissions, _ = check_if_assumed(checker, evidence, Edition.BASE)
+        fields = [entry for entry in checker.account(evidence, verdict) if entry.kind is OmissionKind.FIELD]
+        return verdict, omissions, [field.text.removeprefix("not compared: ") for field in fields]
 
 
 def names_in(verdict):
@@ -175,7 +179,7 @@ def test_a_declared_counter_may_fall_only_after_a_change_that_resets_it(declared
 def test_old_keys_are_reset_if_a_change_can_and_that_is_no_anomaly(resets):
     store = Store(resets=resets)
     assert not store.after(lambda store: None)[0].anomalies
-    assert ("n1" in store.purged) == resets  # No random change gets the first key.
+    assert ("n2" in store.purged) == resets  # No random change gets the first key.
 
 
 def test_a_lost_table_and_a_fallen_counter_are_different_problems():

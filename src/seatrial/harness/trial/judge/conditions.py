@@ -280,8 +280,6 @@ def _omissions(claims: Claims, evidence: Evidence) -> Iterator[Omission]:
     if claims.audit and (read_only := claims.audit.stats.get(READ_ONLY_NODES)):
         text = f"not tested: writes through {node_names(read_only)}, which accepted none before the faults"
         yield Omission(text, OmissionKind.CHECK, "read-only-nodes")
-    for ignored in claims.operations.ignored if claims.operations else ():
-        yield Omission(f"not compared: {ignored}", OmissionKind.FIELD)
     if claims.omitted:
         text = f"not tested: {', '.join(claims.omitted)} (omit --duration, or use a longer one)"
         yield Omission(text, OmissionKind.FAULT, "obligations")

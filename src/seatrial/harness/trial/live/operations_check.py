@@ -1,7 +1,7 @@
-"""Checks the declared operations of a healthy, quiet cluster: every request must end, and the answers must agree.
+"""Observes the declared operations of a healthy, quiet cluster: whether each request ends, and what each node answers.
 
 The workload `operations` and the fault `maintenance` send those operations. A request of either that has timed out is
-sent again here, where no fault can excuse it.
+sent again here, where no fault can excuse it. `checkers.operations` judges the record.
 """
 
 from __future__ import annotations
@@ -10,17 +10,17 @@ import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import replace
 from functools import partial
+from itertools import islice
 from typing import Final
 
-from seatrial.checkers.base import Anomaly
-from seatrial.checkers.operations import OperationsRecord
-from seatrial.checkers.problems import REQUEST_HANGS
+from seatrial.checkers.answers.log import Repetition
+from seatrial.checkers.operations import REPLICATION, OperationsRecord
 from seatrial.env import Rng
 from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.driver import NoAnswer
+from seatrial.harness.cluster.driver_edition import edition_of
 from seatrial.harness.faults.operations import UNANSWERED, has_timed_out
 from seatrial.harness.trial.live.collected import Collected
-from seatrial.harness.workloads.answer_watch import AGE
 from seatrial.harness.workloads.base import Endpoint, Request, Workload
 from seatrial.harness.workloads.operation_requests import OperationRequests
 from seatrial.harness.workloads.operations_workload import OperationsWorkload
@@ -60,8 +60,15 @@ class OperationsCheck:
         self._watch = self._workload.watch if self._workload else None
         self._checked_keys = 0
         self._unanswered: dict[str, int] = {}  # by maintenance operation: the last node on which it timed out
-        self._repeated = 0
-        self._anomalies: list[Anomaly] = []
+        self._repetitions: list[Repetition] = []
+        self._episodes = 0
+        if self._workload is not None:
+            self._workload.log.comparison.expects_replication = REPLICATION.applies_in(edition_of(cluster.driver))
+
+    @property
+    def is_needed(self) -> bool:
+        """Whether there is anything to check."""
+        return bool(self._workload or self._unanswered)
 
     def on_fault(self, event: FaultEvent) -> None:
         self._unanswered |= (event.evidence or {}).get(UNANSWERED, {})
@@ -76,78 +83,100 @@ class OperationsCheck:
             for _ in range(CHANGES_BEFORE_EPISODE):
                 request = workload.requests.next(0)
                 completion = await attempt(client, request, recorder, recorder.new_client())
-                workload.requests.completed(request, completion)
                 if completion.timed_out:
                     break
         finally:
             await client.close()
+        self._episodes += 1
+        await self._withhold_keyless_changes(workload.requests)
+
+    async def _withhold_keyless_changes(self, requests: OperationRequests) -> None:
+        """In every other episode, stop the changes that may alter any answer, and read the newest objects again."""
+        has_keyless = any(not change.has_key for change in requests.changes)
+        requests.withholds_keyless = has_keyless and bool(requests.reads) and self._episodes % 2 == 1
+        if requests.withholds_keyless and self._watch is not None:
+            requests.retire_keys()
+            await self._watch.take_baseline(requests.keys[-OLD_KEYS:])
 
     async def check(self, *, is_final: bool = False) -> None:
-        """Make the checks, unless one has already failed, and record their results."""
-        if self._anomalies or not (self._workload or self._unanswered):
+        """Make the observations and record them. If this is cancelled, the next call makes those that are missing."""
+        if not self.is_needed:
             return
-        if self._workload is not None and self._watch is not None:
-            keys = self._keys_to_check(self._workload.requests, FINAL_KEYS if is_final else OLD_KEYS)
-            anomalies = await self._watch.check(keys, self._timeout)
-            self._anomalies += map(self._dated, anomalies)
-        await self._repeat_unanswered()
-        if self._watch is not None and not (is_final or self._anomalies):
-            await self._watch.discard_old_keys()
+        try:
+            await self._read_answers(FINAL_KEYS if is_final else OLD_KEYS)
+            await self._repeat_unanswered()
+            if self._watch is not None and not is_final:
+                await self._watch.discard_old_keys()
+        finally:
+            self._collected.observe(operations=self._record())
+
+    def _record(self) -> OperationsRecord:
+        waiting = [*self._unanswered.items(), *(self._workload.log.timed_out if self._workload else ())]
         record = OperationsRecord(
-            anomalies=tuple(self._anomalies),
-            repeated=self._repeated,
+            repetitions=(*self._repetitions, *(Repetition(operation=name, node=node) for name, node in waiting)),
             survives=tuple(self._cluster.driver.survives_on_all_nodes),
+            advice=self._advice,
         )
-        if (watch := self._watch) is not None:
-            record = replace(record, compared=watch.compared, recalled=watch.recalled, ignored=watch.ignored)
-        self._collected.observe(operations=record)
+        if self._workload is None:
+            return record
+        log = self._workload.log
+        return replace(
+            record,
+            declared=tuple(log.comparison.declared.values()),
+            log=tuple(log.entries),
+            origin_ns=self._collected.recorder.now_ns() - log.now_ns(),
+            expects_replication=log.comparison.expects_replication,
+        )
 
-    def _dated(self, anomaly: Anomaly) -> Anomaly:
-        """Return the anomaly with its time. Any fault since its earlier answer, if it has one, may have caused it."""
-        now_ns, detail = self._collected.recorder.now_ns(), dict(anomaly.detail)
-        if AGE in detail:
-            detail |= {"first_ns": now_ns - round(detail.pop(AGE) * 1e9), "last_ns": now_ns}
-        return replace(anomaly, time_ns=now_ns, detail=detail)
-
-    def _keys_to_check(self, requests: OperationRequests, old_keys: int) -> list[str]:
-        """Retire the keys in use. Return samples of those that are new since the last check, and of the others."""
+    async def _read_answers(self, old_keys: int) -> None:
+        """Retire the keys in use. Read samples of those that are new since the last check, and of the others."""
+        if self._workload is None or self._watch is None:
+            return
+        requests, sample = self._workload.requests, self._rng.sample
         requests.retire_keys()
-        keys = list(requests.keys)
-        old, new = keys[: self._checked_keys], keys[self._checked_keys :]
-        self._checked_keys = len(keys)
-        sample = self._rng.sample
-        return [*sample(new, min(len(new), max(NEW_KEYS_MAX, old_keys))), *sample(old, min(len(old), old_keys))]
+        old, new = requests.keys[: self._checked_keys], requests.keys[self._checked_keys :]
+        # Only a key that has been read before can show what a fault did to all of its replicas.
+        known = filter(self._workload.log.comparison.remembers, reversed(requests.keys))
+        keys = [
+            *reversed(list(islice(known, old_keys))),
+            *sample(new, min(len(new), max(NEW_KEYS_MAX, old_keys))),
+            *sample(old, min(len(old), old_keys)),
+        ]
+        await self._watch.check(keys, self._timeout)
+        self._checked_keys = len(old) + len(new)
+        requests.withholds_keyless = False
 
     async def _repeat_unanswered(self) -> None:
-        while self._unanswered:
-            operation, node = self._unanswered.popitem()
-            await self._require_end(operation, node, partial(self._maintenance_ends, operation, node))
-        workload = self._workload
-        while workload is not None and workload.requests.timed_out:
-            _, request = workload.requests.timed_out.popitem()
-            name = workload.requests.operations[request.f].name
-            await self._require_end(name, request.node, partial(self._request_ends, workload, request))
-
-    async def _require_end(self, operation: str, node: int | None, ends: Callable[[], Awaitable[bool]]) -> None:
-        """Record an anomaly if every attempt times out. A client library may give up sooner than this check."""
-        if self._anomalies:
+        for operation, node in list(self._unanswered.items()):
+            await self._repeat(operation, node, partial(self._maintenance_ends, operation, node))
+            del self._unanswered[operation]
+        if (workload := self._workload) is None:
             return
-        self._repeated += 1
+        for (operation, _), request in list(workload.log.timed_out.items()):
+            await self._repeat(operation, request.node, partial(self._request_ends, workload, request))
+            del workload.log.timed_out[operation, request.node]
+
+    async def _repeat(self, operation: str, node: int | None, ends: Callable[[], Awaitable[bool]]) -> None:
+        """Record whether a request ends, unless its operation is already known to hang."""
+        if any(one.operation == operation and not one.has_ended for one in self._repetitions):
+            return
+        has_ended = await self._ends_in_time(ends)
+        now_ns = self._collected.recorder.now_ns()
+        self._repetitions.append(
+            Repetition(operation=operation, node=node, has_ended=has_ended, waited_s=self._timeout, time_ns=now_ns)
+        )
+
+    async def _ends_in_time(self, ends: Callable[[], Awaitable[bool]]) -> bool:
+        """Return false if every attempt times out. A client library or a server may give up sooner than this check."""
         now = asyncio.get_running_loop().time
         deadline = now() + self._timeout
         attempts = 0
         while attempts < ATTEMPTS_MIN or now() < deadline:
             if await ends():
-                return
+                return True
             attempts += 1
             await asyncio.sleep(PAUSE_S)
-        message = (
-            f"{'the system' if node is None else f'node {node}'} did not respond to the operation {operation} within "
-            f"{self._timeout:g} s, although no fault was active and the cluster was healthy: {self._advice}"
-        )
-        time_ns = self._collected.recorder.now_ns()
-        detail = {"error": operation}
-        self._anomalies.append(Anomaly(name=REQUEST_HANGS, message=message, node=node, time_ns=time_ns, detail=detail))
+        return False
 
     async def _maintenance_ends(self, operation: str, node: int) -> bool:
         try:
@@ -163,5 +192,4 @@ class OperationsCheck:
             completion = await client.perform(request)
         finally:
             await client.close()
-        workload.requests.completed(request, replace(completion, timed_out=False))
         return not completion.timed_out

@@ -1,0 +1,1 @@
+"""Judges the recorded answers to a system's declared reads, without knowing what they mean."""

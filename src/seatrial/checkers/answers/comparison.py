@@ -1,0 +1,382 @@
+"""Reads the log of declared operations in one pass, and decides which mismatches count.
+
+The judge reads the stored log. The live check reads the same entries as it writes them, only to learn what to ask next.
+
+Invariant: a mismatch is found, is explained by a listed habit, disappears in a later reading, or stays `undecided`.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass, field, replace
+from typing import Final, NamedTuple
+
+from seatrial.checkers.answers import rules
+from seatrial.checkers.answers.fields import Answer
+from seatrial.checkers.answers.habits import EXISTENCE, Habits
+from seatrial.checkers.answers.log import (
+    UNUSED_KEY,
+    Change,
+    Controlled,
+    Declaration,
+    Entry,
+    Failure,
+    Peak,
+    Purpose,
+    Question,
+    Reading,
+    Survey,
+    Surveyed,
+)
+from seatrial.checkers.answers.objects import Objects
+from seatrial.checkers.answers.rules import UNREPLICATED_CHANGE, Mismatch, Replies
+from seatrial.checkers.answers.tally import Tally
+from seatrial.checkers.problems import Signature
+
+CHANGES_MAX: Final = 3  # A field that changes more often on one node is not merely catching up.
+
+
+class Finding(NamedTuple):
+    """A mismatch that counts, the time for which it was seen, and the changes that its object had received."""
+
+    mismatch: Mismatch
+    lasted_ns: int
+    changes: Sequence[Change]
+
+
+class _Suspect(NamedTuple):
+    """A finding that awaits the experiment on expiry. `is_repeated` says whether a second survey has shown it."""
+
+    finding: Finding
+    is_repeated: bool
+
+
+@dataclass(slots=True)
+class _OpenSurvey:
+    """The readings of the current survey.
+
+    Attributes:
+        since_ns: For each question, the time from which each of its mismatches has been seen without a break.
+        changes: How often each path has changed, by question and node.
+        served_ns: The time of each node's last answer to any question.
+    """
+
+    entry: Survey
+    position: int
+    latest: dict[Question, Replies] = field(default_factory=dict)
+    since_ns: dict[Question, dict[Signature, int]] = field(default_factory=dict)
+    changes: Counter[tuple[Question, int | None, str]] = field(default_factory=Counter)
+    served_ns: dict[int | None, int] = field(default_factory=dict)
+
+    def lasted_ns(self, question: Question, signature: Signature) -> int:
+        now_ns = self.latest[question].time_ns
+        return now_ns - self.since_ns[question].get(signature, now_ns)
+
+
+class Comparison:
+    """The state after some of the log's entries.
+
+    Attributes:
+        expects_replication: Whether `unreplicated-change` fails the run. Only then is it worth waiting for.
+        found: The findings by signature, at most one for each question.
+    """
+
+    def __init__(self, declared: Iterable[Declaration], *, expects_replication: bool = False) -> None:
+        self.declared = {one.name: one for one in declared}
+        self.expects_replication = expects_replication
+        self.habits = {name: Habits(one) for name, one in self.declared.items() if one.reads}
+        self.objects = Objects()
+        self.tally = Tally()
+        self.found: dict[Signature, dict[Question, Finding]] = {}
+        self._position = 0
+        self._survey = _OpenSurvey(Survey(Purpose.BASELINE, 0), 0)
+        self._remembered: dict[Question, Replies] = {}
+        self._suspects: dict[Question, dict[Signature, _Suspect]] = {}
+        self._unconfirmed: dict[Question, list[Mismatch]] = {}
+
+    def add(self, entry: Entry) -> None:
+        self._position += 1
+        match entry:
+            case Change():
+                self.objects.add_change(entry, self.declared[entry.operation], self._position)
+            case Peak():
+                self.objects.add_peak(entry, self._position)
+            case Survey():
+                self._unconfirmed |= self._cut_short()
+                self._survey = _OpenSurvey(entry, self._position)
+            case Reading():
+                self._read(entry)
+            case Surveyed():
+                self._conclude()
+            case Controlled():
+                self._convict(frozenset(entry.keys))
+
+    # -- what remains to be done
+
+    def pending(self) -> list[Question]:
+        """Return the questions of the current survey whose outcome another reading could change."""
+        survey = self._survey
+        pending = []
+        for question, replies in survey.latest.items():
+            has_time = replies.time_ns - survey.entry.time_ns < survey.entry.patience_ns
+            is_disputed = any(self._needs_time(question, signature) for signature in survey.since_ns[question])
+            if is_disputed or (replies.late and has_time):
+                pending.append(question)
+        return pending
+
+    def suspects(self) -> list[Mismatch]:
+        """Return the mismatches that count unless a copy of their object changes by itself."""
+        mismatches = (one.finding.mismatch for suspects in self._suspects.values() for one in suspects.values())
+        return [one for one in mismatches if self._is_open(one)]
+
+    def undecided(self) -> list[Mismatch]:
+        """Return the mismatches that have been neither confirmed nor refuted."""
+        unconfirmed = (one for some in (self._unconfirmed | self._cut_short()).values() for one in some)
+        return [*self.suspects(), *filter(self._is_open, unconfirmed)]
+
+    def earlier(self, question: Question) -> Replies | None:
+        """Return the replies that the next ones must equal, if there are any."""
+        return self._since_last_change(question) if self.objects.is_settled(question.key) else None
+
+    def remembers(self, key: str) -> bool:
+        """Return whether an object exists, and has an answer that the next one must equal."""
+        for read, habits in self.habits.items():
+            earlier = self.earlier(Question(read, key))
+            if earlier and habits.exists(earlier.answers[0]):
+                return True
+        return False
+
+    def _since_last_change(self, question: Question) -> Replies | None:
+        replies = self._remembered.get(question)
+        return replies if replies and self.objects.is_unchanged_since(question.key, replies.position) else None
+
+    def _is_open(self, mismatch: Mismatch) -> bool:
+        return mismatch.signature not in self.found and not self._is_explained(mismatch)
+
+    def _needs_time(self, question: Question, signature: Signature) -> bool:
+        survey = self._survey
+        if signature in self.found or signature in self._suspects.get(question, ()):
+            return False
+        awaits_replication = self.expects_replication and survey.entry.purpose is Purpose.CHECK
+        if signature.anomaly == UNREPLICATED_CHANGE and not awaits_replication:
+            return False
+        return survey.lasted_ns(question, signature) < survey.entry.patience_ns
+
+    def _cut_short(self) -> dict[Question, list[Mismatch]]:
+        """Return the mismatches of a check that has not ended."""
+        if self._survey.entry.purpose is not Purpose.CHECK:
+            return {}
+        mismatches = {question: self._mismatches(replies) for question, replies in self._survey.latest.items()}
+        return {question: some for question, some in mismatches.items() if some}
+
+    # -- one reading
+
+    def _read(self, reading: Reading) -> None:
+        survey, question = self._survey, reading.question
+        replies = Replies(reading, survey.position)
+        for reply in reading.replies:
+            if reply.failure is None:
+                survey.served_ns |= dict.fromkeys(reply.nodes, reading.time_ns)
+        habits = self.habits[question.read]
+        if question.key == UNUSED_KEY and replies.answers:
+            habits.missing = habits.missing or replies.answers[0]
+        moving = self._count_changes(survey.latest[question], replies) if question in survey.latest else set()
+        survey.latest[question] = replies
+        before = survey.since_ns.get(question, {})
+        since_ns = survey.since_ns[question] = dict(before) if replies.late else {}
+        for mismatch in self._mismatches(replies, over_time=False):
+            is_catching_up = bool(mismatch.differences) and moving.issuperset(mismatch.differences)
+            is_new = is_catching_up or mismatch.signature not in before
+            since_ns[mismatch.signature] = reading.time_ns if is_new else before[mismatch.signature]
+
+    def _count_changes(self, older: Replies, newer: Replies) -> set[str]:
+        """Return the paths that have changed on any node. One that keeps changing is unstable."""
+        habits = self.habits[newer.question.read]
+        changed: set[str] = set()
+        for before, after in _of_same_nodes(older, newer):
+            for path in habits.varying(before, after):
+                changed.add(path)
+                self._survey.changes[newer.question, after.node, path] += 1
+                if self._survey.changes[newer.question, after.node, path] > CHANGES_MAX:
+                    habits.unstable.add(path)
+        return changed
+
+    def _mismatches(self, replies: Replies, *, over_time: bool = True) -> list[Mismatch]:
+        """Return a mismatch for each signature. Only a check compares the replies with earlier ones."""
+        question = replies.question
+        habits = self.habits[question.read]
+        found = list(rules.between_nodes(replies, habits))
+        if self._survey.entry.purpose is Purpose.CHECK:
+            earlier = self.earlier(question)
+            found += rules.failed_reads(replies, earlier, habits)
+            found += rules.fallen_counters(replies, self._floors(question))
+            if earlier is not None and over_time:
+                found += rules.over_time(replies, earlier, habits)
+        by_signature: dict[Signature, Mismatch] = {}
+        for mismatch in found:
+            if not self._is_explained(mismatch):
+                by_signature.setdefault(mismatch.signature, mismatch)
+        return list(by_signature.values())
+
+    def _floors(self, question: Question) -> list[Peak]:
+        read = self.declared[question.read]
+        if self.objects.was_reset(question.key) or not read.has_key:
+            return []
+        return [peak for path in read.grows if (peak := self.objects.peak(question.key, path))]
+
+    def _is_explained(self, mismatch: Mismatch) -> bool:
+        """Return whether the habits that are known by now explain a mismatch."""
+        habits = self.habits[mismatch.question.read]
+        if mismatch.may_be_expiry and habits.may_expire(self.objects.operations(mismatch.question.key)):
+            return True
+        if EXISTENCE in mismatch.differences:
+            has_appeared = mismatch.may_be_expiry and not habits.exists(mismatch.expected)
+            return has_appeared and habits.appears_late
+        if mismatch.actual is None or mismatch.is_counter:
+            return False
+        is_ignored = habits.is_ignored_over_time if mismatch.may_be_expiry else habits.is_ignored
+        return all(map(is_ignored, mismatch.differences))
+
+    # -- the end of a survey
+
+    def _conclude(self) -> None:
+        survey = self._survey
+        for read, habits in self.habits.items():
+            habits.learn_node_names(one.answers for question, one in survey.latest.items() if question.read == read)
+        conclude = {
+            Purpose.UNTOUCHED: self._learn_from_untouched,
+            Purpose.CALIBRATION: self._learn_from_calibration,
+            Purpose.REPETITION: self._learn_from_repetition,
+            Purpose.BASELINE: self._take_baseline,
+            Purpose.CHECK: self._check,
+            Purpose.CONTROL: self._learn_from_control,
+        }[survey.entry.purpose]
+        for replies in survey.latest.values():
+            conclude(replies, self.habits[replies.question.read])
+        survey.latest = {}
+
+    def _remember(self, replies: Replies) -> None:
+        if replies.answers and self.declared[replies.question.read].has_key:
+            self._remembered[replies.question] = replies
+
+    def _learn_from_untouched(self, replies: Replies, habits: Habits) -> None:
+        for other in replies.answers[1:]:
+            habits.unstable.update(habits.varying(replies.answers[0], other))
+
+    def _learn_from_calibration(self, replies: Replies, habits: Habits) -> None:
+        if replies.answers and replies.errors:
+            habits.is_served_by_all = False
+        for mismatch in list(rules.between_nodes(replies, habits)):
+            habits.divergent.update(mismatch.differences)
+            if EXISTENCE not in mismatch.differences:
+                habits.local.update(mismatch.differences)
+        if mismatches := self._mismatches(replies):  # A check has more patience, and so decides.
+            self._unconfirmed[replies.question] = mismatches
+        self._remember(replies)
+
+    def _learn_from_repetition(self, replies: Replies, habits: Habits) -> None:
+        if earlier := self.earlier(replies.question):
+            for before, after in _of_same_nodes(earlier, replies):
+                habits.unstable.update(habits.varying(before, after))
+
+    def _take_baseline(self, replies: Replies, habits: Habits) -> None:
+        if self.earlier(replies.question) is None:
+            self._remember(replies)
+
+    def _learn_from_control(self, replies: Replies, habits: Habits) -> None:
+        key = replies.question.key
+        if earlier := self._since_last_change(replies.question):
+            changed = {path for one in rules.over_time(replies, earlier, habits) for path in one.differences}
+            is_refused = all(reply.failure is Failure.REFUSED for reply in replies.failures.values())
+            if EXISTENCE in changed and not habits.exists(earlier.answers[0]):
+                habits.appears_late = True
+            elif EXISTENCE in changed or (is_refused and not replies.answers):
+                habits.expiring.add(self.objects.operations(key))
+            elif self.objects.is_settled(key):
+                habits.drifting |= changed
+            habits.unstable.update(self._names_of_new_server(replies))
+        self._remember(replies)
+
+    def _names_of_new_server(self, copy: Replies) -> Iterator[str]:
+        """Yield the paths that name the node, in a system in which only one node answers at a time.
+
+        Such a path has changed in the same way for all objects when another node took over, and a new object agrees.
+        """
+        of_read = (one for one in self.suspects() if one.question.read == copy.question.read)
+        changed = [one for one in of_read if EXISTENCE not in one.differences and not one.is_counter]
+        if len(changed) < 2 or len(copy.answers) != 1:
+            return
+        first = changed[0]
+        if first.actual is None or first.actual.node == first.expected.node:
+            return
+        for path, text in first.differences.items():
+            values = first.actual.fields.get(path, ())
+            is_current = len(values) == 1 and copy.answers[0].fields.get(path) == values
+            if is_current and all(one.differences.get(path) == text for one in changed):
+                yield path
+
+    def _check(self, replies: Replies, habits: Habits) -> None:
+        question, survey = replies.question, self._survey
+        former = self._suspects.get(question, {})
+        open_before = [*self._unconfirmed.pop(question, ()), *(one.finding.mismatch for one in former.values())]
+        unconfirmed = {one.signature: one for one in open_before if not self._can_refute(replies, one)}
+        suspects = {}
+        for mismatch in self._blamed(self._mismatches(replies), habits):
+            signature = mismatch.signature
+            unconfirmed.pop(signature, None)
+            lasted_ns = survey.lasted_ns(question, signature)
+            finding = Finding(mismatch, lasted_ns, tuple(self.objects.changes(question.key)))
+            if mismatch.may_be_lag and self._needs_time(question, signature):
+                unconfirmed[signature] = mismatch
+            elif signature in former:
+                suspects[signature] = _Suspect(former[signature].finding, is_repeated=True)
+            elif mismatch.may_be_expiry:
+                suspects[signature] = _Suspect(finding, is_repeated=False)
+            elif signature not in self.found or lasted_ns >= survey.entry.patience_ns:
+                self.found.setdefault(signature, {}).setdefault(question, finding)
+        self._suspects.pop(question, None)
+        if suspects := {signature: one for signature, one in suspects.items() if signature not in self.found}:
+            self._suspects[question] = suspects
+        if unconfirmed:
+            self._unconfirmed[question] = list(unconfirmed.values())
+        may_expire = habits.may_expire(self.objects.operations(question.key))
+        earlier, floors = (None, []) if may_expire else (self.earlier(question), self._floors(question))
+        self.tally.add(replies, habits, earlier, floors)
+        if earlier is None or not (suspects or unconfirmed):
+            self._remember(replies)
+
+    def _can_refute(self, replies: Replies, mismatch: Mismatch) -> bool:
+        """Return whether these replies would show an earlier mismatch, if it still existed."""
+        if not replies.answers or replies.late:
+            return False
+        is_unchanged = self.objects.is_unchanged_since(replies.question.key, mismatch.replies.position)
+        return is_unchanged or not mismatch.may_be_expiry
+
+    def _blamed(self, mismatches: Iterable[Mismatch], habits: Habits) -> Iterator[Mismatch]:
+        """Yield the mismatches, without the errors of nodes that serve no reads at all."""
+        for mismatch in mismatches:
+            errors = {node: reply for node, reply in mismatch.errors.items() if self._should_serve(node, mismatch)}
+            if errors or not mismatch.errors:
+                yield replace(mismatch, errors=errors)
+            else:
+                habits.is_served_by_all = False
+
+    def _should_serve(self, node: int | None, mismatch: Mismatch) -> bool:
+        served_ns = self._survey.served_ns
+        if mismatch.errors[node].failure is Failure.DISCONNECTED:  # The node may have crashed since it last answered.
+            return served_ns.get(node, -1) >= mismatch.replies.time_ns
+        return node in served_ns or not mismatch.replies.answers
+
+    def _convict(self, keys: frozenset[str]) -> None:
+        for question in [question for question in self._suspects if question.key in keys]:
+            for signature, (finding, is_repeated) in self._suspects.pop(question).items():
+                if not is_repeated:
+                    self._unconfirmed.setdefault(question, []).append(finding.mismatch)
+                elif not self._is_explained(finding.mismatch):
+                    self.found.setdefault(signature, {}).setdefault(question, finding)
+
+
+def _of_same_nodes(older: Replies, newer: Replies) -> list[tuple[Answer, Answer]]:
+    before = {answer.node: answer for answer in older.answers}
+    return [(before[answer.node], answer) for answer in newer.answers if answer.node in before]

@@ -1,0 +1,157 @@
+"""Compares two answers to one request, field by field, in time that is proportional to their size.
+
+A field is named by its path, in which `*` stands for every element of a list. The order of a list is not compared, but
+its elements are compared whole.
+"""
+
+from __future__ import annotations
+
+import json
+from collections import Counter
+from collections.abc import Callable, Collection, Mapping, Sequence
+from dataclasses import dataclass, replace
+from functools import cached_property
+from typing import Final, TypeAlias
+
+from seatrial.history import Json
+
+Fields: TypeAlias = Mapping[str, list[str]]  # path -> the JSON text of each value, in the order of the answer
+WHOLE: Final = "."
+ELEMENTS: Final = "[]"  # After a list's path, this names the way in which its values are grouped into elements.
+SHOWN_FIELDS_MAX: Final = 4
+
+
+@dataclass
+class Answer:
+    """A node's answer about the object `key`. In a path, that key is written as {key}."""
+
+    value: Json
+    key: str
+    node: int | None = None
+    time_ns: int = 0
+
+    @cached_property
+    def fields(self) -> Fields:
+        fields: dict[str, list[str]] = {}
+        self._add_fields(self.value, "", fields)
+        return fields
+
+    @property
+    def text(self) -> str:
+        return f"{json.dumps(self.value):.200}"
+
+    def of_node(self, node: int | None) -> Answer:
+        """Return the same answer from another node. The two share their fields."""
+        answer = replace(self, node=node)
+        answer.fields = self.fields
+        return answer
+
+    def equals(self, other: Answer) -> bool:
+        """Compare the fields too, because Python takes true for 1."""
+        return self.value is other.value or (self.value == other.value and self.fields == other.fields)
+
+    def without_key(self, path: str) -> list[str]:
+        """Return the values at a path in a form that can be compared with those of another object."""
+        return sorted(text.replace(self.key, "{key}") for text in self.fields.get(path, ()))
+
+    def counter(self, path: str) -> int | None:
+        """Return the largest integer at a path, or None if it has none. JSON may quote large integers."""
+        texts = (text.strip('"') for text in self.fields.get(path, ()))
+        return max((int(text) for text in texts if text.removeprefix("-").isdecimal()), default=None)
+
+    def elements(self, is_ignored: Callable[[str], bool]) -> Fields:
+        """Return the text of each element of each list, without the fields that are ignored. Inner lists come first."""
+        elements: dict[str, list[str]] = {}
+
+        def text_of(value: Json, path: str) -> str:
+            if path and is_ignored(path):
+                return ""
+            if isinstance(value, dict) and value:
+                texts = {name: text_of(inner, self._below(path, name)) for name, inner in sorted(value.items())}
+                members = ", ".join(f"{json.dumps(name)}: {text}" for name, text in texts.items() if text)
+                return members and f"{{{members}}}"
+            if isinstance(value, list) and value:
+                if is_ignored(path + ELEMENTS):
+                    return ""
+                items = sorted(filter(None, (text_of(inner, self._below(path, "*")) for inner in value)))
+                elements.setdefault(path + ELEMENTS, []).extend(items)
+                return f"[{', '.join(items)}]" if items else ""
+            return _text_of(value)
+
+        text_of(self.value, "")
+        return elements
+
+    def _below(self, path: str, name: str) -> str:
+        step = name.replace(self.key, "{key}")
+        return f"{path}.{step}" if path else step
+
+    def _add_fields(self, value: Json, path: str, fields: dict[str, list[str]]) -> None:
+        if isinstance(value, dict) and value:
+            for name, inner in value.items():
+                self._add_fields(inner, self._below(path, name), fields)
+        elif isinstance(value, list) and value:
+            for inner in value:
+                self._add_fields(inner, self._below(path, "*"), fields)
+        else:
+            fields.setdefault(path or WHOLE, []).append(_text_of(value))
+
+
+def _text_of(value: Json) -> str:
+    """Return the JSON text. For a number, `repr` is several times as fast."""
+    return repr(value) if type(value) in (int, float) else json.dumps(value)
+
+
+def is_within(path: str, paths: Collection[str]) -> bool:
+    """Return whether a path is one of `paths`, or lies below one of them."""
+    while path and path not in paths:
+        path = path.rpartition(".")[0]
+    return bool(path)
+
+
+def differences(one: Answer, other: Answer, is_ignored: Callable[[str], bool]) -> dict[str, str]:
+    """Return the paths at which two answers differ, each with text such as "4 and 1"."""
+    found = _differences(one.fields, other.fields, is_ignored)
+    if _lists_in(one.value) == _lists_in(other.value):
+        return found
+
+    def is_accounted_for(path: str) -> bool:
+        return path in found or is_ignored(path)
+
+    return found | _differences(one.elements(is_accounted_for), other.elements(is_accounted_for), is_ignored)
+
+
+def _lists_in(value: Json) -> Json:
+    """Return only the lists in a value, at their places."""
+    if isinstance(value, dict):
+        return {name: lists for name, inner in value.items() if (lists := _lists_in(inner))}
+    return value if isinstance(value, list) else None
+
+
+def _differences(one: Fields, other: Fields, is_ignored: Callable[[str], bool]) -> dict[str, str]:
+    found = {}
+    for path in {**one, **other}:
+        ours, theirs = one.get(path, []), other.get(path, [])
+        if ours == theirs or is_ignored(path) or sorted(ours) == sorted(theirs):
+            continue
+        if path.endswith(ELEMENTS):
+            ours, theirs = list(Counter(ours) - Counter(theirs)), list(Counter(theirs) - Counter(ours))
+        found[path] = f"{_shown(ours):.80} and {_shown(theirs):.80}"
+    return found
+
+
+def _shown(values: Sequence[str]) -> str:
+    if not values:
+        return "absent"
+    return values[0] if len(values) == 1 else f"[{', '.join(values)}]"
+
+
+def reordered_paths(one: Answer, other: Answer) -> list[str]:
+    """Return the paths that have the same values in another order."""
+    unequal = (path for path, values in one.fields.items() if len(values) > 1 and values != other.fields.get(path))
+    return [path for path in unequal if sorted(one.fields[path]) == sorted(other.fields.get(path, ()))]
+
+
+def describe_differences(found: Mapping[str, str]) -> str:
+    """Return text such as "next_id differs (4 and 1)"."""
+    shown = list(found.items())[:SHOWN_FIELDS_MAX]
+    return "; ".join(f"{'the answer' if path == WHOLE else path} differs ({values})" for path, values in shown)

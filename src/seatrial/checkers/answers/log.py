@@ -1,0 +1,134 @@
+"""The log of a run's declared operations: the changes that were sent, and what each node answered to each read.
+
+The entries are observations, in the order in which they were made. None of them is a conclusion. Their times count
+from the start of the log, which precedes the start of the history.
+"""
+
+from __future__ import annotations
+
+from enum import StrEnum
+from typing import Any, Final, NamedTuple, TypeAlias
+
+from msgspec import Struct
+
+PREFIX: Final = "operations."  # of the keys in the history. The log and the system know them without it.
+UNUSED_KEY: Final = "n1"  # No change names it, so its answers show how the system describes a missing object.
+
+
+class Declaration(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """An operation as the system declares it. `seatrial.api.operation` describes the fields."""
+
+    name: str
+    reads: bool = False
+    ignore: tuple[str, ...] = ()
+    grows: tuple[str, ...] = ()
+    expires: bool = False
+    resets: bool = False
+    has_key: bool = True
+
+
+class Question(NamedTuple):
+    """A declared read of one object."""
+
+    read: str
+    key: str
+
+
+class Failure(StrEnum):
+    """The ways in which a node can fail to answer."""
+
+    REFUSED = "refused"  # It responded with an error.
+    DISCONNECTED = "disconnected"
+    TIMED_OUT = "timed-out"
+    NOT_ASKED = "not-asked"  # An earlier read had used up the time for this node.
+
+
+class Reply(Struct, frozen=True, omit_defaults=True):
+    """An answer or an error, with the nodes that gave it. A node is None if the client hides it.
+
+    Attributes:
+        served_by: The node that gave the answer, if the request was redirected.
+    """
+
+    nodes: tuple[int | None, ...]
+    value: Any = None
+    failure: Failure | None = None
+    error: str = ""
+    served_by: int | None = None
+
+
+class Purpose(StrEnum):
+    """The reasons for a survey."""
+
+    UNTOUCHED = "untouched"  # before any change, to see which fields differ between nodes anyway
+    CALIBRATION = "calibration"  # after single changes, before any fault
+    REPETITION = "repetition"  # straight after the calibration, to see which fields differ between requests
+    BASELINE = "baseline"  # just before a fault, to have answers that later ones can be compared with
+    CHECK = "check"  # of a healthy, quiet cluster
+    CONTROL = "control"  # of copies of objects that no fault has met, to see what changes by itself
+
+
+class _Entry(Struct, frozen=True, omit_defaults=True, tag=str.lower):
+    """An entry of the log. Its class is stored under the key `type`."""
+
+
+class Change(_Entry, frozen=True):
+    """A change that was acknowledged, or that may have taken effect."""
+
+    operation: str
+    key: str
+    value: Any = None
+    is_acknowledged: bool = True
+
+
+class Peak(_Entry, frozen=True):
+    """A value of a declared counter, which is higher than in any earlier response about this object."""
+
+    key: str
+    path: str
+    value: int
+    time_ns: int
+
+
+class Survey(_Entry, frozen=True):
+    """The start of a series of readings. A difference counts once it has lasted for `patience_ns`."""
+
+    purpose: Purpose
+    time_ns: int
+    patience_ns: int = 0
+
+
+class Reading(_Entry, frozen=True):
+    """The replies of all nodes to one question."""
+
+    question: Question
+    time_ns: int
+    replies: tuple[Reply, ...]
+
+
+class Surveyed(_Entry, frozen=True):
+    """The end of a survey. One that lacks this entry was cut short."""
+
+
+class Controlled(_Entry, frozen=True):
+    """The end of an experiment in which copies of these objects were watched without any fault."""
+
+    keys: tuple[str, ...]
+
+
+Entry: TypeAlias = Change | Peak | Survey | Reading | Surveyed | Controlled
+
+
+class Repetition(Struct, frozen=True, kw_only=True):
+    """A request that had timed out, and was to be sent again to the healthy cluster.
+
+    Attributes:
+        has_ended: Whether it got a response within `waited_s`, or None if the run ended before that was known.
+        time_ns: The time of that outcome in the history.
+    """
+
+    operation: str
+    node: int | None
+    has_ended: bool | None = None
+    waited_s: float = 0
+    time_ns: int = 0

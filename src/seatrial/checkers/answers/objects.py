@@ -1,0 +1,80 @@
+"""Follows the changes in the log, to say which objects must still give their earlier answers.
+
+A position is an index into the log. A change that names no key may concern every object that exists by then.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from typing import Final
+
+from seatrial.checkers.answers.log import Change, Declaration, Peak
+
+NEVER: Final = -1
+
+
+@dataclass(slots=True)
+class _Changes:
+    """The changes of one object, or those without a key, with the positions of the last of each sort."""
+
+    created_at: int = 0
+    sent: list[Change] = field(default_factory=list)
+    last_at: int = NEVER
+    unsettled_at: int = NEVER  # Such a change may arrive late, or its result may expire.
+    reset_at: int = NEVER
+    peaks: dict[str, Peak] = field(default_factory=dict)
+
+
+class Objects:
+    """The changes and the counters of every object."""
+
+    def __init__(self) -> None:
+        self._by_key: dict[str, _Changes] = {}
+        self._keyless = _Changes()
+        self._last_keyless: dict[str, tuple[int, Change]] = {}  # by operation, with its position
+
+    def add_change(self, change: Change, declared: Declaration, position: int) -> None:
+        if declared.has_key:
+            changes = self._by_key.setdefault(change.key, _Changes(position))
+            changes.sent.append(change)
+        else:
+            changes = self._keyless
+            self._last_keyless[change.operation] = position, change
+        changes.last_at = position
+        if declared.expires or not change.is_acknowledged:
+            changes.unsettled_at = position
+        if declared.resets:
+            changes.reset_at = position
+
+    def add_peak(self, peak: Peak, position: int) -> None:
+        self._by_key.setdefault(peak.key, _Changes(position)).peaks[peak.path] = peak
+
+    def _of(self, key: str) -> _Changes:
+        return self._by_key.get(key) or _Changes()
+
+    def changes(self, key: str) -> list[Change]:
+        return self._of(key).sent
+
+    def keyless_changes(self, key: str) -> list[Change]:
+        """Return the last request of each operation without a key that this object has met."""
+        return [change for position, change in self._last_keyless.values() if position >= self._of(key).created_at]
+
+    def operations(self, key: str) -> frozenset[str]:
+        """Return the names of the operations that may have changed the object."""
+        return frozenset(change.operation for change in (*self.changes(key), *self.keyless_changes(key)))
+
+    def is_settled(self, key: str) -> bool:
+        """Return whether the object must stay as it is until its next change."""
+        own = self._of(key)
+        return max(own.unsettled_at, self._keyless.unsettled_at) < own.created_at
+
+    def is_unchanged_since(self, key: str, position: int) -> bool:
+        return max(self._of(key).last_at, self._keyless.last_at) < position
+
+    def peak(self, key: str, path: str) -> Peak | None:
+        return self._of(key).peaks.get(path)
+
+    def was_reset(self, key: str) -> bool:
+        """Return whether a change may have lowered the object's counters."""
+        own = self._of(key)
+        return max(own.reset_at, self._keyless.reset_at) >= own.created_at

@@ -1,0 +1,170 @@
+"""The rules by which the replies to one question can be wrong.
+
+A rule yields a mismatch. That is not yet an anomaly, because a node may be catching up, and an object may expire.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from itertools import combinations
+from typing import Final
+
+from seatrial.checkers.answers.fields import Answer, is_within
+from seatrial.checkers.answers.habits import EXISTENCE, HTTP_STATUS, Habits
+from seatrial.checkers.answers.log import Failure, Peak, Question, Reading, Reply
+from seatrial.checkers.problems import Signature
+
+DIFFERENT_ANSWERS: Final = "different-answers"
+UNREPLICATED_CHANGE: Final = "unreplicated-change"
+ANSWER_CHANGED: Final = "answer-changed"
+UNREADABLE: Final = "unreadable-object"
+
+
+class Replies:
+    """The replies of one reading. `position` is that of its survey in the log.
+
+    Attributes:
+        answers: One answer for each node that served the read itself.
+        errors: The reply of each node that refused the read, or closed the connection.
+        late: The reply of each node that ran out of time.
+    """
+
+    def __init__(self, reading: Reading, position: int) -> None:
+        self.question, self.time_ns, self.position = reading.question, reading.time_ns, position
+        self.errors: dict[int | None, Reply] = {}
+        self.late: dict[int | None, Reply] = {}
+        by_node = {}
+        for reply in reading.replies:
+            answer = Answer(reply.value, self.question.key, time_ns=self.time_ns)
+            for node in reply.nodes:
+                if reply.failure is None:
+                    server = reply.served_by or node
+                    by_node[server] = answer.of_node(server)
+                elif reply.failure in (Failure.TIMED_OUT, Failure.NOT_ASKED):
+                    self.late[node] = reply
+                else:
+                    self.errors[node] = reply
+        self.answers = list(by_node.values())
+
+    @property
+    def failures(self) -> dict[int | None, Reply]:
+        return self.late | self.errors
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Mismatch:
+    """A reply that contradicts an answer of another node, or an earlier one.
+
+    Attributes:
+        expected: The answer that is contradicted.
+        actual: The answer that contradicts it, or None if that is an error.
+        differences: Text such as "4 and 1" for each path at which the two differ.
+        errors: The errors that contradict it, by node.
+        may_be_lag: Whether it must last for a survey's patience to count.
+        may_be_expiry: Whether it counts only if a copy of the object does not change in the same way by itself.
+        is_counter: Whether `expected` is the peak of a declared counter.
+    """
+
+    signature: Signature
+    replies: Replies
+    expected: Answer
+    actual: Answer | None = None
+    differences: Mapping[str, str] = field(default_factory=dict)
+    errors: Mapping[int | None, Reply] = field(default_factory=dict)
+    may_be_lag: bool = True
+    may_be_expiry: bool = False
+    is_counter: bool = False
+
+    @property
+    def question(self) -> Question:
+        return self.replies.question
+
+
+def between_nodes(replies: Replies, habits: Habits) -> Iterator[Mismatch]:
+    """Yield the differences between nodes. Those of a sort that occurred before any fault have their own name."""
+    for one, other in combinations(replies.answers, 2):
+        found = habits.compare(one, other)
+        usual = {path: text for path, text in found.items() if is_within(path, habits.divergent)}
+        if EXISTENCE in found:  # It explains the other paths.
+            usual = found if EXISTENCE in usual else {}
+        unusual = {path: text for path, text in found.items() if path not in usual}
+        for name, paths in ((DIFFERENT_ANSWERS, unusual), (UNREPLICATED_CHANGE, usual)):
+            if paths:
+                signature = _signature(name, replies, is_gone=EXISTENCE in paths)
+                yield Mismatch(signature=signature, replies=replies, expected=one, actual=other, differences=paths)
+
+
+def over_time(replies: Replies, earlier: Replies, habits: Habits) -> Iterator[Mismatch]:
+    """Yield the fields on which the nodes agreed, and in which each of them now gives another answer."""
+    expected, *others = earlier.answers
+    disputed = {path for other in others for path in habits.compare(expected, other)}
+    if EXISTENCE in disputed or not replies.answers:
+        return
+    first, *rest = (habits.compare(expected, answer, habits.is_ignored_over_time) for answer in replies.answers)
+    paths = set(first).intersection(*rest) - disputed
+    if not paths:
+        return
+    actual = replies.answers[0]
+    is_gone = not habits.exists(actual) if EXISTENCE in paths else _lacks(actual, expected, paths)
+    yield Mismatch(
+        signature=_signature(ANSWER_CHANGED, replies, is_gone=is_gone),
+        replies=replies,
+        expected=expected,
+        actual=actual,
+        differences={path: text for path, text in first.items() if path in paths},
+        may_be_lag=False,  # The question is asked again after the experiment, which takes as long as the run so far.
+        may_be_expiry=True,
+    )
+
+
+def _lacks(actual: Answer, expected: Answer, paths: set[str]) -> bool:
+    return paths <= expected.fields.keys() and paths.isdisjoint(actual.fields)
+
+
+def fallen_counters(replies: Replies, peaks: Sequence[Peak]) -> Iterator[Mismatch]:
+    """Yield the counters that are below their peaks. Unlike a whole answer, those outlast an interrupted change."""
+    for peak in peaks:
+        for answer in replies.answers:
+            value = answer.counter(peak.path)
+            if value is not None and value >= peak.value:
+                continue
+            yield Mismatch(
+                signature=_signature(ANSWER_CHANGED, replies, is_gone=peak.path not in answer.fields),
+                replies=replies,
+                expected=Answer({peak.path: peak.value}, peak.key, None, peak.time_ns),
+                actual=answer,
+                differences={peak.path: f"{peak.value} and {'absent' if value is None else value}"},
+                may_be_expiry=True,
+                is_counter=True,
+            )
+
+
+def failed_reads(replies: Replies, earlier: Replies | None, habits: Habits) -> Iterator[Mismatch]:
+    """Yield the errors of nodes that should be able to answer. `earlier` is a reading since the last change."""
+    if not replies.errors:
+        return
+    if replies.answers:
+        # If only some nodes answered before, the leader or the owner of the object may have changed.
+        if earlier is not None and not earlier.failures:
+            name, expected = UNREADABLE, earlier.answers[0]
+        elif habits.is_served_by_all and not habits.is_declared_ignored(HTTP_STATUS):
+            name, expected = UNREPLICATED_CHANGE, replies.answers[0]
+        else:
+            return
+        yield Mismatch(signature=_signature(name, replies), replies=replies, expected=expected, errors=replies.errors)
+    elif earlier is not None and not replies.late:
+        is_gone = habits.missing is None  # This read fails for every missing object.
+        yield Mismatch(
+            signature=_signature(ANSWER_CHANGED if is_gone else UNREADABLE, replies, is_gone=is_gone),
+            replies=replies,
+            expected=earlier.answers[0],
+            errors=replies.errors,
+            may_be_expiry=True,
+        )
+
+
+def _signature(anomaly: str, replies: Replies, *, is_gone: bool = False) -> Signature:
+    """Return a signature that tells a lost object from a wrong value, because those are different problems."""
+    read = replies.question.read
+    return Signature(anomaly, f"{read} is gone" if is_gone else read)

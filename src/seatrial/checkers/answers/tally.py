@@ -1,0 +1,108 @@
+"""Counts what the checks of answers have compared, and remembers the reads that got no answer."""
+
+from __future__ import annotations
+
+import re
+from bisect import bisect_left
+from collections import Counter, defaultdict
+from collections.abc import Iterator, Sequence
+from itertools import accumulate
+from typing import Final, NamedTuple
+
+from seatrial.checkers.answers.habits import Habits, not_compared
+from seatrial.checkers.answers.log import Failure, Peak, Question
+from seatrial.checkers.answers.rules import Replies
+from seatrial.checkers.counts import Count, CountKind
+from seatrial.checkers.problems import Omission
+
+# A step of a path that has a digit is usually an id, which another run would not repeat.
+NUMBERED_STEP: Final = re.compile(r"(?<![^.])[^.\d]*\d[^.]*")
+
+
+class Span(NamedTuple):
+    """The times of two answers about an existing object that were compared with each other."""
+
+    question: Question
+    begin_ns: int
+    end_ns: int
+
+
+class Tally:
+    """The totals of one run.
+
+    Attributes:
+        compared, recalled: The numbers of comparisons between nodes, and with earlier answers.
+    """
+
+    def __init__(self) -> None:
+        self.compared = self.recalled = 0
+        self._between_nodes: set[Question] = set()
+        self._spans: list[Span] = []
+        # The next three are by the name of the read.
+        self._values: defaultdict[str, Counter[str]] = defaultdict(Counter)
+        self._errors: defaultdict[str, dict[int | None, str]] = defaultdict(dict)
+        self._last_error: dict[str, str] = {}
+        self._answered: set[str] = set()
+
+    def add(self, replies: Replies, habits: Habits, earlier: Replies | None, floors: Sequence[Peak]) -> None:
+        """Count the last replies of a check, which were compared with `earlier` ones and with the counters' peaks."""
+        question = replies.question
+        self._add_failures(replies, habits)
+        if not replies.answers:
+            return
+        self._answered.add(question.read)
+        has_several = len(replies.answers) > 1
+        self.compared += has_several
+        self.recalled += bool(earlier or floors)
+        if earlier and habits.exists(earlier.answers[0]):
+            self._spans.append(Span(question, earlier.time_ns, replies.time_ns))
+        answer = (earlier or replies).answers[0]
+        if not (has_several or earlier) or not habits.exists(answer):
+            return
+        if has_several:
+            self._between_nodes.add(question)
+        self._values[question.read].update({path: len(values) for path, values in answer.fields.items()})
+
+    def _add_failures(self, replies: Replies, habits: Habits) -> None:
+        read = replies.question.read
+        may_be_missing = habits.missing is None and not replies.answers  # Some reads fail for every missing object.
+        for node, reply in replies.failures.items():
+            self._last_error[read] = reply.error
+            if not (may_be_missing and reply.failure is Failure.REFUSED):
+                self._errors[read][node] = reply.error
+
+    def across(self, read: str, moments_ns: Sequence[int]) -> tuple[int, int]:
+        """Return how many objects were compared across any of these sorted moments, and across how many none was."""
+        keys, ranges = set(), set()
+        for question, begin_ns, end_ns in self._spans:
+            spanned = range(bisect_left(moments_ns, begin_ns), bisect_left(moments_ns, end_ns))
+            if question.read == read and spanned:
+                keys.add(question.key)
+                ranges.add(spanned)
+        steps = [0] * (len(moments_ns) + 1)  # the change in the number of ranges at each moment
+        for spanned in ranges:
+            steps[spanned.start] += 1
+            steps[spanned.stop] -= 1
+        return len(keys), list(accumulate(steps[:-1])).count(0)
+
+    def account(self, habits: Habits) -> Iterator[Count | Omission]:
+        """Yield the objects and the fields of one read that were compared, and the nodes that did not answer it."""
+        read = habits.declared.name
+        yield Count(CountKind.ANSWERS_COMPARED, read, sum(one.read == read for one in self._between_nodes))
+        for path, count in self._values[read].items():
+            if not habits.is_ignored_over_time(path):
+                yield Count(CountKind.ANSWER_FIELDS, f"{NUMBERED_STEP.sub('*', path)} of {read}", count)
+        subject = f"{read}: unanswered"
+        if read in self._last_error and read not in self._answered:
+            yield not_compared(f"{read}, which was never answered (last error: {self._last_error[read]})", subject)
+        elif errors := self._errors[read]:
+            nodes, error = speakers(list(errors)), next(reversed(errors.values()))
+            yield not_compared(f"{read} where {nodes} gave no answer (last error: {error})", subject)
+
+
+def speakers(nodes: Sequence[int | None]) -> str:
+    """Return text such as "node 3" or "nodes 1, 2"."""
+    numbers = sorted(node for node in nodes if node is not None)
+    if not numbers:
+        return "the system"
+    return f"{'node' if len(numbers) == 1 else 'nodes'} {', '.join(map(str, numbers))}"

@@ -1,0 +1,61 @@
+"""Writes the log of a run's declared operations, which `checkers.answers` reads."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterable
+
+from seatrial.checkers.answers.comparison import Comparison
+from seatrial.checkers.answers.fields import Answer
+from seatrial.checkers.answers.log import PREFIX, Change, Entry, Peak
+from seatrial.harness.workloads.base import Completion, Request
+from seatrial.harness.workloads.operations import Operation
+from seatrial.history import OpType
+
+
+class OperationLog:
+    """The log of one run. Every request of a declared operation passes through it, whoever sends it.
+
+    Attributes:
+        comparison: What follows from the entries so far. It only decides which requests are sent next.
+        timed_out: The last request that got no response, for each operation and node.
+        outcomes: For each operation, a completion of it: a successful one, if there was any.
+    """
+
+    def __init__(self, operations: Iterable[Operation]) -> None:
+        self._declared = {one.f: one.declaration for one in operations}
+        self._counters = list(dict.fromkeys(path for one in self._declared.values() for path in one.grows))
+        self._began_s: float | None = None
+        self.entries: list[Entry] = []
+        self.comparison = Comparison(self._declared.values())
+        self.timed_out: dict[tuple[str, int | None], Request] = {}
+        self.outcomes: dict[str, Completion] = {}
+
+    def now_ns(self) -> int:
+        """Return the time since the first call."""
+        now_s = asyncio.get_running_loop().time()
+        if self._began_s is None:
+            self._began_s = now_s
+        return round((now_s - self._began_s) * 1e9)
+
+    def add(self, entry: Entry) -> None:
+        self.entries.append(entry)
+        self.comparison.add(entry)
+
+    def completed(self, request: Request, completion: Completion) -> None:
+        declared, key = self._declared[request.f], (request.key or "").removeprefix(PREFIX)
+        is_ok = completion.type is OpType.OK
+        if completion.timed_out:
+            self.timed_out[declared.name, request.node] = request
+        if is_ok or request.f not in self.outcomes:
+            self.outcomes[request.f] = completion
+        if not declared.reads and completion.type is not OpType.FAIL:
+            self.add(Change(declared.name, key, request.value, is_acknowledged=is_ok))
+        if is_ok and declared.has_key:
+            self._add_peaks(Answer(completion.value, key))
+
+    def _add_peaks(self, answer: Answer) -> None:
+        for path in self._counters:
+            value, peak = answer.counter(path), self.comparison.objects.peak(answer.key, path)
+            if value is not None and (peak is None or value > peak.value):
+                self.add(Peak(answer.key, path, value, self.now_ns()))

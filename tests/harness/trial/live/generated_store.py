@@ -1,0 +1,309 @@
+"""A replicated store of shelves in memory, with harmless habits and at most one kind of damage.
+
+It keeps an undamaged copy of its data, and so knows whether it has ever served anything else.
+"""
+
+import asyncio
+import json
+import random
+from dataclasses import dataclass, replace
+from functools import partial
+from itertools import count
+from types import SimpleNamespace
+
+import msgspec
+
+from seatrial.api import Client, Evidence, Failed, Node
+from seatrial.assumptions import Edition
+from seatrial.checkers.problems import Signature
+from seatrial.env import RealClock, Rng
+from seatrial.harness.trial.judge.checking import Checks, judge
+from seatrial.harness.trial.judge.run_record import Observations, RunRecord
+from seatrial.harness.trial.live.collected import Collected
+from seatrial.harness.trial.live.operations_check import OperationsCheck
+from seatrial.harness.workloads.lean_http import LeanHttp
+from seatrial.harness.workloads.operations import Operation
+from seatrial.harness.workloads.operations_workload import OperationsWorkload
+from seatrial.harness.workloads.recorder import Recorder
+from seatrial.history import FaultEvent
+from seatrial.sim import simulate
+
+HABITS = (
+    "timestamps",
+    "coarse-clock",
+    "uptime",
+    "node-names",
+    "local-times",  # Each node notes when it applied a change. Under the edition, the store ignores that field.
+    "shuffled",
+    "declared-expiry",
+    "undeclared-expiry",
+    "compaction",  # a change without a key, which alters nothing
+    "trimming",  # one that alters every shelf
+    "slow-answers",
+    "slow-export",
+    "lost-responses",
+    "lagging",
+    "loading",
+    "leader-only",
+    "counter",
+    "resets",
+    "null-if-missing",
+)
+OF_ALL_NODES = ("forgets", "unreadable", "mixes-up", "loses-item", "resets-counter", "export-hangs")
+OF_ONE_NODE = ("one-forgets", "one-unreadable", "one-mixes-up", "one-loses-item")
+WITHOUT_A_FAULT = ("keeps-dropped", "local-add", "random-id")
+ACCEPTED = {
+    "shouts": Signature("answer-changed", "label"),
+    "one-shouts": Signature("different-answers", "label"),
+    "ping-hangs": Signature("request-hangs", "ping"),
+}
+TIMEOUT_S = 8
+LEASE_S = 3
+EPISODES = 2
+TRUTH = 0  # the number of the undamaged replica
+
+
+@dataclass(frozen=True)
+class Case:
+    """A store and its run.
+
+    Attributes:
+        episode: The episode whose restart does the damage. The accepted problem begins with the first.
+        deadline: An episode, and the seconds after which its check is cancelled.
+    """
+
+    damage: str = ""
+    habits: tuple[str, ...] = ()
+    accepted: str = ""
+    nodes: int = 3
+    edition: Edition = Edition.V0_7
+    episode: int = 0
+    deadline: tuple[int, float] | None = None
+    seed: int = 1
+
+    @classmethod
+    def drawn(cls, seed):
+        rng = random.Random(seed)
+        nodes = rng.choice((1, 2, 3, 3))
+        habits = tuple(rng.sample(HABITS, rng.choice((0, 1, 2, 3, 6))))
+        can_differ = nodes > 1 and "leader-only" not in habits
+        damages = [*OF_ALL_NODES, *OF_ONE_NODE, *WITHOUT_A_FAULT] if can_differ else OF_ALL_NODES
+        problems = [name for name in ACCEPTED if can_differ or name != "one-shouts"]
+        return cls(
+            damage=rng.choice(damages) if rng.random() < 0.6 else "",
+            habits=habits,
+            accepted=rng.choice(problems) if rng.random() < 0.4 else "",
+            nodes=nodes,
+            edition=rng.choice(list(Edition)),
+            episode=rng.randrange(EPISODES),
+            deadline=(rng.randrange(EPISODES), 10 ** rng.uniform(-3, 1.6)) if rng.random() < 0.5 else None,
+            seed=seed,
+        )
+
+
+def now():
+    return asyncio.get_running_loop().time()
+
+
+class Store:
+    def __init__(self, case):
+        self.case, self.habits = case, case.habits
+        self.driver = SimpleNamespace(survives_on_all_nodes=("kill",), edition=case.edition.value)
+        self.replicas = {node: {} for node in range(case.nodes + 1)}
+        self.has_served_damage = False
+        self._rng = random.Random(case.seed)
+        self._numbers = count()
+        self._restarts = 0
+        self._restarted_at = -1e9
+        self._slow_reads = 0
+        self._shouted = set()
+
+    # -- faults
+
+    def restart(self):
+        self._restarted_at, self._slow_reads = now(), 4
+        self._shouted |= set(self.replicas[TRUTH])
+        if self._restarts == self.case.episode:
+            damage = self.case.damage
+            for node in [self.case.nodes] if damage in OF_ONE_NODE else range(1, self.case.nodes + 1):
+                self._damage(self.replicas[node], damage.removeprefix("one-"))
+        self._restarts += 1
+
+    def _damage(self, shelves, damage):
+        if damage == "forgets":
+            shelves.clear()
+        for shelf in shelves.values():
+            items = shelf["items"]
+            if damage == "unreadable":
+                shelf["is_corrupt"] = True
+            elif damage == "mixes-up":
+                items[0]["weight"], items[1]["weight"] = items[1]["weight"], items[0]["weight"]
+            elif damage == "loses-item":
+                del items[0]
+            elif damage == "resets-counter":
+                shelf["next"] = 0
+
+    # -- requests
+
+    async def change(self, name, client, key, value):
+        await asyncio.sleep(0.001)
+        self._require_service(client.node.id)
+        if name in ("export", "ping"):
+            return await self._wait_for(name)
+        if name in ("add", "drop", "lease") and self._shelf(client.node.id, key) is None:
+            raise Failed("no such shelf")
+        for node in self.replicas:
+            self._apply(node, name, key, value, client.node.id)
+        is_lost = "lost-responses" in self.habits and self._rng.random() < 0.05
+        await asyncio.sleep(0.001)
+        if is_lost:
+            raise ConnectionResetError
+        return None
+
+    async def _wait_for(self, name):
+        if self.case.damage == f"{name}-hangs" and self._restarts > self.case.episode:
+            self.has_served_damage = True
+            await asyncio.Future()
+        if self.case.accepted == f"{name}-hangs":
+            await asyncio.Future()
+        if f"slow-{name}" in self.habits:
+            await asyncio.sleep(3)
+
+    def _apply(self, node, name, key, value, receiver):
+        damage = "" if node == TRUTH else self.case.damage
+        shelves, shelf = self.replicas[node], self._shelf(node, key)
+        if name == "trim":
+            for other in shelves.values():
+                del other["items"][2:]
+        elif name == "create" and shelf is None:
+            shelves[key] = {
+                "id": self._rng.random() if damage == "random-id" else key,
+                "items": [{"slot": 0, "weight": 10}, {"slot": 1, "weight": 20}],
+                "next": 2,
+                "applied": next(self._numbers),
+            }
+        elif shelf is None:
+            return
+        elif name == "add" and (damage != "local-add" or node == receiver):
+            shelf["items"].append({"slot": shelf["next"], "weight": value})
+            shelf["next"] += 1
+        elif name == "drop" and (damage, node) != ("keeps-dropped", self.case.nodes):
+            del shelves[key]
+        elif name == "lease":
+            shelf["until"] = now() + LEASE_S
+
+    def _shelf(self, node, key):
+        shelf = self.replicas[node].get(key)
+        return shelf if shelf and now() < shelf.get("until", 1e18) else None
+
+    def _require_service(self, node):
+        if "leader-only" in self.habits and node != 1 + self._restarts % self.case.nodes:
+            raise Failed("not the leader")
+        if "loading" in self.habits and now() < self._restarted_at + node:
+            raise Failed("still loading")
+
+    async def label(self, client, key):
+        self._require_service(client.node.id)
+        accepted = self.case.accepted
+        shouts = accepted == "shouts" or (accepted, client.node.id) == ("one-shouts", 1)
+        return {"label": key.upper() if shouts and key in self._shouted else key}
+
+    async def describe(self, client, key):
+        node = client.node.id
+        self._slow_reads -= 1
+        await asyncio.sleep(3 if "slow-answers" in self.habits and self._slow_reads >= 0 else 0.001)
+        self._require_service(node)
+        shelf = self._shelf(node, key)
+        if "lagging" in self.habits and node == 2 and now() < self._restarted_at + 4:
+            shelf = shelf if "leader-only" in self.habits else None
+        else:
+            self.has_served_damage |= _content(shelf) != _content(self._shelf(TRUTH, key))
+        if shelf is None:
+            return None if "null-if-missing" in self.habits else {"http_status": 404, "error": f"no shelf {key}"}
+        if shelf.get("is_corrupt"):
+            raise RuntimeError("checksum mismatch")
+        return self._with_habits(
+            {"http_status": 200, **_content(shelf), "items": [dict(item) for item in shelf["items"]]}, node, shelf
+        )
+
+    def _with_habits(self, answer, node, shelf):
+        if "shuffled" in self.habits:
+            self._rng.shuffle(answer["items"])
+        for item in answer["items"] if "timestamps" in self.habits else ():
+            item["read_at"] = next(self._numbers)
+        extras = {
+            "coarse-clock": int(now()),
+            "uptime": int(now() - max(0, self._restarted_at + node)),
+            "node-names": f"http://node-{node}/",
+            "local-times": shelf["applied"],
+        }
+        return answer | {name: value for name, value in extras.items() if name in self.habits}
+
+    def client_class(self):
+        habits = self.habits
+        # With one node answering, nothing tells such a field from a change that was applied differently.
+        must_declare = self.case.edition is Edition.V0_7 or "leader-only" in habits
+        ignore = ["local-times"] if "local-times" in habits and must_declare else []
+        changes = {"create": {}, "add": {}, "drop": {"resets": "resets" in habits or "counter" in habits}}
+        changes |= {"export": {}, "ping": {}}
+        if "declared-expiry" in habits or "undeclared-expiry" in habits:
+            changes["lease"] = {"expires": "declared-expiry" in habits}
+        changes |= {"compact": {"has_key": False}} if "compaction" in habits else {}
+        changes |= {"trim": {"has_key": False}} if "trimming" in habits else {}
+        grows = ["next"] if "counter" in habits else []
+        operations = [
+            *(Operation(name=name, send=_method(partial(self.change, name)), **how) for name, how in changes.items()),
+            Operation(name="label", send=_method(self.label), reads=True),
+            Operation(name="describe", send=_method(self.describe), reads=True, ignore=ignore, grows=grows),
+        ]
+        return type("Shelves", (Client,), {f"operation {one.name}": one for one in operations})
+
+
+def _content(shelf):
+    return shelf and {name: value for name, value in shelf.items() if name not in ("applied", "until")}
+
+
+def _method(function):
+    async def send(client, *arguments):
+        return await function(client, *arguments)
+
+    return send
+
+
+async def _run(store):
+    case = store.case
+    nodes = [Node(id=node) for node in range(1, case.nodes + 1)]
+    workload = OperationsWorkload(kind=store.client_class(), open_http=LeanHttp)
+    await workload.setup(nodes, timeout=5)
+    workload.generator(Rng(case.seed))
+    collected = Collected(recorder=Recorder(RealClock()))
+    check = OperationsCheck(store, [workload], nodes, collected, Rng(case.seed), timeout=TIMEOUT_S, advice="wait")
+    faults = []
+    for episode in range(EPISODES):
+        await check.prepare_episode()
+        await asyncio.sleep(1)
+        kill = FaultEvent(time_ns=collected.recorder.now_ns(), type="inject", id=episode, fault="kill", description="")
+        faults += [kill, replace(kill, type="heal", bit=True)]
+        store.restart()
+        await asyncio.sleep(0.1)
+        has_deadline = case.deadline and case.deadline[0] == episode
+        try:
+            await asyncio.wait_for(check.check(), case.deadline[1] if has_deadline else None)
+        except TimeoutError:
+            break
+    await check.check(is_final=True)
+    return collected, faults
+
+
+def record_of(store):
+    """Run the live checks on a store in virtual time, and return the record as a run directory would hold it."""
+    collected, faults = simulate(lambda _: _run(store), seed=store.case.seed, deadline_s=1e5).value
+    observed = Observations(claims=collected.observed, edition=store.case.edition)
+    stored = msgspec.convert(json.loads(json.dumps(msgspec.to_builtins(observed))), Observations)
+    return RunRecord(Evidence(history=collected.recorder.history, faults=faults), observed=stored)
+
+
+def result_of(case):
+    """Return the judge's result, and whether the store served damaged data."""
+    store = Store(case)
+    return judge(record_of(store), Checks()), store.has_served_damage
