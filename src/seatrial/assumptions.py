@@ -93,19 +93,19 @@ class Check:
 
     def obstacle(self, edition: Edition) -> str:
         """Return the check and the reason why a system may not get its requests or hooks, or "" if it may."""
-        if objection := self.objection():
-            return objection
-        if self.applies_in(edition):
-            return ""
-        return f"{self.summary}, because the system's file or driver lacks the line {self.edition.line}"
+        reason = self.reason_against(edition)
+        return reason and f"{self.summary}, because {reason}"
+
+    def reason_against(self, edition: Edition) -> str:
+        """Return only the reason of `obstacle`."""
+        assumption = self.assumes
+        if not assumption.holds:
+            return f"{assumption.otherwise} ({assumption.advice})" if assumption.advice else assumption.otherwise
+        return "" if self.applies_in(edition) else f"the system's file or driver lacks the line {self.edition.line}"
 
     def objection(self) -> str:
         """Return the check and the reason why its assumption does not hold, or "" if it holds."""
-        assumption = self.assumes
-        if assumption.holds:
-            return ""
-        advice = f" ({assumption.advice})" if assumption.advice else ""
-        return f"{self.summary}, because {assumption.otherwise}{advice}"
+        return self.obstacle(self.edition)
 
 
 def given_by(statement: str) -> Assumption:

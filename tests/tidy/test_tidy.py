@@ -263,6 +263,42 @@ def test_code_asks_for_the_traits_of_an_environment_and_not_for_its_name():
     nowhere(offences())
 
 
+def test_the_judge_and_the_settings_do_not_import_the_live_run():
+    readers = [path for path in MODULES if name_of(path).startswith(("harness.trial.judge", "harness.trial.settings"))]
+    assert readers
+    nowhere(
+        f"{path}:{line}: {module} needs a running cluster"
+        for path in readers
+        for module, line in imports_of(path)
+        if is_within(module, "seatrial.harness.trial.live")
+    )
+
+
+CHANGE_OF_THE_RECORD = re.compile(
+    r"collected\.\w+(\[.*\])? [-+|]?= |del \S*collected\.\w"
+    r"|collected\.\w+\.(append|extend|insert|remove|pop|clear|update|setdefault)\("
+)
+BRANCH_ON_A_SENTENCE = re.compile(
+    r"\b(stop|doubt|omission)\.text(\.(starts|ends)with| [=!]= | (not )?in )| in (stop|doubt|omission)\.text"
+)
+
+
+def lines_with(pattern):
+    for path in MODULES:
+        if package_of(name_of(path)) in ("harness", "scenario", "cli"):
+            yield from (f"{path}: {match[0]}" for match in pattern.finditer(path.read_text()))
+
+
+def test_only_its_own_methods_change_the_record_of_a_live_run():
+    assert all(map(CHANGE_OF_THE_RECORD.search, ["self.collected.stops.append(stop)", "collected.faults_ns = 0"]))
+    nowhere(lines_with(CHANGE_OF_THE_RECORD))
+
+
+def test_code_asks_for_the_kind_of_a_stop_or_doubt_and_not_for_its_text():
+    assert all(map(BRANCH_ON_A_SENTENCE.search, ['"lost" in stop.text', 'doubt.text.startswith("no")']))
+    nowhere(lines_with(BRANCH_ON_A_SENTENCE))
+
+
 def test_every_name_in_the_tables_exists():
     named = {*MAY_IMPORT, *STANDARD_LIBRARY_ONLY, *TESTED_BY_NAME}.union(*STANDS_IN.values())
     assert named <= {name_of(path) for path in MODULES}

@@ -121,7 +121,10 @@ def _run_test(item: pytest.Function, running: Running) -> None:
     checks = executor.cluster.node_checks
     for problem in (*checks.dead_threads, *checks.edition_warnings.values()):
         _report_warning(item, printable_line(problem.describe()))
+    for omission in checks.omissions():
+        _report_warning(item, printable_line(omission.text))
     checks.edition_warnings.clear()
+    checks.live_records.clear()
 
 
 def _report_warning(item: pytest.Item, text: str) -> None:

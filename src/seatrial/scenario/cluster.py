@@ -468,7 +468,7 @@ class ScenarioCluster(RecordedCluster):
         demand_valid([verdict])
         return verdict
 
-    async def episode(self, name: str, faults: str = "kill,isolate") -> None:
+    async def episode(self, name: str, faults: str = "kill,isolate", *, check: bool = True) -> None:
         """Run one episode of a generated plan, and return when its faults are healed.
 
         Running traffic follows the episode's load. For example, it stops before "kill of all nodes at rest".
@@ -477,18 +477,20 @@ class ScenarioCluster(RecordedCluster):
         Args:
             name: The episode's name, such as "kill of the leader", "staged restart" or "storm".
             faults: The faults from which it is composed, as for `--faults`.
+            check: Pass False to omit that check, if the test must first help the cluster to recover.
 
         Raises:
             ValueError: These faults and this cluster have no such episode. The message lists those that they have.
             NotSupported: This cluster does not support one of its faults.
-            CheckFailed: The cluster failed that check.
+            CheckFailed: The cluster failed that check. Without `edition = "0.7"`, a cluster that has merely not
+                recovered gives a warning instead, and `assert_valid` checks it again.
         """
         __tracebackhide__ = True
         seed = self.rng.child(f"episode {len(self.records.faults)}").integer(0, 1 << 32)
         plan = plan_of_episode(name, faults, self, seed)
         async with contextlib.AsyncExitStack() as stack:
             for traffic in self._loads:
-                await stack.enter_async_context(traffic._episode(plan.faults[0]))
+                await stack.enter_async_context(traffic._episode(plan.faults[0], is_checked=check))
             await self.run_plan(plan, asyncio.Event())
 
     async def run_plan(self, plan: FaultPlan, stop: asyncio.Event, spares: Sequence[PlannedFault] = ()) -> None:

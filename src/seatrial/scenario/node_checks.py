@@ -12,7 +12,7 @@ from typing import Final
 
 from seatrial.checkers.assertions import Assertions
 from seatrial.checkers.base import Checker, Validity, Verdict
-from seatrial.checkers.problems import THREAD_DIED, Problem, Signature
+from seatrial.checkers.problems import THREAD_DIED, Omission, Problem, Signature
 from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.driver_edition import edition_of
 from seatrial.harness.environments.local.cluster import ProcessCluster
@@ -20,9 +20,11 @@ from seatrial.harness.environments.registry import ENVIRONMENTS
 from seatrial.harness.trial.judge.checking import FROM_OUTSIDE, Checks, node_checkers
 from seatrial.harness.trial.judge.conditions import ASSUMPTIONS
 from seatrial.harness.trial.judge.expectations import Expectations
+from seatrial.harness.trial.judge.rounds import omitted_checks
 from seatrial.harness.trial.judge.run_record import Observations, RunRecord, StatusTraits, Wait
+from seatrial.harness.trial.live.checks import LiveChecks
+from seatrial.harness.trial.live.collected import Collected
 from seatrial.harness.trial.live.live_record import judge_live
-from seatrial.harness.trial.live.quiet_check import QuietCheck
 from seatrial.scenario.checking import demand_valid
 from seatrial.scenario.recording_cluster import RecordedCluster
 
@@ -37,6 +39,7 @@ class NodeChecks:
         expected: The nodes whose exits the test has announced.
         dead_threads: The threads that have died in the nodes. As in a single run, they fail nothing.
         edition_warnings: What would have failed a check under a later edition than the system's.
+        live_records: The record of each traffic of the test.
         have_failed: Whether a check has failed in a way that would also fail every later test on this cluster.
     """
 
@@ -45,10 +48,15 @@ class NodeChecks:
         self.expected: set[int] = set()
         self.dead_threads: list[Problem] = []
         self.edition_warnings: dict[Signature, Problem] = {}
+        self.live_records: list[Collected] = []
         self.have_failed = False
         self._cluster = cluster
         self._inner = inner
         self._seen_exit_count = 0  # the number of exits that the test has been shown
+
+    def omissions(self) -> list[Omission]:
+        """Return the live checks that were due, but could not be made."""
+        return [omission for record in self.live_records for omission in omitted_checks(record.rounds)]
 
     def note_exits_seen(self) -> None:
         self._seen_exit_count = len(self._inner.unexpected_exits)
@@ -92,20 +100,20 @@ class NodeChecks:
         self.have_failed |= bool(failures)
         return failures
 
-    def demand_valid_run(self, quiet: QuietCheck, history_checkers: Sequence[Checker]) -> None:
+    def demand_valid_run(self, live: LiveChecks, history_checkers: Sequence[Checker]) -> None:
         """Judge everything that a live run and the cluster have recorded, and raise CheckFailed unless it is VALID."""
         __tracebackhide__ = True
-        cluster, collected = self._cluster, quiet.collected
+        cluster, run, collected = self._cluster, live.run, live.run.collected
         evidence = cluster.records.evidence(cluster.nodes, cluster.assertions())
         statuses = [sample for sample in evidence.statuses if sample.node in cluster.nodes]
         # The checkers take `duration_ns` as the end of the faults and the load. From then on, replicas must catch up.
         evidence = replace(evidence, statuses=statuses, duration_ns=collected.faults_ns or evidence.duration_ns)
-        wait = Wait(quiet.timeout, quiet.advice)
-        observed = Observations(claims=collected.observed, unfinished=collected.unfinished, wait=wait)
-        has_same_members = {endpoint.id for endpoint in quiet.endpoints} == set(cluster.nodes)
-        is_at_rest = quiet.is_healed() and has_same_members and not quiet.were_replicas_busy
+        wait = Wait(run.timeout, run.advice)
+        observed = Observations(claims=collected.observed, stops=collected.stops, rounds=collected.rounds, wait=wait)
+        has_same_members = {endpoint.id for endpoint in run.endpoints} == set(cluster.nodes)
+        is_at_rest = run.is_healed() and has_same_members and not live.replicas.were_busy
         expected = replace(self._expectations(), replicas_may_differ=not is_at_rest)
-        of_nodes = node_checkers(StatusTraits.of(cluster.driver), statuses) if quiet.compares_replicas else []
+        of_nodes = node_checkers(StatusTraits.of(cluster.driver), statuses) if live.replicas.are_compared() else []
         verdicts = self._judge(RunRecord(evidence, None, observed, expected), Checks(history_checkers, of_nodes))
         recorded = cluster.records.verdicts
         recorded += [verdict for verdict in verdicts if verdict not in recorded]

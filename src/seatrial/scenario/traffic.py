@@ -17,22 +17,27 @@ from collections.abc import AsyncIterator, Mapping, Sequence
 from dataclasses import asdict, dataclass
 from statistics import median
 
+from seatrial.assumptions import Check, Edition, given_by
 from seatrial.checkers.availability import Availability
 from seatrial.checkers.base import Evidence, Validity, Verdict
 from seatrial.env import Rng
+from seatrial.harness.cluster.driver_edition import edition_of
 from seatrial.harness.environments.registry import ENVIRONMENTS
 from seatrial.harness.faults.plan import PlannedFault
-from seatrial.harness.scripted.errors import NotSupported, Unavailable
+from seatrial.harness.scripted.errors import CheckFailed, NotSupported, Unavailable
 from seatrial.harness.scripted.waiting import TIMEOUT_S
 from seatrial.harness.trial.judge.checking import Checks
+from seatrial.harness.trial.judge.stops import StopKind
 from seatrial.harness.trial.live.audit import auditable
+from seatrial.harness.trial.live.checks import LiveChecks, When
 from seatrial.harness.trial.live.collected import Collected
+from seatrial.harness.trial.live.context import RunContext
 from seatrial.harness.trial.live.live_run import LiveRun
 from seatrial.harness.trial.live.phases import endpoints_of
-from seatrial.harness.trial.live.quiet_check import QuietCheck, convergence_timeout
 from seatrial.harness.trial.live.retries import RetryCheck
 from seatrial.harness.trial.live.status_poller import StatusPoll
 from seatrial.harness.trial.settings.model import Trial
+from seatrial.harness.trial.settings.sizing import convergence_timeout
 from seatrial.harness.workloads.base import Endpoint, Unsupported, Workload
 from seatrial.harness.workloads.detect_protocol import Dialect
 from seatrial.harness.workloads.key_scope import prefix_of
@@ -45,6 +50,13 @@ from seatrial.scenario.recording_cluster import RecordedCluster
 FINAL_TIMEOUT_S = 30.0
 RECOVERED_OPERATIONS = 5
 LONGER_WAIT = "raise the timeout of assert_valid if the system is only slow"
+UNAIDED_RECOVERY = Check(
+    "recovery from an episode",
+    given_by("the cluster recovers from an episode without any further step of the test"),
+    edition=Edition.V0_7,
+    switch="pass check=False to cluster.episode",
+)
+REPAIRABLE = (StopKind.OUTAGE, StopKind.NOT_CONVERGED)  # by a step of the test, such as unsealing a store
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -174,19 +186,19 @@ class Traffic:
         __tracebackhide__ = True
         await self.stop()
         self._nodes.demand_no_crash()  # A crash explains more than the reads that fail after it.
-        quiet, collected = self._live.quiet, self._live.collected
-        quiet.timeout = timeout
-        if collected.unanswered:  # An earlier call has raised this error, and the reads are now repeated.
-            collected.unfinished.remove(collected.unanswered)
-            collected.unanswered = ""
-        if quiet.is_healed():
-            collected.faults_ns = collected.faults_ns or self._records.now_ns()
-            await self._retry()
-        await self._live.finish()
-        if collected.unanswered:
+        run, collected = self._live.run, self._live.collected
+        run.timeout = timeout
+        collected.withdraw(StopKind.READS_UNANSWERED)  # An earlier call has raised these, and the reads are repeated.
+        if run.is_healed():
+            collected.note_end_of_faults(self._records.now_ns())
+            if collected.is_episode_unchecked:
+                await self._live.check()
+        async with self._probing:
+            await self._live.finish()
+        if unanswered := collected.stops_of(StopKind.READS_UNANSWERED):
             self._nodes.demand_no_crash()
-            raise Unavailable(f"{collected.unanswered} (the limit is {timeout:g} s)", definite=True)
-        self._nodes.demand_valid_run(quiet, Checks.of(None, self._workloads).history)
+            raise Unavailable(f"{unanswered[-1].text} (the limit is {timeout:g} s)", definite=True)
+        self._nodes.demand_valid_run(self._live.checks, Checks.of(None, self._workloads).history)
 
     # -- running
 
@@ -200,14 +212,15 @@ class Traffic:
         except Unsupported as error:
             raise NotSupported(str(error)) from error
         self.began_ns = self._records.now_ns()
-        self._live = LiveRun(self._quiet_check(endpoints))
+        self._live = LiveRun(self._checks(endpoints))
+        self._nodes.live_records.append(self._live.collected)
         for event in self._records.faults:  # Some may still be active.
             self._live.on_fault(event)
         self._records.on_op.append(self._on_op)
         self._records.on_fault.append(self._on_fault)
         self._live.start_load()
         self._load = self._live.load
-        retries = self._live.quiet.retries
+        retries = self._live.checks.retries
         probes = [asyncio.ensure_future(self._probe_retries(retries))] if retries else []
         try:
             await self._find_writers()
@@ -223,14 +236,14 @@ class Traffic:
 
     async def _find_writers(self) -> None:
         """Try a write on each node. One that the load misses could later refuse all writes, and pass as read-only."""
-        if self._live.quiet.is_healed() and not self._is_simulated:
+        if self._live.run.is_healed() and not self._is_simulated:
             await asyncio.sleep(0)  # The workloads' tasks first create their generators of keys.
-            await self._live.quiet.find_writers()
+            await self._live.checks.writes.find_writers()
 
-    def _quiet_check(self, endpoints: Sequence[Endpoint]) -> QuietCheck:
+    def _checks(self, endpoints: Sequence[Endpoint]) -> LiveChecks:
         cluster = self._cluster
         with_sessions = [workload for workload in auditable(self._workloads) if _has_sessions(workload, endpoints)]
-        return QuietCheck(
+        run = RunContext(
             cluster=cluster,
             workloads=self._workloads,
             endpoints=endpoints,
@@ -239,10 +252,9 @@ class Traffic:
             rng=self._rng,
             timeout=convergence_timeout(Trial(), cluster.driver),
             advice=LONGER_WAIT,
-            retrying=with_sessions[0] if with_sessions and not self._is_simulated else None,
-            is_shared=True,
-            compares_replicas=not self._is_simulated,
         )
+        retrying = with_sessions[0] if with_sessions and not self._is_simulated else None
+        return LiveChecks(run, When.TEST, retrying=retrying, compares_replicas=not self._is_simulated)
 
     def _on_op(self, op: Op) -> None:
         if self._is_own(op):
@@ -251,22 +263,43 @@ class Traffic:
     def _on_fault(self, event: FaultEvent) -> None:
         self._live.on_fault(event)
         if event.type == "heal" and not self._is_simulated:
-            self._live.quiet.retire_keys()
+            self._live.retire_keys()
             self._healed.set()
 
     @contextlib.asynccontextmanager
-    async def _episode(self, first: PlannedFault) -> AsyncIterator[None]:
+    async def _episode(self, first: PlannedFault, *, is_checked: bool) -> AsyncIterator[None]:
         """Give the block the load of an episode with this first fault, and check the cluster. Raises CheckFailed."""
         __tracebackhide__ = True
         if not self._load:
             yield
             return
         await self.progress(RECOVERED_OPERATIONS)
-        async with self._live.episode(first):
+        async with self._live.episode(first, is_checked=is_checked):
             yield
-        if self._live.collected.unfinished:
-            self._nodes.demand_no_crash()
-            self._nodes.demand_valid_run(self._live.quiet, ())
+        collected = self._live.collected
+        if not collected.stops:
+            return
+        self._nodes.demand_no_crash()
+        is_repairable = collected.stops == collected.stops_of(*REPAIRABLE)
+        if is_repairable and not UNAIDED_RECOVERY.applies_in(edition_of(self._cluster.driver)):
+            self._leave_recovery_to_the_test()
+            return
+        try:
+            self._nodes.demand_valid_run(self._live.checks, ())
+        except CheckFailed as failure:
+            if is_repairable:
+                failure.add_note(f"If the test itself makes the cluster recover, {UNAIDED_RECOVERY.switch}.")
+            raise
+
+    def _leave_recovery_to_the_test(self) -> None:
+        """Let the test continue. The next episode and `assert_valid` check the cluster again."""
+        collected = self._live.collected
+        seen = collected.outage or collected.stops[0].text
+        advice = f"with {UNAIDED_RECOVERY.edition.line} in the system's file or driver, that fails the test"
+        collected.skip_episode_checks(f"the cluster did not recover by itself ({seen}); {advice}")
+        collected.withdraw(*REPAIRABLE)
+        collected.shape.resume()
+        self._live.run.poll.is_recording = True
 
     async def _probe_retries(self, retries: RetryCheck) -> None:
         """Send a session's write again whenever the cluster has recovered from its faults."""
@@ -283,7 +316,7 @@ class Traffic:
     async def _retry(self) -> None:
         if self._records.faults:
             async with self._probing:
-                await self._live.quiet.retry()
+                await self._live.checks.retry()
 
     async def _finish_retry(self) -> None:
         """Wait for a retry in progress, whose result would otherwise be lost."""

@@ -17,6 +17,7 @@ from seatrial.harness.output.report.summary import load_summary
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.judge.conditions import Claims
 from seatrial.harness.trial.judge.run_record import EnvironmentRecord
+from seatrial.harness.trial.judge.stops import unspecified
 from seatrial.harness.trial.judge.stored_run import check_run, checkers_of
 from seatrial.harness.trial.live.online_check import RecentRecordsCheck
 from seatrial.harness.trial.live.phases import Collected, files_of
@@ -152,7 +153,11 @@ def test_check_knows_what_only_the_live_cluster_showed(refused, validity, tmp_pa
     (tmp_path / "mine.py").write_text(DRIVER)
     trial = Trial(system=f"{tmp_path}/mine.py:Strict", nodes=1, workloads=("kv",))
     audit = Verdict(checker="recovery-audit", validity=Validity.UNKNOWN, reason="refused")
-    live = {"crashes": [NodeExited("node 1", 3, "panic")], "observed": Claims(audit=audit), "unfinished": ["late"]}
+    live = {
+        "crashes": [NodeExited("node 1", 3, "panic")],
+        "observed": Claims(audit=audit),
+        "stops": unspecified(["late"]),
+    }
     run, verdict = conclude_with(trial, tmp_path, EnvironmentRecord(departures=Departures(refused)), **live)
     assert verdict["validity"] == validity
     assert check_run(run, allow_code=True)["checkers"] == verdict["checkers"]

@@ -23,7 +23,7 @@ from seatrial.harness.environments.exact.trial.stored import (
     read_trial,
 )
 from seatrial.harness.output.rundir import RunDirectory
-from seatrial.harness.trial.live.crash_watch import store_crashes
+from seatrial.harness.trial.judge.run_record import store_crashes
 from seatrial.harness.trial.settings.model import BadTrial, Trial
 
 DESCRIPTION = b'name = "m"'

@@ -4,6 +4,7 @@ from dataclasses import replace
 
 from seatrial.checkers.base import Evidence, Validity
 from seatrial.harness.trial.judge.conditions import Claims, assess
+from seatrial.harness.trial.judge.stops import unspecified
 from seatrial.harness.trial.judge.verdict import claims_of
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.history import FaultEvent, History, Op, OpType
@@ -44,7 +45,7 @@ BOTH = [*fault("kill", 0), *fault("pause", 1, 6, 12)]
 def judged(operations=None, faults=BOTH, *, trial=TRIAL, unfinished=(), standstills=(), **observed):
     ops = history(*load() if operations is None else operations)
     evidence = Evidence(history=ops, faults=faults, standstills=standstills, duration_ns=20 * SECOND)
-    return check_assumptions(claims_of(trial, observed=Claims(**observed)), evidence, unfinished)
+    return check_assumptions(claims_of(trial, observed=Claims(**observed)), evidence, unspecified(unfinished))
 
 
 def assert_unknown(verdict, text):

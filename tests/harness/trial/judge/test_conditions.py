@@ -21,6 +21,7 @@ from seatrial.harness.cluster.links import NO_TRAFFIC
 from seatrial.harness.faults.registry import FAULTS
 from seatrial.harness.trial.judge.checking import Checks
 from seatrial.harness.trial.judge.conditions import Claims, checkers_could_fail, excused_kinds
+from seatrial.harness.trial.judge.stops import unspecified
 from seatrial.harness.trial.judge.verdict import claims_of
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.workloads.key_scope import ScopedChecker
@@ -146,7 +147,9 @@ def test_a_run_without_an_acknowledgement_is_unknown():
 
 def test_faults_that_had_no_time_are_not_missed_if_the_run_ended_early():
     evidence = Evidence(history=history(*load(range(3))))
-    assert_unknown(check_assumptions(claims_of(TRIAL, ended_early=True), evidence, ["ended after 3 s"]), "ended after")
+    assert_unknown(
+        check_assumptions(claims_of(TRIAL, ended_early=True), evidence, unspecified(["ended after 3 s"])), "ended after"
+    )
 
 
 def test_a_response_that_the_client_could_not_parse_is_not_harmless():

@@ -11,9 +11,10 @@ from seatrial.harness.cluster.node import Node
 from seatrial.harness.cluster.status import UP, NodeStatus
 from seatrial.harness.faults.plan import PlannedFault
 from seatrial.harness.faults.targets import Target
+from seatrial.harness.trial.live.checks import LiveChecks, When
 from seatrial.harness.trial.live.collected import Collected
+from seatrial.harness.trial.live.context import RunContext
 from seatrial.harness.trial.live.live_run import LiveRun
-from seatrial.harness.trial.live.quiet_check import QuietCheck
 from seatrial.harness.trial.live.status_poller import StatusPoll
 from seatrial.harness.workloads.base import Completion, Request
 from seatrial.harness.workloads.kv_register import KvWorkload
@@ -40,15 +41,16 @@ def in_virtual_time(test):
 
 
 class Bench:
-    """A store of three nodes under load, and its quiet check. A test replaces the store's functions."""
+    """A store of three nodes under load, and its live checks. A test replaces the store's functions."""
 
     nodes = (1, 2, 3)
     driver = SimpleNamespace(gives_digests=True, sharded=False)
     answers_at_once = False
     stacks_recorded = 0
     silent = ()
+    value_bytes_max = 1 << 20
 
-    def __init__(self, *, stops_load=True, **workload):
+    def __init__(self, *, script=When.TRIAL, stops_load=True, **workload):
         self.values, self.requests, self.phases, self.overdue, self.tracked = {}, [], [], {}, []
         self.accepts = self.answers = lambda node, key: True
         self.state = lambda node: (1, "same")
@@ -56,7 +58,7 @@ class Bench:
         self.collected = Collected(recorder=Recorder(RealClock(), lambda op: self.live.on_op(op)))
         self.shape, self.recorder = self.collected.shape, self.collected.recorder
         self.workload = KvWorkload(kind=self._client(), open_http=LeanHttp, **{"rate": 20, "clients": 2} | workload)
-        self.quiet = QuietCheck(
+        self.run = RunContext(
             cluster=self,
             workloads=[self.workload],
             endpoints=NODES,
@@ -66,7 +68,8 @@ class Bench:
             timeout=TIMEOUT,
             announce=self.phases.append,
         )
-        self.live = LiveRun(self.quiet, stops_load=stops_load)
+        self.checks = LiveChecks(self.run, script, stops_load=stops_load)
+        self.live = LiveRun(self.checks)
 
     def _client(self):
         store = self
@@ -82,6 +85,8 @@ class Bench:
                 store.requests.append(("write", self.node.id, key))
                 if not store.accepts(self.node.id, key):
                     raise Failed("locked")
+                if len(str(value)) > store.value_bytes_max:
+                    raise Failed("too large")
                 store.values[key] = value
 
         return Registers
@@ -92,6 +97,9 @@ class Bench:
             return (NodeStatus(node=node, group="g", role=UP, error="timed out"),)
         applied, content = self.state(node)
         return (NodeStatus(node=node, group="g", role=UP, last_applied=applied, digest=content if digest else None),)
+
+    async def wait_for_consensus(self, timeout):
+        pass
 
     def record_stacks(self):
         self.stacks_recorded += 1
@@ -141,6 +149,9 @@ class Bench:
 
     def nodes_of(self, f, key):
         return sorted(node for kind, node, other in self.requests if (kind, other) == (f, key))
+
+    def reasons(self):
+        return [stop.text for stop in self.collected.stops]
 
     def outage(self):
         return self.collected.observed.outage if self.collected.observed else ""

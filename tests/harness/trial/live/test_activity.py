@@ -55,8 +55,9 @@ def test_the_last_writes_before_a_fault_and_at_the_end_are_read_back():
     keys = [f"kv.{number}" for number in range(20)]
     for key in keys:
         perform(activity, 1, "ok", key=key)
-    assert activity.take_keys() == ["kv.early", *keys[-LAST_WRITES:]]
-    assert activity.take_keys() == keys[-LAST_WRITES:]
+    assert activity.last_keys() == ["kv.early", *keys[-LAST_WRITES:]]
+    activity.forget_checked_keys()
+    assert activity.last_keys() == keys[-LAST_WRITES:]
     assert (activity.refused_keys("kv."), activity.refused_keys("set.")) == (["kv.refused"], [])
 
 
@@ -75,5 +76,6 @@ def test_only_writes_that_a_fault_interrupts_and_leaves_unknown_are_doubtful():
         add(client, type, f"kv.{client}", f)
     add(1, "invoke", "kv.later")
     add(1, "info", "kv.later")
-    assert activity.take_doubtful_keys() == ["kv.0"]
-    assert activity.take_doubtful_keys() == []
+    assert activity.doubtful_keys() == ["kv.0"]
+    activity.forget_checked_keys()
+    assert activity.doubtful_keys() == []

@@ -5,6 +5,8 @@ import asyncio
 from tests.harness.trial.live.in_memory import in_virtual_time
 
 from seatrial.env import RealClock
+from seatrial.harness.trial.judge.conditions import Claims
+from seatrial.harness.trial.judge.stops import StopKind
 from seatrial.harness.trial.live.collected import Collected
 from seatrial.harness.workloads.recorder import Recorder
 
@@ -13,15 +15,15 @@ from seatrial.harness.workloads.recorder import Recorder
 async def test_only_the_first_reason_to_end_the_faults_leaves_the_run_incomplete():
     collected = Collected(recorder=Recorder(RealClock()))
     await asyncio.sleep(2.5)
-    collected.give_up("a fault was left active")
-    collected.give_up("of its consequence")
-    assert collected.enough.is_set()
-    assert collected.unfinished == ["ended after 2.5 s, because a fault was left active"]
+    collected.give_up(StopKind.FAULT_FAILED, "a fault was left active")
+    collected.give_up(StopKind.FAULT_FAILED, "of its consequence")
+    assert collected.stop_faults.is_set()
+    assert [stop.text for stop in collected.stops] == ["ended after 2.5 s, because a fault was left active"]
 
 
 @in_virtual_time
 async def test_a_later_observation_keeps_an_outage():
     collected = Collected(recorder=Recorder(RealClock()))
-    collected.observe(outage="no write")
-    collected.observe(bypasses=["node 1 connects directly"])
+    collected.note_outage("no write")
+    collected.note_probes(Claims(bypasses=["node 1 connects directly"]))
     assert (collected.outage, collected.observed.bypasses) == ("no write", ["node 1 connects directly"])

@@ -62,7 +62,7 @@ async def test_volleys_replace_the_load_during_their_fault():
         events = bench.recorder.events
         await asyncio.sleep(0.3)
         assert bench.shape.is_held and bench.recorder.events > events
-    assert not bench.collected.unfinished
+    assert not bench.reasons()
 
 
 @in_virtual_time
@@ -72,7 +72,7 @@ async def test_a_request_that_is_never_answered_is_an_outage_even_if_its_fault_e
         bench.is_deadlocked = True
         await asyncio.sleep(1)
     assert "got no response for 8 s, although no node or link had failed" in bench.outage()
-    assert bench.collected.enough.is_set() and bench.stacks_recorded == 1
+    assert bench.collected.stop_faults.is_set() and bench.stacks_recorded == 1
 
 
 @pytest.mark.parametrize("disturbance", ["election", "kill"])
@@ -86,7 +86,7 @@ async def test_a_request_that_met_an_election_or_another_fault_need_not_be_answe
             bench.cues.emit(Cue(CueKind.ELECTION, 2))
         else:
             bench.record("inject", 1)
-    assert not bench.collected.unfinished
+    assert not bench.reasons()
 
 
 @in_virtual_time

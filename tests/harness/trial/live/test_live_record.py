@@ -7,8 +7,7 @@ from seatrial.checkers.base import Evidence, Validity
 from seatrial.harness.cluster.errors import NodeExited
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.judge.checking import Checks, judge
-from seatrial.harness.trial.judge.run_record import Observations, RunRecord
-from seatrial.harness.trial.live.crash_watch import load_crashes
+from seatrial.harness.trial.judge.run_record import Observations, RunRecord, load_crashes
 from seatrial.harness.trial.live.live_record import judge_live
 
 LOG = """store.c:7:5: runtime error: signed integer overflow: 2147483647 + 1 cannot be represented in type 'int'

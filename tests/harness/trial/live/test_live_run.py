@@ -8,6 +8,7 @@ from tests.harness.trial.live.in_memory import KILL, Bench, in_virtual_time, now
 
 from seatrial.harness.faults.plan import Load
 from seatrial.harness.faults.targets import Target
+from seatrial.harness.trial.live.serving import await_final_recovery, await_recovery
 from seatrial.history import OpType
 
 
@@ -17,7 +18,7 @@ async def test_a_slow_replica_is_awaited_and_the_wait_is_announced():
         until = now() + 6
         bench.heal(state=lambda node: (1 if now() > until else node, "same"))
         await bench.live.after_episode()
-        assert not bench.collected.unfinished
+        assert not bench.reasons()
         assert bench.phases == ["waiting for the replicas to agree and accept writes", "under faults"]
 
 
@@ -27,7 +28,7 @@ async def test_between_episodes_reads_are_not_awaited_and_a_steady_load_is_not_s
         bench.heal(answers=lambda node, key: False, state=lambda node: (node, ""))
         assert await seconds_of(bench.live.after_episode()) < 1
         assert await seconds_of(bench.live.before_episode(replace(KILL, load=Load.IDLE))) < 1
-        assert not bench.collected.unfinished
+        assert not bench.reasons()
 
 
 @in_virtual_time
@@ -37,7 +38,7 @@ async def test_clients_that_send_nothing_are_awaited_only_briefly():
         await asyncio.sleep(1)
         bench.heal()
         began = now()
-        assert await bench.quiet.await_recovery() == {}
+        assert await await_recovery(bench.run) == {}
         assert 3 <= now() - began < 3.2
         assert 3 <= await seconds_of(bench.live.before_episode(KILL)) < 3.2
         bench.shape.hold()
@@ -87,7 +88,7 @@ async def test_the_nodes_that_accept_writes_are_found_only_before_the_first_faul
         assert not [node for f, node, _ in bench.requests if f == "write"]
         bench.heal(accepts=lambda node, key: False)
         bench.write("kv.x", OpType.FAIL)
-        await bench.quiet.await_final_recovery()
+        await await_final_recovery(bench.run)
         assert bench.outage()
 
 
@@ -100,4 +101,4 @@ async def test_a_run_whose_large_values_are_all_refused_ends_before_its_first_fa
     await asyncio.sleep(1)
     await bench.live.before_episode(KILL)
     await bench.stop()
-    assert (bench.collected.enough.is_set(), bench.collected.outage) == (not accepts, "")
+    assert (bench.collected.stop_faults.is_set(), bench.collected.outage) == (not accepts, "")

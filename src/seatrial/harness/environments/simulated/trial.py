@@ -27,6 +27,7 @@ from seatrial.harness.output.report import html  # noqa: F401 (A simulation must
 from seatrial.harness.output.report.console import Console, Progress
 from seatrial.harness.output.rundir import CannotRecord, RunDirectory, client_log_of
 from seatrial.harness.trial.judge.run_record import EnvironmentRecord
+from seatrial.harness.trial.judge.stops import StopKind
 from seatrial.harness.trial.live.phases import Audience, Collected, CouldNotRun, Sinks, carry_out, files_of, prepare
 from seatrial.harness.trial.runners.run import begin, conclude
 from seatrial.harness.trial.settings.model import Trial
@@ -95,8 +96,9 @@ def _simulate(trial: Trial, run: RunDirectory, console: Console) -> dict[str, Js
     if collected is None:
         raise CouldNotRun("; ".join(failures) or _unfinished(task))
     if not task.done() or task.exception() is not None:
-        collected.unfinished.append(_unfinished(task))
-    collected.unfinished.extend(failures)
+        collected.add_stop(StopKind.HARNESS_FAILED, _unfinished(task))
+    for failure in failures:
+        collected.add_stop(StopKind.HARNESS_FAILED, failure)
     console.phase("checking")
     return conclude(prepared, run, collected, cluster, started, EnvironmentRecord(verdicts=[_verdict_of(hosts)]))
 

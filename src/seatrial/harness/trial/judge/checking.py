@@ -37,6 +37,7 @@ from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.cluster.errors import NodeExited
 from seatrial.harness.cluster.stack_traces import CrashSite, Waiters
 from seatrial.harness.environments.exact.departures import ENGINE
+from seatrial.harness.trial.judge.causes import with_causes
 from seatrial.harness.trial.judge.conditions import ASSUMPTIONS, Assessment, Claims, assess
 from seatrial.harness.trial.judge.cross_check import (
     causes_of_harness_outages,
@@ -46,9 +47,10 @@ from seatrial.harness.trial.judge.cross_check import (
 )
 from seatrial.harness.trial.judge.established import established_by
 from seatrial.harness.trial.judge.result import Result, identity_of_crash, problem_of, signature_of
+from seatrial.harness.trial.judge.rounds import account_of_rounds, unreported_stops
 from seatrial.harness.trial.judge.run_record import RunRecord, StatusTraits
+from seatrial.harness.trial.judge.stops import Stop, StopKind
 from seatrial.harness.trial.judge.stuck_stops import stuck_stops
-from seatrial.harness.trial.live.convergence import with_wait_named
 from seatrial.harness.workloads.base import Workload
 from seatrial.harness.workloads.key_scope import ScopedChecker
 from seatrial.harness.workloads.unreadable import unparsable_reads
@@ -56,6 +58,7 @@ from seatrial.history import StatusSample
 
 PROCESSES = "processes"
 HOST = "host"
+AFTER_A_WAIT = ("diverged", "replica-stuck")  # the anomalies that a longer wait might have avoided
 WAITERS_LISTED = 4  # observations.json has all of them.
 # An exit by one of these signals was caused from outside the process.
 FROM_OUTSIDE = (signal.SIGKILL, signal.SIGTERM, signal.SIGINT, signal.SIGHUP)
@@ -118,7 +121,8 @@ def judge(record: RunRecord, checks: Checks) -> Result:
         verdicts = [_without_wrong_data(verdict, observed.claims.disclaimed) for verdict in verdicts]
     if observed.wait is not None:  # An anomaly that a longer wait for convergence might have avoided states the wait.
         verdicts = [with_wait_named(verdict, observed.wait.seconds, observed.wait.advice) for verdict in verdicts]
-    assessment = _assess(record, _unproven_stores(checks.history, history_verdicts))
+    stops = _stops_of(record)
+    assessment = _assess(record, stops, _unproven_stores(checks.history, history_verdicts))
     if assessment is not None and (observed.claims is not None or assessment.doubts):
         verdicts.append(assessment.verdict)
     if observed.host_warning and merge(verdicts) is Validity.UNKNOWN:
@@ -126,7 +130,9 @@ def judge(record: RunRecord, checks: Checks) -> Result:
     # If the engine refused a syscall, it may have caused the violations, so `review` turns INVALID into UNKNOWN.
     result = _result_of(observed.environment.departures.review(verdicts), assessment, record)
     result = result.with_warnings(problem_of(anomaly, evidence.history) for anomaly in warnings)
+    result = with_causes(result, stops, [verdict.checker for verdict in history_verdicts])
     accounts: list[Count | Omission] = [*result.not_tested, *skipped, *established_by(evidence)]
+    accounts += account_of_rounds(observed.rounds)
     for checker, verdict in zip(cluster_checkers, cluster_verdicts, strict=True):
         accounts += account_of(checker, evidence, verdict)
     return replace(
@@ -134,6 +140,16 @@ def judge(record: RunRecord, checks: Checks) -> Result:
         not_tested=[entry for entry in accounts if isinstance(entry, Omission)],
         established=added_up(entry for entry in accounts if isinstance(entry, Count)),
     )
+
+
+def with_wait_named(verdict: Verdict, timeout: float, advice: str) -> Verdict:
+    """Add the length of the wait for convergence, and the `advice` on raising it, to the anomalies that rest on it."""
+    remark = f" (the wait was {timeout:g} s: {advice})"
+    anomalies = [
+        replace(anomaly, message=anomaly.message + remark) if anomaly.name in AFTER_A_WAIT else anomaly
+        for anomaly in verdict.anomalies
+    ]
+    return replace(verdict, anomalies=tuple(anomalies))
 
 
 def _without_wrong_data(verdict: Verdict, reason: str) -> Verdict:
@@ -231,17 +247,24 @@ def _unproven_stores(checkers: Sequence[Checker], verdicts: Sequence[Verdict]) -
     return stores
 
 
-def _assess(record: RunRecord, unproven_stores: Mapping[str, str]) -> Assessment | None:
+def _stops_of(record: RunRecord) -> list[Stop]:
+    """Return the stops that the run has recorded, and those that only its records show."""
+    evidence, observed = record.evidence, record.observed
+    failed_faults = [*find_contradictions(evidence), *find_failed_undos(evidence)]
+    stops = [*observed.all_stops, *(Stop(StopKind.FAULT_FAILED, text) for text in failed_faults)]
+    return stops or unreported_stops(observed.rounds)
+
+
+def _assess(record: RunRecord, stops: Sequence[Stop], unproven_stores: Mapping[str, str]) -> Assessment | None:
     """Return whether the run tested enough to be VALID, or None if it claims nothing and nothing is amiss.
 
     Args:
         unproven_stores: The key prefix of each workload that has yet to show that it stored anything, by its name.
     """
     evidence, claims = record.evidence, record.observed.claims
-    unfinished = [*record.observed.unfinished, *find_contradictions(evidence), *find_failed_undos(evidence)]
-    if claims is None and not (unproven_stores or unfinished or unparsable_reads(evidence.history)):
+    if claims is None and not (unproven_stores or stops or unparsable_reads(evidence.history)):
         return None
-    return assess(replace(claims or Claims(), stores=unproven_stores), evidence, unfinished)
+    return assess(replace(claims or Claims(), stores=unproven_stores), evidence, stops)
 
 
 def node_checkers(traits: StatusTraits, statuses: Sequence[StatusSample]) -> list[ClusterChecker]:

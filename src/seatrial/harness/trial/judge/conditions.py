@@ -27,12 +27,15 @@ from seatrial.harness.trial.judge.fault_effects import (
     unmet_parts,
 )
 from seatrial.harness.trial.judge.idleness import Idleness
-from seatrial.harness.trial.live.recovery import LONGER_WAIT, Recovery
+from seatrial.harness.trial.judge.recovery import LONGER_WAIT, Recovery
+from seatrial.harness.trial.judge.stops import Stop
 from seatrial.harness.workloads.unreadable import unparsable_reads
 from seatrial.history import FaultEvent, Json, Op, OpType, Standstill, StatusSample
 from seatrial.text.wording import plural
 
 ASSUMPTIONS: Final = "assumptions"
+AUDIT: Final = "recovery-audit"
+NOTHING_ACKNOWLEDGED: Final = "nothing-acknowledged"
 # With this many kinds of faults, as with `--faults all`, the user has not chosen them for this system.
 MANY_KINDS: Final = 12
 READ_ONLY_NODES: Final = "read_only_nodes"  # a key of the audit's statistics
@@ -248,26 +251,34 @@ class Assessment:
         return Verdict(checker=ASSUMPTIONS, validity=validity, reason="; ".join(reasons), stats=self.stats)
 
 
-def assess(claims: Claims, evidence: Evidence, unfinished: Sequence[str] = ()) -> Assessment:
-    """Apply the `RULES` to a run. `unfinished` holds the reasons why it is incomplete, if it is."""
+def assess(claims: Claims, evidence: Evidence, stops: Sequence[Stop] = ()) -> Assessment:
+    """Apply the `RULES` to a run. `stops` holds the reasons why it is incomplete, if it is."""
     acknowledged = sum(op.type is OpType.OK for op in evidence.history)
     broken = {rule: _doubts_of(rule, claims, evidence) for rule in RULES}
-    doubts = [Doubt(DoubtKind.INCOMPLETE, reason) for reason in unfinished]
+    doubts = [doubt_of_stop(stop) for stop in stops]
     if broken[harness_kept_up]:  # Timeouts and missing responses then say nothing about the system.
         doubts = broken[harness_kept_up]
     elif not acknowledged:
-        doubts.append(Doubt(DoubtKind.CONDITION, "no operation was acknowledged"))
+        doubts.append(Doubt(DoubtKind.CONDITION, "no operation was acknowledged", NOTHING_ACKNOWLEDGED))
     else:
         # An incomplete run lacks final reads and recovery, and the reason for that is already given.
-        consequences = (system_recovered, checkers_could_fail) if unfinished else ()
+        consequences = (system_recovered, checkers_could_fail) if stops else ()
         doubts += [doubt for rule in RULES if rule not in consequences for doubt in broken[rule]]
-    stats = {"acknowledged": acknowledged, "unfinished": len(unfinished)}
+    stats = {"acknowledged": acknowledged, "unfinished": len(stops)}
     return Assessment(doubts, list(_omissions(claims, evidence)), stats)
 
 
+def doubt_of_stop(stop: Stop) -> Doubt:
+    return Doubt(DoubtKind.INCOMPLETE, stop.text, stop.kind.value)
+
+
+def name_of(rule: Rule) -> str:
+    """Return the subject of a rule's doubts."""
+    return rule.__name__.replace("_", "-")
+
+
 def _doubts_of(rule: Rule, claims: Claims, evidence: Evidence) -> list[Doubt]:
-    subject = rule.__name__.replace("_", "-")
-    return [Doubt(RULES[rule], text, subject) for text in rule(claims, evidence)]
+    return [Doubt(RULES[rule], text, name_of(rule)) for text in rule(claims, evidence)]
 
 
 def _omissions(claims: Claims, evidence: Evidence) -> Iterator[Omission]:

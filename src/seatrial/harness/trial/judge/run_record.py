@@ -21,7 +21,10 @@ from seatrial.harness.environments.exact.departures import Departures
 from seatrial.harness.output.rundir import RunDirectory, write_whole, writing
 from seatrial.harness.trial.judge.conditions import Claims
 from seatrial.harness.trial.judge.expectations import Expectations
+from seatrial.harness.trial.judge.rounds import Round
+from seatrial.harness.trial.judge.stops import Stop, unspecified
 from seatrial.history import MalformedRecord
+from seatrial.text.surrogates import decode_json, encode_json
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -78,7 +81,9 @@ class Observations:
         faults_ns: The time at which the phase with faults ended.
         claims: What a VALID would claim, with the results of the probes and the audit. If there are claims, the
             conditions for VALID always have a verdict. Otherwise they have one only if they are not met.
-        unfinished: The reasons why the run is incomplete, if it is.
+        stops: The reasons why the run is incomplete, if it is.
+        unfinished: Their texts, which is all that releases before 0.7.0 read and write.
+        rounds: The live checks that were planned, with their outcomes.
         dead_threads: The threads that the logs show to have died while their process lived on.
         host_warning: A state of the host that may explain an UNKNOWN verdict.
     """
@@ -90,11 +95,18 @@ class Observations:
     faults_ns: int = 0
     statuses: StatusTraits = field(default_factory=StatusTraits)
     claims: Claims | None = None
+    stops: Sequence[Stop] = ()
     unfinished: Sequence[str] = ()
+    rounds: Sequence[Round] = ()
     wait: Wait | None = None
     environment: EnvironmentRecord = field(default_factory=EnvironmentRecord)
     dead_threads: Sequence[Problem] = ()
     host_warning: str = ""
+
+    @property
+    def all_stops(self) -> Sequence[Stop]:
+        """The stops, whichever release has recorded them."""
+        return self.stops or unspecified(self.unfinished)
 
     def store(self, run: RunDirectory) -> None:
         """Write observations.json. Raises CannotRecord."""
@@ -125,3 +137,32 @@ class RunRecord:
     def crashes(self) -> list[NodeExited]:
         """The exits that neither a fault nor a test explains."""
         return [exited for exited in self.exits or () if not self.expected.explains(exited)]
+
+
+class _StoredCrash(msgspec.Struct):
+    who: str
+    exit_status: int
+    how: str
+    log_tail: str
+    cause: str | None = None
+    stopping: bool = False
+
+
+def store_crashes(run: RunDirectory, crashes: Sequence[NodeExited]) -> None:
+    stored = [_StoredCrash(one.who, one.exit_status, one.how, one.log_tail, one.cause, one.stopping) for one in crashes]
+    with writing(run.crashes):
+        write_whole(run.crashes, encode_json(stored).decode() + "\n")
+
+
+def load_crashes(run: RunDirectory) -> list[NodeExited]:
+    """Return the crashes that a run has stored. Raises MalformedRecord if the file is damaged."""
+    if not run.crashes.exists():
+        return []
+    try:
+        stored = decode_json(run.crashes.read_bytes(), list[_StoredCrash])
+    except msgspec.MsgspecError as error:
+        raise MalformedRecord(f"{run.crashes}: {error}") from error
+    crashes = [NodeExited(one.who, one.exit_status, one.log_tail, how=one.how) for one in stored]
+    for crash, one in zip(crashes, stored, strict=True):
+        crash.cause, crash.stopping = one.cause, one.stopping
+    return crashes

@@ -27,9 +27,9 @@ from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.judge.checking import Checks, judge
 from seatrial.harness.trial.judge.conditions import ASSUMPTIONS, Claims
 from seatrial.harness.trial.judge.result import Result, signature_of
-from seatrial.harness.trial.judge.run_record import Observations, RunRecord
+from seatrial.harness.trial.judge.run_record import Observations, RunRecord, load_crashes
+from seatrial.harness.trial.judge.stops import Stop, StopKind
 from seatrial.harness.trial.judge.verdict import claims_of, described, document
-from seatrial.harness.trial.live.crash_watch import load_crashes
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.workloads import registry as workloads
 from seatrial.history import FaultEvent, History, Json, Op, Standstill, StatusSample
@@ -71,7 +71,7 @@ def check_run(run: RunDirectory, *, allow_code: bool = False, consistency: str |
         if observed is None:
             result = Result.of(_judge_without_observations(run, trial, evidence, checks, problems), evidence.history)
         else:
-            observed = replace(observed, unfinished=[*observed.unfinished, *problems])
+            observed = replace(observed, stops=[*observed.all_stops, *problems])
             result = judge(RunRecord(evidence, load_crashes(run), observed), checks)
     if result.validity is Validity.VALID and recorded.validity == "INVALID" and consistency is None:
         reason = "the run itself was INVALID: the history or the checkers have changed since then"
@@ -89,7 +89,7 @@ def check_run(run: RunDirectory, *, allow_code: bool = False, consistency: str |
 
 
 def _judge_without_observations(
-    run: RunDirectory, trial: Trial, evidence: Evidence, checks: Checks, problems: Sequence[str]
+    run: RunDirectory, trial: Trial, evidence: Evidence, checks: Checks, problems: Sequence[Stop]
 ) -> list[Verdict]:
     """Judge a run that was cut short or is older than release 0.5.0.
 
@@ -99,7 +99,7 @@ def _judge_without_observations(
     exits = None  # A stored verdict already has the result for the exits, which is copied below.
     if not run.verdict.exists():
         exits = load_crashes(run) or None
-    observed = Observations(claims=_claims(trial, is_complete=not problems), unfinished=problems)
+    observed = Observations(claims=_claims(trial, is_complete=not problems), stops=problems)
     # Because there are claims, the last verdict is the one on the assumptions: whether the run tested enough.
     *verdicts, new_assumptions = judge(RunRecord(evidence, exits, observed), checks).verdicts
     verdicts += _stored_cluster_verdicts(run, except_checkers={verdict.checker for verdict in verdicts})
@@ -151,7 +151,7 @@ def _code(allowed: bool) -> AbstractContextManager[None]:
 
 def _read_evidence(
     run: RunDirectory, trial: Trial, recorded: RunSummary, observed: Observations | None
-) -> tuple[Evidence, list[str]]:
+) -> tuple[Evidence, list[Stop]]:
     """Read a stored run's records. Return them with a list of the reasons why they are incomplete, if any."""
     history = read_records(run.history, Op)
     problems = [] if observed or run.verdict.exists() else ["the run was interrupted or is still in progress"]
@@ -178,7 +178,7 @@ def _read_evidence(
     )
     if observed is not None:
         evidence = replace(evidence, nodes=observed.nodes, duration_ns=observed.faults_ns)
-    return evidence, problems
+    return evidence, [Stop(StopKind.RECORDS_MISSING, text) for text in problems]
 
 
 def _driver(trial: Trial, allow_code: bool) -> Driver | None:

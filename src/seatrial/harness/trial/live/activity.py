@@ -91,14 +91,15 @@ class Activity:
         """Return the keys below this prefix of the latest writes that were not acknowledged."""
         return sorted({key for key in self._refused_keys if key.startswith(prefix)} - {prefix})
 
-    def take_keys(self) -> list[str]:
-        """Return the keys that were written last, now and before each fault since the previous call."""
-        keys = list(dict.fromkeys([*self._keys_at_risk, *self._last_keys]))
-        self._keys_at_risk.clear()
-        return keys
+    def last_keys(self) -> list[str]:
+        """Return the keys that were written last, now and before each fault."""
+        return list(dict.fromkeys([*self._keys_at_risk, *self._last_keys]))
 
-    def take_doubtful_keys(self) -> list[str]:
-        """Return the keys of the writes that faults have interrupted, with unknown outcomes, since the last call."""
-        keys = list(dict.fromkeys(self._doubtful_keys))
+    def doubtful_keys(self, prefix: str = "") -> list[str]:
+        """Return the keys below this prefix of the writes that faults have interrupted, with unknown outcomes."""
+        return [key for key in dict.fromkeys(self._doubtful_keys) if key.startswith(prefix)]
+
+    def forget_checked_keys(self) -> None:
+        """Forget the keys that the faults so far have put at risk."""
+        self._keys_at_risk.clear()
         self._doubtful_keys.clear()
-        return keys

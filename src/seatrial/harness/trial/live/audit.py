@@ -18,14 +18,13 @@ from seatrial.checkers.base import Anomaly, Verdict
 from seatrial.checkers.findings import Findings
 from seatrial.env import Rng
 from seatrial.harness.faults.base import node_names
-from seatrial.harness.trial.judge.conditions import READ_ONLY_NODES
+from seatrial.harness.trial.judge.conditions import AUDIT, READ_ONLY_NODES
 from seatrial.harness.trial.live.retries import RetryCheck
 from seatrial.harness.workloads.base import Client, Completion, Endpoint, Request, Workload
 from seatrial.harness.workloads.kv_register import KvWorkload
 from seatrial.history import Json, OpType
 from seatrial.lifetimes.cancellation import cancel_and_wait
 
-AUDIT: Final = "recovery-audit"
 KEYS_MIN: Final = 24
 KEYS_MAX: Final = 512
 KEYS_PER_SHARD: Final = 8  # The owner of a key is unknown. A sample this large misses a shard with a chance of 0.03 %.
@@ -41,6 +40,11 @@ Outcomes = dict[Request, Completion]
 def auditable(workloads: Iterable[Workload]) -> list[KvWorkload]:
     """Return the workloads whose recovery can be audited."""
     return [workload for workload in workloads if isinstance(workload, KvWorkload)]
+
+
+def linearizable(workloads: Iterable[Workload]) -> list[KvWorkload]:
+    """Return the workloads on registers whose reads may never be stale."""
+    return [workload for workload in auditable(workloads) if not workload.needs_quiet]
 
 
 async def audit_recovery(

@@ -14,9 +14,10 @@ from seatrial.fault_traits import Trait
 from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.cues import Cue, CueKind
 from seatrial.harness.faults.plan import FaultPlan, Load, PlannedFault
-from seatrial.harness.trial.live.audit import auditable
+from seatrial.harness.trial.judge.recovery import LONGER_WAIT
+from seatrial.harness.trial.judge.stops import StopKind
+from seatrial.harness.trial.live.audit import linearizable
 from seatrial.harness.trial.live.collected import Collected
-from seatrial.harness.trial.live.recovery import LONGER_WAIT
 from seatrial.harness.workloads.base import Endpoint, Workload
 from seatrial.harness.workloads.volleys import Volleys
 from seatrial.history import FaultEvent
@@ -64,7 +65,7 @@ class Contention:
             # An episode with volleys may end with a crash, which has the same `load` but gets no volleys of its own.
             if fault.load in (Load.VOLLEYS, Load.OVERWRITING_VOLLEYS) and not fault.has(Trait.OUTAGE):
                 self._volley_faults[fault_id] = fault
-        linearizable_workloads = [workload for workload in auditable(workloads) if not workload.needs_quiet]
+        linearizable_workloads = linearizable(workloads)
         while True:
             event = await self._injections.get()
             planned = self._volley_faults[event.id]
@@ -79,7 +80,9 @@ class Contention:
                 else:
                     self._collected.shape.burst_for(planned.duration_us / 1e6)
             except Exception as error:  # If this task died, `wait_for_volleys` would block forever in a later episode.
-                self._collected.give_up(f"the simultaneous requests failed: {plugins.where(error)}")
+                self._collected.give_up(
+                    StopKind.HARNESS_FAILED, f"the simultaneous requests failed: {plugins.where(error)}"
+                )
             finally:
                 self._injections.task_done()
 
@@ -105,7 +108,7 @@ class Contention:
         events, since = self._collected.recorder.events, now()
         try:
             while not (await asyncio.wait([sending], timeout=USUAL_WAIT_S))[0]:
-                if self._is_disturbed or self._collected.enough.is_set():
+                if self._is_disturbed or self._collected.stop_faults.is_set():
                     return False
                 await volleys.disconnect_idle()
                 if self._collected.recorder.events > events:

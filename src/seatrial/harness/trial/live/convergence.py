@@ -4,11 +4,10 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from itertools import chain
 from typing import Final
 
-from seatrial.checkers.base import Verdict
 from seatrial.harness.cluster.consensus import Consensus
 from seatrial.harness.cluster.status import NodeStatus, StatusByNode
 
@@ -17,7 +16,6 @@ PAUSE_S_MIN: Final = 0.05
 PAUSE_S_MAX: Final = 0.8
 # Digests are taken one after the other. At one applied index, a difference that is seen this often is real.
 DIFFERENCES_MAX: Final = 3
-AFTER_A_WAIT: Final = ("diverged", "replica-stuck")  # the anomalies that a longer wait might have avoided
 
 
 @dataclass(frozen=True, slots=True)
@@ -102,13 +100,3 @@ def newest_states(statuses: StatusByNode) -> dict[str, object]:
         indexes = [replica.last_applied for replica in replicas if replica.last_applied is not None]
         states[group] = max(indexes) if indexes else {replica.digest for replica in replicas}
     return states
-
-
-def with_wait_named(verdict: Verdict, timeout: float, advice: str) -> Verdict:
-    """Add the length of the wait for convergence, and the `advice` on raising it, to the anomalies that rest on it."""
-    remark = f" (the wait was {timeout:g} s: {advice})"
-    anomalies = [
-        replace(anomaly, message=anomaly.message + remark) if anomaly.name in AFTER_A_WAIT else anomaly
-        for anomaly in verdict.anomalies
-    ]
-    return replace(verdict, anomalies=tuple(anomalies))

@@ -8,48 +8,16 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-import msgspec
-
 from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.errors import NodeExited
 from seatrial.harness.cluster.status import majority_of
 from seatrial.harness.environments.exact.event_loop import doze
-from seatrial.harness.output.rundir import RunDirectory, write_whole, writing
-from seatrial.history import MalformedRecord
-from seatrial.text.surrogates import decode_json, encode_json
+from seatrial.harness.output.rundir import RunDirectory
+from seatrial.harness.trial.judge.run_record import store_crashes
 
 POLL_S = 0.05
 EXACT_POLL_S = 0.25
 IDLE_POLL_S = 2.0
-
-
-class _StoredCrash(msgspec.Struct):
-    who: str
-    exit_status: int
-    how: str
-    log_tail: str
-    cause: str | None = None
-    stopping: bool = False
-
-
-def store_crashes(run: RunDirectory, crashes: Sequence[NodeExited]) -> None:
-    stored = [_StoredCrash(one.who, one.exit_status, one.how, one.log_tail, one.cause, one.stopping) for one in crashes]
-    with writing(run.crashes):
-        write_whole(run.crashes, encode_json(stored).decode() + "\n")
-
-
-def load_crashes(run: RunDirectory) -> list[NodeExited]:
-    """Return the crashes that a run has stored. Raises MalformedRecord if the file is damaged."""
-    if not run.crashes.exists():
-        return []
-    try:
-        stored = decode_json(run.crashes.read_bytes(), list[_StoredCrash])
-    except msgspec.MsgspecError as error:
-        raise MalformedRecord(f"{run.crashes}: {error}") from error
-    crashes = [NodeExited(one.who, one.exit_status, one.log_tail, how=one.how) for one in stored]
-    for crash, one in zip(crashes, stored, strict=True):
-        crash.cause, crash.stopping = one.cause, one.stopping
-    return crashes
 
 
 class CrashWatch:

@@ -8,9 +8,8 @@ from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.judge.checking import Checks, judge
 from seatrial.harness.trial.judge.dead_threads import dead_threads
 from seatrial.harness.trial.judge.result import Result
-from seatrial.harness.trial.judge.run_record import RunRecord
+from seatrial.harness.trial.judge.run_record import RunRecord, store_crashes
 from seatrial.harness.trial.judge.sanitizers import with_sanitizers
-from seatrial.harness.trial.live.crash_watch import store_crashes
 
 
 def judge_live(record: RunRecord, checks: Checks, run: RunDirectory | None = None, *, store: bool = False) -> Result:

@@ -22,10 +22,12 @@ from seatrial.harness.faults.generators.obligations import IDLE_S
 from seatrial.harness.faults.nemesis import Observer
 from seatrial.harness.faults.plan import Load, PlannedFault
 from seatrial.harness.faults.targets import Target
-from seatrial.harness.trial.live import final_phase
+from seatrial.harness.trial.judge.stops import StopKind
 from seatrial.harness.trial.live.audit import auditable
+from seatrial.harness.trial.live.checks import LiveChecks, When
 from seatrial.harness.trial.live.contention import Contention
-from seatrial.harness.trial.live.quiet_check import SILENT_S, QuietCheck
+from seatrial.harness.trial.live.context import broken, not_healed
+from seatrial.harness.trial.live.serving import SILENT_S, drained, require_writes
 from seatrial.harness.workloads.kv_register import KvWorkload
 from seatrial.harness.workloads.runner import run_one, run_workload
 from seatrial.history import FaultEvent, Op, OpType
@@ -37,42 +39,42 @@ DISCONNECT_AFTER_S: Final = 1.0  # A longer check may be waiting for a worker th
 
 
 class LiveRun(Observer):
-    """One run of workloads on the cluster that `quiet` examines.
-
-    If `stops_load` is false, episodes are only followed by a wait for recovery.
+    """One run of workloads on the cluster that `checks` examines.
 
     Attributes:
         load: The tasks of the workloads, once they have been started.
     """
 
-    def __init__(self, quiet: QuietCheck, *, stops_load: bool = True) -> None:
-        self.quiet = quiet
-        self.cluster = quiet.cluster
-        self.collected = quiet.collected
-        self.contention = Contention(quiet.cluster, quiet.collected, quiet.timeout, quiet.stop_at_outage)
+    def __init__(self, checks: LiveChecks) -> None:
+        self.checks = checks
+        self.run = run = checks.run
+        self.cluster = run.cluster
+        self.collected = run.collected
+        self.contention = Contention(run.cluster, run.collected, run.timeout, run.stop_at_outage)
         self.load: list[asyncio.Future[None]] = []
-        self._stops_load = stops_load
+        self._stops_load = checks.stops_load
+        self._do_checks_follow = False  # the current episode
         self._stop = asyncio.Event()
         self._now = asyncio.get_running_loop().time
         self._warm_at = self._now()
         self._has_large_values = False
         self._must_serve = False  # during the current episode
         self._faults_to_serve: list[int] = []
-        self.collected.recovery.audited = [workload.name for workload in auditable(quiet.workloads)]
+        self.collected.note_audited_workloads([workload.name for workload in auditable(run.workloads)])
 
     # -- the load and the record
 
     def start_load(self, value_size: int | None = None) -> None:
         """Start the clients of the workloads, which must have been set up."""
-        quiet, collected = self.quiet, self.collected
+        run, collected = self.run, self.collected
         self._has_large_values = value_size is not None
         if not self.cluster.answers_at_once:  # A seed of the simulator must keep its history.
             collected.shape.disconnect_after_s = DISCONNECT_AFTER_S
             collected.shape.is_any_node_running = self._is_any_node_running
-        run = partial(run_workload, record=collected.recorder, stop=self._stop, shape=collected.shape)
-        for workload in quiet.workloads:
-            rng = quiet.rng.child(f"workload {workload.name}")
-            self.load.append(asyncio.ensure_future(run(workload, quiet.endpoints, rng=rng, value_size=value_size)))
+        send = partial(run_workload, record=collected.recorder, stop=self._stop, shape=collected.shape)
+        for workload in run.workloads:
+            rng = run.rng.child(f"workload {workload.name}")
+            self.load.append(asyncio.ensure_future(send(workload, run.endpoints, rng=rng, value_size=value_size)))
 
     def _is_any_node_running(self) -> bool:
         return any(self.cluster.node_state(node).state == "running" for node in self.cluster.nodes)
@@ -94,28 +96,23 @@ class LiveRun(Observer):
     def on_fault(self, event: FaultEvent) -> None:
         """Take the next fault event."""
         collected = self.collected
-        collected.faults.append(event)
-        collected.activity.on_fault(event)
-        self.quiet.poll.on_fault(event)
+        collected.note_fault(event)
+        self.run.poll.on_fault(event)
         self.contention.on_fault(event)
-        self.quiet.operations.on_fault(event)
+        self.checks.operations.on_fault(event)
         if event.type == "heal":
-            collected.recovery.since_ns = event.time_ns
+            if self._do_checks_follow and not collected.is_episode_unchecked:
+                self.checks.plan(When.EPISODE)
             if (event.evidence or {}).get("undo_failed"):  # The later faults would hit a cluster in an unknown state.
-                collected.give_up("a fault was left active")
+                collected.give_up(StopKind.FAULT_FAILED, "a fault was left active")
         if event.type == "inject" and self._must_serve:
             self._faults_to_serve.append(event.id)
             driver = self.cluster.driver
-            limit_s = limit_of(self.quiet.timeout, driver.failover_time)
+            limit_s = limit_of(self.run.timeout, driver.failover_time)
             record = MajorityRecord(
                 faults=tuple(self._faults_to_serve), limit_s=limit_s, declared=driver.majority_serves
             )
-            collected.observe(majority=record)
-        if event.type == "inject":
-            collected.active[event.id] = event.description
-            collected.recovery.first_fault_ns = collected.recovery.first_fault_ns or event.time_ns
-        else:
-            collected.active.pop(event.id, None)
+            collected.note_majority(record)
 
     def on_armed(self, fault: PlannedFault) -> None:
         if fault.load is Load.AT_TRIGGERS:
@@ -133,31 +130,38 @@ class LiveRun(Observer):
     # -- episodes
 
     @asynccontextmanager
-    async def episode(self, first: PlannedFault) -> AsyncIterator[None]:
+    async def episode(self, first: PlannedFault, *, is_checked: bool = True) -> AsyncIterator[None]:
         """Prepare the load for a block that injects an episode with this first fault, and check the cluster after it.
 
         The nemesis of a trial calls the two halves itself, because it may end either of them early.
         """
         try:
             await self.before_episode(first)
+            self._do_checks_follow &= is_checked
             yield
         finally:
+            self._do_checks_follow = False
             self.collected.shape.resume()
-        if self.quiet.is_healed():
+        if not is_checked:
+            return
+        if obstacle := not_healed(self.run):
+            await self.checks.make(When.EPISODE, obstacle=obstacle)
+        else:
             await self.after_episode()
 
     async def before_episode(self, first: PlannedFault) -> None:
         """Return just after a write has been acknowledged, when that write is most likely to be lost."""
-        quiet, shape = self.quiet, self.collected.shape
+        checks, shape = self.checks, self.collected.shape
+        self._do_checks_follow = self._stops_load
         self._must_serve = first.load is Load.SERVED
         if not self.collected.faults:
-            await quiet.find_writers()
+            await checks.writes.find_writers()
             if self._has_large_values:
-                await quiet.require_first_write()
-        if quiet.retries and self._stops_load:
-            await quiet.retries.prepare()
-        with quiet.ended_by_a_bad_client():
-            await quiet.operations.prepare_episode()
+                await checks.writes.require_large_write()
+        if checks.retries and self._stops_load:
+            await checks.retries.prepare()
+        with self.collected.stopping_at_bad_extension():
+            await checks.operations.prepare_episode()
         shape.begin_episode(is_triggered=first.when is not None, is_loaded=first.load is not Load.ANY)
         if shape.is_quiet(self._now()):
             return
@@ -172,10 +176,11 @@ class LiveRun(Observer):
 
     async def _follow(self, load: Load) -> None:
         """Bring the clients into the state in which an episode with this load begins."""
-        quiet, shape = self.quiet, self.collected.shape
+        run, shape = self.run, self.collected.shape
         if load is Load.SINGLE_WRITES:
-            for workload in auditable(quiet.workloads):
-                allowed = SLOW_WRITES if quiet.is_shared else workload.single_writes  # A trial limits its keys.
+            for workload in auditable(run.workloads):
+                # A trial limits its keys.
+                allowed = workload.single_writes if self.checks.script is When.TRIAL else SLOW_WRITES
                 workload.registers.only_single_writes = min(allowed, SLOW_WRITES)
         elif load is Load.IDLE:
             shape.burst_for(IDLE_S)  # This gives the background tasks something to do.
@@ -184,56 +189,71 @@ class LiveRun(Observer):
             await asyncio.sleep(IDLE_S)
         elif load is Load.AT_REST:
             shape.rest_until_fault()
-            await quiet.drained()
-            with quiet.ended_by_a_bad_client():
-                for workload in auditable(quiet.workloads)[:1]:
+            await drained(run)
+            with self.collected.stopping_at_bad_extension():
+                for workload in auditable(run.workloads)[:1]:
                     await self._write_alone(workload)
 
     async def _write_alone(self, workload: KvWorkload) -> None:
         """Make one acknowledged write the last record of every replica."""
-        endpoints = self.quiet.endpoints
+        endpoints = self.run.endpoints
         for node in workload.addressed_nodes(endpoints)[:LAST_WRITE_ATTEMPTS]:
             write = workload.registers.single_write(node)
-            rng = self.quiet.rng.child(f"alone {write.key}")
+            rng = self.run.rng.child(f"alone {write.key}")
             completion = await run_one(workload, endpoints, write, record=self.collected.recorder, rng=rng)
             workload.registers.completed(write, completion)
             if completion.type is OpType.OK:
                 return
 
     async def after_episode(self) -> None:
-        self._must_serve = False
+        self._must_serve = self._do_checks_follow = False
         await self.contention.wait_for_volleys()
         healed_ns = self.collected.recorder.now_ns()
-        self.quiet.retire_keys()
+        self.retire_keys()
         # Clients that are sending continue until the outage is over, because it could not be measured without them.
         if not self.collected.shape.is_quiet(self._now()):
             with self._announced_if_long("waiting for recovery"):
-                await self.quiet.require_writes()
+                await require_writes(self.run)
         if self._stops_load:
             with self._announced_if_long("waiting for the replicas to agree and accept writes"):
                 await self.check()
-        if self.collected.unfinished:
-            self.collected.faults_ns = healed_ns
+        if self.collected.stops:
+            self.collected.note_end_of_faults(healed_ns)
 
     @contextmanager
     def _announced_if_long(self, phase: str) -> Iterator[None]:
-        timer = asyncio.get_running_loop().call_later(ANNOUNCE_AFTER_S, self.quiet.announce, phase)
+        timer = asyncio.get_running_loop().call_later(ANNOUNCE_AFTER_S, self.run.announce, phase)
         try:
             yield
         finally:
             timer.cancel()
-        if self._now() >= timer.when() and not self.collected.unfinished:
-            self.quiet.announce("under faults")
+        if self._now() >= timer.when() and not self.collected.stops:
+            self.run.announce("under faults")
 
     # -- checks
 
+    def retire_keys(self) -> None:
+        """Move on to new keys, so that no later write repairs what a fault has damaged."""
+        for workload in auditable(self.run.workloads):
+            workload.retire_written_keys()
+
     async def check(self) -> None:
-        """Stop the load, compare and read the replicas, and resume the load. End the run if they differ."""
+        """Stop the load, make the checks that follow an episode, and resume the load unless the replicas differ."""
+        collected = self.collected
+        collected.shape.hold()
+        self.retire_keys()
         try:
-            await self.quiet.check()
+            obstacle = broken(self.run)
+            if not obstacle and not await drained(self.run):
+                obstacle = "a request was still in flight"
+            await self.checks.make(When.EPISODE, obstacle=obstacle)
+            if not obstacle:
+                collected.activity.forget_checked_keys()
         finally:
-            self._warm_at = self._now() + self.collected.shape.warm_up_s
+            if not collected.have_replicas_differed:
+                collected.shape.resume()
+            self._warm_at = self._now() + collected.shape.warm_up_s
 
     async def finish(self) -> None:
-        """Make the final reads, audit the recovery and compare the replicas. The load must have been stopped."""
-        await final_phase.finish(self.quiet, stops_load=self._stops_load)
+        """Make the final checks. The load must have been stopped."""
+        await self.checks.make(When.END)

@@ -108,7 +108,7 @@ class OperationsCheck:
             if self._watch is not None and not is_final:
                 await self._watch.discard_old_keys()
         finally:
-            self._collected.observe(operations=self._record())
+            self._collected.note_operations(self._record())
 
     def _record(self) -> OperationsRecord:
         waiting = [*self._unanswered.items(), *(self._workload.log.timed_out if self._workload else ())]

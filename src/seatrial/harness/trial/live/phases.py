@@ -26,15 +26,19 @@ from seatrial.harness.faults.plan import parse_kinds, spare_faults
 from seatrial.harness.faults.registry import by_name
 from seatrial.harness.faults.upgrade_plans import UPGRADE
 from seatrial.harness.output.rundir import CannotRecord, RecordWriter, RunDirectory
-from seatrial.harness.trial.live import final_phase
+from seatrial.harness.trial.judge.stops import StopKind
 from seatrial.harness.trial.live.audit import auditable
+from seatrial.harness.trial.live.checks import LiveChecks, When
 from seatrial.harness.trial.live.collected import Collected as Collected
+from seatrial.harness.trial.live.context import RunContext
 from seatrial.harness.trial.live.live_run import LiveRun
 from seatrial.harness.trial.live.loop_watchdog import take_users_method
-from seatrial.harness.trial.live.quiet_check import QuietCheck, convergence_timeout
+from seatrial.harness.trial.live.serving import await_final_recovery
 from seatrial.harness.trial.live.status_poller import StatusPoll
+from seatrial.harness.trial.live.writes import look_for_outage
 from seatrial.harness.trial.settings.episode_load import follow_cue, load_shape_of
 from seatrial.harness.trial.settings.model import Trial
+from seatrial.harness.trial.settings.sizing import convergence_timeout
 from seatrial.harness.workloads.base import Endpoint, Workload
 from seatrial.harness.workloads.recorder import Recorder
 from seatrial.history import FaultEvent, MessageSeen, Op, OpType, Standstill, StatusSample
@@ -145,7 +149,11 @@ async def carry_out(
     async with AsyncExitStack() as stack:
         recorder = Recorder(clock, lambda op: _record_op(live, sinks, op), keep=not sinks.are_only_copy)
         poll = StatusPoll(cluster, sinks.status, recorder.now_ns, keep=not sinks.are_only_copy)
-        collected = Collected(recorder=recorder, statuses=poll.samples, watch=watch, in_files=sinks.are_only_copy)
+        rng = Rng(trial.seed)
+        shape = load_shape_of(trial, plan, prepared.driver.failover_time or 1.0, rng.child("load"))
+        collected = Collected(
+            recorder=recorder, statuses=poll.samples, shape=shape, watch=watch, in_files=sinks.are_only_copy
+        )
         begun(collected)
         background = [asyncio.ensure_future(poll.run())]
         background.append(asyncio.ensure_future(_show_progress(trial, audience, collected, poll)))
@@ -155,9 +163,7 @@ async def carry_out(
         stack.push_async_callback(cancel_and_wait, background)
 
         audience.phase("under faults" if plan.faults else "under load")
-        rng = Rng(trial.seed)
-        collected.shape = load_shape_of(trial, plan, prepared.driver.failover_time or 1.0, rng.child("load"))
-        quiet = QuietCheck(
+        run = RunContext(
             cluster=cluster,
             workloads=workloads,
             endpoints=endpoints,
@@ -166,9 +172,10 @@ async def carry_out(
             rng=rng,
             timeout=convergence_timeout(trial, cluster.driver),
             announce=audience.phase,
-            retrying=next((one for one in auditable(workloads) if one.retries_across_failovers(endpoints)), None),
         )
-        live = LiveRun(quiet, stops_load=trial.load_shape != "steady")
+        retrying = next((one for one in auditable(workloads) if one.retries_across_failovers(endpoints)), None)
+        live = LiveRun(LiveChecks(run, stops_load=trial.load_shape != "steady", retrying=retrying))
+        live.checks.plan(When.END)
         live.start_load(trial.value_size)
         stack.push_async_callback(cancel_and_wait, live.load)
         if probes is not None:
@@ -176,21 +183,28 @@ async def carry_out(
         if violation is not None:
             background.append(asyncio.ensure_future(_end_early(violation, collected)))
         if watch is not None:
-            background.append(asyncio.ensure_future(watch.run(collected.give_up)))
+            background.append(asyncio.ensure_future(watch.run(partial(collected.give_up, StopKind.NODE_LOST))))
         await _until(trial, _nemesis(prepared, live, sinks), live.load, collected)
-        collected.faults_ns = collected.faults_ns or recorder.now_ns()
+        collected.note_end_of_faults(recorder.now_ns())
         if plan.faults:
             audience.phase("waiting for recovery")
-        await _await_recovery(live)
-        await _probe(probes, collected)
-        await live.stop_load()
-        collected.unfinished.extend(_broken(live.load))
-        await _unless_node_lost(live.finish(), collected)
-        if not _is_blocked(collected):
-            await final_phase.look_for_outage(quiet)
-        collected.crashes.extend(cluster.crashes())
-        collected.unfinished.extend([*_broken(background), *_missed_traffic(cluster, collected.faults)])
+        await _recover_and_finish(live, probes)
+        _note_failures(background, collected)
         return collected
+
+
+async def _recover_and_finish(live: LiveRun, probes: Probes | None) -> None:
+    collected = live.collected
+    await _await_recovery(live)
+    await _probe(probes, collected)
+    await live.stop_load()
+    _note_failures(live.load, collected)
+    await _unless_node_lost(live.finish(), collected, "the final reads")
+    if not _is_blocked(collected):
+        await look_for_outage(live.run)
+    collected.note_crashes(live.cluster.crashes())
+    for missed in _missed_traffic(live.cluster, collected.faults):
+        collected.add_stop(StopKind.PLAN_UNFINISHED, missed)
 
 
 def _missed_traffic(cluster: Cluster, faults: Sequence[FaultEvent]) -> Iterator[str]:
@@ -216,12 +230,12 @@ def _missed_upgrades(prepared: Prepared, cluster: Cluster) -> Iterator[str]:
 
 
 async def _nemesis(prepared: Prepared, live: LiveRun, sinks: Sinks) -> None:
-    trial, quiet = prepared.trial, live.quiet
-    cluster = quiet.cluster
-    collected = quiet.collected
+    trial, run = prepared.trial, live.run
+    cluster = run.cluster
+    collected = run.collected
     collected.recorder.on_write = cluster.cues.observe_write
     cluster.survival.majority_assumed_by = prepared.majority_assumed_by()
-    contending = live.contention.run(prepared.plan, quiet.workloads, quiet.endpoints, quiet.rng.child("volleys"))
+    contending = live.contention.run(prepared.plan, run.workloads, run.endpoints, run.rng.child("volleys"))
     volleys = asyncio.ensure_future(contending)
     try:
         with cluster.cues.listening(partial(follow_cue, collected.shape)):
@@ -231,7 +245,7 @@ async def _nemesis(prepared: Prepared, live: LiveRun, sinks: Sinks) -> None:
                 partial(_record_fault, live, sinks),
                 now_ns=collected.recorder.now_ns,
                 rng=Rng(trial.seed).child("faults"),
-                stop=collected.enough,
+                stop=collected.stop_faults,
                 observer=live,
                 patience=trial.duration_s + LATE_S_MAX,
                 overtime_ns=None if trial.plan else int(trial.duration_s * 1e9),  # A handwritten plan runs in full.
@@ -239,8 +253,9 @@ async def _nemesis(prepared: Prepared, live: LiveRun, sinks: Sinks) -> None:
             )
     finally:
         await cancel_and_wait([volleys])
-    if not collected.unfinished:
-        collected.unfinished.extend(_missed_upgrades(prepared, cluster))
+    if not collected.stops:
+        for missed in _missed_upgrades(prepared, cluster):
+            collected.add_stop(StopKind.PLAN_UNFINISHED, missed)
 
 
 def _record_op(live: LiveRun, sinks: Sinks, op: Op) -> None:
@@ -263,19 +278,19 @@ async def _until(
     """Run `nemesis`, which injects the faults, until the trial's time is up and the faults are healed.
 
     On a slow host, the last faults of the plan are skipped. `load` holds the workloads' tasks. If one of them raises an
-    exception, which is a bug in the harness, the event `enough` is set and this phase ends early.
+    exception, which is a bug in the harness, `stop_faults` is set and this phase ends early.
     """
-    enough = collected.enough
+    stop_faults = collected.stop_faults
     faults = asyncio.ensure_future(nemesis)
-    calm = asyncio.ensure_future(enough.wait())
-    clock = asyncio.ensure_future(_time_is_up(trial, faults, enough, collected))
+    calm = asyncio.ensure_future(stop_faults.wait())
+    clock = asyncio.ensure_future(_time_is_up(trial, faults, stop_faults, collected))
     pending: set[asyncio.Future[Any]] = {faults, calm}
     loaded = set(load)
     try:
         while pending:
             done, _ = await asyncio.wait(pending | loaded, return_when=asyncio.FIRST_COMPLETED)
             if loaded & done:
-                enough.set()
+                stop_faults.set()
                 loaded = set()
             if faults in done:
                 await _heal_result(faults, collected)
@@ -284,8 +299,10 @@ async def _until(
         await cancel_and_wait([faults, calm, clock])
 
 
-async def _time_is_up(trial: Trial, faults: asyncio.Future[None], enough: asyncio.Event, collected: Collected) -> None:
-    """Set the event `enough` when the trial's duration has passed.
+async def _time_is_up(
+    trial: Trial, faults: asyncio.Future[None], stop_faults: asyncio.Event, collected: Collected
+) -> None:
+    """Set the event `stop_faults` when the trial's duration has passed.
 
     The trial is extended, up to a limit, in three cases. A requested kind of fault has not taken effect yet. A fault of
     a handwritten plan has not started yet. Or a plan whose faults must run in order is still running.
@@ -310,7 +327,7 @@ async def _time_is_up(trial: Trial, faults: asyncio.Future[None], enough: asynci
         late_s += PROGRESS_INTERVAL_S
     if late_s < 0:
         await asyncio.sleep(-late_s)
-    enough.set()
+    stop_faults.set()
 
 
 def _extension_s(trial: Trial) -> float:
@@ -321,38 +338,31 @@ def _extension_s(trial: Trial) -> float:
 
 async def _end_early(violation: Awaitable[str], collected: Collected) -> None:
     found = await violation
-    if found and not collected.enough.is_set():
+    if found and not collected.stop_faults.is_set():
         seconds = collected.recorder.now_ns() / 1e9
-        collected.unfinished.append(
-            f"ended after {seconds:.1f} s with a violation (use --keep-going to continue): {found}"
+        collected.stop(
+            StopKind.VIOLATION, f"ended after {seconds:.1f} s with a violation (use --keep-going to continue): {found}"
         )
-        collected.violated = True
-        collected.enough.set()
 
 
-def _broken(tasks: Sequence[asyncio.Future[None]]) -> list[str]:
-    """Return an error message for each task that ended with an exception, because that leaves the run incomplete.
-
-    A CannotRecord exception is re-raised instead.
-    """
+def _note_failures(tasks: Sequence[asyncio.Future[None]], collected: Collected) -> None:
+    """Record a stop for each task that ended with an exception. A CannotRecord exception is re-raised instead."""
     errors = [task.exception() for task in tasks if task.done() and not task.cancelled()]
-    for error in errors:
+    for error in filter(None, errors):
         if isinstance(error, CannotRecord):
             raise error
-    return [
-        str(error)
-        if isinstance(error, BadExtension)  # an error in a user's file
-        else "a part of the harness failed:\n" + "".join(traceback.format_exception(error))
-        for error in errors
-        if error
-    ]
+        if isinstance(error, BadExtension):  # an error in a user's file
+            collected.add_stop(StopKind.BAD_EXTENSION, str(error))
+        else:
+            trace = "".join(traceback.format_exception(error))
+            collected.add_stop(StopKind.HARNESS_FAILED, f"a part of the harness failed:\n{trace}")
 
 
 async def _heal_result(faults: asyncio.Future[None], collected: Collected) -> None:
     try:
         await faults
     except (ClusterError, TimeoutError) as error:
-        collected.unfinished.append(f"the faults could not be injected or healed: {error}")
+        collected.add_stop(StopKind.FAULT_FAILED, f"the faults could not be injected or healed: {error}")
 
 
 async def _await_recovery(live: LiveRun) -> None:
@@ -362,23 +372,27 @@ async def _await_recovery(live: LiveRun) -> None:
         return
     if collected.shape.ends_quietly:
         await live.check()
-    if collected.diverged:
+    elif (
+        collected.is_episode_unchecked and not collected.stops
+    ):  # The end of the trial's time has cut the checks short.
+        await _unless_node_lost(live.check(), collected, "the checks after the last episode")
+    if collected.have_replicas_differed:
         return
     collected.shape.end_faults()
     collected.shape.resume()
     await asyncio.sleep(SETTLE_S)
     if collected.recovery.since_ns:
-        await live.quiet.await_final_recovery()
+        await await_final_recovery(live.run)
 
 
 async def _probe(probes: Probes | None, collected: Collected) -> None:
-    if probes is None or collected.unfinished or collected.lost_nodes():
+    if probes is None or collected.stops or collected.lost_nodes():
         return
     try:
         probed = await probes.finish(collected.recovery, collected.recorder)
-        collected.observe(bypasses=probed.bypasses, unserved=probed.unserved)
+        collected.note_probes(probed)
     except ClusterError as error:
-        collected.unfinished.append(f"the nodes could not be probed after the faults: {error}")
+        collected.add_stop(StopKind.FAULT_FAILED, f"the nodes could not be probed after the faults: {error}")
 
 
 def _bit_or_had_no_traffic(event: FaultEvent) -> bool:
@@ -391,25 +405,26 @@ def _is_blocked(collected: Collected) -> bool:
     return blocked_ns > BLOCKED_S_MAX * 1e9 and 2 * blocked_ns > collected.recorder.now_ns()
 
 
-async def _unless_node_lost(finish: Coroutine[Any, Any, None], collected: Collected) -> None:
-    """Await `finish`, the final phase of the trial.
+async def _unless_node_lost(checks: Coroutine[Any, Any, None], collected: Collected, name: str) -> None:
+    """Await a phase of checks, which has this name in messages.
 
     If a node has crashed and stays down, the phase is cancelled after a grace period, because it would keep waiting for
     that node. The same happens if the user's code keeps blocking the harness.
     """
     if collected.watch is None:
-        await finish
+        await checks
         return
-    task = asyncio.ensure_future(finish)
+    task = asyncio.ensure_future(checks)
     try:
         while not (task.done() or collected.lost_nodes() or _is_blocked(collected)):
             await asyncio.wait([task], timeout=PULSE_S)
         await asyncio.wait([task], timeout=WITHOUT_NODE_S)
         if task.done():
             task.result()
+        elif collected.lost_nodes():
+            collected.add_stop(StopKind.NODE_LOST, f"{name} were cut short, because a node was lost")
         else:
-            cause = "a node was lost" if collected.lost_nodes() else "the harness was blocked"
-            collected.unfinished.append(f"the final reads were cut short, because {cause}")
+            collected.add_stop(StopKind.BAD_EXTENSION, f"{name} were cut short, because the harness was blocked")
     finally:
         await cancel_and_wait([task])
     collected.watch.scan()
@@ -442,7 +457,7 @@ async def _note_standstills(collected: Collected, sink: Callable[[Standstill], N
     def note(begin_ns: int, end_ns: int) -> None:
         place = take_users_method()
         if end_ns - begin_ns >= STANDSTILL_NS_MIN:
-            collected.standstills.append(Standstill(time_ns=begin_ns, end_ns=end_ns, place=place))
+            collected.note_standstill(Standstill(time_ns=begin_ns, end_ns=end_ns, place=place))
             sink(collected.standstills[-1])
 
     loop = asyncio.get_running_loop()

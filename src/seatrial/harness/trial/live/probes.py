@@ -19,7 +19,7 @@ from seatrial.harness.environments.local.cluster import ProcessCluster
 from seatrial.harness.environments.local.process_tree import family
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.trial.judge.conditions import Claims
-from seatrial.harness.trial.live.recovery import Recovery
+from seatrial.harness.trial.judge.recovery import Recovery
 from seatrial.harness.workloads.recorder import Recorder
 from seatrial.history import FaultEvent
 

@@ -17,6 +17,7 @@ from seatrial.harness.workloads.kv_register import KvWorkload
 from seatrial.history import OpType
 
 SESSION_S: Final = 30.0  # A system may forget an older session.
+UNREAD: Final = "the prepared write could not be read"
 
 
 class _Prepared(NamedTuple):
@@ -28,7 +29,10 @@ class _Prepared(NamedTuple):
 
 
 class RetryCheck:
-    """The retries of one run. `checked` counts those whose effect was observed."""
+    """The retries of one run. `checked` counts those whose effect was observed.
+
+    `is_due` is whether `prepare` has been called since the last retry.
+    """
 
     def __init__(
         self, workload: KvWorkload, endpoints: Sequence[Endpoint], rng: Rng, now_ns: Callable[[], int]
@@ -36,6 +40,7 @@ class RetryCheck:
         self._now_ns = now_ns
         self.anomalies: list[Anomaly] = []
         self.checked = 0
+        self.is_due = False
         self._workload = workload
         self._endpoints = endpoints
         self._rng = rng
@@ -50,30 +55,39 @@ class RetryCheck:
         began = self._now()
         if await self._succeeds(first) and await self._succeeds(second):
             self._pending = _Prepared(first, second, began)
+        self.is_due = True
 
-    async def retry(self, after: str) -> None:
+    async def retry(self, after: str) -> str:
         """Send the prepared write again, and an earlier one, which a snapshot may cover by now.
 
-        `after` names the last fault.
+        Return why the prepared one showed nothing, or "". `after` names the last fault.
         """
         pending, self._pending = self._pending, None
+        self.is_due = False
         if pending is None:
-            return
-        await self._retry(pending, after)
+            return "no write could be prepared for them"
+        try:
+            obstacle = await self._retry(pending, after)
+        except asyncio.CancelledError:
+            self._pending, self.is_due = pending, True
+            raise
         if self._earlier is None or self._now() - self._earlier.began > SESSION_S:
             self._earlier = pending
         elif not self.anomalies:
             await self._retry(self._earlier, after)
+        return obstacle
 
-    async def _retry(self, prepared: _Prepared, after: str) -> None:
+    async def _retry(self, prepared: _Prepared, after: str) -> str:
         first, second, began = prepared
         read = Request("read", first.key)
         before = await self._succeeds(read)
-        if not before or before.value != second.value or self._now() - began > SESSION_S:
-            return
+        if not before or before.value != second.value:
+            return UNREAD
+        if self._now() - began > SESSION_S:
+            return f"the system may forget a session after {SESSION_S:g} s"
         await self._succeeds(first)
         if not (seen := await self._succeeds(read)):
-            return
+            return UNREAD
         self.checked += 1
         if seen.value == first.value:
             message = (
@@ -83,6 +97,7 @@ class RetryCheck:
             self.anomalies.append(
                 Anomaly(name="retry-applied-twice", message=message, key=first.key, time_ns=self._now_ns())
             )
+        return ""
 
     async def _succeeds(self, request: Request) -> Completion | None:
         """Try each node until one acknowledges the request. Equal requests have the same session and sequence."""

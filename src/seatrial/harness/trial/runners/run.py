@@ -35,7 +35,9 @@ from seatrial.harness.output.report.console import Console
 from seatrial.harness.output.rundir import RecordWriter, RunDirectory, client_log_of, writing
 from seatrial.harness.trial.judge.checking import Checks
 from seatrial.harness.trial.judge.fault_effects import objection_to, parts_of
+from seatrial.harness.trial.judge.recovery import LONGER_WAIT
 from seatrial.harness.trial.judge.run_record import EnvironmentRecord, Observations, RunRecord, StatusTraits, Wait
+from seatrial.harness.trial.judge.stops import StopKind
 from seatrial.harness.trial.judge.verdict import (
     amended,
     claims_of,
@@ -53,11 +55,9 @@ from seatrial.harness.trial.live.log_sizes import sampling_logs
 from seatrial.harness.trial.live.online_check import checked_online
 from seatrial.harness.trial.live.phases import Collected, CouldNotRun, carry_out, files_of, prepare
 from seatrial.harness.trial.live.probes import Probes
-from seatrial.harness.trial.live.quiet_check import convergence_timeout
-from seatrial.harness.trial.live.recovery import LONGER_WAIT
 from seatrial.harness.trial.runners.slow_start import STARTING, announcing_start
 from seatrial.harness.trial.settings.prepared import Prepared, options_of
-from seatrial.harness.trial.settings.sizing import omitted_obligations, with_generated
+from seatrial.harness.trial.settings.sizing import convergence_timeout, omitted_obligations, with_generated
 from seatrial.harness.workloads.base import Endpoint, Workload
 from seatrial.history import Assertion, FaultEvent, History, Json, Op, StatusSample
 from seatrial.lifetimes import cancellation
@@ -186,7 +186,7 @@ def conclude(
     """
     trial, driver = prepared.trial, cluster.driver
     evidence = _evidence(run, collected, cluster)
-    ended_early = bool(collected.unfinished) and collected.faults_ns < trial.duration_s * 1e9
+    ended_early = bool(collected.stops) and collected.faults_ns < trial.duration_s * 1e9
     claims = claims_of(trial, ended_early=ended_early, observed=collected.observed)
     observed = Observations(
         edition=edition_of(driver),
@@ -200,7 +200,9 @@ def conclude(
             plan=parts_of(prepared.plan) if trial.plan and not ended_early else (),
             disclaimed=_disclaimed(prepared, collected.faults),
         ),
-        unfinished=collected.unfinished,
+        stops=collected.stops,
+        unfinished=[stop.text for stop in collected.stops],
+        rounds=collected.rounds,
         wait=Wait(convergence_timeout(trial, driver), LONGER_WAIT),
         environment=environment or EnvironmentRecord(),
         host_warning=nearly_full(run) or "",
@@ -231,8 +233,9 @@ def _evidence(run: RunDirectory, collected: Collected, cluster: Tested) -> Evide
     if collected.in_files:
         history, statuses = FileHistory(RecordFile(run.history, Op)), RecordFile(run.status, StatusSample)
         if (stored := len(history)) != collected.recorder.events:
-            collected.unfinished.append(
-                f"{run.history} has {stored:,} of {collected.recorder.events:,} recorded events"
+            collected.add_stop(
+                StopKind.RECORDS_MISSING,
+                f"{run.history} has {stored:,} of {collected.recorder.events:,} recorded events",
             )
     return Evidence(
         history=history,

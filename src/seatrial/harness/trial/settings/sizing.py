@@ -21,7 +21,6 @@ from seatrial.harness.faults.planner import generate_episodes
 from seatrial.harness.faults.released.sequential import generate
 from seatrial.harness.faults.released.unstored_episodes import plan_of_release_0_2
 from seatrial.harness.faults.upgrade_plans import UPGRADE, with_upgrades
-from seatrial.harness.trial.live.quiet_check import convergence_timeout
 from seatrial.harness.trial.settings.model import Generated, Trial
 from seatrial.harness.trial.settings.table import option_text
 from seatrial.harness.workloads.base import Workload
@@ -37,6 +36,8 @@ RANDOM_FAILOVERS = 15  # The time for random episodes, in failover times. It is 
 RANDOM_S = (15.0, 100.0)
 STEP_S = 10.0
 LARGE_VALUE_BYTES = 4 << 10
+CONVERGENCE_S = 30.0
+CONVERGENCE_FAILOVERS = 3
 
 
 def plan_for(trial: Trial, driver: Driver) -> FaultPlan:
@@ -120,6 +121,12 @@ def declared_workloads(trial: Trial, driver: Driver) -> list[str]:
     with_own_client = driver.search_workloads if is_named else driver.clients
     replaced = {name for name in with_own_client if takes(name, "--client")}
     return [name for name in driver.search_workloads if name not in replaced]
+
+
+def convergence_timeout(trial: Trial, driver: Driver) -> float:
+    """Return the seconds that a healed cluster gets to serve requests again, and to converge."""
+    failovers_s = CONVERGENCE_FAILOVERS * (driver.failover_time or 0)
+    return trial.convergence_timeout_s or max(CONVERGENCE_S, failovers_s, driver.start_timeout or 0)
 
 
 def takes_value_size(trial: Trial) -> bool:

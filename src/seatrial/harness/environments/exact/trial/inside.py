@@ -26,7 +26,9 @@ from seatrial.harness.environments.exact.links import unix_bypasses
 from seatrial.harness.output.report.console import Console, Progress
 from seatrial.harness.output.rundir import RunDirectory, client_log_of
 from seatrial.harness.trial.judge.conditions import Claims
-from seatrial.harness.trial.live.crash_watch import store_crashes
+from seatrial.harness.trial.judge.rounds import Round
+from seatrial.harness.trial.judge.run_record import store_crashes
+from seatrial.harness.trial.judge.stops import Stop
 from seatrial.harness.trial.live.phases import CouldNotRun
 from seatrial.harness.trial.runners.run import on_processes
 from seatrial.harness.trial.settings.model import Trial
@@ -56,7 +58,10 @@ class InsideResults(msgspec.Struct, frozen=True, kw_only=True):
     events: int = 0
     origin_ns: int = 0
     faults_ns: int = 0
-    unfinished: list[str] = []
+    stops: list[Stop] = []
+    unfinished: list[str] = []  # the stops of the harness in a bundle from before 0.7.0
+    episode_rounds: list[Round] = []
+    final_round: Round | None = None
     observed: Claims | None = None
     assertions: list[Assertion] = []
 
@@ -95,7 +100,9 @@ def _carry_out(order: Order, run: RunDirectory) -> InsideResults:
         events=collected.recorder.events,
         origin_ns=control(Request.ELAPSED) - collected.recorder.now_ns(),
         faults_ns=collected.faults_ns,
-        unfinished=collected.unfinished,
+        stops=collected.stops,
+        episode_rounds=collected.episode_rounds,
+        final_round=collected.final_round,
         observed=observed,
         assertions=list(cluster.assertions()),
     )

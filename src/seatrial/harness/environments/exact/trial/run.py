@@ -51,9 +51,9 @@ from seatrial.harness.output.report.console import Console
 from seatrial.harness.output.report.html import render
 from seatrial.harness.output.report.summary import RunSummary, Story, load_summary
 from seatrial.harness.output.rundir import RunDirectory, settle_client_log, writing
-from seatrial.harness.trial.judge.run_record import EnvironmentRecord
+from seatrial.harness.trial.judge.run_record import EnvironmentRecord, load_crashes
+from seatrial.harness.trial.judge.stops import unspecified
 from seatrial.harness.trial.judge.verdict import amended, write_with_report
-from seatrial.harness.trial.live.crash_watch import load_crashes
 from seatrial.harness.trial.live.phases import Collected, CouldNotRun
 from seatrial.harness.trial.runners.run import begin, conclude, store_verdict
 from seatrial.harness.trial.settings.model import RECORDING, BadTrial, Trial
@@ -215,7 +215,9 @@ class ExactRun:
             recorder=recorder,
             faults=faults,
             standstills=self.run.load_standstills(),
-            unfinished=outcome.unfinished,
+            stops=outcome.stops or unspecified(outcome.unfinished),
+            episode_rounds=outcome.episode_rounds,
+            final_round=outcome.final_round,
             crashes=load_crashes(self.run),
             observed=outcome.observed,
             in_files=True,

@@ -8,7 +8,7 @@ from tests.harness.trial.judge.records import (
     history,
 )
 
-from seatrial.harness.trial.live.recovery import Recovery
+from seatrial.harness.trial.judge.recovery import Recovery
 from seatrial.history import Op, OpType
 
 

@@ -1,0 +1,40 @@
+"""The reasons why a run is incomplete."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from enum import StrEnum
+
+import msgspec
+
+
+class StopKind(StrEnum):
+    """The kinds of event that keep a run from doing all that was planned."""
+
+    VIOLATION = "violation"  # A check during the run found one.
+    NODE_LOST = "node-lost"  # A node crashed or never became ready.
+    OUTAGE = "outage"  # The healed cluster refused a request, or never answered it.
+    NO_CONSENSUS = "no-consensus"  # After the load, the nodes did not agree on a leader and an index.
+    NOT_CONVERGED = "not-converged"  # Idle replicas did not agree on those, and are then left as they are.
+    DIVERGED = "diverged"  # Idle replicas have different states, and are then left as they are.
+    READS_UNANSWERED = "reads-unanswered"  # Some of the final reads got no response.
+    LARGE_VALUES_REFUSED = "large-values-refused"  # Before any fault, the system refused values of the trial's size.
+    FAULT_FAILED = "fault-failed"  # A fault could not be injected or undone, or did not do what it should.
+    PLAN_UNFINISHED = "plan-unfinished"  # The run was too short for a part of its plan.
+    BAD_EXTENSION = "bad-extension"  # The user's client or driver has an error, or blocks the harness.
+    HARNESS_FAILED = "harness-failed"
+    RECORDS_MISSING = "records-missing"
+    UNSPECIFIED = "unspecified"  # Releases before 0.7.0 stored only the text.
+
+
+class Stop(msgspec.Struct, frozen=True):
+    """One reason why a run is incomplete. `lost_nodes` are the nodes that had crashed and were down at that time."""
+
+    kind: StopKind
+    text: str
+    lost_nodes: tuple[int, ...] = ()
+
+
+def unspecified(texts: Iterable[str]) -> list[Stop]:
+    """Return the stops of a record from a release before 0.7.0."""
+    return [Stop(StopKind.UNSPECIFIED, text) for text in texts]

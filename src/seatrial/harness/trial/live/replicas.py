@@ -1,0 +1,152 @@
+"""The live checks of the replicas: while the clients are idle, they must reach the same index and state.
+
+Invariant: if the replicas do not agree, the clients stay quiet, so that the checkers see the replicas as they are. If
+there is not even a leader, they first show whether writes still succeed.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from functools import partial
+from itertools import chain
+from typing import Final
+
+from seatrial.harness.cluster.errors import DeadlineExceeded
+from seatrial.harness.cluster.status import StatusByNode
+from seatrial.harness.faults.base import node_names
+from seatrial.harness.trial.judge.stops import StopKind
+from seatrial.harness.trial.live.audit import auditable
+from seatrial.harness.trial.live.context import AFTER_FAILURE_S, RunContext
+from seatrial.harness.trial.live.convergence import Difference, converged, have_unequal_indexes, newest_states
+from seatrial.harness.trial.live.serving import require_writes
+
+BUSY_WAIT_S: Final = 3.0  # for replicas that other clients keep writing to
+OVERDUE_NODE_S: Final = 8.0  # The extra time that a node gets after it has already exceeded its start timeout.
+BUSY: Final = "other clients kept writing"
+
+
+class Replicas:
+    """The comparisons of one run. `were_busy` is whether other clients were writing during the last one."""
+
+    def __init__(self, run: RunContext, *, has_other_clients: bool, are_compared: bool) -> None:
+        self.were_busy = False
+        self._run = run
+        self._has_other_clients = has_other_clients
+        self._are_compared = are_compared
+        self._last_statuses: StatusByNode = {}
+
+    def are_compared(self) -> bool:
+        return self._are_compared
+
+    def had_unequal_indexes(self) -> bool:
+        return have_unequal_indexes(self._last_statuses)
+
+    async def require_agreement(self) -> str | None:
+        """Wait for the replicas to converge, and end the run if they do not."""
+        run = self._run
+        began_ns = run.collected.recorder.now_ns()
+        difference = await self._difference()
+        if difference is None:
+            return None
+        if self.were_busy:
+            return BUSY
+        self._note_silent_nodes(began_ns)
+        # In many systems, the final reads add to the log, which can free a stuck replica.
+        run.poll.is_recording = difference.in_state
+        try:
+            if not auditable(run.workloads) and self._has_lost_its_leader():  # Registers are tried at the end.
+                await self._try_the_load()
+        finally:
+            run.collected.stop(
+                StopKind.DIVERGED if difference.in_state else StopKind.NOT_CONVERGED,
+                f"the replicas did not converge while the clients were idle after {run.last_fault()} "
+                f"({difference.text}): the limit is {run.timeout:g} s, so {run.advice}",
+            )
+        return None
+
+    async def await_consensus(self, *, keeps_difference: bool) -> None:
+        """Wait even after a violation, because reading a replica too early would produce false anomalies.
+
+        With `keeps_difference`, a replica that stays behind is judged as it would be after an episode.
+        """
+        run, collected = self._run, self._run.collected
+        run.announce("waiting for consensus")
+        overdue = run.cluster.overdue_nodes()
+        began_ns = collected.recorder.now_ns()
+        try:
+            await run.cluster.wait_for_consensus(OVERDUE_NODE_S if overdue else run.timeout)
+        except DeadlineExceeded as error:
+            self._note_silent_nodes(began_ns)
+            collected.write_off(overdue)
+            kind = StopKind.NO_CONSENSUS
+            if keeps_difference and not overdue and have_unequal_indexes(await self.statuses(digests=False)):
+                kind, run.poll.is_recording = StopKind.NOT_CONVERGED, False
+            collected.stop(kind, str(error))
+
+    async def record_last_statuses(self) -> None:
+        """Record the last statuses. If the replicas do not converge, the checkers will see that these differ."""
+        collected = self._run.collected
+        timeout = AFTER_FAILURE_S if collected.stops_of(StopKind.VIOLATION) else self._run.timeout
+        await self._compare(0 if collected.have_replicas_differed else timeout, requests_follow=False)
+
+    async def record_unless_busy(self) -> str | None:
+        """Record the last statuses of a cluster that other clients may be using."""
+        difference = await self._difference_with_other_clients(requests_follow=False)
+        return BUSY if difference and self.were_busy else None
+
+    async def count_shards(self) -> int:
+        statuses = await self.statuses(digests=False)
+        groups = {status.group for status in chain.from_iterable(statuses.values())}
+        return len(groups) if self._run.cluster.driver.sharded else 1
+
+    async def statuses(self, *, digests: bool = True) -> StatusByNode:
+        """Record and return every node's statuses."""
+        nodes = self._run.cluster.nodes
+        statuses = await asyncio.gather(*(self._run.poll.ask(node, last=digests) for node in nodes))
+        self._last_statuses = dict(zip(nodes, statuses, strict=True))
+        return self._last_statuses
+
+    def _has_lost_its_leader(self) -> bool:
+        statuses = chain.from_iterable(self._last_statuses.values())
+        return self._run.cluster.driver.tells_leader and all(status.role != "leader" for status in statuses)
+
+    async def _try_the_load(self) -> None:
+        """Let the idle clients send until a write succeeds, and record an outage if none does."""
+        shape = self._run.collected.shape
+        shape.resume()
+        shape.ease()
+        try:
+            await require_writes(self._run)
+        finally:
+            shape.hold()
+
+    def _note_silent_nodes(self, since_ns: int) -> None:
+        """Record an outage if a node of the healed cluster has given no status during a whole wait since this time."""
+        run = self._run
+        has_waited = run.collected.recorder.now_ns() - since_ns >= run.timeout * 1e9
+        silent = run.poll.silent_since(since_ns)
+        if silent and has_waited and run.is_healed():
+            run.note_outage(f"{node_names(silent)} gave no status within {run.timeout:g} s after {run.last_fault()}")
+
+    async def _difference(self) -> Difference | None:
+        """Wait for the replicas to converge, and return how they still differ."""
+        if self._has_other_clients:
+            return await self._difference_with_other_clients()
+        # Digests can be expensive, so they are requested only once the indexes agree.
+        difference = await converged(partial(self.statuses, digests=False), self._run.timeout)
+        return await self._compare(0 if difference else self._run.timeout)
+
+    async def _compare(self, timeout: float, *, requests_follow: bool = True) -> Difference | None:
+        """Wait until the replicas have equal indexes and digests, and return how they still differ."""
+        expects_digests = self._run.cluster.driver.gives_digests
+        return await converged(self.statuses, timeout, requests_follow=requests_follow, expects_digests=expects_digests)
+
+    async def _difference_with_other_clients(self, *, requests_follow: bool = True) -> Difference | None:
+        """Like `_difference`, but give up soon if other clients keep writing, because the replicas may never agree."""
+        wait = partial(self._compare, requests_follow=requests_follow)
+        before = newest_states(await self.statuses())
+        difference = await wait(min(BUSY_WAIT_S, self._run.timeout))
+        self.were_busy = newest_states(self._last_statuses) != before
+        if difference is None or self.were_busy:
+            return difference
+        return await wait(self._run.timeout - BUSY_WAIT_S)
