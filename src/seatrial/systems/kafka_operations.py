@@ -28,6 +28,7 @@ LATEST = -1
 ALL_REPLICAS = -1
 ACL_OPERATIONS = (3, 4, 8)  # read, write, describe
 UNKNOWN_TOPIC = 3
+REQUEST_TIMED_OUT = 7
 TOPIC_EXISTS = 36
 SECURITY_DISABLED = 54
 UNKNOWN_USER = 91
@@ -69,6 +70,8 @@ def error_codes(value: Any) -> Iterator[int]:
 def without_errors(response: Any) -> Any:
     """Return the response, or raise its first error."""
     for code in error_codes(response):
+        if code == REQUEST_TIMED_OUT:  # The broker has given up on the request, which may be stuck.
+            raise TimeoutError(for_code(code).__name__)
         raise Rejected(code) if code in REJECTIONS else RuntimeError(for_code(code).__name__)
     return response
 

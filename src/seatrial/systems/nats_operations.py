@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+from contextlib import suppress
 from typing import Any
 
 from seatrial.api import Client, Failed, operation
@@ -70,14 +71,20 @@ class StreamOperations(Client):
             "num_replicas": min(REPLICAS_MAX, len(self.nodes)),
         }
         await self.request(f"$JS.API.STREAM.CREATE.{PREFIX}{key}", config)
-        return await self.publish(key, 1)  # Most operations do nothing on an empty stream.
+        try:
+            return await self.publish(key, 1)  # Most operations do nothing on an empty stream.
+        except Failed:  # The stream exists nevertheless.
+            return None
 
     @operation()
     async def publish(self, key: str, value: int) -> Any:
+        """Publish ever larger messages until one is rejected. The operation has failed only if none was stored."""
         await self.request(f"$JS.API.STREAM.INFO.{PREFIX}{key}")  # Without a stream, nothing rejects a message.
-        bodies = ["x" * SIZE_FACTOR**number for number in range(value)]
-        acknowledgements = [await self.request(f"operations.{key}", body) for body in bodies]
-        return {"last_seq": acknowledgements[-1]["seq"]}
+        acknowledgement = await self.request(f"operations.{key}", "x")
+        with suppress(Failed):
+            for number in range(1, value):
+                acknowledgement = await self.request(f"operations.{key}", "x" * SIZE_FACTOR**number)
+        return {"last_seq": acknowledgement["seq"]}
 
     @operation()
     async def purge(self, key: str, value: int) -> None:

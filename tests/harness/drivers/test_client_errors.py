@@ -14,11 +14,14 @@ from collections.abc import Iterator
 from contextlib import nullcontext
 from pathlib import Path
 
+import httpx
 import pytest
 
 from seatrial.api import Address, Client, Failed, Node, Request, Rng
+from seatrial.harness.workloads.etcd.operations import EtcdOperations
 from seatrial.harness.workloads.user_client import Session
 from seatrial.history import OpType
+from seatrial.inputs.plugins import PlainError
 
 BUILT_IN = "seatrial.systems"
 
@@ -136,6 +139,64 @@ def test_a_closed_nats_connection_is_not_an_answer(nats_server) -> None:
     asyncio.run(scenario())
 
 
+@pytest.mark.slow
+@pytest.mark.external
+def test_a_nats_operation_fails_only_if_it_has_stored_nothing(nats_server) -> None:
+    async def scenario() -> None:
+        client = importlib.import_module(f"{BUILT_IN}.nats_operations").StreamOperations.configured(timeout=30)()
+        client.node = Node(id=1, ports={"client": nats_server[1]})
+        client.nodes = [client.node]
+        await client.open()
+        await client.create_stream("n1", 1)
+        await client.limit_messages("n1", 4)
+        assert await client.publish("n1", 8) == {"last_seq": 4}
+        with pytest.raises(Failed, match="maximum messages"):
+            await client.publish("n1", 8)
+        await client.close()
+
+    asyncio.run(scenario())
+
+
+@pytest.mark.slow
+@pytest.mark.full
+@pytest.mark.external
+def test_the_stream_of_a_workload_is_found_beyond_the_first_page_of_nats(nats_server) -> None:
+    module = importlib.import_module(f"{BUILT_IN}.nats_jetstream")
+
+    async def scenario() -> None:
+        async with await module.connected(Node(id=1, ports={"client": nats_server[1]})) as server:
+            for name in (*(f"{module.PREFIX}{number}" for number in range(1030)), "records"):
+                await server.jetstream(timeout=30).add_stream(name=name, storage=module.StorageType.MEMORY)
+            assert [config.name for config in await module.configs_of(server)] == ["records"]
+
+    asyncio.run(scenario())
+
+
+ETCD_TIMEOUT = '{"code": 14, "message": "etcdserver: request timed out"}'
+
+
+@pytest.mark.parametrize(
+    ("operation", "status", "body", "raised"),
+    [
+        ("renew_lease", 200, '{"result": {"ID": "2", "TTL": "60"}}\n', None),
+        ("renew_lease", 200, '{"result": {"ID": "2"}}\n', Failed),
+        ("renew_lease", 503, f'{{"error": {ETCD_TIMEOUT}}}', TimeoutError),
+        ("back_up", 200, '{"result": {"remaining_bytes": "9"}}\n{"result": {"blob": ""}}\n', None),
+        ("back_up", 200, '{"result": {"remaining_bytes": "9"}}\n', PlainError),
+        ("back_up", 200, '{"result": {}}\n{"error": {"grpc_code": 14, "message": "closing"}}\n', PlainError),
+        ("back_up", 200, "", PlainError),
+        ("put", 503, ETCD_TIMEOUT, TimeoutError),
+        ("put", 503, '{"code": 14, "message": "etcdserver: no leader"}', PlainError),
+    ],
+)
+def test_an_operation_of_etcd_succeeds_only_if_its_whole_response_says_so(operation, status, body, raised) -> None:
+    client = EtcdOperations()
+    client.node = Node(id=1, http="http://127.0.0.1")
+    client.http = httpx.AsyncClient(transport=httpx.MockTransport(lambda _: httpx.Response(status, text=body)))
+    with pytest.raises(raised) if raised else nullcontext():
+        asyncio.run(getattr(client, operation)("n2", 1))
+
+
 @pytest.mark.parametrize(
     ("where", "reconnect", "opened"), [("write", False, 1), ("write", True, 2), ("open", False, 2)]
 )
@@ -159,7 +220,7 @@ def test_a_client_is_replaced_after_a_definite_failure_only_if_it_is_unusable(wh
     assert len(calls) == opened
 
 
-@pytest.mark.parametrize(("code", "raised"), [(0, None), (3, None), (42, Failed), (7, RuntimeError)])
+@pytest.mark.parametrize(("code", "raised"), [(0, None), (3, None), (42, Failed), (7, TimeoutError), (6, RuntimeError)])
 def test_kafka_takes_only_an_unknown_topic_for_a_missing_one(code: int, raised: type[Exception] | None) -> None:
     kafka = pytest.importorskip(f"{BUILT_IN}.kafka_operations", exc_type=ImportError)
     with pytest.raises(raised) if raised else nullcontext(), kafka.tolerating(kafka.UNKNOWN_TOPIC):

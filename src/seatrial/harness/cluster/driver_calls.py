@@ -52,7 +52,10 @@ async def request(method: str, url: str, body: object = None) -> httpx.Response:
 
 async def fetch(method: str, url: str, body: object = None) -> httpx.Response:
     """Like `request`, but also raise NoAnswer unless the status is 2xx."""
-    response = await request(method, url, body)
+    return _successful(await request(method, url, body), url)
+
+
+def _successful(response: httpx.Response, url: str) -> httpx.Response:
     if not response.is_success:
         raise NoAnswer(f"HTTP status {response.status_code} from {url}")
     return response
@@ -60,9 +63,13 @@ async def fetch(method: str, url: str, body: object = None) -> httpx.Response:
 
 async def fetch_json(method: str, url: str, body: object = None) -> Any:
     """Return the JSON response to a request. Raises NoAnswer on any failure."""
-    response = await fetch(method, url, body)
+    return json_of(await request(method, url, body), url)
+
+
+def json_of(response: httpx.Response, url: str) -> Any:
+    """Return the JSON of a response from this URL. Raises NoAnswer if it has none, or its status is not 2xx."""
     try:
-        return response.json()
+        return _successful(response, url).json()
     except ValueError as error:
         raise NoAnswer(f"the response from {url} is not JSON: {response.text!r:.200}") from error
 

@@ -23,12 +23,12 @@ from typing import Any
 import httpx
 
 from seatrial.harness.cluster.driver import Driver, NoAnswer, Service, Status, accepts
-from seatrial.harness.cluster.driver_calls import fetch, fetch_json, request
+from seatrial.harness.cluster.driver_calls import fetch, fetch_json, json_of, request
 from seatrial.harness.cluster.errors import CannotRunHere
 from seatrial.harness.cluster.node import Address, Node
 from seatrial.harness.drivers.packages import installer
 from seatrial.harness.drivers.packages.package_managers import pip_command
-from seatrial.harness.workloads.etcd.operations import EtcdOperations
+from seatrial.harness.workloads.etcd.operations import TIMEOUTS, EtcdOperations
 from seatrial.inputs.suggestions import unknown_name_message
 
 CURRENT = "3.7.5"
@@ -260,7 +260,10 @@ class EtcdDriver(Driver):
         return f"revision {answer['header']['revision']} hash {answer['hash']}"
 
     async def _call(self, node: Node, path: str, **body: object) -> dict[str, Any]:
-        answer = await fetch_json("POST", url := f"{self.http(node)}/v3/{path}", body)
+        response = await request("POST", url := f"{self.http(node)}/v3/{path}", body)
+        if not response.is_success and any(words in response.text for words in TIMEOUTS):
+            raise NoAnswer(f"etcd's own timeout ended the request to {url}") from TimeoutError()
+        answer = json_of(response, url)
         if not isinstance(answer, dict) or (path == "maintenance/status" and "header" not in answer):
             raise NoAnswer(f"{url} responded without the field 'header': {answer!r:.100}")
         return answer

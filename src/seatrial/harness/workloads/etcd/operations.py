@@ -15,6 +15,7 @@ from seatrial.history import Json
 from seatrial.inputs.plugins import PlainError
 
 REJECTED: Final = (3, 5, 6, 9)  # gRPC codes: invalid argument, not found, already exists, failed precondition
+TIMEOUTS: Final = ("request timed out", "context deadline exceeded")  # etcd gives up on a request after about 7 s.
 LASTING_TTL_S: Final = 100_000_000
 
 
@@ -30,6 +31,15 @@ def _lease(key: str) -> int:
     return int(key.removeprefix("n"))
 
 
+def error_of(answer: Json) -> Exception:
+    """Return the exception for an error of the gateway. In a streamed response, the error is nested."""
+    error = answer["error"] if isinstance(answer.get("error"), dict) else answer
+    message = str(error.get("message"))
+    if any(words in message for words in TIMEOUTS):
+        return TimeoutError(message)
+    return Failed(message) if error.get("code", error.get("grpc_code")) in REJECTED else PlainError(message)
+
+
 class EtcdOperations(Client):
     """Each key stands for a range of etcd's keys, a lease, a user and a role."""
 
@@ -39,7 +49,18 @@ class EtcdOperations(Client):
         answer = response.json()
         if response.status_code == 200:
             return {name: value for name, value in answer.items() if name != "header"}
-        raise (Failed if answer.get("code") in REJECTED else PlainError)(str(answer.get("message")))
+        raise error_of(answer)
+
+    async def _stream(self, path: str, **body: Json) -> Json:
+        """Return the last result of a streamed response. Its status is sent first, so an error can follow a 200."""
+        response = await self.http.request("POST", f"{self.node.http}/v3/{path}", content=json.dumps(body).encode())
+        last_line = response.content.rstrip().rpartition(b"\n")[2]
+        if not last_line:
+            raise PlainError(f"the response with HTTP status {response.status_code} is empty")
+        last = json.loads(last_line)
+        if "result" not in last:
+            raise error_of(last)
+        return last["result"]
 
     async def _describe(self, path: str, **body: Json) -> Json:
         try:
@@ -66,7 +87,9 @@ class EtcdOperations(Client):
 
     @operation()
     async def renew_lease(self, key: str, value: int) -> None:
-        await self._post("lease/keepalive", ID=_lease(key))
+        renewed = await self._stream("lease/keepalive", ID=_lease(key))
+        if int(renewed.get("TTL", 0)) <= 0:
+            raise Failed("the lease does not exist")
 
     @operation()
     async def revoke_lease(self, key: str, value: int) -> None:
@@ -102,9 +125,8 @@ class EtcdOperations(Client):
 
     @operation()
     async def back_up(self, key: str, value: int) -> None:
-        response = await self.http.request("POST", f"{self.node.http}/v3/maintenance/snapshot", content=b"{}")
-        if response.status_code != 200:
-            raise PlainError(f"HTTP status {response.status_code}")
+        if remaining := int((await self._stream("maintenance/snapshot")).get("remaining_bytes", 0)):
+            raise PlainError(f"the backup lacks its last {remaining} bytes")
 
     @operation(reads=True)
     async def range(self, key: str) -> Json:
@@ -112,8 +134,11 @@ class EtcdOperations(Client):
 
     @operation(reads=True)
     async def describe_lease(self, key: str) -> Json:
+        """A member forwards the question about one lease to the leader. Only its list of leases is its own."""
         lease = await self._post("lease/timetolive", ID=_lease(key), keys=True)
-        return {"granted": lease.get("grantedTTL"), "keys": sorted(lease.get("keys", ()))}
+        listed = (await self._post("lease/leases")).get("leases", ())
+        is_listed = any(int(one["ID"]) == _lease(key) for one in listed)
+        return {"granted": lease.get("grantedTTL"), "keys": sorted(lease.get("keys", ())), "listed": is_listed}
 
     @operation(reads=True)
     async def describe_role(self, key: str) -> Json:
