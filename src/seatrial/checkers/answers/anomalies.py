@@ -7,9 +7,15 @@ from typing import Final
 
 from seatrial.checkers.answers.comparison import Comparison, Finding
 from seatrial.checkers.answers.fields import describe_differences
-from seatrial.checkers.answers.habits import HTTP_STATUS
+from seatrial.checkers.answers.habits import EXISTENCE, HTTP_STATUS
 from seatrial.checkers.answers.log import PREFIX
-from seatrial.checkers.answers.rules import ANSWER_CHANGED, UNREADABLE, UNREPLICATED_CHANGE, Mismatch
+from seatrial.checkers.answers.rules import (
+    ANSWER_CHANGED,
+    UNREADABLE,
+    UNREPLICATED_CHANGE,
+    Mismatch,
+    refusal_of_new_objects,
+)
 from seatrial.checkers.answers.tally import speakers
 from seatrial.checkers.base import Anomaly
 from seatrial.history import Json
@@ -19,7 +25,10 @@ LISTED_MAX: Final = 3  # for each signature
 
 def anomalies_of(comparison: Comparison, origin_ns: int) -> Iterator[Anomaly]:
     """Yield the first finding for each signature and set of fields. `origin_ns` is the log's start in the history."""
-    for findings in comparison.found.values():
+    implied = {refusal_of_new_objects(one.error) for one in comparison.found if one.anomaly == UNREADABLE}
+    for signature, findings in comparison.found.items():
+        if signature in implied:
+            continue
         by_paths: dict[frozenset[str], Finding] = {}
         for finding in findings.values():
             by_paths.setdefault(frozenset(finding.mismatch.differences), finding)
@@ -30,6 +39,8 @@ def anomalies_of(comparison: Comparison, origin_ns: int) -> Iterator[Anomaly]:
 def summary_of(mismatch: Mismatch) -> str:
     """Return text such as "describe n4: next_id differs (4 and 1)"."""
     read, key = mismatch.question
+    if EXISTENCE in mismatch.differences:
+        return f"{read} {key}: only one of two answers has the object"
     if not mismatch.errors:
         return f"{read} {key}: {describe_differences(mismatch.differences)}"
     error = next(iter(mismatch.errors.values())).error

@@ -147,12 +147,12 @@ def failed_reads(replies: Replies, earlier: Replies | None, habits: Habits) -> I
     if replies.answers:
         # If only some nodes answered before, the leader or the owner of the object may have changed.
         if earlier is not None and not earlier.failures:
-            name, expected = UNREADABLE, earlier.answers[0]
+            signature, expected = _signature(UNREADABLE, replies), earlier.answers[0]
         elif habits.is_served_by_all and not habits.is_declared_ignored(HTTP_STATUS):
-            name, expected = UNREPLICATED_CHANGE, replies.answers[0]
+            signature, expected = refusal_of_new_objects(replies.question.read), replies.answers[0]
         else:
             return
-        yield Mismatch(signature=_signature(name, replies), replies=replies, expected=expected, errors=replies.errors)
+        yield Mismatch(signature=signature, replies=replies, expected=expected, errors=replies.errors)
     elif earlier is not None and not replies.late:
         is_gone = habits.missing is None  # This read fails for every missing object.
         yield Mismatch(
@@ -162,6 +162,11 @@ def failed_reads(replies: Replies, earlier: Replies | None, habits: Habits) -> I
             errors=replies.errors,
             may_be_expiry=True,
         )
+
+
+def refusal_of_new_objects(read: str) -> Signature:
+    """Return the signature of a node that has never answered a read of an object, while others do."""
+    return Signature(UNREPLICATED_CHANGE, f"{read} fails")
 
 
 def _signature(anomaly: str, replies: Replies, *, is_gone: bool = False) -> Signature:

@@ -40,6 +40,7 @@ PAUSE_S_MIN: Final = 0.05
 PAUSE_S_MAX: Final = 2.0
 SURVEY_PATIENCES_MAX: Final = 3  # A node may need all of its time to recover, and only then show a difference.
 ROUND_S_MAX: Final = 60.0  # for one node's answers to all questions
+EXPIRY_S_MIN: Final = 2.0  # A clock that counts whole seconds must move.
 EXPIRY_S_MAX: Final = 120.0
 COPIES_PER_SIGNATURE: Final = 4
 KEPT_KEYS: Final = 6
@@ -137,7 +138,7 @@ class AnswerWatch:
         for change in keyless:
             await self._repeat(change, change.key)
             await self._survey(Purpose.CONTROL, copies, timeout)
-        await asyncio.sleep(min(self._log.now_ns() / 1e9, EXPIRY_S_MAX))
+        await asyncio.sleep(min(max(self._log.now_ns() / 1e9, EXPIRY_S_MIN), EXPIRY_S_MAX))
         await self._survey(Purpose.CONTROL, copies, timeout)
 
     async def _copy(self, key: str) -> str:

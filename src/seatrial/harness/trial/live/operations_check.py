@@ -25,7 +25,7 @@ from seatrial.harness.workloads.base import Endpoint, Request, Workload
 from seatrial.harness.workloads.operation_requests import OperationRequests
 from seatrial.harness.workloads.operations_workload import OperationsWorkload
 from seatrial.harness.workloads.runner import attempt
-from seatrial.history import FaultEvent
+from seatrial.history import FaultEvent, OpType
 
 CHANGES_BEFORE_EPISODE: Final = 24
 NEW_KEYS_MAX: Final = 30
@@ -155,6 +155,7 @@ class OperationsCheck:
         for (operation, _), request in list(workload.log.timed_out.items()):
             await self._repeat(operation, request.node, partial(self._request_ends, workload, request))
             del workload.log.timed_out[operation, request.node]
+        workload.log.timed_out.clear()  # The rest are attempts of those repetitions.
 
     async def _repeat(self, operation: str, node: int | None, ends: Callable[[], Awaitable[bool]]) -> None:
         """Record whether a request ends, unless its operation is already known to hang."""
@@ -187,9 +188,13 @@ class OperationsCheck:
         return True
 
     async def _request_ends(self, workload: OperationsWorkload, request: Request) -> bool:
+        """Send a request to its node. If that refuses it, try the others, because the leader may have changed."""
         client = workload.client(self._endpoints, 0, self._rng, self._timeout)
         try:
-            completion = await client.perform(request)
+            for node in dict.fromkeys((request.node, *workload.requests.nodes)):
+                completion = await client.perform(replace(request, node=node))
+                if completion.timed_out or completion.type is OpType.OK:
+                    break
         finally:
             await client.close()
         return not completion.timed_out
