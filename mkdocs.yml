@@ -77,6 +77,7 @@ nav:
       - concepts/exact-engine.md
       - concepts/fault-reach.md
       - concepts/finds-and-misses.md
+      - concepts/signatures.md
       - concepts/glossary.md
   - Reference:
       - reference/cli.md

@@ -86,6 +86,7 @@ class FaultEvent:
     # On a storm's heal: for each reaction and then each step, the number of faults `injected`, or else the `reason`.
     rules: list[Mapping[str, Json]] | None = None
     out_of_time: bool | None = None  # on skip: true if the run had no time left to try the fault
+    signalled_ns: int | None = None  # on the injection of a graceful stop, which is recorded once the nodes are gone
 
     def __post_init__(self) -> None:
         """Fill in the fields that an event from an earlier release lacks.
@@ -99,6 +100,11 @@ class FaultEvent:
             object.__setattr__(self, "held_node", hold.node)
             object.__setattr__(self, "held_site", hold.site)
             object.__setattr__(self, "held_call", hold.call)
+
+    @property
+    def onset_ns(self) -> int:
+        """The time at which the fault began to act."""
+        return self.time_ns if self.signalled_ns is None else self.signalled_ns
 
     def has(self, trait: Trait) -> bool:
         """Return whether the fault has a trait."""

@@ -260,3 +260,13 @@ def test_input_beyond_a_limit_is_rejected_in_one_line(
 
 def test_an_acknowledged_request_without_an_id_is_not_a_pass(tmp_path):
     assert status(tmp_path, edn("0 generate nil -> ok 7", "1 generate nil -> ok nil"), "unique-ids") == 2
+
+
+@pytest.mark.parametrize(
+    ("change", "status"),
+    [("cas [:a 1 2]", 0), ("cas [:a 3 2]", 1), ("cas [:a 1 2 3]", 2), ("cas [1 2]", 2), ("write 2", 2)],
+)
+def test_a_change_among_keyed_reads_is_understood_or_refused(change, status, tmp_path, capsys):
+    (tmp_path / "h.edn").write_text(edn("0 write [:a 1]", f"1 {change}", "0 read [:a nil] -> ok [:a 2]"))
+    assert run_arguments(["check", str(tmp_path / "h.edn")]) == status
+    assert ("line 3: the reads have keys" in "".join(capsys.readouterr())) == (status == 2)

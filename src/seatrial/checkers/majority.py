@@ -90,7 +90,7 @@ class MajorityServes:
             message=f"no write was acknowledged for {seconds:.0f} s after '{stall.fault.description}', although all "
             f"nodes but node {stall.node} were up and connected",
             node=stall.node,
-            time_ns=stall.fault.time_ns,
+            time_ns=stall.end_ns,
         )
 
 

@@ -84,6 +84,10 @@ class Signature(msgspec.Struct, frozen=True, order=True):
         known_places = {self.place, other.place} - {""}
         return self.harm is not Harm.CRASH or len(known_places) <= 1
 
+    def recurs_as(self, problem: Problem) -> bool:
+        """Return whether a problem resembles this signature, or has it by the rules of release 0.6."""
+        return self.resembles(problem.signature) or self == problem.former
+
     def describe(self) -> str:
         return f"{self.anomaly} in {self.place}" if self.place else self.anomaly
 
@@ -92,6 +96,7 @@ class Problem(msgspec.Struct, frozen=True, kw_only=True):
     """The first occurrence of a signature in a run.
 
     Attributes:
+        former: The signature that release 0.6 gave it, if that differs. It did not follow an error to its root cause.
         location: The source file and line of the signature's place, if they are known.
         time_ns: The time at which the problem was seen, if it has one.
         written_ns: The time at which the write that it misses was acknowledged.
@@ -107,6 +112,12 @@ class Problem(msgspec.Struct, frozen=True, kw_only=True):
     written_ns: int | None = None
     documented: str = ""
     threads: tuple[str, ...] = ()
+    former: Signature | None = None
+
+    @property
+    def signatures(self) -> tuple[Signature, ...]:
+        """The signatures under which any release may have stored it."""
+        return (self.signature, self.former) if self.former else (self.signature,)
 
     @property
     def seen_ns(self) -> int | None:

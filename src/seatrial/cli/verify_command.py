@@ -15,7 +15,7 @@ from typing import Any, Final
 
 import msgspec
 
-from seatrial.checkers.problems import Signature
+from seatrial.checkers.problems import Problem, Signature
 from seatrial.env import RealClock
 from seatrial.exit_status import EXIT_STATUS, INTERRUPTED, error_object, print_error
 from seatrial.harness.drivers import registry as systems
@@ -215,13 +215,17 @@ def _verify(
     before = subject.measured.including(_with_counts(subject.run))
     known = listing.excused_beside(subject.signature, _signatures_of(subject.run))
     draw = similar_trials(subject.trial, listing.requested_faults or subject.kinds)
-    check = partial(verify, subject.trial, counts=lambda signature: signature not in known, draw=draw)
+    check = partial(verify, subject.trial, counts=partial(_is_unexcused, subject, known), draw=draw)
     if before.is_too_vague:
         first_run = check(before, benches.bench(Budget(math.inf, runs_max=1)))
         if first_run.answer is Answer.STILL_FAILS:
             return first_run
         before = _measure_with_bundle(subject, known, before, _for_seconds(MEASURING_SHARE * seconds))
     return check(before, benches.bench(Budget(math.inf), is_in_time), on_progress=on_progress)
+
+
+def _is_unexcused(subject: _Subject, known: Collection[Signature], problem: Problem) -> bool:
+    return subject.signature in problem.signatures or set(known).isdisjoint(problem.signatures)
 
 
 def _with_counts(run: RunDirectory) -> RunSummary:
@@ -255,8 +259,8 @@ def _measure_with_bundle(
     _note("measuring how often the bundled programs fail")
     trial = with_stored_plan(subject.run.trial)
 
-    def counts(signature: Signature) -> bool:
-        return signature.resembles(subject.signature) and signature not in known
+    def counts(problem: Problem) -> bool:
+        return subject.signature.recurs_as(problem) and _is_unexcused(subject, known, problem)
 
     with templates.kept():
         before = measure(trial, counts, replace(bench, has_time=has_time), so_far)

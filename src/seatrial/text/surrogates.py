@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import json
 import re
-from typing import Any, Final, TypeVar
+from typing import Any, Final, TypeVar, overload
 
 import msgspec
 
@@ -38,7 +38,11 @@ def encode_json(value: object) -> bytes:
         return json.dumps(msgspec.to_builtins(value, str_keys=True), separators=(",", ":")).encode()
 
 
-def decode_json(data: bytes | str, kind: type[T]) -> T:
+@overload
+def decode_json(data: bytes | str, kind: type[T]) -> T: ...
+@overload
+def decode_json(data: bytes | str, kind: Any) -> Any: ...
+def decode_json(data: bytes | str, kind: Any) -> Any:
     """Decode JSON like `msgspec.json.decode`, but accept escaped lone surrogates. Raises msgspec.DecodeError."""
     encoded = data.encode(errors="backslashreplace") if isinstance(data, str) else data
     try:

@@ -421,7 +421,8 @@ def test_stopping_early_heals_at_once_and_starts_nothing_more() -> None:
         asyncio.get_running_loop().call_later(0.5, stop.set)
         plan = [planned("isolate", duration_ms=60_000), planned("pause"), planned("pause", at_ms=30_000)]
         async with asyncio.timeout(20):
-            inject, heal = await run(cluster, *plan, stop=stop)
+            heal, inject, *skips = sorted(await run(cluster, *plan, stop=stop), key=lambda event: event.type)
+        assert [skip.out_of_time for skip in skips] == [True] * (len(plan) - 1)
         assert (inject.type, heal.type, heal.fault) == ("inject", "heal", "isolate")
         assert_whole(cluster)
 

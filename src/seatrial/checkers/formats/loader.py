@@ -52,7 +52,8 @@ For Maelstrom, `lin-kv` uses the model `kv`, `txn-list-append` uses `list-append
 `rw-register`.
 
 **Other tools' values.** If no record has a key and each value is `[key, value]`, as in Jepsen's `independent`
-workloads, the keys are taken from the values. If numbers were written and only strings were read, the strings are
+workloads, the keys are taken from the values. A `cas` is then `[key, [old, new]]` or `[key, old, new]`.
+If numbers were written and only strings were read, the strings are
 parsed as numbers. A read of `""`, `"nil"` or `"null"` means no value, unless that string was written.
 A warning mentions these conversions. A `cas` may use
 `{"from": 1, "to": 2}` instead of `[1, 2]`. The `acquire` and `release` of a lock are treated as a `cas` from null to

@@ -10,6 +10,7 @@ import re
 from collections.abc import Iterator, Sequence
 from typing import Final, TypeAlias
 
+from seatrial.checkers.formats.decoding import UnreadableHistory
 from seatrial.checkers.formats.records import StoredOp, key_text
 from seatrial.checkers.formats.transaction_values import TransactionValues, is_transaction
 from seatrial.checkers.txn.ops import READ as READ_PART
@@ -19,6 +20,7 @@ from seatrial.history import Json, OpType
 _TAKEN: Final = [None, "held"]
 _LOCKS: Final = {"acquire": _TAKEN, "lock": _TAKEN, "release": _TAKEN[::-1], "unlock": _TAKEN[::-1]}
 _SWAPPED: Final = (("from", "to"), ("old", "new"), ("expected", "new"))
+_KEYED_FORMS: Final = {"write": "[key, value]", "cas": "[key, [old, new]] or [key, old, new]"}
 _ADDING: Final = ("add", "broadcast", "enqueue")
 NOTHING: Final = ("", "nil", "null", "None")
 _NUMBER: Final = re.compile(r"-?(0|[1-9]\d{0,999})")
@@ -85,8 +87,21 @@ def _take_keys_from_values(ops: Sequence[StoredOp]) -> None:
     asked = [op.value for op in ops if op.f == "read" and op.type is OpType.INVOKE]
     if asked and all(_is_pair(value) and value[1] is None for value in asked):
         for op in ops:
-            if op.key is None and _is_pair(op.value):
-                op.key, op.value = key_text(op.value[0]), op.value[1]
+            if op.key is None:
+                _take_key(op)
+
+
+def _take_key(op: StoredOp) -> None:
+    """Raise UnreadableHistory for a change without a key, because the reads that saw it would look wrong."""
+    is_flat_swap = op.f == "cas" and type(op.value) is list and len(op.value) == 3
+    if is_flat_swap:
+        op.key, op.value = key_text(op.value[0]), op.value[1:]
+    elif _is_pair(op.value):
+        op.key, op.value = key_text(op.value[0]), op.value[1]
+    if op.type is not OpType.INVOKE or op.f not in _KEYED_FORMS:
+        return
+    if op.key is None or (op.f == "cas" and not isinstance(op.value, list | dict)):
+        raise UnreadableHistory(f"{op.place}: the reads have keys, so a {op.f} needs the value {_KEYED_FORMS[op.f]}")
 
 
 def _take_swaps(ops: Sequence[StoredOp]) -> None:

@@ -205,6 +205,8 @@ class Driver:
 
     # True if a running replica may discard entries that it has applied, as in asynchronous replication.
     rolls_back: bool = False
+    # True if a thread may spin while it waits for work. Its loop is then reported only if the node stops serving.
+    busy_polling: bool = False
     # False if each term has at most one leader, as in Raft. True if it may have several, as in Paxos or openraft. With
     # None, and unless `status_is_atomic` is set, two leaders of one term are reported only if they commit concurrently.
     leaders_share_terms: bool | None = None

@@ -20,9 +20,15 @@ from seatrial.harness.cluster.stack_traces import (
     frame_of_message,
     line_of_message,
 )
+from seatrial.harness.cluster.traces.panics import cpp_traces, go_traces, rust_traces
+from seatrial.harness.cluster.traces.python import python_traces
+from seatrial.harness.cluster.traces.thrown import thrown_traces
+from seatrial.harness.cluster.traces.trace import Trace
 
 EARLIER_ERRORS_MAX: Final = 30
 LEVEL_WITHIN_CHARACTERS: Final = 120
+TRACE_LINE_MAX: Final = 1000
+PARSERS: Final = (python_traces, rust_traces, go_traces, cpp_traces, thrown_traces)
 
 
 class Severity(IntEnum):
@@ -63,6 +69,7 @@ class LoggedError(NamedTuple):
     Attributes:
         frame: The program's innermost frame in its stack trace, if it has one.
         first_line: The number of the line that introduces it.
+        line: The number of the line of its message, if that is known.
         is_last: Whether no other error follows it.
     """
 
@@ -70,6 +77,7 @@ class LoggedError(NamedTuple):
     frame: Frame | None = None
     severity: Severity = Severity.ERROR
     first_line: int = 0
+    line: int | None = None
     is_last: bool = True
 
 
@@ -88,10 +96,45 @@ def fatal_error_in(log: str) -> LoggedError:
     return worst._replace(frame=None) if worst.severity is Severity.MINOR else worst
 
 
+def root_cause_in(log: str) -> LoggedError:
+    """Return the error that has ended a process, with the message and the place of its root cause."""
+    error = fatal_error_in(log)
+    trace = _trace_of(error, log)
+    if trace is None:
+        return error
+    return error._replace(message=trace.headline[:LINE_MAX], frame=trace.frame or error.frame)
+
+
+def _trace_of(error: LoggedError, log: str) -> Trace | None:
+    """Return the whole stack trace of a log's fatal error, if it has one."""
+    lines = [line[:TRACE_LINE_MAX] for line in log.rstrip().splitlines()]
+    traces = [trace for parse in PARSERS for trace in parse(lines)]
+    for trace in reversed(traces):
+        if trace.ends_process and trace.lines.stop == len(lines):
+            return trace
+    if error.severity is Severity.MINOR:
+        return None
+    return next((trace for trace in traces if error.line in trace.lines), None)
+
+
+def with_root_cause(log: str, excerpt: str) -> str:
+    """Return an excerpt of a log, extended to the whole stack trace if it has only a part without the root cause."""
+    trace = _trace_of(fatal_error_in(log), log)
+    if trace is None or root_cause_in(excerpt)[:2] == root_cause_in(log)[:2]:
+        return excerpt
+    first = log.count("\n", 0, max(0, log.rfind(excerpt)))
+    if trace.lines.stop <= first:
+        return excerpt
+    end = first + len(excerpt.splitlines())
+    return "\n".join(log.splitlines()[min(first, trace.lines.start) : max(end, trace.lines.stop)])
+
+
 def cause_of_exit(log: str) -> str:
     """Return the last line of a log, or the error that has ended the process."""
     error = fatal_error_in(log)
-    return cause_in(log) if error.is_last else error.message
+    if error.is_last and _trace_of(error, log) is None:
+        return cause_in(log)
+    return root_cause_in(log).message
 
 
 def with_fatal_error(log: str, tail: str) -> str:
@@ -124,12 +167,14 @@ def _error_of(message: str, lines: Sequence[str], end: int) -> LoggedError:
     if index is None:
         return LoggedError(message)
     if (severity := _uncaught(lines[index])) is not None:
-        return LoggedError(message, frame_of_error(lines[:end], index), severity, index)
+        return LoggedError(message, frame_of_error(lines[:end], index), severity, index, index)
     next_record = next((number for number in range(index + 1, end) if _begins_record(lines[number])), end)
     frame = frame_of_error(lines[:next_record], index)
     first_line = _first_line_of_trace(lines, index) if frame else index
     ends_log = next_record == len(lines)
-    return LoggedError(message, frame, _severity_of(lines[first_line:next_record], ends_log=ends_log), first_line)
+    return LoggedError(
+        message, frame, _severity_of(lines[first_line:next_record], ends_log=ends_log), first_line, index
+    )
 
 
 def _first_line_of_trace(lines: Sequence[str], index: int) -> int:

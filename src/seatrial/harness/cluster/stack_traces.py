@@ -27,15 +27,15 @@ PROGRAMMING_ERROR: Final = re.compile(
     r"|^(?:index out of bounds|called `Option::unwrap\(\)` on a `None` value|attempt to \w+ with overflow)"
 )
 
-_PYTHON_FRAME: Final = re.compile(r'\s+File "(?P<file>.*)", line (?P<line>\d+), in (?P<function>.+)')
-_JAVA_FRAME: Final = re.compile(r"\s+at (?:\S*/)?(?P<function>[\w.$<>]+)\((?P<file>[^:()]*):?(?P<line>\d*)\)")
+PYTHON_FRAME: Final = re.compile(r'\s+File "(?P<file>.*)", line (?P<line>\d+), in (?P<function>.+)')
+JAVA_FRAME: Final = re.compile(r"\s+at (?:\S*/)?(?P<function>[\w.$<>]+)\((?P<file>[^:()]*):?(?P<line>\d*)\)")
 _NODE_FRAME: Final = re.compile(r"\s+at (?:async |new )?(?P<function>\S+) \((?P<file>.+):(?P<line>\d+):\d+\)")
 # Go and Rust print a function on one line, and its place on the next.
-_GO_FRAME: Final = re.compile(r"(?P<function>\S+)\([^()\n]*\)\n\s+(?P<file>.+\.(?:go|s)):(?P<line>\d+)")
-_RUST_FRAME: Final = re.compile(
+GO_FRAME: Final = re.compile(r"(?P<function>\S+)\([^()\n]*\)\n\s+(?P<file>.+\.(?:go|s)):(?P<line>\d+)")
+RUST_FRAME: Final = re.compile(
     r"\s+\d+: (?:\s*0x\w+ - )?(?P<function>.+?)(?:::h\w{16})?\n\s+at (?P<file>.+?):(?P<line>\d+)"
 )
-_RUST_PANIC: Final = re.compile(r"panicked at (?:'.*', )?(?P<file>.+?):(?P<line>\d+):\d+")
+RUST_PANIC: Final = re.compile(r"panicked at (?:'.*', )?(?P<file>.+?):(?P<line>\d+):\d+")
 _C_ASSERTION: Final = re.compile(r"(?P<file>\S+):(?P<line>\d+): (?P<function>.+): Assertion [`'].*' failed")
 _RUNTIME_FILE: Final = re.compile(r"/lib/python[\d.]+/(?!\w+-packages/)|^<frozen |^node:|^/rustc/")
 _RUNTIME_FUNCTION: Final = re.compile(
@@ -73,12 +73,16 @@ class Frame(NamedTuple):
 
 
 class CrashSite(NamedTuple):
-    """When a node's process ended with an error, and the innermost frame of its own code if a signal ended it."""
+    """When a node's process ended with an error, and the innermost frame of its own code if a signal ended it.
+
+    `root_frame` replaces `frame` after a call through a bad pointer, and in a static build.
+    """
 
     node: int
     exit_status: int
     frame: Frame | None
     time_ns: int | None = None
+    root_frame: Frame | None = None
 
 
 class Waiters(NamedTuple):
@@ -128,11 +132,14 @@ def line_of_message(lines: Sequence[str], message: str) -> int | None:
 
 
 def frame_of_error(lines: Sequence[str], index: int) -> Frame | None:
-    """Return the program's innermost frame in the stack trace that belongs to the error in `lines[index]`."""
+    """Return the program's innermost frame next to the error in `lines[index]`, without following its causes.
+
+    Release 0.6 stored this place in its signatures, so the result for a log must not change.
+    """
     if assertion := _C_ASSERTION.search(lines[index]):
-        return _frame(assertion)
+        return frame_of(assertion)
     frames = [*_frames_before(lines, index)] or [*_frames_after(lines, index)]
-    if panic := _RUST_PANIC.search(lines[index]):  # Rust prints no frames unless RUST_BACKTRACE is set.
+    if panic := RUST_PANIC.search(lines[index]):  # Rust prints no frames unless RUST_BACKTRACE is set.
         frames.append(Frame("", panic["file"], panic["line"]))
     return next((frame for frame in frames if not frame.is_of_runtime), None)
 
@@ -140,8 +147,8 @@ def frame_of_error(lines: Sequence[str], index: int) -> Frame | None:
 def _frames_before(lines: Sequence[str], index: int) -> Iterator[Frame]:
     """Yield the frames of Python's traceback above an error, the innermost first."""
     for line in takewhile(lambda line: line.startswith(" "), reversed(lines[:index])):
-        if found := _PYTHON_FRAME.match(line):
-            yield _frame(found)
+        if found := PYTHON_FRAME.match(line):
+            yield frame_of(found)
 
 
 def _frames_after(lines: Sequence[str], index: int) -> Iterator[Frame]:
@@ -149,15 +156,15 @@ def _frames_after(lines: Sequence[str], index: int) -> Iterator[Frame]:
     has_begun = False
     for number in range(index + 1, len(lines)):
         two_lines = "\n".join(lines[number : number + 2])
-        matches = (pattern.match(two_lines) for pattern in (_NODE_FRAME, _JAVA_FRAME, _GO_FRAME, _RUST_FRAME))
+        matches = (pattern.match(two_lines) for pattern in (_NODE_FRAME, JAVA_FRAME, GO_FRAME, RUST_FRAME))
         if found := next(filter(None, matches), None):
             has_begun = True
-            yield _frame(found)
+            yield frame_of(found)
         elif (has_begun and not lines[number].startswith((" ", "\t"))) or (
             not has_begun and number - index >= LINES_BEFORE_FRAMES_MAX
         ):
             return
 
 
-def _frame(found: re.Match[str]) -> Frame:
+def frame_of(found: re.Match[str]) -> Frame:
     return Frame(found["function"], found["file"], found["line"])

@@ -163,6 +163,7 @@ class SystemFile(Table, frozen=True):
     serves: Annotated[Literal["all", "leader"] | None, Meta(description='"all" or "leader"')] = None
     sessions_span_nodes: Flag = False
     rolls_back: Flag = False
+    busy_polling: Flag = False
     leaders_share_terms: Annotated[bool | None, Meta(description="true or false")] = None
     majority_serves: Annotated[bool | None, Meta(description="true or false")] = None
     allows_downgrade: Flag = False

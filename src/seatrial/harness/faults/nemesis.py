@@ -469,9 +469,12 @@ class _Nemesis:
                 if planned.when is not None:
                     stack.push_async_callback(_completed, asyncio.ensure_future(_release(turn, begun)))
                     stack.callback(begun.set)
+                signalled_ns = self._now_ns() if Trait.GRACEFUL in fault.traits else None
                 async with injected(fault, self._cluster, targets, rng) as injection:
                     fields = {"description": injection.description, "targets": injection.targets}
-                    self._event("inject", turn, **fields, evidence=dict(turn.evidence) or None)
+                    self._event(
+                        "inject", turn, **fields, evidence=dict(turn.evidence) or None, signalled_ns=signalled_ns
+                    )
                     turn.began_ns = self._now_ns()
                     begun.set()
                     turn.late_ns.set_result(self._now_ns() - planned.at_us * 1000)

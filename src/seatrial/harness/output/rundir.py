@@ -20,6 +20,7 @@ report.html      the report, as one self-contained page
 log.txt          the log of the client libraries, if they logged anything; clients.log if that name was taken
 client-ports     the offset that `seatrial up --directory` adds to the system's port numbers
 nodes/N/         data directory, command.txt, stdout.log and stderr.log of node N, and its assertions/ if it has any
+nodes/N/hang-ups.json  the parts of its logs from the test of closed connections; only if a thread died
 proxy/           the log of the proxy between the nodes (real processes only)
 network/         the log of the network between the nodes (network namespaces only)
 """
@@ -110,6 +111,9 @@ class RunDirectory:
 
     def node(self, node: int) -> Path:
         return self.root / "nodes" / str(node)
+
+    def hang_ups(self, node: int) -> Path:
+        return self.node(node) / "hang-ups.json"
 
     def command_line(self, node: int) -> Path:
         return self.node(node) / "command.txt"

@@ -107,7 +107,7 @@ class FindingSet:
 
     def _key_of(self, failure: Failure) -> _Key:
         signature = failure.problem.signature
-        covers = [entry.cover(signature, failure.kinds) for entry in self.stored]
+        covers = [entry.cover(entry.signature_for(failure.problem), failure.kinds) for entry in self.stored]
         for cover in (Cover.CERTAIN, Cover.POSSIBLE):
             if cover in covers:
                 return _Key(signature, cover, covers.index(cover))
@@ -148,12 +148,12 @@ class FindingSet:
     def entry_of(self, finding: Finding) -> StoredFinding | None:
         """Return the entry of an earlier search that describes a reported finding, if there is one."""
         unaccepted = (entry for entry in self.stored if not entry.accepted)
-        return next((entry for entry in unaccepted if entry.has_signature(finding.signature)), None)
+        return next((entry for entry in unaccepted if entry.describes(finding.failure.problem)), None)
 
     def has_seen(self, entry: StoredFinding) -> bool:
         if entry.accepted:
             return any(finding.entry is entry for finding in self.accepted())
-        return any(entry.has_signature(finding.signature) for finding in self)
+        return any(entry.describes(finding.failure.problem) for finding in self)
 
 
 def _worst_first(findings: list[Finding]) -> list[Finding]:

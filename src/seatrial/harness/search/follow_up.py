@@ -10,7 +10,7 @@ from typing import Final
 
 from msgspec import structs
 
-from seatrial.checkers.problems import Signature
+from seatrial.checkers.problems import Problem, Signature
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.search.campaign import Campaign
 from seatrial.harness.search.finding_set import Finding
@@ -108,7 +108,7 @@ class FollowUp:
             trial,
             entry.reproduction,
             self._benches.bench(budget),
-            counts=lambda signature: entry.has_signature(signature) or is_alike(signature),
+            counts=lambda problem: entry.describes(problem) or is_alike(problem),
             draw=draw,
         )
         if entry.reproduction.failed and not entry.reproduction.has_baseline:
@@ -116,10 +116,10 @@ class FollowUp:
         self._campaign.add_verification(entry, verification)
         self._benches.remove_empty_directories()
 
-    def _is_alike(self, signature: Signature, other: Signature) -> bool:
-        """Return whether another signature counts as a recurrence. An accepted one does not."""
-        is_accepted = any(entry.accepted and entry.has_signature(other) for entry in self._findings.stored)
-        return other == signature or (other.resembles(signature) and not is_accepted)
+    def _is_alike(self, signature: Signature, other: Problem) -> bool:
+        """Return whether a problem counts as a recurrence. An accepted one does not."""
+        is_accepted = any(entry.accepted and entry.describes(other) for entry in self._findings.stored)
+        return other.signature == signature or (other.signature.resembles(signature) and not is_accepted)
 
     def _try_without_accepted_faults(self, attempt: Attempt, failure: Failure) -> None:
         """Repeat a failure without the faults under which its signature was accepted. If it recurs, it is new."""

@@ -14,7 +14,16 @@ from typing import Any, Final
 import msgspec
 from msgspec import structs
 
-from seatrial.checkers.problems import HARMS, LOSSES, NO_RECOVERY, OF_STATUSES, PROCESS_CRASHED, Harm, Signature
+from seatrial.checkers.problems import (
+    HARMS,
+    LOSSES,
+    NO_RECOVERY,
+    OF_STATUSES,
+    PROCESS_CRASHED,
+    Harm,
+    Problem,
+    Signature,
+)
 from seatrial.harness.cluster.logs import COMPLAINT, pattern_of
 from seatrial.harness.search.findings import Failure
 from seatrial.harness.search.log_lines import template_of
@@ -62,6 +71,7 @@ class Cause(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         log: The templates of the first log lines that passing runs lack.
         is_minimal: Whether the failure was seen to need each fault.
         in_storm: Whether a storm showed it.
+        is_root_cause: Whether `error` and `place` follow an error to its root cause, which release 0.6 did not.
     """
 
     harm: Harm
@@ -73,6 +83,7 @@ class Cause(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     log: tuple[str, ...] = ()
     is_minimal: bool = False
     in_storm: bool = False
+    is_root_cause: bool = False
 
     @classmethod
     def of(cls, failure: Failure, routine: Collection[str], *, is_minimal: bool) -> Cause:
@@ -88,6 +99,7 @@ class Cause(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
             log=tuple(template for template in failure.lines if template not in routine)[:LOG_LINES_MAX],
             is_minimal=is_minimal,
             in_storm=any(event.struck for event in failure.faults),
+            is_root_cause=True,
         )
 
 
@@ -124,6 +136,15 @@ class StoredFinding(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fi
         generated = _GENERATED_TITLE.match(self.title)
         is_generated = generated is not None and generated["fault"] in (self.cause.faults or [None])
         return name if is_generated or name in _KNOWN_ANOMALIES else ""
+
+    def signature_for(self, problem: Problem) -> Signature:
+        """Return the signature that this entry's release would have given a problem."""
+        if self.cause.is_root_cause or self.has_signature(problem.signature):
+            return problem.signature
+        return problem.former or problem.signature
+
+    def describes(self, problem: Problem) -> bool:
+        return self.has_signature(self.signature_for(problem))
 
     def has_signature(self, signature: Signature) -> bool:
         """Return whether this entry describes a problem with the signature, as far as its release stored that."""

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from seatrial.harness.environments.exact.stacks import Symbols, crashed_frame, waiters_of
+from seatrial.harness.environments.exact.stacks import Occasion, Symbols, crashed_frame, waiters_of
 
 pytestmark = pytest.mark.slow
 PROGRAMS = Path(__file__).with_name("programs")
@@ -82,3 +82,24 @@ def test_the_place_of_a_crash_is_the_one_in_gdbs_backtrace(program, as_node):
     shown = subprocess.run(command, capture_output=True, text=True, timeout=60, check=True).stdout
     frame = frame_of_crash(program, "segv-in-libc", as_node)
     assert re.search(r"^#\d.* (\w+) \(.*/(stuck.c:\d+)", shown, re.MULTILINE).groups() == (frame.place, frame.location)
+
+
+BAD_POINTERS = """#include <string.h>
+void (*volatile hook)(void); char *volatile name; volatile int count;
+__attribute__((noinline)) void vote(void) { hook(), count++; }
+__attribute__((noinline)) void commit(void) { hook = (void *)&count, hook(), count++; }
+__attribute__((noinline)) void greet(void) { count += strlen(name); }
+int main(int argc, char **argv) { *argv[1] == 'v' ? vote() : *argv[1] == 'c' ? commit() : greet(); return count; }
+"""
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("flags", ["-g -O0", "-g -O2", "-g -O2 -static", "-g -O2 -static-pie", "-O2 -static"])
+def test_a_bad_pointer_is_blamed_on_the_function_that_used_it(flags, as_node, tmp_path):
+    (tmp_path / "hooks.c").write_text(BAD_POINTERS)
+    subprocess.run(["cc", "-w", *flags.split(), "-o", "hooks", "hooks.c"], cwd=tmp_path, check=True)
+    for function in ("vote", "commit", "greet"):
+        execution, _ = as_node(tmp_path / "hooks", function, preempt=False)
+        crash = execution.error_exits[0]
+        at = execution.stacks, symbols_of(execution), crash.node, crash.time_ns
+        assert (crashed_frame(*at, Occasion.CAUSE) or crashed_frame(*at)).place == function

@@ -6,6 +6,7 @@ import sys
 
 import pytest
 
+from seatrial.harness.cluster.errors import NodeExited
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.judge.dead_threads import dead_threads
 from seatrial.history import FaultEvent
@@ -121,3 +122,43 @@ def test_a_thread_may_give_up_while_its_disk_fails(kind, healed_s, is_reported, 
     faults = [FaultEvent(time_ns=0, type="inject", **fault), FaultEvent(time_ns=healed_s * 10**9, type="heal", **fault)]
     log = "thread 'wal' panicked at 'cannot append', src/wal.rs:7:9\n"
     assert found_in(log, tmp_path, faults) == [("cannot append", "wal.rs:7")] * is_reported
+
+
+AT_ONCE = """
+import random, sys, threading
+class Pieces:  # Collects the writes of each thread, which the test then shuffles.
+    def write(self, text): written[-1].append(text)
+    def flush(self): pass
+def serve(error): raise error("the client has gone")
+written, sys.stderr = [], Pieces()
+for name in sys.argv[1:]:
+    written.append([]); thread = threading.Thread(target=serve, args=[eval(name)]); thread.start(); thread.join()
+for seed in range(100):
+    rng, waiting = random.Random(seed), [list(pieces) for pieces in written]
+    while waiting := list(filter(None, waiting)):
+        pieces, count = rng.choice(waiting), rng.randint(1, 1 + seed)
+        print(*pieces[:count], sep="", end=""); del pieces[:count]
+    print(end="\\0")
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("bug", [None, "KeyError", "RuntimeError"])
+def test_mixed_tracebacks_neither_invent_a_bug_nor_hide_one(bug, tmp_path):
+    (tmp_path / "store.py").write_text(AT_ONCE)
+    errors = filter(None, [*["ConnectionResetError"] * 4, bug])
+    output = subprocess.check_output([sys.executable, tmp_path / "store.py", *errors], text=True, timeout=100)
+    logs = output.split("\0")[:-1]
+    assert len(logs) == 100
+    for log in logs:
+        assert [error.split()[0] for error, _ in found_in(log, tmp_path)] == ([bug] if bug else []), log
+
+
+def test_the_main_thread_of_java_counts_if_its_process_lives_on(tmp_path):
+    run = RunDirectory(tmp_path)
+    run.log_sizes.write_text('{"time_ns": 5, "node": 1, "name": "stderr.log", "size": 9}\n')
+    log = 'Exception in thread "main" java.lang.Error: no entry\n\tat Store.sweep(Store.java:9)\n'
+    assert found_in(log, tmp_path) == [("Error no entry", "Store.sweep")]
+    assert dead_threads(run, [1], [], [NodeExited("node 1", 1, log)]) == []
+    stop = FaultEvent(time_ns=9, signalled_ns=1, type="inject", id=0, fault="terminate", description="", targets=(1,))
+    assert dead_threads(run, [1], [stop]) == []

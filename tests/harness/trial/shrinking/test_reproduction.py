@@ -32,21 +32,21 @@ def test_the_passes_needed_are_those_of_the_definition(failed, runs):
 @pytest.mark.parametrize(("period", "runs", "expected"), [(1, 99, (4, 4)), (3, 99, (8, 24)), (3, 7, (2, 7))])
 def test_a_script_is_measured_under_new_seeds_until_its_rate_is_known(period, runs, expected):
     bench, _ = bench_of(lambda trial, _: [LOST] * (trial.seed % period == 0), runs=runs)
-    assert measure(planned(["kill"]), LOST.resembles, bench).rate == Reproduction(*expected)
+    assert measure(planned(["kill"]), LOST.recurs_as, bench).rate == Reproduction(*expected)
 
 
 @pytest.mark.parametrize(("anomaly", "failed"), [("nonlinearizable", 4), ("no-recovery", 0)])
 def test_the_same_harm_in_another_form_is_a_recurrence(anomaly, failed):
     bench, _ = bench_of(lambda *_: [Signature(anomaly)], runs=4)
-    assert measure(planned(["kill"]), LOST.resembles, bench).rate == Reproduction(failed, 4)
+    assert measure(planned(["kill"]), LOST.recurs_as, bench).rate == Reproduction(failed, 4)
 
 
 def test_a_vague_measurement_is_continued_under_other_seeds():
     bench, first = bench_of(lambda trial, _: [LOST] * (trial.seed % 6 == 0), runs=6)
-    vague = measure(planned(["kill"]), LOST.resembles, bench)
+    vague = measure(planned(["kill"]), LOST.recurs_as, bench)
     assert (vague.rate, vague.is_too_vague) == (Reproduction(1, 6), True)
     bench, later = bench_of(lambda trial, _: [LOST] * (trial.seed % 6 == 0))
-    continued = measure(planned(["kill"]), LOST.resembles, bench, vague)
+    continued = measure(planned(["kill"]), LOST.recurs_as, bench, vague)
     assert (continued.rate, continued.is_too_vague) == (Reproduction(8, 48), False)
     assert not {one.trial.seed for one in first} & {one.trial.seed for one in later}
 

@@ -50,7 +50,10 @@ def test_a_fix_that_changes_the_symptom_still_fails_unless_that_one_is_accepted(
         return [Signature("replica-divergence")]
 
     assert verify(SCRIPT, OFTEN, bench_of(diverges)[0]).answer is Answer.STILL_FAILS
-    assert verify(SCRIPT, OFTEN, bench_of(diverges)[0], counts=LOST.__eq__).answer is Answer.CANNOT_TELL
+    assert (
+        verify(SCRIPT, OFTEN, bench_of(diverges)[0], counts=lambda problem: problem.signature == LOST).answer
+        is Answer.CANNOT_TELL
+    )
 
 
 @pytest.mark.parametrize(
@@ -78,7 +81,7 @@ def test_a_problem_that_does_not_count_is_still_named():
     def crashes_once(trial, kinds):
         return [Signature("process-crashed", place="compact")] * (trial == SCRIPT)
 
-    verification = verify(SCRIPT, OFTEN, bench_of(crashes_once)[0], counts=LOST.__eq__)
+    verification = verify(SCRIPT, OFTEN, bench_of(crashes_once)[0], counts=lambda problem: problem.signature == LOST)
     assert verification.answer is Answer.FIXED
     assert verification.describe().endswith("other runs still gave process-crashed in compact")
 

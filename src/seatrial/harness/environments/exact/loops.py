@@ -14,6 +14,7 @@ from seatrial.harness.environments.exact.coverage import Block
 
 ENDLESS_LOOP: Final = "endless-loop"
 CHECKER: Final = "loops"
+SPINNING: Final = "spins without a system call"  # the error of a signature
 DURATION_NS_MIN: Final = 2_000_000_000
 AFTER_FAULTS_NS_MIN: Final = 500_000_000
 
@@ -57,7 +58,7 @@ def verdict_of_loops(loops: Sequence[Loop], places: Mapping[Block, Place], origi
 
 
 def _anomaly_of(loop: Loop, place: Place | None, origin_ns: int) -> Anomaly:
-    error = f"repeats a {loop.call} that fails, without waiting" if loop.call else "spins without a system call"
+    error = f"repeats a {loop.call} that fails, without waiting" if loop.call else SPINNING
     where = f" in {place.text}" if place else ""
     seconds = (loop.seen_ns - loop.began_ns) / 1e9
     return Anomaly(

@@ -36,6 +36,7 @@ class Occasion(StrEnum):
     START = "start"  # The cluster is up, and has had no request.
     OUTAGE = "outage"
     SIGNAL = "signal"
+    CAUSE = "cause"  # It follows a signal's stack that ordinary unwinding may have got wrong.
     UNSYNCED = "unsynced"  # The stack is that of a write which a power failure found without a sync.
 
 
@@ -188,9 +189,11 @@ def _has_passed(thread: Thread, queued: Thread) -> bool:
     return thread.stack.node == queued.stack.node and any(int(frame.line) > int(lock.line) for frame in same)
 
 
-def crashed_frame(stacks: Sequence[Stack], symbols: Symbols, node: int, time_ns: int) -> Frame | None:
+def crashed_frame(
+    stacks: Sequence[Stack], symbols: Symbols, node: int, time_ns: int, occasion: Occasion = Occasion.SIGNAL
+) -> Frame | None:
     """Return the place of the signal that led to the end of a node's process at a time, if it is known."""
-    signalled = [stack for stack in stacks if stack.occasion is Occasion.SIGNAL and stack.node == node]
+    signalled = [stack for stack in stacks if stack.occasion is occasion and stack.node == node]
     recent = [stack for stack in signalled if 0 <= time_ns - stack.time_ns <= HANDLER_NS]
     frames = [frame for stack in recent for frame in symbols.thread_of(stack).frames]
     # Beside code that has debug information, the rest is probably a library that was linked statically.

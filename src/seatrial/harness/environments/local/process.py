@@ -22,7 +22,7 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
 from seatrial.harness.cluster.errors import CannotRunHere, ClusterError, NodeExited
-from seatrial.harness.cluster.fatal_errors import with_fatal_error
+from seatrial.harness.cluster.fatal_errors import with_fatal_error, with_root_cause
 from seatrial.harness.environments.local import reaper
 from seatrial.harness.environments.local.netns.unshare import enter
 from seatrial.lifetimes import processes as process_lifetime
@@ -293,9 +293,13 @@ class Processes:
 def crash_log_of(log: bytes) -> str:
     """Return the end of the log of a process that has exited, with the error that has ended it."""
     last_words = last_words_of(log)
-    if len(log) <= LOG_TAIL_BYTES or not log.endswith(last_words):
-        return _text_of(last_words)
-    return with_fatal_error(_text_of(log[-FATAL_ERROR_BYTES:]), _text_of(last_words))
+    excerpt = _text_of(last_words)
+    if len(log) <= LOG_TAIL_BYTES:
+        return excerpt
+    if not log.endswith(last_words):  # It is the start of a panic.
+        return with_root_cause(_text_of(log[log.rfind(last_words) :][:FATAL_ERROR_BYTES]), excerpt)
+    recent = _text_of(log[-FATAL_ERROR_BYTES:])
+    return with_root_cause(recent, with_fatal_error(recent, excerpt))
 
 
 def _text_of(log: bytes) -> str:

@@ -136,7 +136,7 @@ def _step_of_fault(span: FaultSpan, end_ns: float, history: History) -> Step:
             text += f" during {' and '.join(interrupted)}"
     elif trigger := (event.evidence or {}).get("trigger"):
         text += f", after {trigger}"
-    return Step(time_ns=event.time_ns, text=text, fault=event.id, end_ns=span.healed.time_ns if span.healed else None)
+    return Step(time_ns=span.begin_ns, text=text, fault=event.id, end_ns=span.healed.time_ns if span.healed else None)
 
 
 def _interrupted_operations(span: FaultSpan, history: History) -> list[str]:

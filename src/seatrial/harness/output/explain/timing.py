@@ -45,7 +45,7 @@ class FaultSpan:
 
     @property
     def begin_ns(self) -> int:
-        return self.injected.time_ns
+        return self.injected.onset_ns
 
     @property
     def end_ns(self) -> float:

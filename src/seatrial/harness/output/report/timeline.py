@@ -62,7 +62,7 @@ class FaultRow:
         self.targets = began.targets
         self.healed = span.healed is not None
         self.skipped = began.type == "skip"
-        self.begin_ns = min(began.time_ns, end_ns)
+        self.begin_ns = min(began.onset_ns, end_ns)
         self.end_ns = min(ended.time_ns, end_ns) if self.healed or self.skipped else end_ns
         self.outcome = "skipped" if self.skipped else _OUTCOMES[ended.bit if self.healed else None]
         self.reason = ended.reason or began.reason or ""

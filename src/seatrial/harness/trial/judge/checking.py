@@ -49,6 +49,7 @@ from seatrial.harness.trial.judge.established import established_by
 from seatrial.harness.trial.judge.result import Result, identity_of_crash, problem_of, signature_of
 from seatrial.harness.trial.judge.rounds import account_of_rounds, unreported_stops
 from seatrial.harness.trial.judge.run_record import RunRecord, StatusTraits
+from seatrial.harness.trial.judge.spins import without_idle_spins
 from seatrial.harness.trial.judge.stops import Stop, StopKind
 from seatrial.harness.trial.judge.stuck_stops import stuck_stops
 from seatrial.harness.workloads.base import Workload
@@ -116,6 +117,10 @@ def judge(record: RunRecord, checks: Checks) -> Result:
     skipped = [omission for checked in (*of_history, *of_cluster) for omission in checked.omissions]
     warnings = [anomaly for checked in (*of_history, *of_cluster) for anomaly in checked.warnings]
     verdicts = [*history_verdicts, *cluster_verdicts, *_verdicts_of_observations(record)]
+    verdicts, spin_checkers = without_idle_spins(verdicts, record)
+    for checked in (check_if_assumed(checker, evidence, observed.edition) for checker in spin_checkers):
+        verdicts.append(checked.verdict)
+        warnings += checked.warnings
     verdicts = discount_harness_outages(verdicts, evidence)
     if observed.claims is not None and observed.claims.disclaimed:
         verdicts = [_without_wrong_data(verdict, observed.claims.disclaimed) for verdict in verdicts]
@@ -181,7 +186,7 @@ def _result_of(verdicts: Sequence[Verdict], assessment: Assessment | None, recor
     stops = list(stuck_stops(record.evidence.faults))
     hung_stops = [stop for stop in stops if isinstance(stop, Problem)]
     omissions = dict.fromkeys(stop for stop in stops if isinstance(stop, Omission))
-    for problem in (*_separate_deaths(record, problems), *hung_stops, *_outage(record, doubts)):
+    for problem in (*_separate_deaths(record, problems.values()), *hung_stops, *_outage(record, doubts)):
         if departures.refused:
             doubts.append(Doubt(DoubtKind.HOST, f"{problem.message}, but {departures.describe()}", ENGINE))
         else:
@@ -189,11 +194,13 @@ def _result_of(verdicts: Sequence[Verdict], assessment: Assessment | None, recor
     return Result(verdicts, problems, doubts, [*(assessment.not_tested if assessment else ()), *omissions])
 
 
-def _separate_deaths(record: RunRecord, problems: Collection[Signature]) -> Iterator[Problem]:
+def _separate_deaths(record: RunRecord, problems: Collection[Problem]) -> Iterator[Problem]:
     """Yield the dead threads, except those whose error is also that of their process's crash."""
-    errors_of_crashes = [signature.error for signature in problems if signature.anomaly == PROCESS_CRASHED]
+    crashes = [problem for problem in problems if problem.signature.anomaly == PROCESS_CRASHED]
+    errors_of_crashes = [signature.error for crash in crashes for signature in crash.signatures]
+    locations = {crash.location for crash in crashes} - {""}
     for death in record.observed.dead_threads:
-        if not any(death.signature.error in error for error in errors_of_crashes):
+        if death.location not in locations and not any(death.signature.error in error for error in errors_of_crashes):
             yield death
 
 
@@ -318,10 +325,8 @@ def _anomaly_of(crash: NodeExited, crashes: Sequence[NodeExited], sites: Sequenc
     if len(sites) == len(alike):  # Otherwise other processes of the node have ended in the same way.
         sites = [sites[alike.index(crash)]]
         time_ns = sites[0].time_ns and max(0, sites[0].time_ns)
-    detail = {"log_tail": crash.log_tail, **identity_of_crash(crash)}
-    frames = [site.frame for site in sites if site.frame]
-    if frames and "place" not in detail:
-        detail |= {"place": frames[0].place, "location": frames[0].location}
+    placed = next((site for site in sites if site.frame or site.root_frame), None)
+    detail = {"log_tail": crash.log_tail, **identity_of_crash(crash, placed)}
     return Anomaly(name=PROCESS_CRASHED, message=crash.summary, node=crash.node, time_ns=time_ns, detail=detail)
 
 

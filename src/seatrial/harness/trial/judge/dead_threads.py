@@ -1,42 +1,36 @@
 """Finds the threads that died of an uncaught exception or panic while their process lived on, in the nodes' logs.
 
 Invariant: a thread that died of an I/O or connection error is not reported, because faults cause such errors.
+Nor is one that was shown to end in this way whenever a client hangs up (`live/hang_ups`).
 """
 
 from __future__ import annotations
 
-import mmap
 import re
-from collections.abc import Iterator, Sequence
-from pathlib import Path
-from typing import Final, NamedTuple
+from bisect import bisect_right
+from collections import Counter
+from collections.abc import Sequence
+from typing import Final
 
 import msgspec
 
 from seatrial.checkers.problems import THREAD_DIED, Problem, Signature
+from seatrial.fault_traits import Trait
+from seatrial.harness.cluster.errors import NodeExited
 from seatrial.harness.cluster.logs import LINE_MAX
 from seatrial.harness.cluster.stack_traces import (
     PROGRAMMING_ERROR,
-    TRACEBACK,
-    TRACEBACK_LINKS,
+    Frame,
     error_template,
-    frame_of_error,
 )
 from seatrial.harness.faults.registry import FAULTS
 from seatrial.harness.output.report.incident import LogSize
 from seatrial.harness.output.rundir import RunDirectory
+from seatrial.harness.trial.judge.thread_logs import LOGS, Death, deaths_in
 from seatrial.history import FaultEvent
-from seatrial.text.terminal import without_colors
 
-LOGS: Final = ("stderr.log", "stdout.log")
-# The line that announces a death contains one of these. A regular expression is too slow for a whole log.
-MARKERS: Final = (b"Exception in thread ", b" panicked at ", b"Task exception was never retrieved")
-TRACE_BYTES_MAX: Final = 32 << 10
-TRACEBACK_WITHIN_LINES: Final = 4
-
-_JAVA: Final = re.compile(r'Exception in thread "(?P<thread>.*?)" (?:[a-z]\w*\.)*(?P<error>[A-Z][\w$]*(?::.*)?)$')
-_RUST: Final = re.compile(r"thread '(?P<thread>.*?)'(?: \(\d+\))? panicked at (?:'(?P<error>.*)', )?.+:\d+:\d+:?$")
-_PYTHON: Final = re.compile(r'Exception in thread (?!").*:$|Task exception was never retrieved$')
+HANG_UPS: Final = 4  # A thread belongs to a connection if its death follows each of this many hang-ups.
+SAMPLING_NS: Final = 1_000_000_000  # A log line is seen at most this long after it was written.
 
 _IO_ERROR: Final = re.compile(
     # The types of I/O errors, and the forms in which Python and Rust print the operating system's errors.
@@ -53,61 +47,123 @@ _IO_ERROR: Final = re.compile(
 )
 
 
-class _Death(NamedTuple):
-    """An uncaught error. `line` is the number of the line to which its stack trace belongs."""
+class HangUps(msgspec.Struct, frozen=True):
+    """The size of a log before the harness hung up on one port, afterwards, and after a pause."""
 
-    error: str
-    line: int
-    causes: Sequence[str] = ()
+    name: str
+    before: int
+    after: int
+    later: int
 
 
-def dead_threads(run: RunDirectory, nodes: Sequence[int], faults: Sequence[FaultEvent]) -> list[Problem]:
+class _Log:
+    """The deaths that one log had during the run, and the errors that only a hang-up has caused afterwards."""
+
+    def __init__(self, run: RunDirectory, node: int, name: str) -> None:
+        self.node = node
+        deaths = list(deaths_in(run.node(node) / name))
+        tests = [test for test in _hang_ups_of(run, node) if test.name == name]
+        self.deaths = [death for death in deaths if not tests or death.offset < tests[0].before]
+        self.of_hang_ups = {identity for test in tests for identity in _caused_by(test, deaths)}
+        self.whole_errors = {error for death in deaths if not death.is_mixed for error in death.errors}
+        self._sizes = _sizes_of(run, node, name) if deaths else []
+
+    def time_of(self, death: Death) -> int | None:
+        sample = bisect_right(self._sizes, death.offset, key=lambda sample: sample.size)
+        return self._sizes[sample].time_ns if sample < len(self._sizes) else None
+
+
+def dead_threads(
+    run: RunDirectory, nodes: Sequence[int], faults: Sequence[FaultEvent], exits: Sequence[NodeExited] = ()
+) -> list[Problem]:
     """Return the first death of a thread with each signature."""
+    logs = [_Log(run, node, name) for node in nodes for name in LOGS]
+    of_hang_ups = {identity for log in logs for identity in log.of_hang_ups}
+    known_types = {_type_of(error) for log in logs for error in log.whole_errors}
     found: dict[Signature, Problem] = {}
-    for node in nodes:
-        for name in LOGS:
-            for problem in _deaths_in(run, node, name, faults):
-                found.setdefault(problem.signature, problem)
+    for log in logs:
+        for death in log.deaths:
+            is_known = death.is_mixed and death.headline.endswith(tuple(known_types))
+            if is_known or _identity_of(death) in of_hang_ups:
+                continue
+            problem = _problem(death, log.node, log.time_of(death))
+            if problem.signature in found or _is_due_to_fault(death, problem, faults):
+                continue
+            if not (death.is_main and _may_have_exited(problem, faults, exits)):
+                found[problem.signature] = problem
     return list(found.values())
 
 
-def _deaths_in(run: RunDirectory, node: int, name: str, faults: Sequence[FaultEvent]) -> Iterator[Problem]:
-    sizes: list[LogSize] | None = None
-    for offset, lines in _excerpts(run.node(node) / name):
-        death = _parse(lines)
-        if death is None:
-            continue
-        is_programming_error = bool(PROGRAMMING_ERROR.match(death.error))
-        if not is_programming_error and _IO_ERROR.search("\n".join([death.error, *death.causes])):
-            continue
-        sizes = _sizes_of(run, node, name) if sizes is None else sizes
-        time_ns = next((sample.time_ns for sample in sizes if sample.size > offset), None)
-        if is_programming_error or not _may_give_up(node, time_ns, faults):
-            yield _problem(death, lines, node, time_ns)
+def _type_of(error: str) -> str:
+    return error.partition(":")[0].rpartition(".")[2] or "?"
 
 
-def _problem(death: _Death, lines: Sequence[str], node: int, time_ns: int | None) -> Problem:
-    frame = frame_of_error(lines, death.line)
-    error = death.error[:LINE_MAX]
+def _identity_of(death: Death) -> tuple[str, Frame | None]:
+    return error_template(death.headline), death.frame
+
+
+def _hang_ups_of(run: RunDirectory, node: int) -> list[HangUps]:
+    path = run.hang_ups(node)
+    return msgspec.json.decode(path.read_bytes(), type=list[HangUps]) if path.exists() else []
+
+
+def _caused_by(test: HangUps, deaths: Sequence[Death]) -> set[tuple[str, Frame | None]]:
+    """Return the errors that have followed each hang-up, and did not occur in the pause."""
+    during = [death for death in deaths if test.before <= death.offset < test.after]
+    mixed = sum(death.is_mixed for death in during)
+    counts = Counter(_identity_of(death) for death in during if not death.is_mixed)
+    in_pause = {_identity_of(death) for death in deaths if test.after <= death.offset < test.later}
+    return {identity for identity, count in counts.items() if count + mixed >= HANG_UPS} - in_pause
+
+
+def _problem(death: Death, node: int, time_ns: int | None) -> Problem:
+    signature = _signature(death.headline, death.frame)
+    former = _signature(*death.former) if death.former else None
     return Problem(
-        signature=Signature(THREAD_DIED, error_template(error), frame.place if frame else ""),
-        message=f"a thread of node {node} died of {error}",
-        location=frame.location if frame else "",
+        signature=signature,
+        former=None if former == signature else former,
+        message=f"a thread of node {node} died of {death.headline[:LINE_MAX]}",
+        location=death.frame.location if death.frame else "",
         node=node,
         time_ns=time_ns,
     )
 
 
-def _may_give_up(node: int, time_ns: int | None, faults: Sequence[FaultEvent]) -> bool:
+def _signature(error: str, frame: Frame | None) -> Signature:
+    return Signature(THREAD_DIED, error_template(error), frame.place if frame else "")
+
+
+def _is_due_to_fault(death: Death, problem: Problem, faults: Sequence[FaultEvent]) -> bool:
+    if PROGRAMMING_ERROR.match(death.errors[0]):
+        return False
+    return bool(_IO_ERROR.search("\n".join(death.errors))) or _may_give_up(problem.node, problem.time_ns, faults)
+
+
+def _may_have_exited(problem: Problem, faults: Sequence[FaultEvent], exits: Sequence[NodeExited]) -> bool:
+    """Return whether a Java process may have ended with its main thread. Its exit is then judged instead."""
+    if problem.time_ns is None or any(exited.node == problem.node for exited in exits):
+        return True
+    for event in faults:
+        if event.type != "inject" or problem.node not in event.targets or problem.time_ns < event.onset_ns:
+            continue
+        was_stopping = event.has(Trait.GRACEFUL) and problem.time_ns <= event.time_ns + SAMPLING_NS
+        if was_stopping or _allows_exit(event):  # Such an exit may come well after the fault.
+            return True
+    return False
+
+
+def _allows_exit(event: FaultEvent) -> bool:
+    return event.fault in FAULTS and FAULTS[event.fault].may_exit
+
+
+def _may_give_up(node: int | None, time_ns: int | None, faults: Sequence[FaultEvent]) -> bool:
     """Return whether the node was under a fault, such as a disk error, to which it may respond by exiting."""
     if time_ns is None:
         return False
     healed_ns = {event.id: event.time_ns for event in faults if event.type == "heal"}
     injections = (event for event in faults if event.type == "inject" and node in event.targets)
-    sampling_ns = 1_000_000_000  # A log line is seen at most this long after it was written.
     for event in injections:
-        allows_exit = event.fault in FAULTS and FAULTS[event.fault].may_exit
-        if allows_exit and event.time_ns <= time_ns <= healed_ns.get(event.id, time_ns) + sampling_ns:
+        if _allows_exit(event) and event.time_ns <= time_ns <= healed_ns.get(event.id, time_ns) + SAMPLING_NS:
             return True
     return False
 
@@ -117,62 +173,3 @@ def _sizes_of(run: RunDirectory, node: int, name: str) -> list[LogSize]:
     encoded = run.log_sizes.read_bytes().split(b"\n")[:-1] if run.log_sizes.exists() else []
     samples = (msgspec.json.decode(line, type=LogSize) for line in encoded)
     return [sample for sample in samples if (sample.node, sample.name) == (node, name)]
-
-
-def _excerpts(log: Path) -> Iterator[tuple[int, list[str]]]:
-    """Yield the offset of each line with a marker, and the lines from there to the next marker."""
-    if not log.is_file() or not log.stat().st_size:  # An empty file cannot be mapped.
-        return
-    with log.open("rb") as file, mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as content:
-        starts = sorted({start for marker in MARKERS for start in _lines_with(marker, content)})
-        for start, end in zip(starts, [*starts[1:], len(content)], strict=False):
-            text = content[start : min(end, start + TRACE_BYTES_MAX)].decode(errors="replace")
-            yield start, [line.rstrip() for line in without_colors(text).splitlines()]
-
-
-def _lines_with(marker: bytes, content: mmap.mmap) -> Iterator[int]:
-    at = content.find(marker)
-    while at >= 0:
-        yield content.rfind(b"\n", 0, at) + 1
-        at = content.find(marker, at + 1)
-
-
-def _parse(lines: list[str]) -> _Death | None:
-    """Parse the death that the first line announces. A prefix that all lines share, such as a time, is removed.
-
-    The death of the main thread is skipped, because it ends the process, whose exit is judged instead.
-    """
-    header = _JAVA.search(lines[0]) or _RUST.search(lines[0]) or _PYTHON.search(lines[0])
-    if header is None or header.groupdict().get("thread") == "main":
-        return None
-    prefix = re.compile("^" + re.sub(r"\d+", r"\\d+", re.escape(lines[0][: header.start()])))
-    lines[:] = [prefix.sub("", f"{line} ").rstrip() for line in lines]  # A blank line has lost its prefix's space.
-    if header.re is _PYTHON:
-        return _parse_traceback(lines)
-    if header.re is _RUST:
-        return _Death(header["error"] or " ".join(lines[1:2]), line=0)
-    causes = []
-    for line in lines[1:]:
-        if line.startswith("Caused by: "):
-            causes.append(line)
-        elif not line.startswith(("\t", " ")):
-            break
-    return _Death(header["error"], line=0, causes=causes)
-
-
-def _parse_traceback(lines: Sequence[str]) -> _Death | None:
-    """Return the last exception of Python's chain of tracebacks, with those that were its direct causes."""
-    if TRACEBACK not in lines[:TRACEBACK_WITHIN_LINES]:
-        return None
-    index = lines.index(TRACEBACK) + 1
-    causes: list[str] = []
-    while True:
-        while index < len(lines) and lines[index].startswith(" "):
-            index += 1
-        if index >= len(lines):  # The process was killed while it printed the traceback.
-            return None
-        link = " ".join(lines[index + 1 : index + 3]).strip()
-        if link not in TRACEBACK_LINKS:
-            return _Death(lines[index], index, causes)
-        causes.append(lines[index])
-        index += 5  # the error, a blank line, the link, another blank line and the heading

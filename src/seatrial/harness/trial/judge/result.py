@@ -15,11 +15,12 @@ from seatrial.checkers.base import Anomaly, Evidence, Validity, Verdict, merge
 from seatrial.checkers.counts import Count
 from seatrial.checkers.problems import Doubt, DoubtKind, Omission, Problem, Signature
 from seatrial.harness.cluster.errors import NodeExited
-from seatrial.harness.cluster.fatal_errors import fatal_error_in
-from seatrial.harness.cluster.stack_traces import error_template
+from seatrial.harness.cluster.fatal_errors import LoggedError, fatal_error_in, root_cause_in
+from seatrial.harness.cluster.stack_traces import CrashSite, error_template
 from seatrial.history import History, Json, OpType
 from seatrial.text.terminal import without_colors
 
+FORMER: Final = "former_signature"  # a key of an anomaly's details; see `Problem.former`
 # A process that dies of one of these has printed no message about it.
 SILENT_SIGNALS: Final = (signal.SIGSEGV, signal.SIGBUS, signal.SIGILL, signal.SIGFPE, signal.SIGTRAP)
 
@@ -108,6 +109,7 @@ def problem_of(anomaly: Anomaly, history: History) -> Problem:
     writes_ns = [op.time_ns for op in cited if op.type is OpType.OK and access_of(op) == "write"]
     return Problem(
         signature=signature_of(anomaly),
+        former=_former_signature(anomaly),
         message=str(anomaly.message),
         location=str(detail.get("location", "")),
         node=_integer(anomaly.node),
@@ -123,13 +125,28 @@ def _anomaly_of(problem: Problem) -> Anomaly:
     return Anomaly(name=signature.anomaly, message=problem.message, time_ns=problem.time_ns, detail=detail)
 
 
-def identity_of_crash(crash: NodeExited) -> dict[str, Json]:
-    """Return the details that give a crash its signature: its error and, if it printed a stack trace, its place."""
+def identity_of_crash(crash: NodeExited, site: CrashSite | None = None) -> dict[str, Json]:
+    """Return the details that give a crash its signature: its error and, if that is known, the place of its cause."""
     if -crash.exit_status in SILENT_SIGNALS:
-        return {"error": signal.Signals(-crash.exit_status).name}
-    message, frame, *_ = fatal_error_in(without_colors(crash.log_tail))
-    identity: dict[str, Json] = {"error": error_template(message)}
+        root = nearest = LoggedError(signal.Signals(-crash.exit_status).name)
+    else:
+        log = without_colors(crash.log_tail)
+        root, nearest = root_cause_in(log), fatal_error_in(log)
+    if site is not None:
+        root = root._replace(frame=root.frame or site.root_frame or site.frame)
+        nearest = nearest._replace(frame=nearest.frame or site.frame)
+    identity, former = _identity_of(root), _identity_of(nearest)
+    return identity if former == identity else identity | {FORMER: former}
+
+
+def _identity_of(error: LoggedError) -> dict[str, Json]:
+    identity, frame = {"error": error_template(error.message)}, error.frame
     return identity | {"place": frame.place, "location": frame.location} if frame else identity
+
+
+def _former_signature(anomaly: Anomaly) -> Signature | None:
+    former = _detail_of(anomaly).get(FORMER)
+    return signature_of(replace(anomaly, detail=former)) if former else None
 
 
 def _detail_of(anomaly: Anomaly) -> Mapping[str, Json]:

@@ -64,12 +64,14 @@ class EnvironmentRecord:
         verdicts: The results of its checks, such as the simulator's invariants or the comparison with a recording.
         departures: The system calls that the exact engine did not carry out.
         waiters: Where the nodes' threads were during an outage, the likeliest cause first.
+        busy_polling: Whether the driver declares that threads spin while they wait for work.
     """
 
     verdicts: Sequence[Verdict] = ()
     departures: Departures = field(default_factory=Departures)
     waiters: Sequence[Waiters] = ()
     crash_sites: Sequence[CrashSite] = ()
+    busy_polling: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

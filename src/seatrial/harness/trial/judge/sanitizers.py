@@ -19,10 +19,10 @@ from seatrial.checkers.base import Anomaly, Validity, Verdict
 from seatrial.harness.cluster.stack_traces import Frame, error_template
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.judge.run_record import EnvironmentRecord
+from seatrial.harness.trial.judge.thread_logs import LOGS, lines_with
 from seatrial.text.terminal import without_colors
 
 SANITIZERS: Final = "sanitizers"
-LOGS: Final = ("stderr.log", "stdout.log")
 # With `log_path`, a process writes to PATH.PID. The options `log_exe_name` and `log_suffix` add further parts.
 REPORT_FILE: Final = re.compile(r".+\.\d+(?:\D.*)?")
 REPORT_FILE_BYTES: Final = 4 << 20
@@ -136,7 +136,7 @@ def _text_of(path: Path) -> bytes:
 
 def _reports_in(content: bytes | mmap.mmap) -> Iterator[_Report]:
     """Yield the sanitizers' reports in a log. Lack of memory is skipped, since a fault may cause it."""
-    for start in sorted({start for marker in REPORT_MARKERS for start in _lines_with(marker, content)}):
+    for start in sorted({start for marker in REPORT_MARKERS for start in lines_with(marker, content)}):
         text = without_colors(content[start : start + REPORT_BYTES].decode(errors="replace")).replace("\r\n", "\n")
         first_line, _, _ = text.partition("\n")
         report = None
@@ -146,14 +146,6 @@ def _reports_in(content: bytes | mmap.mmap) -> Iterator[_Report]:
             report = _parse_undefined_behavior(heading, text)
         if report is not None:
             yield report
-
-
-def _lines_with(marker: bytes, content: bytes | mmap.mmap) -> Iterator[int]:
-    """Yield the offset of the start of each line that contains `marker`."""
-    at = content.find(marker)
-    while at >= 0:
-        yield content.rfind(b"\n", 0, at) + 1
-        at = content.find(marker, at + 1)
 
 
 def _parse_report(heading: re.Match[str], text: str) -> _Report | None:

@@ -29,7 +29,7 @@ def judge_live(record: RunRecord, checks: Checks, run: RunDirectory | None = Non
 def _with_logs(record: RunRecord, run: RunDirectory) -> RunRecord:
     observed = record.observed
     environment = with_sanitizers(observed.environment, run, observed.nodes)
-    deaths = dead_threads(run, observed.nodes, record.evidence.faults)
+    deaths = dead_threads(run, observed.nodes, record.evidence.faults, record.exits or ())
     return replace(record, observed=replace(observed, environment=environment, dead_threads=deaths))
 
 

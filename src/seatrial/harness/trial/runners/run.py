@@ -50,6 +50,7 @@ from seatrial.harness.trial.judge.verdict import (
 )
 from seatrial.harness.trial.live import loop_watchdog
 from seatrial.harness.trial.live.crash_watch import CrashWatch
+from seatrial.harness.trial.live.hang_ups import try_hang_ups
 from seatrial.harness.trial.live.live_record import judge_live
 from seatrial.harness.trial.live.log_sizes import sampling_logs
 from seatrial.harness.trial.live.online_check import checked_online
@@ -110,6 +111,7 @@ async def on_processes(
             probes=Probes(cluster, prepared.plan),
         )
         collected = await loop_watchdog.watched(under_way)
+        await try_hang_ups([node for node in cluster.places if node.id in cluster.running()], run)
     return collected, cluster
 
 

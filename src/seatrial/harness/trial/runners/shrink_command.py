@@ -62,7 +62,7 @@ def shrink_run(run: RunDirectory, summary: RunSummary, *, out: TextIO) -> None:
         benches = Benches(runner, run.root, _job_of, attempt_of)
         try:
             smallest = shrink(failure, signature, benches.bench(SHRINKING), on_smaller).attempt
-            reproduction = measure(smallest.trial, signature.resembles, benches.bench(MEASURING))
+            reproduction = measure(smallest.trial, signature.recurs_as, benches.bench(MEASURING))
             kept = run if smallest is failure else keep_run(smallest, run.root / SMALLEST, signature, contrast)
             others = _keep_other_problems(benches.failures, failure.signatures | smallest.signatures, run.root)
         finally:

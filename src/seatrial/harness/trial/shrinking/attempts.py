@@ -40,8 +40,12 @@ class Attempt:
         return Path(self.summary.run_directory)
 
     @property
+    def problems(self) -> list[Problem]:
+        return [problem for problem in self.summary.problems if not problem.documented]
+
+    @property
     def signatures(self) -> set[Signature]:
-        return {problem.signature for problem in self.summary.problems if not problem.documented}
+        return {problem.signature for problem in self.problems}
 
     def problem(self, signature: Signature) -> Problem:
         return next(problem for problem in self.summary.problems if problem.signature == signature)

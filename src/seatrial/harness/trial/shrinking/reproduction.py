@@ -10,7 +10,7 @@ from typing import Annotated, Final
 import msgspec
 from msgspec import structs
 
-from seatrial.checkers.problems import Signature
+from seatrial.checkers.problems import Problem, Signature
 from seatrial.harness.faults.episodes import episodes_of, plan_of
 from seatrial.harness.faults.plan import FaultPlan, PlannedFault
 from seatrial.harness.faults.storm import Storm
@@ -93,16 +93,16 @@ UNMEASURED: Final = Reproduction()
 
 
 def measure(
-    trial: Trial, counts: Callable[[Signature], bool], bench: Bench, so_far: Reproduction = UNMEASURED
+    trial: Trial, counts: Callable[[Problem], bool], bench: Bench, so_far: Reproduction = UNMEASURED
 ) -> Reproduction:
     """Run a script under new seeds until its rate of failure is known well enough, or the bench has no more time.
 
-    A run fails if it has a signature that `counts`. Its verification must count those too.
+    A run fails if it has a problem that `counts`. Its verification must count those too.
     """
     after_used_seeds = structs.replace(trial, seed=trial.seed + RUNS_MAX * so_far.runs)
     for tried, attempt in enumerate(bench.attempts(with_new_seeds(after_used_seeds)), start=1):
         so_far = structs.replace(so_far, runs=so_far.runs + attempt.summary.was_checked)
-        if any(map(counts, attempt.signatures)):
+        if any(map(counts, attempt.problems)):
             so_far = structs.replace(so_far.including(attempt.summary), failed=so_far.failed + 1)
         is_known = (so_far.passes_needed or PASSES_MAX) <= FEW_PASSES
         if is_known or so_far.failed >= FAILURES_ENOUGH or tried >= RUNS_MAX:

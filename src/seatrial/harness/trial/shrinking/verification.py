@@ -190,7 +190,7 @@ def verify(
     before: Reproduction,
     bench: Bench,
     *,
-    counts: Callable[[Signature], bool] = lambda _: True,
+    counts: Callable[[Problem], bool] = lambda _: True,
     draw: Callable[[int], Trial] | None = None,
     on_progress: Callable[[Verification], None] = lambda _: None,
 ) -> Verification:
@@ -206,7 +206,7 @@ def verify(
     evidence = Verification(before=before, variations_needed=_effort_for(trial).variations)
     for attempt in bench.attempts(_trials(trial, evidence, draw)):
         is_variation = attempt.trial.seed >= trial.seed + VARIED_SEEDS
-        if signatures := [signature for signature in attempt.signatures if counts(signature)]:
+        if signatures := [problem.signature for problem in attempt.problems if counts(problem)]:
             evidence.problem = attempt.problem(min(signatures, key=lambda signature: (signature.rank, signature)))
             evidence.failure, evidence.is_failure_a_variation = attempt, is_variation
             break

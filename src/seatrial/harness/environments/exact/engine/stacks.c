@@ -1,6 +1,7 @@
 /* Reports the call stacks of threads and goroutines, which stacks.py reads. */
 #include "stacks.h"
 #include "blocks.h"
+#include "portable.h"
 
 #define FRAMES_MAX 48
 #define GOROUTINES_MAX 100000
@@ -102,6 +103,32 @@ void report_stacks(const char *occasion) {
     }
 }
 
+static bool is_executable(const Thread *t, u64 address) {
+    bool is_found = false;
+    FILE *maps = open_of_process(t->tid, "maps");
+    for (Mapping each; !is_found && next_mapping(maps, &each);)
+        is_found = each.start <= address && address < each.end && each.access[2] == 'x';
+    fclose(maps);
+    return is_found;
+}
+
+/* Report a signal's stack once more if it follows a call through a bad pointer, or the program is a static build.
+ * The first report remains, because release 0.6 took its signatures from it. */
+static void report_cause(const Thread *t, Modules *modules) {
+    struct user_regs_struct regs = t->regs;
+    if (!t->in_call) ptrace(PTRACE_GETREGS, t->tid, 0, &regs);
+    Registers frame = {regs.rip, regs.rsp, regs.rbp};
+    u64 return_address;
+    bool is_bad_call = !is_executable(t, frame.pc) && peek(t, frame.sp, &return_address, sizeof return_address);
+    if (is_bad_call) frame = (Registers){return_address - 1, frame.sp + sizeof return_address, frame.bp};
+    if (read_unindexed_frames(t, modules) || is_bad_call) {
+        char frames[32 * FRAMES_MAX];
+        format_frames(t, modules, frame, frames);
+        report("stack cause %d %lu %d 0 0%s", t->process->node, NOW, t->tid, frames);
+    }
+    free(modules->frames);
+}
+
 /* Called before a signal is delivered. */
 void report_fatal_signal(const Thread *t, int signal) {
     static int count;
@@ -110,4 +137,5 @@ void report_fatal_signal(const Thread *t, int signal) {
     if (signal >= NSIG || !(SIGNAL_BIT(signal) & fatal) || !t->process->code || ++count > SIGNALS_MAX) return;
     Modules modules = list_modules(t);
     report_thread(t, &modules, "signal");
+    report_cause(t, &modules);
 }

@@ -15,11 +15,15 @@ typedef struct {
     Module code[256];
     size_t count;
     u64 data; /* The start of the program's variables. */
+    /* A copy of the program's .eh_frame and its address, if `read_unindexed_frames` has found one. */
+    unsigned char *frames;
+    u64 frames_address, frames_size;
 } Modules;
 
 /* unwinding.c */
 typedef enum { NO_CALLER, BY_TABLE, BY_FRAME_POINTER } Unwound;
 Modules list_modules(const Thread *t);
+bool read_unindexed_frames(const Thread *t, Modules *modules);
 Unwound unwind(const Thread *t, const Modules *modules, Registers *frame);
 
 /* stacks.c */

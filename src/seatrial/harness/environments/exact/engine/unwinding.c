@@ -8,6 +8,7 @@
 #include <elf.h>
 
 #define ENTRY_BYTES 4096
+#define SECTION_BYTES_MAX (64ul << 20)
 #define STATES_MAX 8
 #define SORTED_TABLE 0x3b031b01 /* The version and the encodings that linkers give .eh_frame_hdr. */
 
@@ -130,9 +131,52 @@ static u64 find_entry(const Thread *t, u64 index, u64 address, u64 *start) {
     return entry;
 }
 
-static bool find_rule(const Thread *t, u64 index, u64 address, FrameRule *rule) {
+static bool find_section(int fd, const char *wanted, Elf64_Shdr *section) {
+    Elf64_Ehdr file;
+    Elf64_Shdr names;
+    if (pread(fd, &file, sizeof file, 0) != sizeof file || file.e_type != ET_EXEC) return false;
+    if (pread(fd, &names, sizeof names, file.e_shoff + file.e_shstrndx * sizeof names) != sizeof names) return false;
+    for (size_t i = 0; i < file.e_shnum; i++) {
+        char name[16] = "";
+        if (pread(fd, section, sizeof *section, file.e_shoff + i * sizeof *section) != sizeof *section) return false;
+        if (pread(fd, name, sizeof name - 1, names.sh_offset + section->sh_name) < 0) return false;
+        if (!strcmp(name, wanted)) return true;
+    }
+    return false;
+}
+
+/* Copy the call frame information of a program that has no index of it, as after `gcc -static`. The caller frees it. */
+bool read_unindexed_frames(const Thread *t, Modules *modules) {
+    if (!modules->count || modules->code[0].index) return false;
+    Elf64_Shdr section;
+    FILE *program = open_of_process(t->tid, "exe");
+    bool is_found = find_section(fileno(program), ".eh_frame", &section);
+    fclose(program);
+    if (!is_found || section.sh_size > SECTION_BYTES_MAX) return false;
+    modules->frames = allocate(section.sh_size);
+    modules->frames_address = section.sh_addr;
+    modules->frames_size = peek(t, section.sh_addr, modules->frames, section.sh_size) ? section.sh_size : 0;
+    return modules->frames_size;
+}
+
+/* Do what `find_entry` does, without an index. */
+static u64 scan_for_entry(const Modules *modules, u64 address, u64 *start) {
+    struct {
+        uint32_t size, common; /* `common` is 0 in an entry that describes no function. */
+        int32_t start;
+        uint32_t length;
+    } entry;
+    for (u64 at = 0; at + sizeof entry <= modules->frames_size; at += sizeof entry.size + entry.size) {
+        memcpy(&entry, modules->frames + at, sizeof entry);
+        *start = modules->frames_address + at + offsetof(typeof(entry), start) + entry.start;
+        if (entry.size && entry.common && address - *start < entry.length) return modules->frames_address + at;
+    }
+    return 0;
+}
+
+static bool find_rule(const Thread *t, const Modules *modules, u64 index, u64 address, FrameRule *rule) {
     unsigned char own_bytes[ENTRY_BYTES], common_bytes[ENTRY_BYTES];
-    u64 start = 0, entry = find_entry(t, index, address, &start);
+    u64 start = 0, entry = index ? find_entry(t, index, address, &start) : scan_for_entry(modules, address, &start);
     if (!entry) return false;
     Reader own = read_entry(t, entry, own_bytes);
     Reader common = read_entry(t, entry + 4 - read_fixed(&own, 4), common_bytes);
@@ -155,7 +199,7 @@ Unwound unwind(const Thread *t, const Modules *modules, Registers *frame) {
     for (const Module *module = modules->code; module < modules->code + modules->count; module++)
         if (module->start <= frame->pc && frame->pc < module->end) index = module->index;
     FrameRule rule = {0};
-    bool is_described = find_rule(t, index, frame->pc, &rule);
+    bool is_described = find_rule(t, modules, index, frame->pc, &rule);
     if (!is_described) rule = (FrameRule){.base = RBP, .offset = 16, .saved_bp = -16};
     u64 sp = (rule.base == RSP ? frame->sp : frame->bp) + rule.offset;
     if (sp <= frame->sp || !peek(t, sp - 8, &frame->pc, 8) || !frame->pc) return NO_CALLER;

@@ -224,7 +224,9 @@ class ExactRun:
             faults_ns=outcome.faults_ns,
         )
         tested = SimpleNamespace(driver=self._driver, nodes=outcome.nodes, assertions=outcome.assertions.copy)
-        environment = EnvironmentRecord(verdicts=more, departures=execution.departures)
+        environment = EnvironmentRecord(
+            verdicts=more, departures=execution.departures, busy_polling=bool(self._driver.busy_polling)
+        )
         environment = self._with_stacks(environment, execution, collected.crashes, outcome.origin_ns)
         return conclude(self._prepared, self.run, collected, tested, self._started, environment)
 
@@ -238,7 +240,13 @@ class ExactRun:
         symbols = Symbols(stacks, execution.coverage.programs, self.launcher.file)
         endings = {(crash.node, crash.exit_status) for crash in crashes}
         sites = [
-            CrashSite(node, status, crashed_frame(stacks, symbols, node, time_ns), time_ns - origin_ns)
+            CrashSite(
+                node,
+                status,
+                crashed_frame(stacks, symbols, node, time_ns),
+                time_ns - origin_ns,
+                crashed_frame(stacks, symbols, node, time_ns, Occasion.CAUSE),
+            )
             for node, status, _, time_ns in execution.error_exits
             if (node, status) in endings
         ]
