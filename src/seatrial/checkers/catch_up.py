@@ -17,6 +17,7 @@ from typing import Final
 
 from seatrial.assumptions import Check, Edition, given_by
 from seatrial.checkers.base import Anomaly, Evidence, Verdict, stalled_ns
+from seatrial.checkers.counts import Count, CountKind
 from seatrial.checkers.findings import Findings
 from seatrial.history import StatusSample
 from seatrial.idle_leader import committed_by_leader, has_applied
@@ -70,6 +71,11 @@ class CatchUp:
             return Verdict.skipped(self.name, "no leader and follower reported their state after the faults")
         found = Findings(self.name, stuck, by_key=True)
         return found.verdict({"replicas": compared}, doubt="; ".join(anomaly.message for anomaly in behind))
+
+    def account(self, evidence: Evidence, verdict: Verdict) -> list[Count]:
+        has_indexes = any(sample.last_applied is not None for sample in evidence.statuses)
+        field = "last_applied" if has_indexes else "digest"
+        return [Count(CountKind.STATUS_FIELDS, field, verdict.stats.get("replicas", 0))]
 
     def _reference(self, replicas: Sequence[list[StatusSample]], *, has_leaders: bool) -> list[StatusSample] | None:
         """Return the samples of the replica that the others must reach, or None if there is no such replica."""

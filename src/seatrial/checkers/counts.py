@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from enum import StrEnum
 
 import msgspec
+
+from seatrial.text.wording import plural
 
 
 class CountKind(StrEnum):
@@ -15,8 +17,8 @@ class CountKind(StrEnum):
     ACKNOWLEDGED = "acknowledged"  # operations that succeeded, by `Op.f`
     FAULTS = "faults"  # faults that took effect, by kind
     CUES = "cues"  # events that triggered a fault, by kind
-    CHECKS = "checks"  # live checks that were completed, by name
-    READ_AFTER_CRASH = "read-after-crash"  # acknowledged writes that a read returned after a crash, by workload
+    CHECKS = "checks"  # final checks that were completed, by name
+    READ_AFTER_CRASH = "read-after-crash"  # acknowledged writes that a read returned after a crash
     FAILOVERS = "failovers"  # changes of leader with acknowledged writes before and after
     STATUS_FIELDS = "status-fields"  # values in the nodes' statuses that were compared, by field
     ANSWER_FIELDS = "answer-fields"  # values in the answers to declared reads that were compared, by read and field
@@ -52,3 +54,16 @@ def added_up(counts: Iterable[Count]) -> tuple[Count, ...]:
 def total(counts: Iterable[Count], kind: CountKind, subject: str | None = None) -> int:
     """Return the sum for one subject of a kind, or for all of its subjects."""
     return sum(one.count for one in counts if one.kind is kind and subject in (None, one.subject))
+
+
+def describe_counts(counts: Sequence[Count]) -> str:
+    """Return the few counts that say most about a run or a search, or "" if all of them are zero."""
+    figures = [
+        (total(counts, CountKind.READ_AFTER_CRASH), "write", "read back after a crash"),
+        (total(counts, CountKind.FAILOVERS), "failover", "with writes on both sides"),
+        (total(counts, CountKind.ANSWERS_RECALLED), "object", "compared across a restart"),
+        (total(counts, CountKind.ANSWERS_COMPARED), "answer", "compared between nodes"),
+        (total(counts, CountKind.STATUS_FIELDS, "term"), "term", "compared"),
+        (total(counts, CountKind.STATUS_FIELDS, "digest"), "digest", "compared"),
+    ]
+    return ", ".join(f"{plural(count, noun)} {how}" for count, noun, how in figures if count)

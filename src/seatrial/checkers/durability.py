@@ -173,7 +173,7 @@ def _accesses(evidence: Evidence) -> dict[Identity, _Key]:
             if ended.type is fail:
                 continue
             ended = None
-        for part in _parts(begun, ended):
+        for part in reads_and_writes(begun, ended):
             if part[0] != READ:
                 here = keys[identity(part[1])]
                 here.accumulates |= part[0] != "w"
@@ -183,7 +183,7 @@ def _accesses(evidence: Evidence) -> dict[Identity, _Key]:
     return keys
 
 
-def _parts(begun: Op, ended: Op | None) -> Iterator[Sequence[Json]]:
+def reads_and_writes(begun: Op, ended: Op | None) -> Iterator[Sequence[Json]]:
     """Yield the reads and writes of an operation, treating a single operation as a transaction of one."""
     if begun.f == TRANSACTION:
         parts = begun.value if ended is None or ended.value is None else ended.value

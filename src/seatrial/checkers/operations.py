@@ -21,6 +21,7 @@ from seatrial.checkers.problems import REQUEST_HANGS, Omission, OmissionKind
 from seatrial.fault_traits import Trait
 from seatrial.history import OpType
 
+ENDLESS_S: Final = 600.0  # A request without a response for this long never ends. Only virtual time affords the wait.
 ENDING: Final = Check(
     "that every request ends", given_by("a declared operation ends"), [REQUEST_HANGS], edition=Edition.BASE
 )
@@ -57,6 +58,7 @@ class OperationsRecord:
     expects_replication: bool = False
     repetitions: Sequence[Repetition] = ()
     survives: Sequence[str] = ()
+    allows_slow_operations: bool = False
     advice: str = ""
     anomalies: Sequence[Anomaly] = ()
     compared: int = 0
@@ -80,10 +82,22 @@ class Operations:
         return comparison
 
     def checks(self, evidence: Evidence) -> list[Check]:
-        checks = [ENDING, AGREEMENT, REPLICATION]
+        checks = [self._ending(), AGREEMENT, REPLICATION]
         if self.record.recalled or self._reads_of_objects():
             checks.append(self._survival(evidence))
         return checks
+
+    def _ending(self) -> Check:
+        """Return the check of hangs. It needs an assumption if the run could not tell them from slow requests."""
+        waits_s = [one.waited_s for one in self.record.repetitions if one.has_ended is False]
+        if not waits_s or max(waits_s) >= ENDLESS_S:
+            return ENDING
+        assumption = Assumption(
+            statement="an operation of a healthy cluster ends within the convergence timeout",
+            otherwise="allows_slow_operations is set",
+            declared=not self.record.allows_slow_operations,
+        )
+        return replace(ENDING, assumes=assumption, edition=Edition.V0_7, switch="set allows_slow_operations = true")
 
     def _reads_of_objects(self) -> list[str]:
         return [one.name for one in self.record.declared if one.reads and one.has_key]

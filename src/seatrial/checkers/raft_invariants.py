@@ -19,6 +19,7 @@ from dataclasses import dataclass, field
 
 from seatrial.assumptions import Assumption, Check, Edition, given_by
 from seatrial.checkers.base import Anomaly, Evidence, Verdict
+from seatrial.checkers.counts import Count, CountKind
 from seatrial.checkers.findings import Findings
 from seatrial.checkers.one_leader import Tenure, have_committed_concurrently, tenures_of, two_leaders
 from seatrial.fault_traits import Trait
@@ -88,6 +89,16 @@ class RaftInvariants:
             stats["notes"] = [f"one leader per term was not checked: {reason}"]
         return found.verdict(stats)
 
+    def account(self, evidence: Evidence, verdict: Verdict) -> Iterator[Count]:
+        """Count the values that were compared with an earlier one of their replica."""
+        samples = _answered(evidence)
+        for name in ("term",) if self.rolls_back else ("term", "commit_index", "last_applied"):
+            reporting = [sample for sample in samples if getattr(sample, name) is not None]
+            # Only the term outlives a restart, and the first value of a series has no earlier one.
+            series = {(one.group, one.node, None if name == "term" else one.incarnation) for one in reporting}
+            yield Count(CountKind.STATUS_FIELDS, name, len(reporting) - len(series))
+        yield Count(CountKind.STATUS_FIELDS, "term across a restart", _restarts_between_terms(samples, evidence.faults))
+
     def _confirmed_tenures(self, tenures: Sequence[Tenure], evidence: Evidence) -> list[Tenure]:
         """Return the tenures in which a node certainly led its term, given that statuses are not atomic."""
         if self.rolls_back:  # Replicas whose logs have diverged may each choose the same term, so it proves nothing.
@@ -111,6 +122,19 @@ class RaftInvariants:
 
 def _answered(evidence: Evidence) -> list[StatusSample]:
     return sorted((one for one in evidence.statuses if one.role is not None), key=lambda one: one.time_ns)
+
+
+def _restarts_between_terms(samples: Sequence[StatusSample], faults: Sequence[FaultEvent]) -> int:
+    """Count the times that a fault stopped a node which reported a term both earlier and later."""
+    with_terms = [sample for sample in samples if sample.term is not None]
+    first_ns = {sample.node: sample.time_ns for sample in reversed(with_terms)}
+    last_ns = {sample.node: sample.time_ns for sample in with_terms}
+    count = 0
+    for fault in faults:
+        keeps_data = not fault.has(Trait.ERASES_DATA)
+        if fault.type == "inject" and fault.has(Trait.STOPS_PROCESS) and keeps_data:
+            count += sum(first_ns[node] < fault.time_ns < last_ns[node] for node in first_ns.keys() & fault.targets)
+    return count
 
 
 def _anomaly(name: str, message: str, sample: StatusSample) -> Anomaly:

@@ -18,6 +18,7 @@ from dataclasses import replace
 
 from seatrial.assumptions import Check, Edition, given_by
 from seatrial.checkers.base import Anomaly, Evidence, Verdict
+from seatrial.checkers.counts import Count, CountKind
 from seatrial.checkers.findings import LISTED_MAX, Findings
 from seatrial.history import StatusSample
 from seatrial.idle_leader import committed_by_leader, has_applied
@@ -49,6 +50,10 @@ class ReplicaEquality:
         if len(replicas) > len({group for group, _ in replicas}):
             return found.verdict(stats, doubt="no two nodes reported a digest at the same applied index")
         return replace(found.verdict(stats), not_checked="no group has two replicas to compare")
+
+    def account(self, evidence: Evidence, verdict: Verdict) -> list[Count]:
+        comparisons = verdict.stats.get("compared", 0) + verdict.stats.get("divergences", 0)
+        return [Count(CountKind.STATUS_FIELDS, "digest", comparisons)]
 
 
 def _divergences(samples: Iterable[StatusSample]) -> tuple[list[Anomaly], int]:

@@ -20,6 +20,7 @@ from statistics import median
 from seatrial.assumptions import Check, Edition, given_by
 from seatrial.checkers.availability import Availability
 from seatrial.checkers.base import Evidence, Validity, Verdict
+from seatrial.checkers.stops import StopKind
 from seatrial.env import Rng
 from seatrial.harness.cluster.driver_edition import edition_of
 from seatrial.harness.environments.registry import ENVIRONMENTS
@@ -27,7 +28,6 @@ from seatrial.harness.faults.plan import PlannedFault
 from seatrial.harness.scripted.errors import CheckFailed, NotSupported, Unavailable
 from seatrial.harness.scripted.waiting import TIMEOUT_S
 from seatrial.harness.trial.judge.checking import Checks
-from seatrial.harness.trial.judge.stops import StopKind
 from seatrial.harness.trial.live.audit import auditable
 from seatrial.harness.trial.live.checks import LiveChecks, When
 from seatrial.harness.trial.live.collected import Collected

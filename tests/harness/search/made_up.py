@@ -59,6 +59,7 @@ def finished(
     *failures,
     faults=None,
     doubt="",
+    stop="",
     cause=None,
     counts=(),
     documented="",
@@ -79,7 +80,7 @@ def finished(
         stats={"ok": 5},
         faults=FaultCounts(injected=faults, bit=faults),
         problems=tuple(problems),
-        doubts=(Doubt(DoubtKind.INCOMPLETE, doubt, caused_by=cause and Signature(cause)),) * bool(doubt),
+        doubts=(Doubt(DoubtKind.INCOMPLETE, doubt, stop, caused_by=cause and Signature(cause)),) * bool(doubt),
         established=tuple(counts),
         not_tested=tuple(map(Omission, omitted)),
     )

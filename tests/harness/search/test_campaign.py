@@ -61,14 +61,14 @@ def test_a_trial_that_an_accepted_problem_cut_short_has_not_passed():
     assert outcome(cut_short, of_pause, required=["kill"]).startswith("UNKNOWN")
 
 
-def test_large_values_are_refused_only_if_none_was_acknowledged():
+def test_large_values_are_refused_only_if_the_trial_stopped_for_that():
     campaign, large = searched(), Trial(value_size=65536)
     outage = failure("kill", name="no-recovery")
-    campaign.add(large, finished(outage, doubt="HTTP 413", has_written=False))
+    campaign.add(large, finished(doubt="HTTP 413", stop="large-values-refused"))
     assert campaign.to_data()["validity"] == "UNKNOWN"
     campaign.add(BASE, finished())
     assert summary_of(campaign).startswith("VALID") and "skipped large values: HTTP 413" in summary_of(campaign)
-    campaign.add(large, finished(outage, doubt="HTTP 503", has_written=True))
+    campaign.add(large, finished(outage, doubt="HTTP 503"))
     assert [one["anomaly"] for one in campaign.to_data()["findings"]] == ["no-recovery"]
 
 

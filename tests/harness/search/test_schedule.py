@@ -32,7 +32,7 @@ def test_a_size_that_never_started_and_values_that_were_refused_are_not_tried_ag
     before = next_trials(campaign)
     assert any(trial.nodes == 5 for trial in before) and any(trial.value_size for trial in before)
     campaign.add(Trial(nodes=5), Finished(RunSummary.not_run("too many")), is_usual_size=False)
-    campaign.add(Trial(value_size=65536), finished(doubt="HTTP 413", has_written=False))
+    campaign.add(Trial(value_size=65536), finished(doubt="HTTP 413", stop="large-values-refused"))
     assert not any(trial.nodes == 5 or trial.value_size for trial in next_trials(campaign))
 
 

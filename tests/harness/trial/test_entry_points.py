@@ -7,6 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from seatrial.checkers.base import Validity, Verdict
+from seatrial.checkers.stops import unspecified
 from seatrial.env import RealClock
 from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.errors import NodeExited
@@ -17,7 +18,6 @@ from seatrial.harness.output.report.summary import load_summary
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.judge.conditions import Claims
 from seatrial.harness.trial.judge.run_record import EnvironmentRecord
-from seatrial.harness.trial.judge.stops import unspecified
 from seatrial.harness.trial.judge.stored_run import check_run, checkers_of
 from seatrial.harness.trial.live.online_check import RecentRecordsCheck
 from seatrial.harness.trial.live.phases import Collected, files_of

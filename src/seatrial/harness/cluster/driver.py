@@ -186,6 +186,8 @@ class Driver:
     survives_disk_loss: bool = False  # True if one node may return with an empty disk; a search then injects `wipe`
     # Whether the other nodes must accept writes while one is down. With None, the episode `minority` infers this.
     majority_serves: bool | None = None
+    # Whether a declared or maintenance operation of a healthy cluster may outlast the convergence timeout.
+    allows_slow_operations: bool = False
     # True if each node of a new cluster should start only when the one before it is ready and knows a leader.
     starts_in_order: bool = False
     first_election_time: float | None = None  # the seconds that they then wait for node 1 to lead alone; None means 10

@@ -25,6 +25,7 @@ node_count = 6                          # only if the system needs exactly this 
 serves = "leader"                       # followers refuse requests; or "all"; by default, a run observes which
 survives_on_all_nodes = ["kill"]        # the crashes that may hit all nodes at once; by default also "power-failure"
 leaders_share_terms = false             # a term has at most one leader, as in Raft; true for Paxos or openraft
+allows_slow_operations = false          # true if a backup or another operation may outlast --convergence-timeout
 majority_serves = true                  # writes succeed while any one node is down; by default, a search observes it
 client_ports = ["http"]                 # the other attributes of a Driver, such as rolls_back, are keys too
 

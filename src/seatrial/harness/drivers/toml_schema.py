@@ -165,6 +165,7 @@ class SystemFile(Table, frozen=True):
     rolls_back: Flag = False
     busy_polling: Flag = False
     leaders_share_terms: Annotated[bool | None, Meta(description="true or false")] = None
+    allows_slow_operations: Flag = False
     majority_serves: Annotated[bool | None, Meta(description="true or false")] = None
     allows_downgrade: Flag = False
     connects_to_itself: Flag = False

@@ -17,7 +17,8 @@ from typing import Any, Final
 from msgspec import structs
 
 from seatrial.checkers.counts import Count, added_up
-from seatrial.checkers.problems import NO_RECOVERY, Doubt, Omission
+from seatrial.checkers.problems import Doubt, Omission
+from seatrial.checkers.stops import StopKind
 from seatrial.env import Rng
 from seatrial.harness.environments.exact.coverage import Coverage
 from seatrial.harness.environments.exact.trial.contrast import Contrast
@@ -102,7 +103,7 @@ class Campaign:
     effective_until_end: set[str] = field(default_factory=set)  # the kinds of fault in trials that were not cut short
     checked: Counter[int] = field(default_factory=Counter)  # the trials that reached the checkers, by number of nodes
     tunables: Counter[Tunable] = field(default_factory=Counter)  # the number of trials with each value
-    large_values_refused: str = ""  # the reason of a trial in which the system acknowledged none of them
+    large_values_refused: str = ""  # the reason of a trial in which the system refused them before any fault
     documented: Counter[str] = field(default_factory=Counter)
     established: tuple[Count, ...] = ()
     omissions: dict[Hashable, tuple[Omission, int]] = field(default_factory=dict)  # with its trials, by its identity
@@ -128,7 +129,7 @@ class Campaign:
         for error in examination.exceptions:
             group = self._group(error.name, f"{error.text} ({error.place})", example)
             _add_to(self.exceptions.setdefault(template_of(error.text), group), group)
-        failures = _failures_of(trial, run)
+        failures = examination_of(run).failures
         self._record_outcome(example, run, failures, is_usual_size=is_usual_size)
         self._add_failures(failures, example)
         return failures
@@ -139,7 +140,7 @@ class Campaign:
         self.cpu_s += run.cpu_s
         self.routine.update(examination_of(run).routine)
         self.contrast.add(attempt.signatures, examination_of(run).coverage)
-        self._add_failures(_failures_of(trial, run), attempt, is_attempt=True)
+        self._add_failures(examination_of(run).failures, attempt, is_attempt=True)
         return attempt
 
     def add_verification(self, entry: StoredFinding, verification: Verification) -> None:
@@ -170,7 +171,7 @@ class Campaign:
         if not unexplained:
             return
         reason = "; ".join(doubt.text for doubt in unexplained)
-        if _has_refused_large_values(trial, run):
+        if run.summary.has_stopped_for(StopKind.LARGE_VALUES_REFUSED):
             self.large_values_refused = reason
             return
         size_that_may_not_start = None if is_usual_size or run.summary.was_checked else trial.nodes
@@ -381,16 +382,3 @@ def _add_to(group: Group, of_one_run: Group) -> None:
     group.seeds |= of_one_run.seeds
     if of_one_run.example.faults < group.example.faults:
         group.message, group.example = of_one_run.message, of_one_run.example
-
-
-def _has_refused_large_values(trial: Trial, run: Finished) -> bool:
-    """Return whether a trial with large values had no write acknowledged, so that the system may limit their size."""
-    return trial.value_size is not None and not examination_of(run).has_written
-
-
-def _failures_of(trial: Trial, run: Finished) -> list[Failure]:
-    """Return a run's failures. A system that never accepted its large values has not stopped accepting them."""
-    failures = examination_of(run).failures
-    if _has_refused_large_values(trial, run):
-        return [failure for failure in failures if failure.problem.signature.anomaly != NO_RECOVERY]
-    return failures

@@ -8,12 +8,10 @@ from typing import Final
 
 import msgspec
 
-from seatrial.checkers.access import access_of
 from seatrial.checkers.problems import Doubt, DoubtKind, Problem
 from seatrial.harness.cluster.logs import LINE_MAX, message_of
 from seatrial.harness.environments.exact.coverage import Coverage
 from seatrial.harness.faults.plan import FaultPlan
-from seatrial.harness.output.record_file import FileHistory, RecordFile
 from seatrial.harness.output.report.summary import RunSummary, Story
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.search.log_lines import (
@@ -25,7 +23,7 @@ from seatrial.harness.search.log_lines import (
     template_of,
 )
 from seatrial.harness.trial.settings.model import Trial
-from seatrial.history import FaultEvent, History, Op, OpType
+from seatrial.history import FaultEvent
 
 NEW_LINES_MAX: Final = 200  # of one failure
 _NUMBER: Final = re.compile(r"\d+")
@@ -62,14 +60,12 @@ class Examination(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         failures: One for each problem that the system does not document.
         events: Those of its faults, if it has failures.
-        has_written: Whether any write was acknowledged.
         routine: The templates of the log lines that it had before any failure.
         exceptions: The programming errors that nodes have caught and logged. They do not affect the verdict.
     """
 
     failures: list[Failure] = []
     events: list[FaultEvent] = []
-    has_written: bool = True
     episodes: int = 0
     situations: list[str] = []
     coverage: Coverage = msgspec.field(default_factory=Coverage)
@@ -96,7 +92,6 @@ def examine(run: RunDirectory, summary: RunSummary) -> Examination:
     return Examination(
         failures=failures,
         events=events if failures else [],
-        has_written=_has_written(FileHistory(RecordFile(run.history, Op))),
         episodes=_count_started_episodes(plan, events),
         situations=sorted({*fault_situations(events), *(f"log {template}" for template in first_lines)}),
         coverage=coverage,
@@ -121,10 +116,6 @@ def _count_started_episodes(plan: FaultPlan, events: Sequence[FaultEvent]) -> in
     injected = {event.id for event in events if event.type == "inject"}
     started = {fault.episode for number, fault in enumerate(plan.faults) if number in injected}
     return len(started)
-
-
-def _has_written(history: History) -> bool:
-    return any(op.type is OpType.OK and access_of(op) == "write" for op in history)
 
 
 def _caught_errors(logs: Sequence[LogLine], problems: Sequence[Problem]) -> list[LoggedError]:

@@ -109,6 +109,8 @@ def test_the_summary_of_a_large_failure_fits_the_screen():
                 {"checker": "assumptions", "validity": "UNKNOWN", "reason": stopped},
                 *({"checker": f"checker-{number}", "validity": "VALID"} for number in range(20)),
             ],
+            "doubts": [{"kind": "incomplete", "subject": "violation", "text": stopped}],
+            "stats": {"faults_s": 3.2},
             "documented": [{"anomalies": ["lost-write"], "statement": "a crash can lose commits " * 20}],
             "faults": {"injected": kinds, "bit": kinds},
             "reached": {"restarts": 2, "reactions": [{"id": 1, "fault": kind, "elections": 1} for kind in kinds]},
@@ -182,3 +184,16 @@ def test_a_note_that_several_checkers_share_is_printed_once():
     checkers = [{"checker": name, "validity": "VALID", "stats": {"notes": own}} for name, own in notes.items()]
     text = printed({"validity": "VALID", "checkers": checkers})
     assert (text.count("the followers were not read"), text.count("only here")) == (1, 1)
+
+
+def test_a_pass_says_what_it_established_and_lists_each_omission_once():
+    text = printed(
+        {
+            "validity": "VALID",
+            "checkers": [{"checker": "assumptions", "validity": "VALID", "reason": "not tested: failover"}],
+            "not_tested": [{"text": "not tested: failover"}, {"text": "not compared: served_by"}],
+            "established": [{"kind": "read-after-crash", "subject": "", "count": 12}],
+        }
+    )
+    assert text.count("not tested: failover") == text.count("not compared: served_by") == 1
+    assert "checked  12 writes read back after a crash" in text

@@ -3,8 +3,8 @@
 from dataclasses import replace
 
 from seatrial.checkers.base import Evidence, Validity
+from seatrial.checkers.stops import unspecified
 from seatrial.harness.trial.judge.conditions import Claims, assess
-from seatrial.harness.trial.judge.stops import unspecified
 from seatrial.harness.trial.judge.verdict import claims_of
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.history import FaultEvent, History, Op, OpType

@@ -5,10 +5,10 @@ from dataclasses import replace
 import pytest
 
 from seatrial.checkers.base import Anomaly, Validity, Verdict
+from seatrial.checkers.stops import Stop, StopKind
 from seatrial.harness.trial.judge.causes import with_causes
 from seatrial.harness.trial.judge.conditions import doubt_of_stop
 from seatrial.harness.trial.judge.result import Result
-from seatrial.harness.trial.judge.stops import Stop, StopKind
 from seatrial.history import History
 
 

@@ -17,11 +17,11 @@ from tests.harness.trial.judge.records import (
 
 from seatrial.checkers.base import Evidence, Validity, merge
 from seatrial.checkers.registry import by_model
+from seatrial.checkers.stops import unspecified
 from seatrial.harness.cluster.links import NO_TRAFFIC
 from seatrial.harness.faults.registry import FAULTS
 from seatrial.harness.trial.judge.checking import Checks
 from seatrial.harness.trial.judge.conditions import Claims, checkers_could_fail, excused_kinds
-from seatrial.harness.trial.judge.stops import unspecified
 from seatrial.harness.trial.judge.verdict import claims_of
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.workloads.key_scope import ScopedChecker

@@ -14,7 +14,7 @@ from seatrial.harness.trial.judge.run_record import Observations, RunRecord
 NAMES = ["first", "second", "third"]
 
 
-def test_each_planned_check_is_counted_or_named_and_a_forgotten_final_check_is_no_pass():
+def test_each_planned_check_is_made_or_named_and_a_forgotten_final_check_is_no_pass():
     evidence = Evidence(history=history(*load()))
     for is_final, *outcomes in product([True, False], *[["made", "skipped", "forgotten"]] * len(NAMES)):
         by_name = dict(zip(NAMES, outcomes, strict=True))
@@ -23,7 +23,7 @@ def test_each_planned_check_is_counted_or_named_and_a_forgotten_final_check_is_n
         rounds = [Round(is_final=is_final, planned=NAMES, made=made, skipped=skipped)]
         result = judge(RunRecord(evidence, observed=Observations(claims=Claims(), rounds=rounds)), Checks())
         for name in NAMES:
-            assert total(result.established, CountKind.CHECKS, name) == (name in made)
+            assert total(result.established, CountKind.CHECKS, name) == (is_final and name in made)
             assert sum(name in omission.text for omission in result.not_tested) == (name not in made)
         assert bool(result.doubts) is (is_final and "forgotten" in outcomes)
 

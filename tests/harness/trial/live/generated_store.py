@@ -108,7 +108,10 @@ def now():
 class Store:
     def __init__(self, case):
         self.case, self.habits = case, case.habits
-        self.driver = SimpleNamespace(survives_on_all_nodes=("kill",), edition=case.edition.value)
+        self.has_engine = False
+        self.driver = SimpleNamespace(
+            allows_slow_operations=False, survives_on_all_nodes=("kill",), edition=case.edition.value
+        )
         self.replicas = {node: {} for node in range(case.nodes + 1)}
         self.has_served_damage = False
         self._rng = random.Random(case.seed)

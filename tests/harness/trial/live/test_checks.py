@@ -6,10 +6,10 @@ import pytest
 from tests.harness.trial.live.in_memory import KILL, NODES, Bench, in_virtual_time, seconds_of
 
 from seatrial.assumptions import Check, Edition, given_by
+from seatrial.checkers.stops import StopKind
 from seatrial.env import Rng
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.trial.judge.rounds import omitted_checks
-from seatrial.harness.trial.judge.stops import StopKind
 from seatrial.harness.trial.live.checks import Row, When
 from seatrial.harness.trial.live.phases import _await_recovery
 from seatrial.harness.trial.live.retries import RetryCheck

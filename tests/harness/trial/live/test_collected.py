@@ -4,9 +4,9 @@ import asyncio
 
 from tests.harness.trial.live.in_memory import in_virtual_time
 
+from seatrial.checkers.stops import StopKind
 from seatrial.env import RealClock
 from seatrial.harness.trial.judge.conditions import Claims
-from seatrial.harness.trial.judge.stops import StopKind
 from seatrial.harness.trial.live.collected import Collected
 from seatrial.harness.workloads.recorder import Recorder
 

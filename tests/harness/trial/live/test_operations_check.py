@@ -33,6 +33,7 @@ class Store:
 
     def __init__(self, *, extra=lambda node: {}, lifetime_s=1e9, ignore=(), survives=("kill",), grows=(), resets=False):
         self.replicas = {node.id: {} for node in NODES}
+        self.has_engine = False
         self.driver = type("Tables", (Driver,), {"survives_on_all_nodes": survives})()
         self.extra, self.purge_s, self.snapshot_s = extra, 0, 0
         self.purge_forgets, self.purged = False, set()
@@ -81,11 +82,12 @@ class Store:
             for table in self.replicas[node].values():
                 table["next"] = 1
 
-    def after(self, fault, events=()):
+    def after(self, fault, events=(), edition=Edition.BASE):
         """Run two episodes, of which the second has this fault. Return the verdict, omissions and ignored parts."""
-        collected = Collected(recorder=Recorder(RealClock()))
+        collected = Collected(recorder=None)
 
         async def run(_):
+            collected.recorder = Recorder(RealClock())  # It must start in virtual time.
             await self.workload.setup(NODES, timeout=5)
             check = OperationsCheck(self, [self.workload], NODES, collected, Rng(1), timeout=30, advice="wait longer")
             await check.prepare_episode()
@@ -100,7 +102,7 @@ class Store:
 
         simulate(run, seed=1)
         checker, evidence = Operations(collected.observed.operations), Evidence(history=History())
-        verdict, omissions, _ = check_if_assumed(checker, evidence, Edition.BASE)
+        verdict, omissions, _ = check_if_assumed(checker, evidence, edition)
         fields = [entry for entry in checker.account(evidence, verdict) if entry.kind is OmissionKind.FIELD]
         return verdict, omissions, [field.text.removeprefix("not compared: ") for field in fields]
 
@@ -212,7 +214,7 @@ def test_state_that_expires_without_a_fault_is_not_lost():
 
 @pytest.mark.parametrize(("seconds", "names"), [(10, []), (1000, ["request-hangs"])])
 def test_a_request_may_be_slow_but_must_end(seconds, names):
-    verdict, _, _ = Store().after(lambda store: vars(store).update(purge_s=seconds))
+    verdict, _, _ = Store().after(lambda store: vars(store).update(purge_s=seconds), edition=Edition.V0_7)
     assert (names_in(verdict), verdict.stats["repeated"]) == (names, 1)
 
 
@@ -229,5 +231,24 @@ def test_a_request_that_is_lost_while_its_shard_recovers_does_not_hang():
 def test_maintenance_that_timed_out_must_end_in_the_healthy_cluster(seconds, names):
     evidence = {"unanswered": {"snapshot": 2}}
     heal = FaultEvent(time_ns=0, type="heal", id=0, fault="maintenance", description="", evidence=evidence)
-    verdict, _, _ = Store().after(lambda store: vars(store).update(snapshot_s=seconds), [heal])
+    verdict, _, _ = Store().after(lambda store: vars(store).update(snapshot_s=seconds), [heal], Edition.V0_7)
     assert (names_in(verdict), verdict.stats["repeated"]) == (names, 1)
+
+
+@pytest.mark.parametrize(
+    ("seconds", "has_engine", "edition", "is_allowed", "hangs"),
+    [
+        (400, True, Edition.V0_7, False, False),
+        (10**6, True, Edition.BASE, False, True),
+        (40, False, Edition.BASE, False, False),
+        (40, False, Edition.V0_7, False, True),
+        (40, False, Edition.V0_7, True, False),
+    ],
+)
+def test_only_virtual_time_or_the_edition_tells_a_hang_from_a_slow_request(
+    seconds, has_engine, edition, is_allowed, hangs
+):
+    store = Store()
+    store.has_engine, store.driver.allows_slow_operations = has_engine, is_allowed
+    verdict, omissions, _ = store.after(lambda store: vars(store).update(purge_s=seconds), edition=edition)
+    assert (names_in(verdict), bool(omissions)) == (["request-hangs"] * hangs, is_allowed)

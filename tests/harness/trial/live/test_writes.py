@@ -5,8 +5,8 @@ import asyncio
 import pytest
 from tests.harness.trial.live.in_memory import KILL, NODES, TIMEOUT, Bench, in_virtual_time, seconds_of
 
+from seatrial.checkers.stops import StopKind
 from seatrial.env import Rng
-from seatrial.harness.trial.judge.stops import StopKind
 from seatrial.harness.trial.live.writes import look_for_outage
 from seatrial.harness.workloads.kv_register import KvWorkload
 from seatrial.harness.workloads.lean_http import LeanHttp

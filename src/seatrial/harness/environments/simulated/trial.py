@@ -18,6 +18,7 @@ from typing import Any
 import msgspec
 
 from seatrial.checkers.base import Anomaly, Validity, Verdict
+from seatrial.checkers.stops import StopKind
 from seatrial.exit_status import explain
 from seatrial.harness.environments.registry import SIMULATED
 from seatrial.harness.environments.simulated.cluster import SimulatedCluster
@@ -27,7 +28,6 @@ from seatrial.harness.output.report import html  # noqa: F401 (A simulation must
 from seatrial.harness.output.report.console import Console, Progress
 from seatrial.harness.output.rundir import CannotRecord, RunDirectory, client_log_of
 from seatrial.harness.trial.judge.run_record import EnvironmentRecord
-from seatrial.harness.trial.judge.stops import StopKind
 from seatrial.harness.trial.live.phases import Audience, Collected, CouldNotRun, Sinks, carry_out, files_of, prepare
 from seatrial.harness.trial.runners.run import begin, conclude
 from seatrial.harness.trial.settings.model import Trial

@@ -12,8 +12,9 @@ from pathlib import Path
 import msgspec
 
 from seatrial.checkers import verdict_text
-from seatrial.checkers.counts import Count
+from seatrial.checkers.counts import Count, describe_counts
 from seatrial.checkers.problems import STOP_HANGS, THREAD_DIED, Doubt, DoubtKind, Omission, Problem, Signature
+from seatrial.checkers.stops import StopKind
 from seatrial.history import STORM, Json
 from seatrial.inputs.system_names import BUILTIN, system_name
 from seatrial.text.surrogates import decode_json
@@ -286,6 +287,19 @@ class RunSummary(msgspec.Struct, frozen=True, kw_only=True):
     def acknowledged(self) -> int:
         """The number of operations that succeeded."""
         return int(self.stats.get("ok", 0))
+
+    @property
+    def main_counts(self) -> str:
+        return describe_counts(self.established)
+
+    @property
+    def limitations(self) -> list[str]:
+        """The conditions that the run missed, and its omissions. Earlier releases stored them as one text."""
+        missed = [doubt.text for doubt in self.doubts if doubt.kind is not DoubtKind.UNDECIDED]
+        return [*missed, *(omission.text for omission in self.not_tested)] or [*self.assumptions]
+
+    def has_stopped_for(self, kind: StopKind) -> bool:
+        return any(doubt.identity == (DoubtKind.INCOMPLETE, kind) for doubt in self.doubts)
 
     @property
     def was_checked(self) -> bool:

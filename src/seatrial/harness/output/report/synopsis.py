@@ -5,7 +5,6 @@ Invariant: the reasons for UNKNOWN and the replay command are complete, even if 
 
 from __future__ import annotations
 
-import re
 import shlex
 from collections import Counter
 from collections.abc import Mapping
@@ -13,6 +12,7 @@ from pathlib import Path
 from typing import Final
 
 from seatrial.checkers import verdict_text
+from seatrial.checkers.stops import StopKind
 from seatrial.harness.environments.registry import SIMULATED
 from seatrial.harness.output.report.summary import (
     MEASURED,
@@ -38,7 +38,7 @@ STYLES: Final = {
 }
 GLYPHS: Final = {"VALID": "✓", "INVALID": "✗", "UNKNOWN": "?", "UNFINISHED": "…", MEASURED: "-", NOT_CHECKED: "-"}
 REPLAY_COLUMNS_MAX: Final = 3 * COLUMNS - LABEL_COLUMNS
-_STOPPED_EARLY: Final = re.compile(r"ended after (\S+ s) with a violation")
+CONDITIONS: Final = "assumptions"  # the checker of the conditions for VALID
 _GAP: Final = Paragraph("", "", keep=0, rank=4)
 
 
@@ -50,6 +50,7 @@ def synopsis(summary: RunSummary, *, report: str | None = None, verbose: bool = 
     parts += [*(Paragraph("warning", text, "yellow", keep=2) for text in summary.warnings), _GAP]
     parts += [Paragraph("program", summary.program, keep=1, rank=6)] if summary.program else []
     parts += _each_checker(summary) if verbose else _checkers(summary)
+    parts += _account(summary, verbose)
     parts += [*_faults(summary, verbose), *_client_errors(summary, verbose)]
     parts += [Paragraph("note", text, "yellow", keep=2) for text in summary.report_errors]
     if summary.changed_files:
@@ -84,7 +85,7 @@ def _findings(summary: RunSummary, verbose: bool) -> list[Paragraph]:
     parts = [part for pair in (found if verbose else found[:1]) for part in _example(*pair)]
     undecided = [one for one in summary.checkers if one.validity == "UNKNOWN" and one.reason]
     if summary.validity == "UNKNOWN" and undecided:
-        undecided.sort(key=lambda one: one.checker != "assumptions")  # An incomplete run explains the other reasons.
+        undecided.sort(key=lambda one: one.checker != CONDITIONS)  # An incomplete run explains the other reasons.
         reasons = dict.fromkeys(one.brief_reason for one in undecided)
         why = [Paragraph("why", explanation.sentence, "bold") for explanation in summary.explanations[:1]]
         why += [Paragraph("stuck", text, "bold") for problem in summary.problems for text in problem.threads]
@@ -102,11 +103,17 @@ def _findings(summary: RunSummary, verbose: bool) -> list[Paragraph]:
         text = f"Documented behavior ({', '.join(names or statement.anomalies)}): {statement.statement}"
         parts.append(Paragraph("", text, keep=2, rank=2))
     for one in undecided:
-        if stopped := _STOPPED_EARLY.search(one.reason):
-            parts.append(Paragraph("", f"The run stopped early, after {stopped[1]}. Use --keep-going to continue."))
+        if _is_early_stop(one, summary):
+            seconds = summary.stats.get("faults_s", 0)
+            parts.append(Paragraph("", f"The run stopped early, after {seconds:.1f} s. Use --keep-going to continue."))
         else:
             parts.append(Paragraph("", f"Undecided ({one.checker}): {one.brief_reason}", "yellow"))
     return parts
+
+
+def _is_early_stop(checker: CheckerSummary, summary: RunSummary) -> bool:
+    """Return whether this is the verdict on the conditions of a run that a violation has ended."""
+    return checker.checker == CONDITIONS and summary.has_stopped_for(StopKind.VIOLATION)
 
 
 def _example(checker: CheckerSummary, anomaly: AnomalySummary) -> list[Paragraph]:
@@ -133,7 +140,7 @@ def _anomaly_counts(summary: RunSummary) -> Counter[str]:
 def _checkers(summary: RunSummary) -> list[Paragraph]:
     """Name the checkers by result, followed by their remarks, such as the isolation level that was checked."""
     parts = []
-    listed = [one for one in summary.checkers if not _STOPPED_EARLY.search(one.reason)]  # The headline says that.
+    listed = [one for one in summary.checkers if not _is_early_stop(one, summary)]  # The headline says that.
     labels = {
         "INVALID": "failed",
         "UNKNOWN": "unknown",
@@ -146,12 +153,24 @@ def _checkers(summary: RunSummary) -> list[Paragraph]:
             parts.append(Paragraph(label, ", ".join(dict.fromkeys(names)), keep=1, rank=7))
     said: set[str] = set()  # The checkers of several workloads may have the same note.
     for one in ordered_checkers(summary):
+        if one.checker == CONDITIONS and summary.not_tested:  # `_account` lists those.
+            continue
         notes = [line.removeprefix("Note: ").rstrip(".") for line in verdict_text.remarks(one.stats)]
         notes += [one.brief_reason] if one.state == "VALID" and one.reason else []
         notes += [f"{one.checker}: {one.coverage}"] if one.unknown_operations else []
         if new_notes := [note for note in notes if note not in said]:
             parts.append(Paragraph("note", "; ".join(new_notes), keep=1, rank=5))
         said.update(notes)
+    return parts
+
+
+def _account(summary: RunSummary, verbose: bool) -> list[Paragraph]:
+    """Say what a run left out and how much it established. A failure needs the room for other things."""
+    if summary.validity != "VALID" and not verbose:
+        return []
+    parts = [Paragraph("note", omission.text, keep=1, rank=5) for omission in summary.not_tested]
+    if summary.main_counts:
+        parts.append(Paragraph("checked", summary.main_counts, keep=2, rank=6))
     return parts
 
 

@@ -16,9 +16,9 @@ from seatrial.checkers.catch_up import CatchUp
 from seatrial.checkers.problems import NO_RECOVERY, PROCESS_CRASHED, Doubt, DoubtKind, Harm, Signature
 from seatrial.checkers.raft_invariants import RaftInvariants
 from seatrial.checkers.replica_equality import ReplicaEquality
+from seatrial.checkers.stops import Stop, StopKind
 from seatrial.harness.trial.judge import conditions
 from seatrial.harness.trial.judge.result import Result, defects_of, signature_of
-from seatrial.harness.trial.judge.stops import Stop, StopKind
 
 STALLS: Final = (NO_RECOVERY, "endless-loop", "replica-stuck")
 DIVERGENCES: Final = ("replica-divergence", "diverged", "replica-stuck")

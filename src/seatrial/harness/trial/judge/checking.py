@@ -33,6 +33,7 @@ from seatrial.checkers.problems import (
 )
 from seatrial.checkers.raft_invariants import RaftInvariants
 from seatrial.checkers.replica_equality import ReplicaEquality
+from seatrial.checkers.stops import Stop, StopKind
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.cluster.errors import NodeExited
 from seatrial.harness.cluster.stack_traces import CrashSite, Waiters
@@ -50,7 +51,6 @@ from seatrial.harness.trial.judge.result import Result, identity_of_crash, probl
 from seatrial.harness.trial.judge.rounds import account_of_rounds, unreported_stops
 from seatrial.harness.trial.judge.run_record import RunRecord, StatusTraits
 from seatrial.harness.trial.judge.spins import without_idle_spins
-from seatrial.harness.trial.judge.stops import Stop, StopKind
 from seatrial.harness.trial.judge.stuck_stops import stuck_stops
 from seatrial.harness.workloads.base import Workload
 from seatrial.harness.workloads.key_scope import ScopedChecker

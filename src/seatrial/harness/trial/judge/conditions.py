@@ -15,6 +15,7 @@ from seatrial.checkers.base import Evidence, Validity, Verdict
 from seatrial.checkers.majority import MajorityRecord
 from seatrial.checkers.operations import OperationsRecord
 from seatrial.checkers.problems import Doubt, DoubtKind, Omission, OmissionKind
+from seatrial.checkers.stops import Stop
 from seatrial.harness.cluster.links import NO_TRAFFIC
 from seatrial.harness.faults.base import node_names
 from seatrial.harness.trial.judge.cross_check import assisted_recovery
@@ -28,7 +29,6 @@ from seatrial.harness.trial.judge.fault_effects import (
 )
 from seatrial.harness.trial.judge.idleness import Idleness
 from seatrial.harness.trial.judge.recovery import LONGER_WAIT, Recovery
-from seatrial.harness.trial.judge.stops import Stop
 from seatrial.harness.workloads.unreadable import unparsable_reads
 from seatrial.history import FaultEvent, Json, Op, OpType, Standstill, StatusSample
 from seatrial.text.wording import plural

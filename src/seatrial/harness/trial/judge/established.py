@@ -2,12 +2,20 @@
 
 from __future__ import annotations
 
+from bisect import bisect_left
+from collections import defaultdict
 from collections.abc import Iterator
+from itertools import pairwise
 
+from seatrial.checkers.access import access_of
 from seatrial.checkers.base import Evidence
 from seatrial.checkers.counts import Count, CountKind, counted
+from seatrial.checkers.durability import reads_and_writes
+from seatrial.checkers.txn.ops import READ, Identity, identity, value_of
+from seatrial.fault_traits import Trait
 from seatrial.harness.trial.judge.fault_effects import cues_in
-from seatrial.history import OpType
+from seatrial.harness.trial.judge.reached import successions
+from seatrial.history import Json, Op, OpType
 
 
 def established_by(evidence: Evidence) -> Iterator[Count]:
@@ -16,3 +24,64 @@ def established_by(evidence: Evidence) -> Iterator[Count]:
     effective = [event for event in evidence.faults if event.type == "heal" and event.bit]
     yield from counted(CountKind.FAULTS, (event.fault for event in effective))
     yield from counted(CountKind.CUES, cues_in(evidence.faults))
+    yield Count(CountKind.READ_AFTER_CRASH, "", _writes_read_after_a_crash(evidence))
+    yield Count(CountKind.FAILOVERS, "", _failovers_between_writes(evidence))
+
+
+def _acknowledged(evidence: Evidence) -> Iterator[tuple[Op, Op]]:
+    for response, request in evidence.history.answered():
+        if request is not None and response.type is OpType.OK:
+            yield request, response
+
+
+def _writes_read_after_a_crash(evidence: Evidence) -> int:
+    """Count the values that were acknowledged before any node crashed, and returned by a read that began later."""
+    stops = [event for event in evidence.faults if event.type == "inject" and event.has(Trait.STOPS_PROCESS)]
+    crashes_ns = sorted(event.time_ns for event in stops if not event.has(Trait.GRACEFUL))
+    if not crashes_ns:
+        return 0
+    # By key and value: the time of the first crash after each write that has not been read back yet.
+    unread: defaultdict[Identity, dict[Identity, int]] = defaultdict(dict)
+    count = 0
+    for request, response in _acknowledged(evidence):
+        next_crash = bisect_left(crashes_ns, response.time_ns)
+        for is_read, key, value in _accesses(request, response):
+            of_key = unread[identity(key)]
+            if is_read and of_key:
+                shown = of_key.keys() & map(identity, value if isinstance(value, list) else [value])
+                survivors = [one for one in shown if of_key[one] < request.time_ns]
+                count += len(survivors)
+                for survivor in survivors:
+                    del of_key[survivor]
+            elif not is_read and next_crash < len(crashes_ns):
+                of_key.setdefault(identity(value), crashes_ns[next_crash])
+    return count
+
+
+def _accesses(request: Op, response: Op) -> Iterator[tuple[bool, Json, Json]]:
+    """Yield whether each part of an operation reads, its key, and its value. A read's value may be a list of those."""
+    if request.f == "append":  # The response has the record with its offset, as a read returns it.
+        yield False, request.key, response.value
+    elif request.f == "enqueue":
+        yield False, request.key, request.value
+    elif request.f in ("poll", "final-read", "dequeue", "drain"):
+        yield True, request.key, response.value
+    elif request.f != "delete":  # A store that loses everything would also seem to have kept its deletions.
+        yield from ((part[0] == READ, part[1], value_of(part)) for part in reads_and_writes(request, response))
+
+
+def _failovers_between_writes(evidence: Evidence) -> int:
+    """Count the changes of a group's leader for which a write was acknowledged while each of the two nodes led."""
+    changes_ns: defaultdict[str, list[float]] = defaultdict(list)
+    for predecessor, successor in successions(evidence.statuses):
+        if predecessor.node != successor.node:
+            changes_ns[successor.group].append(successor.time_ns)
+    if not changes_ns:
+        return 0
+    writes_ns = [response.time_ns for request, response in _acknowledged(evidence) if access_of(request) == "write"]
+    count = 0
+    for times_ns in changes_ns.values():
+        writes_until = [0, *(bisect_left(writes_ns, time_ns) for time_ns in times_ns), len(writes_ns)]
+        tenures_with_writes = [begin < end for begin, end in pairwise(writes_until)]
+        count += sum(before and after for before, after in pairwise(tenures_with_writes))
+    return count

@@ -8,7 +8,7 @@ from __future__ import annotations
 import math
 import re
 from bisect import bisect_left, bisect_right
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import Final
 
 from seatrial.checkers.base import Evidence, Verdict
@@ -41,13 +41,17 @@ def reached(evidence: Evidence, verdicts: Sequence[Verdict]) -> dict[str, Json]:
 
 
 def election_times(statuses: Sequence[StatusSample]) -> list[int]:
-    """Return the times at which a group got a new leader. A group's first leader is not counted.
+    """Return the times at which a group got a new leader. A group's first leader is not counted."""
+    return [successor.time_ns for _, successor in successions(statuses)]
+
+
+def successions(statuses: Sequence[StatusSample]) -> Iterator[tuple[StatusSample, StatusSample]]:
+    """Yield for each election the first status of the previous leader, and that of the new one.
 
     If the system reports terms, each new (leader, term) pair counts. Otherwise a node counts when its role changes to
     leader, unless it was already the group's last known leader. A deposed leader that still claims to lead is therefore
     not counted again.
     """
-    times: list[int] = []
     last: dict[str, StatusSample] = {}
     seen: set[tuple[str, int, int]] = set()
     leading: set[tuple[str, int]] = set()
@@ -66,8 +70,8 @@ def election_times(statuses: Sequence[StatusSample]) -> list[int]:
         leading.add(place)
         if is_new:
             last[sample.group] = sample
-            times += [sample.time_ns] if before is not None else []
-    return times
+            if before is not None:
+                yield before, sample
 
 
 def _reactions(evidence: Evidence, elections: Sequence[int]) -> list[dict[str, Json]]:

@@ -14,7 +14,7 @@ import msgspec
 
 from seatrial.checkers.counts import Count, CountKind, counted
 from seatrial.checkers.problems import Omission, OmissionKind
-from seatrial.harness.trial.judge.stops import Stop, StopKind
+from seatrial.checkers.stops import Stop, StopKind
 from seatrial.text.wording import plural
 
 ENDED_EARLY: Final = "the run ended early"
@@ -38,8 +38,11 @@ class Round(msgspec.Struct, kw_only=True):
 
 
 def account_of_rounds(rounds: Sequence[Round]) -> Iterator[Count | Omission]:
-    """Yield the number of times that each check was made, and the omissions."""
-    yield from counted(CountKind.CHECKS, (name for one in rounds for name in one.made))
+    """Yield the final checks that were made, and the omissions.
+
+    The checks after episodes are not counted, because a bug can decide which of them apply.
+    """
+    yield from counted(CountKind.CHECKS, (name for one in rounds if one.is_final for name in one.made))
     yield from omitted_checks(rounds)
 
 

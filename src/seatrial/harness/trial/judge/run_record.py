@@ -14,6 +14,7 @@ import msgspec
 from seatrial.assumptions import Edition
 from seatrial.checkers.base import Evidence, Verdict
 from seatrial.checkers.problems import Problem
+from seatrial.checkers.stops import Stop, unspecified
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.cluster.errors import NodeExited
 from seatrial.harness.cluster.stack_traces import CrashSite, Waiters
@@ -22,7 +23,6 @@ from seatrial.harness.output.rundir import RunDirectory, write_whole, writing
 from seatrial.harness.trial.judge.conditions import Claims
 from seatrial.harness.trial.judge.expectations import Expectations
 from seatrial.harness.trial.judge.rounds import Round
-from seatrial.harness.trial.judge.stops import Stop, unspecified
 from seatrial.history import MalformedRecord
 from seatrial.text.surrogates import decode_json, encode_json
 

@@ -16,6 +16,7 @@ import msgspec
 from seatrial.checkers.base import Checker, Evidence, Validity, Verdict
 from seatrial.checkers.problems import Doubt, DoubtKind
 from seatrial.checkers.registry import by_model
+from seatrial.checkers.stops import Stop, StopKind
 from seatrial.checkers.weak_registers import REGISTER_LEVELS
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.drivers import registry as systems
@@ -28,7 +29,6 @@ from seatrial.harness.trial.judge.checking import Checks, judge
 from seatrial.harness.trial.judge.conditions import ASSUMPTIONS, Claims
 from seatrial.harness.trial.judge.result import Result, signature_of
 from seatrial.harness.trial.judge.run_record import Observations, RunRecord, load_crashes
-from seatrial.harness.trial.judge.stops import Stop, StopKind
 from seatrial.harness.trial.judge.verdict import claims_of, described, document
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.workloads import registry as workloads

@@ -14,11 +14,11 @@ from typing import TYPE_CHECKING
 from seatrial.checkers.base import Verdict
 from seatrial.checkers.majority import MajorityRecord
 from seatrial.checkers.operations import OperationsRecord
+from seatrial.checkers.stops import Stop, StopKind
 from seatrial.harness.cluster.errors import NodeExited
 from seatrial.harness.trial.judge.conditions import Claims
 from seatrial.harness.trial.judge.recovery import Recovery
 from seatrial.harness.trial.judge.rounds import Round
-from seatrial.harness.trial.judge.stops import Stop, StopKind
 from seatrial.harness.trial.live.activity import Activity
 from seatrial.harness.workloads.load import LoadShape
 from seatrial.harness.workloads.recorder import Recorder

@@ -9,13 +9,13 @@ import asyncio
 from collections.abc import Callable, Sequence
 from typing import Final
 
+from seatrial.checkers.stops import StopKind
 from seatrial.env import Rng
 from seatrial.fault_traits import Trait
 from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.cues import Cue, CueKind
 from seatrial.harness.faults.plan import FaultPlan, Load, PlannedFault
 from seatrial.harness.trial.judge.recovery import LONGER_WAIT
-from seatrial.harness.trial.judge.stops import StopKind
 from seatrial.harness.trial.live.audit import linearizable
 from seatrial.harness.trial.live.collected import Collected
 from seatrial.harness.workloads.base import Endpoint, Workload

@@ -6,11 +6,11 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from enum import Enum, auto
 
+from seatrial.checkers.stops import StopKind
 from seatrial.env import Rng
 from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.trial.judge.recovery import LONGER_WAIT
 from seatrial.harness.trial.judge.rounds import ENDED_EARLY
-from seatrial.harness.trial.judge.stops import StopKind
 from seatrial.harness.trial.live.audit import auditable
 from seatrial.harness.trial.live.collected import Collected
 from seatrial.harness.trial.live.status_poller import StatusPoll

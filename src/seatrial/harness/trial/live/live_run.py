@@ -15,6 +15,7 @@ from typing import Final
 
 from seatrial.checkers.access import DECLARED_CHANGE
 from seatrial.checkers.majority import MajorityRecord, limit_of
+from seatrial.checkers.stops import StopKind
 from seatrial.harness.cluster.cues import Cue, CueKind
 from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.cluster.machine_faults import WRITTEN_BACK_S
@@ -22,7 +23,6 @@ from seatrial.harness.faults.generators.obligations import IDLE_S
 from seatrial.harness.faults.nemesis import Observer
 from seatrial.harness.faults.plan import Load, PlannedFault
 from seatrial.harness.faults.targets import Target
-from seatrial.harness.trial.judge.stops import StopKind
 from seatrial.harness.trial.live.audit import auditable
 from seatrial.harness.trial.live.checks import LiveChecks, When
 from seatrial.harness.trial.live.contention import Contention

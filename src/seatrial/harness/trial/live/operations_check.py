@@ -14,7 +14,7 @@ from itertools import islice
 from typing import Final
 
 from seatrial.checkers.answers.log import Repetition
-from seatrial.checkers.operations import REPLICATION, OperationsRecord
+from seatrial.checkers.operations import ENDLESS_S, REPLICATION, OperationsRecord
 from seatrial.env import Rng
 from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.driver import NoAnswer
@@ -34,6 +34,9 @@ FINAL_KEYS: Final = 100
 PAUSE_S: Final = 0.1
 # One attempt may be lost although the cluster serves, for example while the shard of its key still elects a leader.
 ATTEMPTS_MIN: Final = 2
+
+# Sends a request with this timeout, and returns whether it ended.
+Attempt = Callable[[float], Awaitable[bool]]
 
 
 class OperationsCheck:
@@ -58,6 +61,7 @@ class OperationsCheck:
         self._advice = advice
         self._workload = next((one for one in workloads if isinstance(one, OperationsWorkload)), None)
         self._watch = self._workload.watch if self._workload else None
+        self.is_awaiting_request = False  # whether a request that had timed out is being repeated
         self._checked_keys = 0
         self._unanswered: dict[str, int] = {}  # by maintenance operation: the last node on which it timed out
         self._repetitions: list[Repetition] = []
@@ -115,6 +119,7 @@ class OperationsCheck:
         record = OperationsRecord(
             repetitions=(*self._repetitions, *(Repetition(operation=name, node=node) for name, node in waiting)),
             survives=tuple(self._cluster.driver.survives_on_all_nodes),
+            allows_slow_operations=bool(self._cluster.driver.allows_slow_operations),
             advice=self._advice,
         )
         if self._workload is None:
@@ -157,39 +162,53 @@ class OperationsCheck:
             del workload.log.timed_out[operation, request.node]
         workload.log.timed_out.clear()  # The rest are attempts of those repetitions.
 
-    async def _repeat(self, operation: str, node: int | None, ends: Callable[[], Awaitable[bool]]) -> None:
+    async def _repeat(self, operation: str, node: int | None, ends: Attempt) -> None:
         """Record whether a request ends, unless its operation is already known to hang."""
         if any(one.operation == operation and not one.has_ended for one in self._repetitions):
             return
-        has_ended = await self._ends_in_time(ends)
+        self.is_awaiting_request = True
+        try:
+            has_ended, waited_s = await self._ends_in_time(ends), self._timeout
+            if not has_ended and self._cluster.has_engine:
+                has_ended, waited_s = await self._ends_at_all(ends)
+        finally:
+            self.is_awaiting_request = False
         now_ns = self._collected.recorder.now_ns()
         self._repetitions.append(
-            Repetition(operation=operation, node=node, has_ended=has_ended, waited_s=self._timeout, time_ns=now_ns)
+            Repetition(operation=operation, node=node, has_ended=has_ended, waited_s=waited_s, time_ns=now_ns)
         )
 
-    async def _ends_in_time(self, ends: Callable[[], Awaitable[bool]]) -> bool:
+    async def _ends_in_time(self, ends: Attempt) -> bool:
         """Return false if every attempt times out. A client library or a server may give up sooner than this check."""
         now = asyncio.get_running_loop().time
         deadline = now() + self._timeout
         attempts = 0
         while attempts < ATTEMPTS_MIN or now() < deadline:
-            if await ends():
+            if await ends(self._timeout):
                 return True
             attempts += 1
             await asyncio.sleep(PAUSE_S)
         return False
 
-    async def _maintenance_ends(self, operation: str, node: int) -> bool:
+    async def _ends_at_all(self, ends: Attempt) -> tuple[bool, float]:
+        """Make one attempt with enough time for any slow request. Return whether it ended, and how long it had."""
+        now = asyncio.get_running_loop().time
+        began = now()
+        has_ended = await ends(ENDLESS_S + 1)
+        was_given_up_early = now() - began < ENDLESS_S  # by the client library or by the server
+        return has_ended, self._timeout if was_given_up_early else max(ENDLESS_S, self._timeout)
+
+    async def _maintenance_ends(self, operation: str, node: int, timeout: float) -> bool:
         try:
-            async with asyncio.timeout(self._timeout):
-                await self._cluster.maintain(operation, node, self._timeout)
+            async with asyncio.timeout(timeout):
+                await self._cluster.maintain(operation, node, timeout)
         except (NoAnswer, TimeoutError) as error:
             return not has_timed_out(error)
         return True
 
-    async def _request_ends(self, workload: OperationsWorkload, request: Request) -> bool:
+    async def _request_ends(self, workload: OperationsWorkload, request: Request, timeout: float) -> bool:
         """Send a request to its node. If that refuses it, try the others, because the leader may have changed."""
-        client = workload.client(self._endpoints, 0, self._rng, self._timeout)
+        client = workload.client(self._endpoints, 0, self._rng, timeout)
         try:
             for node in dict.fromkeys((request.node, *workload.requests.nodes)):
                 completion = await client.perform(replace(request, node=node))

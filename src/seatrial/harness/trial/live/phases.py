@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Any, Protocol
 
+from seatrial.checkers.stops import StopKind
 from seatrial.env import Clock, Rng
 from seatrial.harness.cluster.cluster import Cluster, RoutedDriver
 from seatrial.harness.cluster.errors import ClusterError
@@ -26,7 +27,6 @@ from seatrial.harness.faults.plan import parse_kinds, spare_faults
 from seatrial.harness.faults.registry import by_name
 from seatrial.harness.faults.upgrade_plans import UPGRADE
 from seatrial.harness.output.rundir import CannotRecord, RecordWriter, RunDirectory
-from seatrial.harness.trial.judge.stops import StopKind
 from seatrial.harness.trial.live.audit import auditable
 from seatrial.harness.trial.live.checks import LiveChecks, When
 from seatrial.harness.trial.live.collected import Collected as Collected
@@ -184,7 +184,7 @@ async def carry_out(
             background.append(asyncio.ensure_future(_end_early(violation, collected)))
         if watch is not None:
             background.append(asyncio.ensure_future(watch.run(partial(collected.give_up, StopKind.NODE_LOST))))
-        await _until(trial, _nemesis(prepared, live, sinks), live.load, collected)
+        await _until(trial, _nemesis(prepared, live, sinks), live)
         collected.note_end_of_faults(recorder.now_ns())
         if plan.faults:
             audience.phase("waiting for recovery")
@@ -272,20 +272,22 @@ def _record_fault(live: LiveRun, sinks: Sinks, event: FaultEvent) -> None:
 async def _until(
     trial: Trial,
     nemesis: Coroutine[Any, Any, None],
-    load: Sequence[asyncio.Future[None]],
-    collected: Collected,
+    live: LiveRun,
 ) -> None:
     """Run `nemesis`, which injects the faults, until the trial's time is up and the faults are healed.
 
-    On a slow host, the last faults of the plan are skipped. `load` holds the workloads' tasks. If one of them raises an
-    exception, which is a bug in the harness, `stop_faults` is set and this phase ends early.
+    On a slow host, the last faults of the plan are skipped. If a workload's task raises an exception, which
+    is a bug in the harness, `stop_faults` is set and this phase ends early.
     """
+    collected, operations = live.collected, live.checks.operations
     stop_faults = collected.stop_faults
     faults = asyncio.ensure_future(nemesis)
     calm = asyncio.ensure_future(stop_faults.wait())
-    clock = asyncio.ensure_future(_time_is_up(trial, faults, stop_faults, collected))
+    clock = asyncio.ensure_future(
+        _time_is_up(trial, faults, stop_faults, collected, lambda: operations.is_awaiting_request)
+    )
     pending: set[asyncio.Future[Any]] = {faults, calm}
-    loaded = set(load)
+    loaded = set(live.load)
     try:
         while pending:
             done, _ = await asyncio.wait(pending | loaded, return_when=asyncio.FIRST_COMPLETED)
@@ -300,12 +302,17 @@ async def _until(
 
 
 async def _time_is_up(
-    trial: Trial, faults: asyncio.Future[None], stop_faults: asyncio.Event, collected: Collected
+    trial: Trial,
+    faults: asyncio.Future[None],
+    stop_faults: asyncio.Event,
+    collected: Collected,
+    is_paused: Callable[[], bool] = lambda: False,
 ) -> None:
     """Set the event `stop_faults` when the trial's duration has passed.
 
     The trial is extended, up to a limit, in three cases. A requested kind of fault has not taken effect yet. A fault of
-    a handwritten plan has not started yet. Or a plan whose faults must run in order is still running.
+    a handwritten plan has not started yet. Or a plan whose faults must run in order is still running. The
+    time does not count while `is_paused` is true, which it is during the wait for a slow request.
     """
     kinds = {by_name(choice.kind).name for choice in parse_kinds(",".join(trial.faults))}
     in_time = [fault for fault in trial.plan if fault["at_us"] < trial.duration_s * 1e6]
@@ -324,7 +331,7 @@ async def _time_is_up(
         if late_s >= 0 and (is_complete or is_hopeless):
             break
         await asyncio.sleep(PROGRESS_INTERVAL_S)
-        late_s += PROGRESS_INTERVAL_S
+        late_s += 0 if late_s >= 0 and is_paused() else PROGRESS_INTERVAL_S
     if late_s < 0:
         await asyncio.sleep(-late_s)
     stop_faults.set()

@@ -6,8 +6,8 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Final
 
+from seatrial.checkers.stops import StopKind
 from seatrial.harness.trial.judge.recovery import Part
-from seatrial.harness.trial.judge.stops import StopKind
 from seatrial.harness.trial.live.audit import linearizable
 from seatrial.harness.trial.live.context import AFTER_FAILURE_S, Nothing, RunContext
 from seatrial.harness.workloads.base import Converging, Request, Workload

@@ -11,10 +11,10 @@ from functools import partial
 from itertools import chain
 from typing import Final
 
+from seatrial.checkers.stops import StopKind
 from seatrial.harness.cluster.errors import DeadlineExceeded
 from seatrial.harness.cluster.status import StatusByNode
 from seatrial.harness.faults.base import node_names
-from seatrial.harness.trial.judge.stops import StopKind
 from seatrial.harness.trial.live.audit import auditable
 from seatrial.harness.trial.live.context import AFTER_FAILURE_S, RunContext
 from seatrial.harness.trial.live.convergence import Difference, converged, have_unequal_indexes, newest_states

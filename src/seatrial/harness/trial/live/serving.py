@@ -5,8 +5,8 @@ from __future__ import annotations
 import asyncio
 from typing import Final
 
+from seatrial.checkers.stops import StopKind
 from seatrial.harness.trial.judge.recovery import Part
-from seatrial.harness.trial.judge.stops import StopKind
 from seatrial.harness.trial.live.audit import auditable
 from seatrial.harness.trial.live.context import RunContext, broken
 from seatrial.harness.workloads.runner import GRACE_S

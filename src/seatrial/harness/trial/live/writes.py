@@ -7,8 +7,8 @@ from copy import copy
 from typing import Final
 
 from seatrial.checkers.base import Validity
+from seatrial.checkers.stops import StopKind
 from seatrial.env import Rng
-from seatrial.harness.trial.judge.stops import StopKind
 from seatrial.harness.trial.live.audit import Audit, audit_recovery, auditable, linearizable
 from seatrial.harness.trial.live.context import AFTER_FAILURE_S, RunContext, broken
 from seatrial.harness.trial.live.retries import RetryCheck

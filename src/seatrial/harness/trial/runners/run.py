@@ -15,6 +15,7 @@ from typing import Protocol
 
 from seatrial.checkers.base import Evidence
 from seatrial.checkers.registry import by_model
+from seatrial.checkers.stops import Stop, StopKind
 from seatrial.env import RealClock
 from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.driver import Driver
@@ -37,7 +38,6 @@ from seatrial.harness.trial.judge.checking import Checks
 from seatrial.harness.trial.judge.fault_effects import objection_to, parts_of
 from seatrial.harness.trial.judge.recovery import LONGER_WAIT
 from seatrial.harness.trial.judge.run_record import EnvironmentRecord, Observations, RunRecord, StatusTraits, Wait
-from seatrial.harness.trial.judge.stops import StopKind
 from seatrial.harness.trial.judge.verdict import (
     amended,
     claims_of,
@@ -60,6 +60,8 @@ from seatrial.harness.trial.runners.slow_start import STARTING, announcing_start
 from seatrial.harness.trial.settings.prepared import Prepared, options_of
 from seatrial.harness.trial.settings.sizing import convergence_timeout, omitted_obligations, with_generated
 from seatrial.harness.workloads.base import Endpoint, Workload
+from seatrial.harness.workloads.operations_workload import OperationsWorkload
+from seatrial.harness.workloads.recorder import Recorder
 from seatrial.history import Assertion, FaultEvent, History, Json, Op, StatusSample
 from seatrial.lifetimes import cancellation
 
@@ -95,6 +97,8 @@ async def on_processes(
         endpoints = await loop_watchdog.watched(_set_up(cluster, prepared.workloads, console))
         standstills = stack.enter_context(closing(RecordWriter(run.standstills)))
         sinks = replace(stack.enter_context(files_of(run)), standstills=standstills.write, are_only_copy=True)
+        if endpoints is None:
+            return _record_of_early_crash(cluster), cluster
         checking = checked_online(run, prepared.trial.duration_s)
         violation = None if keep_going else await stack.enter_async_context(checking)
         sample_logs = await stack.enter_async_context(sampling_logs(run))
@@ -115,15 +119,25 @@ async def on_processes(
     return collected, cluster
 
 
-async def _set_up(cluster: ProcessCluster, workloads: Sequence[Workload], console: Console) -> list[Endpoint]:
-    """Set up the workloads and return the nodes' endpoints.
+async def _set_up(cluster: ProcessCluster, workloads: Sequence[Workload], console: Console) -> list[Endpoint] | None:
+    """Set up the workloads and return the nodes' endpoints, or None if a declared operation has crashed a node.
 
     Raises CouldNotRun if the setup fails. If a process exits meanwhile, it is raised without waiting for a timeout.
     """
     try:
         return await cluster.unless_exited(prepare(cluster, workloads, console))
     except (NodeExited, CouldNotRun) as error:
+        has_sent_operations = any(isinstance(one, OperationsWorkload) and one.watch for one in workloads)
+        if has_sent_operations and cluster.crashes():
+            return None
         raise CouldNotRun(with_diagnosis(cluster, error)) from error
+
+
+def _record_of_early_crash(cluster: Cluster) -> Collected:
+    crashes = list(cluster.crashes())
+    text = f"the load never started, because {crashes[0].who} crashed while the declared operations were first sent"
+    stop = Stop(StopKind.NODE_LOST, text, tuple(crash.node for crash in crashes if crash.node))
+    return Collected(recorder=Recorder(RealClock()), crashes=crashes, stops=[stop])
 
 
 def begin(prepared: Prepared, run: RunDirectory) -> str:

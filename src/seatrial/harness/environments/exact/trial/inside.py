@@ -17,6 +17,7 @@ from typing import Final, Literal, TypeAlias
 
 import msgspec
 
+from seatrial.checkers.stops import Stop
 from seatrial.exit_status import explain
 from seatrial.harness.environments.exact.cluster import fill_caches
 from seatrial.harness.environments.exact.control import Request, control
@@ -28,7 +29,6 @@ from seatrial.harness.output.rundir import RunDirectory, client_log_of
 from seatrial.harness.trial.judge.conditions import Claims
 from seatrial.harness.trial.judge.rounds import Round
 from seatrial.harness.trial.judge.run_record import store_crashes
-from seatrial.harness.trial.judge.stops import Stop
 from seatrial.harness.trial.live.phases import CouldNotRun
 from seatrial.harness.trial.runners.run import on_processes
 from seatrial.harness.trial.settings.model import Trial

@@ -22,6 +22,7 @@ from typing import Any, Final
 import msgspec
 
 from seatrial.checkers.base import Validity, Verdict
+from seatrial.checkers.stops import unspecified
 from seatrial.env import RealClock
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.cluster.errors import CannotRunHere, NodeExited
@@ -52,7 +53,6 @@ from seatrial.harness.output.report.html import render
 from seatrial.harness.output.report.summary import RunSummary, Story, load_summary
 from seatrial.harness.output.rundir import RunDirectory, settle_client_log, writing
 from seatrial.harness.trial.judge.run_record import EnvironmentRecord, load_crashes
-from seatrial.harness.trial.judge.stops import unspecified
 from seatrial.harness.trial.judge.verdict import amended, write_with_report
 from seatrial.harness.trial.live.phases import Collected, CouldNotRun
 from seatrial.harness.trial.runners.run import begin, conclude, store_verdict
@@ -63,8 +63,8 @@ from seatrial.history import Json
 from seatrial.inputs.plugins import file_of, local_imports
 from seatrial.text.surrogates import decode_json, encode_json
 
-# The virtual time for start-up, late faults, recovery and final reads. Each also has a shorter limit of its own.
-SPARE_S: Final = 1800
+# The virtual time for start-up, late faults, hanging requests, recovery and final reads. Each has its own limit too.
+SPARE_S: Final = 7200
 SPARE_DURATIONS: Final = 5
 SPIN_S_MIN: Final = 10  # A node may compute for this long, however short the search's budget is.
 RESTLESS_CALLS_PER_S: Final = 5_000  # the calls that the engine makes in a CPU second for each of three nodes

@@ -1,8 +1,8 @@
 """The stops of a run in its directory."""
 
+from seatrial.checkers.stops import Stop, StopKind
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.judge.run_record import Observations
-from seatrial.harness.trial.judge.stops import Stop, StopKind
 
 
 def test_a_stop_keeps_its_kind_and_an_earlier_release_gives_none(tmp_path):
