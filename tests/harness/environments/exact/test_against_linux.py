@@ -16,7 +16,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.full]
 
 PROGRAMS = Path(__file__).with_name("programs")
 PYTHON = [sys.executable, "-I", "-S"]
-TOPICS = ["tcp", "udp", "unix", "binding", "connecting", "files", "polling", "timers", "signals"]
+TOPICS = ["tcp", "udp", "packets", "unix", "binding", "connecting", "files", "polling", "timers", "signals"]
 # The result of each case, and the virtual seconds that it takes.
 CUT_CONNECTIONS = {
     "user_timeout": "ETIMEDOUT 1.4",

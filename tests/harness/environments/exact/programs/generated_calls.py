@@ -45,7 +45,35 @@ ON_SOCKETS = [
     "<a|b>.getpeername()[:1]",
     "<a.close()|polled(b)>",
 ]
+IP_PKTINFO, IP_RECVTTL, SO_TIMESTAMP, SO_TIMESTAMPNS = 8, 12, 29, 35
+PACKET_OPTIONS = [
+    *(f"SOL_IP, {name}" for name in ("IP_PKTINFO", "IP_RECVTOS", "IP_RECVTTL")),
+    *(f"IPPROTO_IPV6, IPV6_RECV{name}" for name in ("PKTINFO", "TCLASS", "HOPLIMIT")),
+    *(f"SOL_SOCKET, {name}" for name in ("SO_TIMESTAMP", "SO_TIMESTAMPNS")),
+]
+PACKET_OPTION = f"<{'|'.join(PACKET_OPTIONS)}>"
+HEADER_FIELD = (
+    "(<SOL_IP, IP_TOS|SOL_IP, IP_TTL|IPPROTO_IPV6, IPV6_TCLASS|IPPROTO_IPV6, IPV6_HOPLIMIT>,"
+    " (<0|1|2|3|185|256>).to_bytes(8, 'little')[:<4|4|4|4|1|8>])"
+)
+SOURCE = "source(<'0.0.0.0'|'127.0.0.1'|'127.0.0.7'|'::'|'::1'|'::ffff:127.0.0.8'|'192.0.2.1'>, <0|0|1|1|99>)"
 TOPICS = {
+    "packets": (
+        "a, b, at_b = udp_route(<'0.0.0.0', '0.0.0.0', '127.0.0.2'|'127.0.0.3', '127.0.0.2', '127.0.0.2'"
+        "|'::', '::1', '::1'|'::', '::', '::ffff:127.0.0.2'|'127.0.0.3', '::', '127.0.0.2'>)\n"
+        + "\n".join(f"with contextlib.suppress(OSError): b.setsockopt({one}, <0|1|1>)" for one in PACKET_OPTIONS),
+        [
+            "a.sendto(b'x', at_b)",
+            f"a.sendmsg([b'y'], [{HEADER_FIELD}], 0, at_b)",
+            f"a.sendmsg([b'z'], [{HEADER_FIELD}, {SOURCE}][<0|1>:], 0, at_b)",
+            "a.setsockopt(<SOL_IP, IP_TOS|SOL_IP, IP_TTL|IPPROTO_IPV6, IPV6_TCLASS|IPPROTO_IPV6, IPV6_UNICAST_HOPS>,"
+            " <-1|2|185|257>)",
+            f"b.setsockopt({PACKET_OPTION}, <0|1>)",
+            f"b.getsockopt({PACKET_OPTION})",
+            "packet_info(b, 256, <0|0|MSG_PEEK>)",
+            "packet_info(b, <0|8|16|20|28|40|50|64|81|256>, <0|MSG_PEEK>)",
+        ],
+    ),
     "tcp": (
         "a, b = tcp_pair(<'127.0.0.1', '127.0.0.1'|'::1', '::1'|'::', '127.0.0.1'|'0.0.0.0', '::ffff:127.0.0.1'>)",
         [
@@ -195,6 +223,31 @@ def udp_pair(host):
     return *pair, *(end.getsockname() for end in pair)
 
 
+def udp_route(sender, receiver, target):
+    pair = [unbound(family_of(host), socket.SOCK_DGRAM, 0) for host in (sender, receiver)]
+    for end, host in zip(pair, (sender, receiver), strict=True):
+        end.bind((host, 0))
+    return *pair, (target, pair[1].getsockname()[1])
+
+
+def source(host, interface):
+    """Return the control message that chooses the source of a packet."""
+    address = socket.inet_pton(family_of(host), host)
+    if family_of(host) == socket.AF_INET:
+        return socket.SOL_IP, IP_PKTINFO, struct.pack("i4s4x", interface, address)
+    return socket.IPPROTO_IPV6, socket.IPV6_PKTINFO, struct.pack("16si", address, interface)
+
+
+def packet_info(end, room, flags):
+    data, messages, flags, sender = end.recvmsg(9, room, flags)
+    shown = [(kind, is_recent(value) if level == socket.SOL_SOCKET else value.hex()) for level, kind, value in messages]
+    return data, shown, flags, sender[0]
+
+
+def is_recent(timestamp):
+    return abs(time.time() - int.from_bytes(timestamp[:8], "little")) < 600
+
+
 def connect_once(client, address):
     """Connect, and ask for the result if it is a success. The engine cannot reuse a socket that was once connected."""
     result = client.connect_ex(address)
@@ -261,7 +314,7 @@ def outcome(step, names):
         return errno.errorcode[error.errno]
     except (ValueError, NameError):
         return "no such socket"
-    return result if len(result) < 80 else f"{result[:40]}...{result[-20:]} ({len(result)})"
+    return result if len(result) < 300 else f"{result[:40]}...{result[-20:]} ({len(result)})"
 
 
 def settle():
@@ -292,7 +345,7 @@ def run(topic, seed):
     for _ in range(STEPS):
         step = expand(rng.choice(steps))
         lines.append(f"{step} -> {outcome(step, names)}")
-        if topic in ("tcp", "udp", "connecting"):
+        if topic in ("tcp", "udp", "packets", "connecting"):
             settle()
     print(*lines, sep="\n", end="\n\n", flush=True)
 

@@ -19,7 +19,7 @@ static Address from_ipv6(const struct sockaddr_in6 *in) {
     return (Address){IN6_IS_ADDR_LOOPBACK(ip) ? INADDR_LOOPBACK : ELSEWHERE, port, true};
 }
 
-static struct in6_addr to_ipv6(Address address) {
+struct in6_addr to_ipv6(Address address) {
     if (address.is_ipv6) return address.ip ? in6addr_loopback : in6addr_any;
     return (struct in6_addr){.s6_addr32 = {0, 0, htonl(0xffff), htonl(address.ip)}};
 }
@@ -111,7 +111,10 @@ Address forwarded(Address target) {
 
 /* Return the address from which a socket reaches a target. */
 Address source_address(const Socket *socket, Address target) {
-    if (socket->own.ip) return socket->own;
+    return socket->own.ip ? socket->own : default_source(socket, target);
+}
+
+Address default_source(const Socket *socket, Address target) {
     Address source = {INADDR_LOOPBACK, socket->own.port, target.is_ipv6};
     if (separate_hosts && socket->node && !means_own_host(target)) source.ip = (target.ip & ~HOST_MASK) | socket->node;
     return source;

@@ -30,6 +30,7 @@ typedef struct Socket {
     struct Datagram *received;
     long received_bytes;
     int wakeups;
+    int timestamps; /* SO_TIMESTAMP, SO_TIMESTAMPNS or 0. Each of these options replaces the other. */
     struct Socket *next_bound;
     struct Socket *next_pending; /* From a listener: the connections that it has not accepted yet, oldest first. */
     struct Option *options;
@@ -80,6 +81,8 @@ long route(const Thread *t, const Socket *socket, Address *target);
 void add_forwarding(Address from, Address to);
 Address forwarded(Address target);
 struct sockaddr_un name_of(const Socket *socket);
+struct in6_addr to_ipv6(Address address);
+Address default_source(const Socket *socket, Address target);
 Address source_address(const Socket *socket, Address target);
 Address with_fresh_port(const Socket *socket, Address address);
 bool is_address_taken(const Socket *socket, Address address);
@@ -135,10 +138,26 @@ void collect_segments(void);
 void deliver_segments(void);
 void reset_connections(int from, int to);
 
+/* packet_info.c */
+typedef struct {
+    Address source, target;
+    int interface;
+    uint8_t traffic_class, hops;
+    u64 arrived; /* On the receiver's clock. */
+} Packet;
+typedef struct {
+    u64 address; /* In the thread's memory. */
+    size_t size, used;
+    bool is_truncated;
+} ControlBuffer;
+long prepare_packet(const Thread *t, const Socket *socket, Address target, ControlBuffer control, Packet *packet);
+void note_arrival(const Socket *socket, Packet *packet);
+void give_packet_info(const Thread *t, const Socket *socket, const Packet *packet, ControlBuffer *control);
+
 /* udp.c */
 extern u64 next_datagram;
-long send_datagram(Socket *socket, Address target, const void *data, size_t size);
-long receive_datagram(Socket *socket, int fd, void *data, size_t size, int flags, Address *source);
+long send_datagram(Socket *socket, Packet packet, const void *data, size_t size);
+long receive_datagram(Socket *socket, int fd, void *data, size_t size, int flags, Packet *packet);
 size_t next_datagram_size(const Socket *socket);
 void drain_wakeups(Socket *socket, int fd);
 void drop_datagrams(Socket *socket);

@@ -50,6 +50,20 @@ static const Rule rules[] = {
     RULE(SOL_TCP, TCP_USER_TIMEOUT, NUMBER, 0, 0, INT_MAX),
     RULE(SOL_IPV6, IPV6_V6ONLY, FLAG),
 
+    /* Implemented for UDP, in packet_info.c */
+    RULE(SOL_IP, IP_TOS, NUMBER, 0, INT_MIN, INT_MAX),
+    RULE(SOL_IP, IP_TTL, NUMBER, 64, -1, 255),
+    RULE(SOL_IP, IP_PKTINFO, FLAG),
+    RULE(SOL_IP, IP_RECVTOS, FLAG),
+    RULE(SOL_IP, IP_RECVTTL, FLAG),
+    RULE(SOL_IPV6, IPV6_TCLASS, NUMBER, 0, -1, 255),
+    RULE(SOL_IPV6, IPV6_UNICAST_HOPS, NUMBER, 64, -1, 255),
+    RULE(SOL_IPV6, IPV6_RECVPKTINFO, FLAG),
+    RULE(SOL_IPV6, IPV6_RECVTCLASS, FLAG),
+    RULE(SOL_IPV6, IPV6_RECVHOPLIMIT, FLAG),
+    RULE(SOL_SOCKET, SO_TIMESTAMP, FLAG),
+    RULE(SOL_SOCKET, SO_TIMESTAMPNS, FLAG),
+
     /* Harmless: they change only when bytes are sent, or in which segments, and a program cannot rely on either. */
     RULE(SOL_TCP, TCP_NODELAY, FLAG),
     RULE(SOL_TCP, TCP_CORK, FLAG),
@@ -73,12 +87,8 @@ static const Rule rules[] = {
     /* Harmless: the network has no routers, priorities or fragments, and any network may lose ICMP messages. */
     RULE(SOL_SOCKET, SO_DONTROUTE, FLAG),
     RULE(SOL_SOCKET, SO_PRIORITY, NUMBER, 0, INT_MIN, INT_MAX),
-    RULE(SOL_IP, IP_TOS, NUMBER, 0, INT_MIN, INT_MAX),
-    RULE(SOL_IP, IP_TTL, NUMBER, 64, -1, 255),
     RULE(SOL_IP, IP_MTU_DISCOVER, NUMBER, 1, 0, 5),
     RULE(SOL_IP, IP_RECVERR, FLAG),
-    RULE(SOL_IPV6, IPV6_TCLASS, NUMBER, 0, -1, 255),
-    RULE(SOL_IPV6, IPV6_UNICAST_HOPS, NUMBER, 64, -1, 255),
     RULE(SOL_IPV6, IPV6_MTU_DISCOVER, NUMBER, 1, 0, 5),
     RULE(SOL_IPV6, IPV6_DONTFRAG, FLAG),
     RULE(SOL_IPV6, IPV6_RECVERR, FLAG),
@@ -104,18 +114,10 @@ static const Rule rules[] = {
     /* Any other option is treated like these, and is reported by its number. */
     RULE(SOL_SOCKET, SO_RCVLOWAT, IGNORED, 1),
     RULE(SOL_SOCKET, SO_BINDTODEVICE, IGNORED),
-    RULE(SOL_SOCKET, SO_TIMESTAMP, IGNORED),
-    RULE(SOL_SOCKET, SO_TIMESTAMPNS, IGNORED),
     RULE(SOL_SOCKET, SO_TIMESTAMPING, IGNORED),
     RULE(SOL_SOCKET, SO_ATTACH_FILTER, IGNORED),
     RULE(SOL_UDP, UDP_CORK, IGNORED),
-    RULE(SOL_IP, IP_PKTINFO, IGNORED),
-    RULE(SOL_IP, IP_RECVTOS, IGNORED),
-    RULE(SOL_IP, IP_RECVTTL, IGNORED),
     RULE(SOL_IP, IP_MULTICAST_IF, IGNORED),
-    RULE(SOL_IPV6, IPV6_RECVPKTINFO, IGNORED),
-    RULE(SOL_IPV6, IPV6_RECVTCLASS, IGNORED),
-    RULE(SOL_IPV6, IPV6_RECVHOPLIMIT, IGNORED),
     RULE(SOL_IPV6, IPV6_MULTICAST_IF, IGNORED),
 };
 
@@ -207,6 +209,10 @@ static long set_option(Thread *t, Socket *socket, int fd) {
         if (value) socket->linger.l_linger = values[1];
         any_socket_lingers |= value && values[1];
     }
+    if (level == SOL_SOCKET && (name == SO_TIMESTAMP || name == SO_TIMESTAMPNS)) {
+        if (value && socket->type == SOCK_STREAM) refuse(t, rule.label, 0);
+        socket->timestamps = value ? name : 0;
+    }
     store_option(socket, level, name, value);
     if (socket->end) next_segment = NOW; /* A timeout may have changed. */
     return 0;
@@ -243,6 +249,8 @@ static long get_socket_option(Thread *t, Socket *socket, int fd, int name) {
     case SO_ACCEPTCONN: return give_number(t, socket->listening);
     case SO_LINGER: return give_option(t, &socket->linger, sizeof socket->linger);
     case SO_PEERCRED: return give_option(t, &(struct ucred){0, -1, -1}, sizeof(struct ucred));
+    case SO_TIMESTAMP:
+    case SO_TIMESTAMPNS: return give_number(t, socket->timestamps == name);
     case SO_ERROR: return give_number(t, -take_error(socket, fd));
     default: return get_by_rule(t, socket, SOL_SOCKET, name);
     }

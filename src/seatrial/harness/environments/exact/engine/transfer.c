@@ -17,7 +17,7 @@ typedef struct {
     struct iovec *parts; /* In the thread's memory. */
     size_t part_count;
     u64 name, name_size; /* When reading, `name_size` is the address of the size. */
-    bool has_control;
+    ControlBuffer control;
     int result_flags;
     /* The remaining fields describe the open file. */
     int fd;
@@ -104,22 +104,26 @@ static long send_udp(Thread *t, Transfer *x, const char *data, size_t size) {
     } else if (!socket->connected) {
         return -EDESTADDRREQ;
     }
+    Packet packet;
+    TRY(prepare_packet(t, socket, target, x->control, &packet));
     TRY(take_error(socket, x->fd));
     if (socket->shut_write) return -EPIPE;
-    return send_datagram(socket, target, data, size);
+    return send_datagram(socket, packet, data, size);
 }
 
 static long receive_udp(Thread *t, Transfer *x, char *data, size_t size) {
-    Address source;
+    Packet packet;
     TRY(take_error(x->socket, x->fd));
-    long length = receive_datagram(x->socket, x->fd, data, size, x->flags, &source);
+    long length = receive_datagram(x->socket, x->fd, data, size, x->flags, &packet);
     if (length == -EAGAIN && x->socket->shut_read && may_block(x)) {
         give_no_name(t, x);
         return 0;
     }
     if (length < 0) return length;
     if ((size_t)length > size) x->result_flags = MSG_TRUNC;
-    TRY(give_address(t, x->socket, x->name, x->name_size, source));
+    give_packet_info(t, x->socket, &packet, &x->control);
+    if (x->control.is_truncated) x->result_flags |= MSG_CTRUNC;
+    TRY(give_address(t, x->socket, x->name, x->name_size, packet.source));
     return x->flags & MSG_TRUNC ? length : MIN(length, (long)size);
 }
 
@@ -136,6 +140,7 @@ static long on_unix_socket(Transfer *x, char *data, size_t size) {
 
 /* A call that has transferred some bytes returns their number, and leaves an error to the next call. */
 static long send_tcp(Thread *t, Transfer *x, char *data, size_t size) {
+    if (x->control.size) refuse(t, "control messages on a TCP socket", 0);
     if (x->flags & MSG_FASTOPEN) return lack(t, "MSG_FASTOPEN", -EOPNOTSUPP);
     if (t->call.transferred && x->socket->error) return 0;
     TRY(take_error(x->socket, x->fd));
@@ -158,7 +163,6 @@ static long receive_tcp(Thread *t, Transfer *x, char *data, size_t size) {
 static long on_inet_socket(Thread *t, Transfer *x, char *data, size_t size) {
     if (x->flags & MSG_OOB) return refuse(t, "MSG_OOB", -EOPNOTSUPP);
     if (x->flags & MSG_ERRQUEUE && !x->writing) return -EAGAIN;
-    if (x->has_control && x->writing) refuse(t, "control messages on an IP socket", 0);
     if (x->socket->type == SOCK_DGRAM) return x->writing ? send_udp(t, x, data, size) : receive_udp(t, x, data, size);
     return x->writing ? send_tcp(t, x, data, size) : receive_tcp(t, x, data, size);
 }
@@ -299,7 +303,7 @@ static long transfer(Thread *t, Transfer *x, bool needs_socket, bool *by_engine)
     bool is_socket = S_ISSOCK(x->status.st_mode);
     x->socket = is_socket ? find_socket(x->status.st_ino) : NULL;
     if (is_socket && !x->socket) x->reads_netlink = !x->writing && is_netlink(x->fd);
-    *by_engine = x->socket || x->reads_netlink || !(x->name || x->has_control);
+    *by_engine = x->socket || x->reads_netlink || !(x->name || x->control.size);
     long result;
     if (needs_socket && !is_socket) result = -ENOTSOCK;
     else if (x->status.st_dev == proc_device) result = native(t); /* The kernel checks who writes these files. */
@@ -358,13 +362,13 @@ static long transfer_message(Thread *t, bool writing, u64 address, int flags) {
                   .flags = flags,
                   .name = (u64)message.msg_name,
                   .name_size = writing ? message.msg_namelen : address + offsetof(struct msghdr, msg_namelen),
-                  .has_control = message.msg_controllen};
+                  .control = {.address = (u64)message.msg_control, .size = message.msg_controllen}};
     bool by_engine = false;
     if (message.msg_iovlen > IOV_MAX) return -EMSGSIZE;
     TRY(peek_parts(t, &x, (u64)message.msg_iov, message.msg_iovlen));
     long result = transfer(t, &x, true, &by_engine);
     if (result >= 0 && by_engine && !writing) {
-        poke(t, address + offsetof(struct msghdr, msg_controllen), &(size_t){0}, sizeof(size_t));
+        poke(t, address + offsetof(struct msghdr, msg_controllen), &x.control.used, sizeof x.control.used);
         poke(t, address + offsetof(struct msghdr, msg_flags), &x.result_flags, sizeof x.result_flags);
     }
     return result;

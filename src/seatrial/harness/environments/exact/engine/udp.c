@@ -11,7 +11,7 @@ typedef struct Datagram {
     struct Datagram *next;
     Socket *receiver;
     Link *link;
-    Address source;
+    Packet packet;
     u64 due, message;
     size_t size;
     char data[];
@@ -44,10 +44,10 @@ void drain_wakeups(Socket *socket, int fd) {
     for (; socket->wakeups > needed; socket->wakeups--) recv(fd, NULL, 0, MSG_DONTWAIT);
 }
 
-static void dispatch(Party from, Party to, Socket *receiver, const void *data, size_t size) {
+static void dispatch(Party from, Party to, Socket *receiver, Packet packet, const void *data, size_t size) {
     Link *link = link_between(from.node, to.node);
     Datagram *datagram = allocate(sizeof *datagram + size);
-    *datagram = (Datagram){.receiver = receiver, .link = link, .source = from.address, .size = size};
+    *datagram = (Datagram){.receiver = receiver, .link = link, .packet = packet, .size = size};
     datagram->message = log_sent("udp", from, to, data, size);
     datagram->due = arrival_time(link, size);
     memcpy(datagram->data, data, size);
@@ -59,9 +59,9 @@ static void dispatch(Party from, Party to, Socket *receiver, const void *data, s
     next_datagram = MIN(next_datagram, datagram->due);
 }
 
-long send_datagram(Socket *socket, Address target, const void *data, size_t size) {
+long send_datagram(Socket *socket, Packet packet, const void *data, size_t size) {
+    Address source = packet.source, target = packet.target;
     if (size > (target.is_ipv6 ? PAYLOAD_MAX_IPV6 : PAYLOAD_MAX)) return -EMSGSIZE;
-    Address source = source_address(socket, target);
     Socket *receiver = find_receiver(socket, source, target);
     if (!receiver) {
         if (socket->connected && is_same_address(socket->peer, target)) {
@@ -79,10 +79,10 @@ long send_datagram(Socket *socket, Address target, const void *data, size_t size
         log_fate(log_sent("udp", from, to, data, size), false);
         return size;
     }
-    dispatch(from, to, receiver, data, size);
+    dispatch(from, to, receiver, packet, data, size);
     if (straggles(link)) {
         link->counters[PACKETS_DUPLICATED]++;
-        dispatch(from, to, receiver, data, size);
+        dispatch(from, to, receiver, packet, data, size);
     }
     return size;
 }
@@ -103,12 +103,12 @@ void drop_datagrams(Socket *socket) {
 }
 
 /* Return the datagram's full size, which can exceed `size`. */
-long receive_datagram(Socket *socket, int fd, void *data, size_t size, int flags, Address *source) {
+long receive_datagram(Socket *socket, int fd, void *data, size_t size, int flags, Packet *packet) {
     const Datagram *datagram = socket->received;
     if (!datagram) return -EAGAIN;
     size_t length = datagram->size;
     memcpy(data, datagram->data, MIN(size, length));
-    *source = datagram->source;
+    *packet = datagram->packet;
     if (!(flags & MSG_PEEK)) drop_first(socket);
     drain_wakeups(socket, fd);
     return length;
@@ -126,6 +126,7 @@ static void deliver(Datagram *datagram) {
     }
     datagram->link->last_delivered = NOW;
     receiver->received_bytes += datagram->size + OVERHEAD_BYTES;
+    note_arrival(receiver, &datagram->packet);
     append(&receiver->received, datagram);
 }
 
