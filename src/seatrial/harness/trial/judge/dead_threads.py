@@ -26,7 +26,7 @@ from seatrial.harness.cluster.stack_traces import (
 from seatrial.harness.faults.registry import FAULTS
 from seatrial.harness.output.report.incident import LogSize
 from seatrial.harness.output.rundir import RunDirectory
-from seatrial.harness.trial.judge.thread_logs import LOGS, Death, deaths_in
+from seatrial.harness.trial.judge.thread_logs import LOGS, Death, deaths_in, type_of
 from seatrial.history import FaultEvent
 
 HANG_UPS: Final = 4  # A thread belongs to a connection if its death follows each of this many hang-ups.
@@ -61,12 +61,13 @@ class _Log:
 
     def __init__(self, run: RunDirectory, node: int, name: str) -> None:
         self.node = node
-        deaths = list(deaths_in(run.node(node) / name))
+        path = run.node(node) / name
         tests = [test for test in _hang_ups_of(run, node) if test.name == name]
-        self.deaths = [death for death in deaths if not tests or death.offset < tests[0].before]
-        self.of_hang_ups = {identity for test in tests for identity in _caused_by(test, deaths)}
-        self.whole_errors = {error for death in deaths if not death.is_mixed for error in death.errors}
-        self._sizes = _sizes_of(run, node, name) if deaths else []
+        self.deaths = [death for death in deaths_in(path) if not tests or death.offset < tests[0].before]
+        later = list(deaths_in(path, tests[0].before)) if tests else []
+        self.of_hang_ups = {identity for test in tests for identity in _caused_by(test, later)}
+        self.whole = [death for death in (*self.deaths, *later) if not death.is_mixed]
+        self._sizes = _sizes_of(run, node, name) if self.deaths else []
 
     def time_of(self, death: Death) -> int | None:
         sample = bisect_right(self._sizes, death.offset, key=lambda sample: sample.size)
@@ -79,11 +80,11 @@ def dead_threads(
     """Return the first death of a thread with each signature."""
     logs = [_Log(run, node, name) for node in nodes for name in LOGS]
     of_hang_ups = {identity for log in logs for identity in log.of_hang_ups}
-    known_types = {_type_of(error) for log in logs for error in log.whole_errors}
+    whole = _WholeTracebacks([death for log in logs for death in log.whole])
     found: dict[Signature, Problem] = {}
     for log in logs:
         for death in log.deaths:
-            is_known = death.is_mixed and death.headline.endswith(tuple(known_types))
+            is_known = death.is_mixed and whole.explain(death)
             if is_known or _identity_of(death) in of_hang_ups:
                 continue
             problem = _problem(death, log.node, log.time_of(death))
@@ -94,8 +95,17 @@ def dead_threads(
     return list(found.values())
 
 
-def _type_of(error: str) -> str:
-    return error.partition(":")[0].rpartition(".")[2] or "?"
+class _WholeTracebacks:
+    """The types and the lines in the tracebacks that were printed without interruption."""
+
+    def __init__(self, deaths: Sequence[Death]) -> None:
+        self._types = {type_of(error) for death in deaths for error in death.errors} - {""}
+        self._locations = {frame.location for death in deaths for frame in death.stack}
+
+    def explain(self, mixed: Death) -> bool:
+        """Return whether a mixed traceback has nothing that these lack. Other pieces may adhere to its type."""
+        has_known_place = mixed.frame is None or mixed.frame.location in self._locations
+        return has_known_place and any(name in mixed.errors[0] for name in self._types)
 
 
 def _identity_of(death: Death) -> tuple[str, Frame | None]:

@@ -5,13 +5,19 @@ from __future__ import annotations
 import mmap
 import re
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import islice, pairwise
 from pathlib import Path
 from typing import Final, NamedTuple
 
 from seatrial.harness.cluster.fatal_errors import TRACE_LINE_MAX
-from seatrial.harness.cluster.stack_traces import PYTHON_FRAME, TRACEBACK, TRACEBACK_LINKS, Frame, frame_of_error
+from seatrial.harness.cluster.stack_traces import (
+    PYTHON_FRAME,
+    TRACEBACK_LINKS,
+    Frame,
+    frame_of,
+    frame_of_error,
+)
 from seatrial.harness.cluster.traces.panics import rust_traces
 from seatrial.harness.cluster.traces.python import python_traces
 from seatrial.harness.cluster.traces.thrown import JAVA_CAUSE, thrown_traces
@@ -29,7 +35,7 @@ _JAVA: Final = re.compile(r'Exception in thread "(?P<thread>.*?)" (?:[a-z]\w*\.)
 _RUST: Final = re.compile(r"thread '(?P<thread>.*?)'(?: \(\d+\))? panicked at (?:'(?P<error>.*)', )?.+:\d+:\d+:?$")
 _PYTHON: Final = re.compile(r'Exception in thread (?!").*:$|Task exception was never retrieved$')
 _PYTHON_THREAD: Final = re.compile(r'Exception in thread(?: (?!")|$)')
-_TRACEBACK_PIECE: Final = re.compile(r'Traceback \(most|  File "|\^|    |Thread-\d')
+_TRACEBACK_PIECE: Final = re.compile(r'Traceback \(most|  File "|\^|    |Thread-\d|Error')
 _PYTHON_ERROR: Final = re.compile(r"[A-Za-z_][\w.<>]*(?:: .*|:)?")
 # The name of an exception in the output of several threads. In a line of source code, a bracket follows it.
 _TYPE_NAME: Final = re.compile(r"([A-Z][A-Za-z]{0,40}?(?:Error|Exception))(?![(),])")
@@ -44,7 +50,8 @@ class Death:
         errors: The first line of the error, and those of its causes.
         frame: The place of its root cause.
         former: The error and the place that release 0.6 reported.
-        is_mixed: Whether other output has interrupted its traceback, so that only its type is known.
+        stack: All frames in a traceback of Python.
+        is_mixed: Whether its traceback may be mixed with another, so that only its type is certain.
     """
 
     offset: int
@@ -52,6 +59,7 @@ class Death:
     errors: Sequence[str]
     frame: Frame | None = None
     former: tuple[str, Frame | None] | None = None
+    stack: Sequence[Frame] = ()
     is_main: bool = False
     is_mixed: bool = False
 
@@ -70,21 +78,19 @@ def deaths_in(log: Path, start: int = 0) -> Iterator[Death]:
     Python prints a traceback in pieces, without a lock. Of one that was interrupted, only the type can be recovered.
     """
     unfinished = 0  # the number of Python's tracebacks that still lack their last line
-    follows_interruption = False
     for excerpt in _excerpts(log, start):
         death, rest = excerpt.death, excerpt.lines
         threads = _python_threads_in(rest)
-        may_be_mixed = threads > 0 and unfinished > 0 and follows_interruption
-        if death is None or (may_be_mixed and _TYPE_NAME.search(death.errors[0])):
+        is_mixed = threads > 0 and unfinished > 0
+        if death is None or (is_mixed and not _TYPE_NAME.fullmatch(type_of(death.errors[0]))):
             unfinished += threads
         else:
-            yield death
-            rest = _lines_after(death.errors[0], rest)
+            yield replace(death, is_mixed=is_mixed)
+            rest = [rest[0], *_lines_after(death.errors[0], rest)] if threads else []
         lines_max = unfinished * TRACEBACK_LINES_MAX
         found = list(islice(_types_in(rest[:lines_max], excerpt.offset), unfinished))
         yield from found
         unfinished = 0 if len(rest) > lines_max else unfinished - len(found)
-        follows_interruption = death is None
 
 
 def _python_threads_in(lines: Sequence[str]) -> int:
@@ -94,8 +100,17 @@ def _python_threads_in(lines: Sequence[str]) -> int:
     return len(_PYTHON_THREAD.findall(lines[0])) if is_among_tracebacks else 0
 
 
+def type_of(error: str) -> str:
+    """Return the name of the class in the first line of an error, without its module."""
+    return error.partition(":")[0].rpartition(".")[2]
+
+
 def _lines_after(error: str, lines: list[str]) -> list[str]:
-    return next((lines[number + 1 :] for number, line in enumerate(lines) if line.endswith(error)), [])
+    """Return what follows the type of an error. Another thread may have written into the same line."""
+    for number, line in enumerate(lines):
+        if line.endswith(error):
+            return [error.partition(":")[2], *lines[number + 1 :]]
+    return []
 
 
 def _types_in(lines: Sequence[str], offset: int) -> Iterator[Death]:
@@ -166,16 +181,14 @@ def _parse_python(offset: int, lines: Sequence[str]) -> Death | None:
     trace = next(python_traces(lines), None)
     if trace is None or trace.lines.start >= TRACEBACK_WITHIN_LINES or len(_PYTHON_THREAD.findall(lines[0])) > 1:
         return None
-    if not _PYTHON_ERROR.fullmatch(trace.errors[0]):
-        return None
-    following = lines[trace.lines.stop : trace.lines.stop + 2]
-    if TRACEBACK not in following and any(map(PYTHON_FRAME.search, following)):
+    if not _PYTHON_ERROR.fullmatch(trace.errors[0]) or len(_TYPE_NAME.findall(type_of(trace.errors[0]))) > 1:
         return None
     return Death(
         offset=offset,
         headline=trace.headline,
         errors=trace.errors,
         frame=trace.frame,
+        stack=[frame_of(found) for found in map(PYTHON_FRAME.match, lines[: trace.lines.stop]) if found],
         former=_former_of_python(lines, trace),
     )
 
