@@ -36,7 +36,7 @@ from seatrial.harness.drivers.compose.project import parser
 ROOT = Path(__file__).resolve().parents[2]
 # `make demo` runs the commands of the README.
 PAGES = sorted([*(ROOT / "docs").rglob("*.md"), *(ROOT / "src").rglob("*.md")])
-LATEST_RELEASE = "6c81ff5d"
+LATEST_RELEASE = "ae385a67"
 Page = Path | zipfile.Path
 # The exit statuses that each comment allows. The last two occur in earlier releases, whose pages cannot change.
 STATED = {"VALID": (0,), "INVALID": (1,), "INVALID in most runs": (0, 1), "VALID, unless it hits etcd's bug": (0, 1)}

@@ -141,7 +141,9 @@ def assert_stored_contents(expected, servers, http):
 
 
 @pytest.mark.full
-@pytest.mark.parametrize("release", ["aaf3af6", "10572d9d", "f97a83e3", "1268d4fa", "6c81ff5d"], indirect=True)
+@pytest.mark.parametrize(
+    "release", ["aaf3af6", "10572d9d", "f97a83e3", "1268d4fa", "6c81ff5d", "ae385a67"], indirect=True
+)
 def test_the_stored_cluster_serves_its_records_offsets_and_keys(release):
     options = ["--option", "acls=true", "--option", "offsets_retention_minutes=52560000"]
     command = [*warm.SEATRIAL, "up", "--directory", "data", "--users", "users.toml", *options]

@@ -1,9 +1,11 @@
-"""The interface and the stored runs of 10572d9d (0.2.0), f97a83e3 (0.3.0), 1268d4fa (0.4.0) and 6c81ff5d (0.5.0) work.
+"""The interface and the stored runs of the releases from 0.2.0 on work. `RELEASES` lists their commits in order.
 
 Each archive lists the interface in api.txt, one `KIND item` a line, and explored/ is an exploration of journal.py with
 one finding. In 0.2.0, episodes/ is a simulated run with a plan of episodes. Since 0.3.0, planned/ is a VALID run of a
 TOML system, and exact/ an INVALID one. 0.4.0 adds a search, searched/, and an exploration of a request, requested/.
-0.5.0 adds stormed/, a VALID run with a storm, and its runs test examples/raftkv.c. test_aaf3af6.py checks data/.
+0.5.0 adds stormed/, a VALID run with a storm, and its runs test examples/raftkv.c.
+0.6.0 adds operated/ and scripted/, which are VALID, and found/, a search whose findings are scripts. Its searched/
+tests the declared operations of examples/onekv.c. test_aaf3af6.py checks data/.
 """
 
 import enum
@@ -28,7 +30,7 @@ from seatrial.cli.parser import command_line, run_arguments
 from seatrial.harness.environments.local.linux.disk_faults import unavailable
 from seatrial.harness.environments.registry import EXACT
 
-RELEASES = ("10572d9d", "f97a83e3", "1268d4fa", "6c81ff5d")
+RELEASES = ("10572d9d", "f97a83e3", "1268d4fa", "6c81ff5d", "ae385a67")
 ARCHIVES = {name: zipfile.ZipFile(Path(__file__).with_name(f"{name}.zip")) for name in RELEASES}
 LINES = {line for archive in ARCHIVES.values() for line in archive.read("api.txt").decode().splitlines()}
 API = [line.split(maxsplit=1) for line in sorted(LINES)]
@@ -56,7 +58,15 @@ def seatrial(directory, *arguments, **environment):
 @pytest.fixture(params=ARCHIVES)
 def release(tmp_path, request):
     ARCHIVES[request.param].extractall(tmp_path)
-    for pattern in ("**/trial.toml", "**/exact.json", "**/paths.json", "*/findings/*/replay.json", "searched/*.json"):
+    for pattern in (
+        "**/trial.toml",
+        "**/exact.json",
+        "**/paths.json",
+        "*/findings/*/replay.json",
+        "*/search.json",
+        "*/learned.json",
+        "searched/coverage.json",
+    ):
         for file in tmp_path.glob(pattern):
             file.write_text(file.read_text().replace("/home/user/store", str(tmp_path)))
     return tmp_path
@@ -64,15 +74,18 @@ def release(tmp_path, request):
 
 @pytest.fixture
 def with_raftkv(release):
-    """Return the files of 0.5.0, with the store that its runs tested."""
+    """Return the files of a release, with the stores in C that its runs tested."""
     if shutil.which("cc") is None:
         pytest.skip("the stored system requires a C compiler")
-    subprocess.run(["cc", "-g", "-O1", "-o", "raftkv", "raftkv.c"], cwd=release / "examples", check=True, timeout=120)
+    for source in release.glob("examples/*.c"):
+        program = f"examples/{source.stem}"  # A failed assertion names this path, which a stored signature expects.
+        subprocess.run(["cc", "-g", "-O1", "-o", program, f"{program}.c"], cwd=release, check=True, timeout=120)
     return release
 
 
 OF_0_5 = pytest.mark.parametrize("release", ["6c81ff5d"], indirect=True)
 NEEDS_ENGINE = pytest.mark.usefixtures("engine")
+OF_0_6 = pytest.mark.parametrize("release", ["ae385a67"], indirect=True)
 
 
 def test_every_option_is_still_offered():
@@ -176,6 +189,7 @@ def test_the_stored_exact_run_keeps_its_verdict_and_is_not_claimed_to_replay(rel
     [
         *(("1268d4fa", run) for run in ("exact", "searched/seed-2", "explored", "requested")),
         *(("6c81ff5d", run) for run in ("exact", "searched/retry-3/seed-1", "explored", "requested")),
+        *(("ae385a67", run) for run in ("exact", "found", "searched", "explored")),
     ],
     indirect=["release"],
 )
@@ -298,7 +312,108 @@ def test_a_bundle_that_a_release_recorded_replays_exactly(release):
 def test_a_recorded_storm_keeps_its_coverage_and_replays_exactly(with_raftkv):
     words = "--system examples/raftkv.toml --option mistake=local-reads --plan storm.toml --duration 6s --seed 5"
     record_with("6c81ff5d", with_raftkv, words)
+    assert_keeps_coverage_and_replays(with_raftkv)
+
+
+def assert_keeps_coverage_and_replays(with_raftkv):
     status, output = seatrial(with_raftkv, "report", "recorded", "--lcov", "lines.info")
     assert status == 0 and "raftkv.c" in (with_raftkv / "lines.info").read_text(), output
     (with_raftkv / "examples/raftkv").unlink()
     assert_replays_exactly(with_raftkv)
+
+
+@pytest.mark.slow
+@pytest.mark.full
+@NEEDS_ENGINE
+@OF_0_6
+@pytest.mark.parametrize("run", ["planned", "operated", "scripted"])
+def test_a_stored_pass_stays_valid_and_its_trial_injects_the_same_faults(with_raftkv, run):
+    shutil.copy(with_raftkv / run / "trial.toml", with_raftkv / "copy.toml")
+    for arguments in (f"report {run}", f"check {run}", "run copy.toml --out again"):
+        status, output = seatrial(with_raftkv, *arguments.split())
+        assert status == 0, output
+    if run == "planned":
+        assert_ran_the_same_plan(with_raftkv / "again", with_raftkv / run)
+    else:
+        assert injected(with_raftkv / "again") == injected(with_raftkv / run)
+
+
+@pytest.mark.slow
+@pytest.mark.full
+@NEEDS_ENGINE
+@OF_0_6
+def test_a_stored_script_still_fails_its_verification(with_raftkv):
+    status, output = seatrial(with_raftkv, "verify", "found", "--anomaly", "lost-write")
+    assert status == 1, output
+
+
+@pytest.mark.slow
+@pytest.mark.full
+@NEEDS_ENGINE
+@OF_0_6
+def test_a_verification_prints_the_stored_keys_and_recognizes_the_fix(with_raftkv):
+    command = ("verify", "searched", "--anomaly", "answer-changed")
+    stored = json.loads((with_raftkv / "verified.json").read_text())
+    status, output = seatrial(with_raftkv, *command, "--json")
+    assert status == 1, output
+    result, _ = json.JSONDecoder().raw_decode(output)
+    (before,), (now,) = stored["findings"], result["findings"]
+    assert stored.keys() <= result.keys() and before.keys() <= now.keys()
+    assert now["answer"] == before["answer"]
+    assert now["before"].items() >= before["before"].items()
+    status, output = seatrial(with_raftkv, *command, "--option", "mistake=aborts")
+    assert status == 0, output
+
+
+def search_onekv(directory, options):
+    """Continue the stored search of 0.6.0. Return the exit status and the contents of search.json."""
+    words = "--system examples/onekv.toml --faults kill,terminate --nodes 1 --seed 1 --budget 3m --jobs 1 --out again"
+    status, output = seatrial(directory, "search", *words.split(), *options.split())
+    assert (directory / "again/search.json").exists(), output
+    return status, json.loads((directory / "again/search.json").read_text())
+
+
+@pytest.mark.slow
+@pytest.mark.full
+@NEEDS_ENGINE
+@OF_0_6
+def test_a_resumed_search_accepts_the_stored_signature(with_raftkv):
+    learned = shutil.copy(with_raftkv / "searched/learned.json", with_raftkv / "copy.json")
+    trials_before = json.loads(learned.read_text())["drawn"]
+    options = "--option mistake=aborts --findings accepted.toml --repeat 2 --resume copy.json"
+    status, result = search_onekv(with_raftkv, options)
+    assert status == 0, result
+    assert [finding["anomaly"] for finding in result["accepted"]] == ["process-crashed"]
+    assert json.loads(learned.read_text())["drawn"] > trials_before
+
+
+@pytest.mark.slow
+@pytest.mark.full
+@NEEDS_ENGINE
+@OF_0_6
+def test_a_search_recognizes_the_stored_signatures_and_keeps_their_entries(with_raftkv):
+    def titles(search):
+        entries = tomllib.loads((with_raftkv / search / "findings.toml").read_text())["finding"]
+        return {entry["title"] for entry in entries}
+
+    def anomalies(result):
+        return {one["anomaly"]: one for first in result["findings"] for one in (first, *first["related"])}
+
+    stored = json.loads((with_raftkv / "searched/search.json").read_text())
+    status, result = search_onekv(
+        with_raftkv, "--option mistake=aborts,forgets --findings searched/findings.toml --repeat 1"
+    )
+    assert status == 1, result
+    assert anomalies(stored).keys() <= {name for name, finding in anomalies(result).items() if not finding["is_new"]}
+    assert titles("searched") <= titles("again")
+    assert stored.keys() <= result.keys()
+
+
+@pytest.mark.slow
+@pytest.mark.full
+@NEEDS_ENGINE
+@OF_0_6
+def test_a_recorded_script_keeps_its_coverage_and_replays_exactly(with_raftkv):
+    system = "--system examples/raftkv.toml --option mistake=local-reads"
+    record_with("ae385a67", with_raftkv, f"{system} --plan script.toml --duration 5s --rate 60 --seed 5")
+    assert_keeps_coverage_and_replays(with_raftkv)
