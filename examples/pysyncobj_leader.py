@@ -10,3 +10,5 @@ __all__ = ["Led", "Registers"]
 
 class Led(Dict):
     """A replicated dict of the Python library PySyncObj."""
+
+    edition = "0.7"

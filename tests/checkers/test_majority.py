@@ -1,4 +1,4 @@
-"""A majority must keep serving, but only in a system that claims or has shown that it can."""
+"""A majority must keep serving, in a system that claims or has shown that it can, or whose edition implies it."""
 
 import pytest
 
@@ -9,45 +9,114 @@ from seatrial.checkers.majority import MajorityRecord, MajorityServes
 from seatrial.history import FaultEvent, History, Op, OpType, StatusSample
 
 S = 1_000_000_000
+NODES = (1, 2, 3, 4, 5)
 
 
-def judged(*, declared=None, served_without=1, commit_index=7, outcome=OpType.INFO, down_s=33, required=(1,), ok=()):
-    """Judge a run that does without one node briefly, and then has node 1 down while writes have this outcome.
+def outage(number, kind, nodes, begin_s, seconds):
+    common = {"id": number, "fault": kind, "description": kind, "targets": nodes}
+    end_ns = (begin_s + seconds) * S
+    halted = {"halted_nodes": list(nodes), "halted_until_ns": end_ns} if kind in ("kill", "terminate", "pause") else {}
+    return [
+        FaultEvent(time_ns=begin_s * S, type="inject", majority=(3, 4, 5), **common),
+        FaultEvent(time_ns=end_ns, type="heal", evidence=halted, **common),
+    ]
+
+
+def writes(begin_s, outcomes, node):
+    for second, outcome in enumerate(outcomes, begin_s):
+        for delay_ns, kind in enumerate((OpType.INVOKE, outcome), 1):
+            yield {"time_ns": second * S + delay_ns, "client": second, "type": kind, "f": "write", "node": node}
+
+
+def judged(
+    *,
+    declared=None,
+    first=("kill", (1,)),
+    second=("kill", (1,)),
+    leaders=((0, 1),),
+    commit_index=7,
+    down_s=33,
+    sending_s=33,
+    required=(1,),
+    ok=(),
+    asked=5,
+    replicas=NODES,
+    more_faults=(),
+):
+    """Return the result in each edition of a run that serves in its `first` outage, and stalls in the `second`.
 
     One write begins in each second of an outage. Those of the seconds in `ok` succeed anyway.
+    `leaders` has the seconds at which a node reported that it leads, each with that node.
     """
-    history, faults = History(), []
-    outages = [(served_without, 0, 2, OpType.OK), (1, 10, down_s, outcome)]
-    for number, (node, begin_s, seconds, ending) in enumerate(outages):
-        common = {"id": number, "fault": "kill", "description": f"kill node {node}", "targets": (node,)}
-        halted = {"halted_nodes": [node], "halted_until_ns": (begin_s + seconds) * S}
-        faults.append(FaultEvent(time_ns=begin_s * S, type="inject", **common))
-        faults.append(FaultEvent(time_ns=(begin_s + seconds) * S, type="heal", evidence=halted, **common))
-        for second in range(seconds):
-            client = begin_s + second
-            for kind in (OpType.INVOKE, OpType.OK if second in ok else ending):
-                time_ns = (begin_s + second) * S + 1 + len(history)
-                history.append(Op(index=len(history), time_ns=time_ns, client=client, type=kind, f="write", node=3))
-    statuses = [StatusSample(time_ns=0, node=1, group="g", term=1, commit_index=commit_index)]
+    faults = [*outage(0, *first, 1, 2), *outage(1, *second, 10, down_s), *more_faults]
+    outcomes = [OpType.OK if at_s in ok else OpType.INFO for at_s in range(sending_s)]
+    events = [*writes(1, [OpType.OK], asked), *writes(10, outcomes, asked)]
+    history = History(Op(index=index, **event) for index, event in enumerate(events))
+    statuses = [StatusSample(time_ns=0, node=node, group="g", term=1, commit_index=commit_index) for node in replicas]
+    statuses += [StatusSample(time_ns=at_s * S, node=node, group="g", role="leader") for at_s, node in leaders]
+    evidence = Evidence(history=history, faults=faults, statuses=statuses, nodes=NODES)
     checker = MajorityServes(MajorityRecord(faults=required, limit_s=30, declared=declared))
-    verdict, omissions = check_if_assumed(
-        checker, Evidence(history=history, faults=faults, statuses=statuses), Edition.BASE
-    )[:2]
-    return [anomaly.name for anomaly in verdict.anomalies], len(omissions)
+    return [word_for(check_if_assumed(checker, evidence, edition)) for edition in (Edition.BASE, Edition.V0_7)]
 
 
-@pytest.mark.parametrize("run", [{}, {"ok": (0, 1)}, {"declared": True, "served_without": 2, "commit_index": None}])
-def test_a_stall_is_reported_if_the_assumption_is_observed_or_declared(run):
-    assert judged(**run) == (["majority-stalls"], 0)
+def word_for(checked):
+    parts = {"fails": checked.verdict.anomalies, "warns": checked.warnings, "omitted": checked.omissions}
+    return " ".join(word for word, found in parts.items() if found) or "passes"
 
 
 @pytest.mark.parametrize(
-    "run", [{"served_without": 2}, {"served_without": 2, "ok": (0, 1)}, {"commit_index": None}, {"declared": False}]
+    "run",
+    [
+        {},
+        {"ok": (0, 1)},
+        {"leaders": [(0, 2), (20, 2)]},
+        {"declared": True, "first": ("kill", (2,)), "commit_index": None},
+    ],
 )
-def test_a_stall_of_any_other_system_is_only_listed_as_not_tested(run):
-    assert judged(**run) == ([], 1)
+def test_a_stall_needs_no_edition_if_the_assumption_is_observed_or_declared(run):
+    assert judged(**run) == ["fails", "fails"]
 
 
-@pytest.mark.parametrize("run", [{"outcome": OpType.OK}, {"ok": (0, 20)}, {"down_s": 29}, {"required": (0,)}])
+@pytest.mark.parametrize(
+    "run",
+    [
+        pytest.param({"first": ("kill", (2,))}, id="never without this node"),
+        pytest.param({"leaders": [(0, 2), (8, 1)]}, id="never without a leader"),
+        pytest.param({"first": ("terminate", (1,))}, id="only after a handover"),
+        {"second": ("pause", (1,))},
+        {"second": ("pause", (1,)), "declared": True},
+        {"second": ("isolate", (1,))},
+        {"second": ("kill", (1, 2))},
+        pytest.param({"required": ()}, id="in a handwritten plan"),
+    ],
+)
+def test_any_other_stall_of_a_consensus_protocol_needs_the_edition(run):
+    assert judged(**run) == ["warns", "fails"]
+
+
+@pytest.mark.parametrize(
+    "run",
+    [
+        {"commit_index": None},
+        {"declared": False},
+        {"second": ("pause", (1,)), "asked": None},
+        {"second": ("kill", (1, 2)), "replicas": (1, 2, 3)},
+    ],
+)
+def test_a_stall_that_may_be_right_is_only_listed_as_not_tested(run):
+    assert judged(**run) == ["omitted", "omitted"]
+
+
+@pytest.mark.parametrize(
+    "run",
+    [
+        {"ok": range(33)},
+        {"ok": (0, 20)},
+        {"down_s": 29},
+        {"second": ("kill", (1, 2, 3))},
+        {"required": (), "sending_s": 10},
+        {"required": (), "more_faults": outage(2, "disk-full", (2,), 5, 30)},
+    ],
+)
 def test_progress_or_an_outage_that_requires_none_passes(run):
-    assert judged(**run) == ([], 0)
+    assert judged(**run) == ["passes", "passes"]

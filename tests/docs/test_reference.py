@@ -96,6 +96,7 @@ VERDICT_KEYS = {
     "problems": "The first occurrence of each [signature](../concepts/glossary.md), even if it "
     "does not affect `validity`.",
     "doubts": "The reasons why the run is not a pass, such as a fault that had no effect.",
+    "deletions": "The trial's `deletions`, which a search finds out once.",
     "edition_warnings": "What would be problems if the system declared a later edition.",
     "not_tested": "The things that the run omitted.",
     "faults": "The number of faults of each kind that were injected (`injected`) and that took effect (`bit`).",

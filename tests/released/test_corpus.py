@@ -49,15 +49,16 @@ def programs(tmp_path_factory):
     return root / "bin"
 
 
-def should_pass(since, broken_in):
+def releases_until(release):
     releases = list(COMMITS)
-    return RELEASE is None or (RELEASE in releases[releases.index(since) :] and RELEASE not in broken_in)
+    return releases[: releases.index(release) + 1]
 
 
 def cases():
     for name, user in USERS.items():
-        since, broken_in = user["since"], user.get("broken_in", ())
-        yield pytest.param(user["script"], should_pass(since, broken_in), id=name)
+        if RELEASE is not None and user["since"] not in releases_until(RELEASE):
+            continue
+        yield pytest.param(user["script"], RELEASE not in user.get("broken_in", ()), id=name)
         if "search" in user:
             script = f"seatrial search --env local --repeat 1 --seed 1 --nodes 3 {user['search']}"
             yield pytest.param(script, True, id=f"{name}-search")
@@ -77,6 +78,8 @@ def test_the_user_passes(script, passes, programs, tmp_path):
         pytest.skip(reason)
     if "explore" in script and (reason := without_disk_faults()):
         pytest.skip(reason)
+    if script.startswith("cc ") and shutil.which("cc") is None:
+        pytest.skip("the store requires a C compiler")
     shutil.copytree(CORPUS, tmp_path, dirs_exist_ok=True)
     environment = {name: value for name, value in os.environ.items() if not name.startswith(("PYTEST_", "COV"))}
     environment["PATH"] = f"{programs}:{environment['PATH']}"

@@ -1,7 +1,8 @@
-"""Checks that the other nodes keep accepting writes while one node is down.
+"""Checks that the other nodes keep accepting writes while a minority is stopped, paused or isolated.
 
-Only the faults of an episode that requires this are judged. In those, no other fault is active and the clients keep
-sending. Primary-backup and chain replication rightly stop serving, so the check needs an assumption.
+An outage is judged if the clients keep sending, and no other fault explains their errors. Primary-backup and chain
+replication rightly stop serving, so the check needs an assumption. Under edition 0.7, statuses with a term and a commit
+index imply it. Without the edition, only one stopped node counts, which the system has said or shown that it can spare.
 """
 
 from __future__ import annotations
@@ -15,10 +16,12 @@ from seatrial.checkers.access import access_of
 from seatrial.checkers.base import Anomaly, Evidence, Verdict, stalled_ns
 from seatrial.checkers.findings import Findings
 from seatrial.checkers.problems import MAJORITY_STALLS
+from seatrial.fault_traits import Trait
 from seatrial.history import FaultEvent, Op, OpType
 
 WRITES_MIN: Final = 5  # Fewer attempts may all have gone to the node that is down.
 FAILOVERS: Final = 6
+ATTEMPTED_SHARE: Final = 0.75  # of the limit, for which clients must have kept trying
 
 
 def limit_of(timeout: float, failover_s: float | None) -> float:
@@ -28,7 +31,12 @@ def limit_of(timeout: float, failover_s: float | None) -> float:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MajorityRecord:
-    """The ids of the faults during which a write must succeed within `limit_s`, and the system's `majority_serves`."""
+    """The outages during which a write must succeed within `limit_s`.
+
+    Attributes:
+        faults: The ids of the faults of the episodes that test this. Other outages count if they had no other fault.
+        declared: The system's `majority_serves`.
+    """
 
     faults: Sequence[int] = ()
     limit_s: float
@@ -36,79 +44,175 @@ class MajorityRecord:
 
 
 class _Outage(NamedTuple):
-    """A time during which a node did not run."""
+    """A time during which some nodes did not run, or were cut off."""
 
     fault: FaultEvent
-    node: int
+    nodes: tuple[int, ...]
     begin_ns: int
     end_ns: int
+
+    @property
+    def is_single_crash(self) -> bool:
+        return len(self.nodes) == 1 and self.fault.has(Trait.STOPS_PROCESS)
 
 
 @dataclass(frozen=True, slots=True)
 class MajorityServes:
-    """Reports an outage of one node at the end of which no write had succeeded for too long."""
+    """Reports an outage of a minority at the end of which no write had succeeded for too long."""
 
     record: MajorityRecord
     name = "majority-serves"
 
     def checks(self, evidence: Evidence) -> list[Check]:
+        stalls = list(self._stalls(evidence))
+        edition, reported = self._reported(stalls, evidence)
+        if self.record.declared is False:
+            otherwise, advice = "majority_serves is false", ""
+        elif self._claims_quorum(evidence):
+            otherwise, advice = "writes stalled, but they may have needed the nodes that were away", ""
+        else:
+            otherwise = "writes stalled, but the system has not shown that it can do without the node that was away"
+            advice = "if it can, set majority_serves = true"
         assumption = Assumption(
             statement="a majority of the nodes accepts writes",
-            otherwise="the system has not shown that it can do without the node that was down",
-            advice="if it can, set majority_serves = true",
-            declared=self.record.declared,
-            observed=lambda: self._is_observed(evidence),
+            otherwise=otherwise,
+            advice=advice,
+            declared=False if self.record.declared is False else None,
+            observed=lambda: bool(reported) or not stalls,
         )
-        return [Check("that a majority keeps serving", assumption, edition=Edition.BASE)]
-
-    def _is_observed(self, evidence: Evidence) -> bool:
-        """Return whether no node stalled the system, or one did that a consensus protocol has done without before."""
-        stalls = list(self._stalls(evidence))
-        return not stalls or any(_is_dispensable(stall, evidence) for stall in stalls)
+        return [
+            Check("that a majority keeps serving", assumption, edition=edition, switch="set majority_serves = false")
+        ]
 
     def check(self, evidence: Evidence) -> Verdict:
-        stalls = [one for one in self._stalls(evidence) if self.record.declared or _is_dispensable(one, evidence)]
-        verdict = Findings(self.name, map(self._anomaly, stalls)).verdict({})
-        return replace(verdict, examined=len(self.record.faults))
+        _, reported = self._reported(list(self._stalls(evidence)), evidence)
+        verdict = Findings(self.name, map(_anomaly_of, reported)).verdict({})
+        return replace(verdict, examined=sum(self._is_judged(outage, evidence) for outage in _outages(evidence)))
+
+    def _reported(self, stalls: Sequence[_Outage], evidence: Evidence) -> tuple[Edition, list[_Outage]]:
+        """Return the first edition that rejects any of the stalls, and those that it rejects."""
+        if not self._claims_quorum(evidence):
+            return Edition.BASE, []
+        crashes = [stall for stall in stalls if stall.is_single_crash and stall.fault.id in self.record.faults]
+        if proven := [crash for crash in crashes if self.record.declared or _is_dispensable(crash, evidence)]:
+            return Edition.BASE, proven
+        return Edition.V0_7, [stall for stall in stalls if stall in crashes or _has_asked_a_quorum(stall, evidence)]
+
+    def _claims_quorum(self, evidence: Evidence) -> bool:
+        if self.record.declared is not None:
+            return self.record.declared
+        return any(sample.term is not None and sample.commit_index is not None for sample in evidence.statuses)
+
+    def _is_judged(self, outage: _Outage, evidence: Evidence) -> bool:
+        if 2 * len(outage.nodes) >= len(evidence.nodes):
+            return False
+        if outage.fault.id in self.record.faults:
+            return True
+        return outage.end_ns - outage.begin_ns >= self.record.limit_s * 1e9 and _is_only_fault(outage, evidence)
 
     def _stalls(self, evidence: Evidence) -> Iterator[_Outage]:
         """Yield the rest of each outage after its last acknowledged write, if that is too long."""
+        limit_ns = self.record.limit_s * 1e9
         for outage in _outages(evidence):
-            if outage.fault.id not in self.record.faults:
+            if not self._is_judged(outage, evidence):
                 continue
             acknowledged = [write.time_ns for write in _writes_during(outage, evidence) if write.type is OpType.OK]
             rest = outage._replace(begin_ns=max(acknowledged, default=outage.begin_ns))
             running_ns = rest.end_ns - rest.begin_ns - stalled_ns(evidence, rest.begin_ns, rest.end_ns)
-            elsewhere = [write for write in _writes_during(rest, evidence) if write.node != rest.node]
-            if running_ns >= self.record.limit_s * 1e9 and len(elsewhere) >= WRITES_MIN:
+            elsewhere = [write for write in _writes_during(rest, evidence) if write.node not in rest.nodes]
+            if running_ns < limit_ns or len(elsewhere) < WRITES_MIN:
+                continue
+            if outage.fault.id in self.record.faults or _were_spread(elsewhere, rest, limit_ns):
                 yield rest
 
-    def _anomaly(self, stall: _Outage) -> Anomaly:
-        seconds = (stall.end_ns - stall.begin_ns) / 1e9
-        return Anomaly(
-            name=MAJORITY_STALLS,
-            message=f"no write was acknowledged for {seconds:.0f} s after '{stall.fault.description}', although all "
-            f"nodes but node {stall.node} were up and connected",
-            node=stall.node,
-            time_ns=stall.end_ns,
-        )
+
+def has_long_outage(evidence: Evidence, limit_s: float) -> bool:
+    return any(outage.end_ns - outage.begin_ns >= limit_s * 1e9 for outage in _outages(evidence))
+
+
+def _were_spread(writes: Sequence[Op], stall: _Outage, limit_ns: float) -> bool:
+    """Return whether the clients kept trying. Outside the episodes of this check, they may fall quiet."""
+    late = [write for write in writes if write.time_ns - stall.begin_ns >= ATTEMPTED_SHARE * limit_ns]
+    return len(late) >= WRITES_MIN
+
+
+def _anomaly_of(stall: _Outage) -> Anomaly:
+    seconds = (stall.end_ns - stall.begin_ns) / 1e9
+    return Anomaly(
+        name=MAJORITY_STALLS,
+        message=f"no write was acknowledged for {seconds:.0f} s after '{stall.fault.description}', although all "
+        "other nodes were up and connected",
+        node=stall.nodes[0],
+        time_ns=stall.end_ns,
+    )
+
+
+def _has_asked_a_quorum(stall: _Outage, evidence: Evidence) -> bool:
+    """Return whether each group kept a majority, and one of the remaining nodes was asked to write.
+
+    A client that chooses its nodes itself may have waited for a silent one.
+    """
+    replicas: dict[str, set[int]] = {}
+    for sample in evidence.statuses:
+        if sample.error is None:
+            replicas.setdefault(sample.group, set()).add(sample.node)
+    if any(2 * len(nodes.intersection(stall.nodes)) >= len(nodes) for nodes in replicas.values()):
+        return False
+    asked = {write.node for write in _writes_during(stall, evidence)} - {None, *stall.nodes}
+    return bool(asked)
 
 
 def _is_dispensable(stall: _Outage, evidence: Evidence) -> bool:
-    """Return whether the nodes report terms and a commit index, and a write succeeded in another outage of the node."""
-    if not any(sample.term is not None and sample.commit_index is not None for sample in evidence.statuses):
+    """Return whether the system has served without this node, and without a leader unless the node was a follower."""
+    others = [outage for outage in _outages(evidence) if outage.fault != stall.fault]
+    halts = [outage for outage in others if not outage.fault.has(Trait.CUTS_LINKS)]
+    survived = [outage for outage in halts if _has_served(outage, evidence)]
+    if not any(stall.nodes[0] in outage.nodes for outage in survived):
         return False
-    outages = (outage for outage in _outages(evidence) if outage.node == stall.node and outage.fault != stall.fault)
-    return any(write.type is OpType.OK for outage in outages for write in _writes_during(outage, evidence))
+    if _has_other_leader(stall, evidence):
+        return True
+    # A leader that is asked to stop may hand over, even in a system that has no automatic failover.
+    alike = [one for one in survived if stall.fault.has(Trait.GRACEFUL) or not one.fault.has(Trait.GRACEFUL)]
+    return any(_has_hit_leader(outage, evidence) for outage in alike)
+
+
+def _has_served(outage: _Outage, evidence: Evidence) -> bool:
+    return any(write.type is OpType.OK for write in _writes_during(outage, evidence))
+
+
+def _has_other_leader(outage: _Outage, evidence: Evidence) -> bool:
+    during = (sample for sample in evidence.statuses if outage.begin_ns <= sample.time_ns < outage.end_ns)
+    return any(sample.role == "leader" and sample.node not in outage.nodes for sample in during)
+
+
+def _has_hit_leader(outage: _Outage, evidence: Evidence) -> bool:
+    """Return whether one of its nodes was the last to report that it leads, and no fault has hit it since."""
+    claims = [sample for sample in evidence.statuses if sample.role == "leader" and sample.time_ns < outage.begin_ns]
+    if not claims or claims[-1].node not in outage.nodes:
+        return False
+    since = (event for event in evidence.faults if claims[-1].time_ns < event.time_ns < outage.begin_ns)
+    return not any(claims[-1].node in event.targets for event in since)
+
+
+def _is_only_fault(outage: _Outage, evidence: Evidence) -> bool:
+    ended = {event.id for event in evidence.faults if event.type == "heal" and event.time_ns <= outage.begin_ns}
+    begun = [event for event in evidence.faults if event.type == "inject" and event.time_ns < outage.end_ns]
+    if any(event.has(Trait.ERASES_DATA) for event in begun):  # An emptied node may not be able to vote yet.
+        return False
+    return {event.id for event in begun} - ended == {outage.fault.id}
 
 
 def _outages(evidence: Evidence) -> Iterator[_Outage]:
     injections = {event.id: event for event in evidence.faults if event.type == "inject"}
-    for event in evidence.faults:
-        facts = event.evidence or {}
-        if "halted_until_ns" in facts and event.id in injections:
-            fault = injections[event.id]
-            yield from (_Outage(fault, node, fault.time_ns, facts["halted_until_ns"]) for node in facts["halted_nodes"])
+    for heal in evidence.faults:
+        if heal.type != "heal" or heal.id not in injections:
+            continue
+        fault, facts = injections[heal.id], heal.evidence or {}
+        if fault.has(Trait.OUTAGE) and fault.has(Trait.CUTS_LINKS):
+            if fault.majority:
+                yield _Outage(fault, tuple(fault.targets), fault.time_ns, heal.time_ns)
+        elif "halted_until_ns" in facts:
+            yield _Outage(fault, tuple(facts["halted_nodes"]), fault.time_ns, facts["halted_until_ns"])
 
 
 def _writes_during(outage: _Outage, evidence: Evidence) -> Iterator[Op]:

@@ -62,25 +62,25 @@ def _divergences(samples: Iterable[StatusSample]) -> tuple[list[Anomaly], int]:
     Return the anomalies and the number of comparisons in which the digests were equal. Each pair of nodes gets at most
     one anomaly per Raft group, for the lowest index at which they differ.
     """
-    digests: dict[tuple[str, int], dict[int, str]] = defaultdict(dict)
+    digests: dict[tuple[str, int], dict[int, StatusSample]] = defaultdict(dict)
     agreed = 0
-    first: dict[tuple[str, int, int], tuple[int, StatusSample]] = {}
+    first: dict[tuple[str, int, int], tuple[int, StatusSample, StatusSample]] = {}
     for sample in samples:
         if sample.digest is None or sample.last_applied is None:
             continue
         known = digests[sample.group, sample.last_applied]
-        for node, digest in known.items():
-            if digest == sample.digest:
+        for node, earlier in known.items():
+            if earlier.digest == sample.digest:
                 agreed += node != sample.node
                 continue
             pair = (sample.group, min(node, sample.node), max(node, sample.node))
             if pair not in first or sample.last_applied < first[pair][0]:
-                first[pair] = (sample.last_applied, sample)
-        known.setdefault(sample.node, sample.digest)
-    return [_divergence(*pair, index, sample) for pair, (index, sample) in sorted(first.items())], agreed
+                first[pair] = (sample.last_applied, earlier, sample)
+        known.setdefault(sample.node, sample)
+    return [_divergence(*pair, *difference) for pair, difference in sorted(first.items())], agreed
 
 
-def _divergence(group: str, one: int, other: int, index: int, sample: StatusSample) -> Anomaly:
+def _divergence(group: str, one: int, other: int, index: int, earlier: StatusSample, sample: StatusSample) -> Anomaly:
     who = f"nodes {one} and {other} had" if one != other else f"node {one} had, at different times,"
     return Anomaly(
         name="replica-divergence",
@@ -88,7 +88,7 @@ def _divergence(group: str, one: int, other: int, index: int, sample: StatusSamp
         key=group,
         node=sample.node,
         time_ns=sample.time_ns,
-        detail={"group": group, "last_applied": index, "nodes": [one, other]},
+        detail={"group": group, "last_applied": index, "nodes": [one, other], "earlier_ns": earlier.time_ns},
     )
 
 

@@ -1,5 +1,7 @@
 """A majority goes down only if that assumption is declared or observed."""
 
+import asyncio
+
 import pytest
 
 from seatrial.harness.cluster.driver import Driver
@@ -47,3 +49,14 @@ def test_a_check_that_may_assume_a_majority_also_rules_out_cuts(tmp_path):
     survival = OneDirectory(tmp_path).survival
     survival.majority_assumed_by = "the checker mine"
     assert "the checker mine may assume" in survival.objection(Isolate.traits)
+
+
+def test_the_first_crash_waits_for_the_first_write(tmp_path):
+    async def main():
+        asyncio.get_running_loop().call_soon((tmp_path / "state").write_text, "granted")
+        await survival.await_first_data(Kill.traits)
+        return survival.objection(Kill.traits)
+
+    survival = OneDirectory(tmp_path).survival
+    survival.begin()
+    assert not asyncio.run(main())

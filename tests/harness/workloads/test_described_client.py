@@ -59,6 +59,9 @@ def test_a_key_stays_text_in_the_path_and_in_the_body():
         (200, '{"success": false}', "info"),
         (200, '{"Err": "NotLeader"}', "fail"),
         (421, "", "fail"),
+        (200, '{"code": 421}', "fail"),
+        (200, "421", "ok"),
+        (200, '{"state": 421}', "ok"),
         (200, '{"index": 421}', "ok"),
         (500, "entry 421 timed out", "info"),
         (400, "", "info"),
@@ -90,6 +93,15 @@ def test_a_write_fails_definitely_only_if_it_is_refused(status, body, outcome):
         (500, "term 404 ended", {"missing": "404|gone"}, ("fail", None)),
         (200, "404 is gone", {"missing": "404|gone"}, ("ok", None)),
         (200, '{"code": 404}', {"missing": '"code": 404'}, ("ok", None)),
+        *(
+            (200, body, {"missing": "404"}, ("ok", None))
+            for body in ('{"code": 404}', '{"error": {"httpStatus": "404"}}', "404 not found", "ERR 404")
+        ),
+        (200, '{"code": 404}', {}, ("fail", None)),
+        (200, '{"code": 404}', {"missing": "^404"}, ("fail", None)),
+        (200, '{"code": 503, "index": 404}', {"missing": "404"}, ("fail", None)),
+        (200, '{"msg": 404}', {"missing": "404", "value": "msg"}, ("ok", 404)),
+        (200, '{"msg": 421}', {"value": "msg"}, ("ok", 421)),
         (200, "7", {"value": "", "missing": "0"}, ("ok", "7")),
         (200, "0", {"value": "", "missing": "0"}, ("ok", None)),
         (200, '"7"\n', {"value": ""}, ("ok", "7")),

@@ -20,6 +20,7 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
+from seatrial.assumptions import Edition
 from seatrial.checkers.access import access_of
 from seatrial.checkers.answers.anomalies import summary_of
 from seatrial.checkers.operations import REPLICATION
@@ -27,6 +28,7 @@ from seatrial.cli.doctor.behavior import observe, try_operations
 from seatrial.env import RealClock, Rng
 from seatrial.harness.cluster.driver import NoAnswer
 from seatrial.harness.cluster.driver_calls import ask
+from seatrial.harness.cluster.driver_edition import edition_of, why_after_start_is_no_hook
 from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.drivers.registry import BUILT_IN, DRIVERS
@@ -61,6 +63,7 @@ from seatrial.harness.workloads.operations_workload import OperationsWorkload
 from seatrial.harness.workloads.recorder import Recorder
 from seatrial.harness.workloads.runner import run_final, run_workload
 from seatrial.history import Op, OpType
+from seatrial.inputs import plugins
 from seatrial.inputs.system_names import shown_name
 from seatrial.lifetimes import cancellation
 from seatrial.text.terminal import printable
@@ -268,11 +271,26 @@ async def _report_behavior(cluster: ProcessCluster, prepared: Prepared, report: 
                 suggested_settings.append(f"{key} = {json_library.dumps(value)}")
     except COULD_NOT as error:
         return [*problems, str(error)]
+    suggested_settings[:0] = _edition_to_add(prepared, report)
     is_editable_by_user = prepared.trial.system not in (*DRIVERS, *BUILT_IN)
     if suggested_settings and is_editable_by_user:
         place = "above the first table of the file" if isinstance(cluster.driver, TomlDriver) else "in the driver"
         report.add("add", "\n".join([f"# {place}", *suggested_settings]))
     return problems
+
+
+def _edition_to_add(prepared: Prepared, report: Report) -> list[str]:
+    """Return the line of the newest edition, if the user's file or driver lacks it, and report what it changes."""
+    driver, newest = prepared.driver, Edition.newest()
+    if reason := why_after_start_is_no_hook(driver):
+        report.add("note", f"not called: {reason}")
+    can_declare = isinstance(driver, TomlDriver) or plugins.is_reference(prepared.trial.system)
+    if not can_declare or edition_of(driver) is newest:
+        return []
+    report.add("note", f"without {newest.line}, the newest checks only warn; see `seatrial docs editions`")
+    if (own := getattr(driver, "edition", None)) not in (None, *Edition):
+        report.add("note", f"edition = {own!r:.40} is taken for the driver's own attribute, so rename that first")
+    return [newest.line]
 
 
 def _show_commands(report: Report, cluster: ProcessCluster) -> None:

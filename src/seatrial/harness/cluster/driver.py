@@ -15,6 +15,7 @@ from typing import Any, Final, Literal
 
 import msgspec
 
+from seatrial.harness.cluster.driver_edition import why_after_start_is_no_hook
 from seatrial.harness.cluster.node import Address, Node
 from seatrial.inputs import plugins
 from seatrial.inputs.system_names import shown_name
@@ -184,10 +185,13 @@ class Driver:
     # The crashes that the system promises to survive on all nodes at once: "kill", "power-failure", both or neither.
     survives_on_all_nodes: Sequence[str] = TOTAL_CRASHES
     survives_disk_loss: bool = False  # True if one node may return with an empty disk; a search then injects `wipe`
-    # Whether the other nodes must accept writes while one is down. With None, the episode `minority` infers this.
+    # Whether the other nodes must accept writes while a minority is away. None means yes under edition 0.7, if the
+    # statuses have a term and a commit index.
     majority_serves: bool | None = None
     # Whether a declared or maintenance operation of a healthy cluster may outlast the convergence timeout.
     allows_slow_operations: bool = False
+    stops_promptly: bool = True  # False if a node of a healthy cluster may need over 30 s to exit after SIGTERM
+    supports_deletion: bool | None = None  # whether a search deletes keys; with None, a separate cluster tries it first
     # True if each node of a new cluster should start only when the one before it is ready and knows a leader.
     starts_in_order: bool = False
     first_election_time: float | None = None  # the seconds that they then wait for node 1 to lead alone; None means 10
@@ -275,6 +279,8 @@ class Driver:
 
     def implements(self, method: str) -> bool:
         """Return whether the driver provides an optional method, such as "digest"."""
+        if method == "after_start" and why_after_start_is_no_hook(self):
+            return False
         return getattr(type(self), method) is not getattr(Driver, method)
 
     @property
@@ -387,7 +393,8 @@ class Driver:
     async def after_start(self, node: Node) -> None:
         """Prepare a node after each of its starts, for example by unsealing it. It is retried until it raises nothing.
 
-        The node counts as ready only then. Before `form` has succeeded, `ready` alone decides.
+        The node counts as ready only then. Before `form` has succeeded, `ready` alone decides. If the driver calls
+        this method itself, the harness calls it only from edition 0.7 on.
         """
 
     async def form(self, nodes: Sequence[Node]) -> None:
@@ -487,9 +494,16 @@ def driver_lacks(driver: Driver, need: str) -> str | None:
     return f"the driver of {driver.name} does not report its leader (the method `status`, or [status] in a TOML file)"
 
 
+def options_needed(driver: Driver) -> dict[str, Mapping[str, str]]:
+    """Return a driver's `options_for`, unless it has a method or another kind of table with that name."""
+    table: object = driver.options_for
+    entries = table.items() if isinstance(table, Mapping) else ()
+    return {need: options for need, options in entries if isinstance(options, Mapping)}
+
+
 def options_lack(driver: Driver, need: str) -> str | None:
     """Return why a system that has been started with its driver's options lacks a capability, or None."""
-    for name, value in driver.options_for.get(need, {}).items():
+    for name, value in options_needed(driver).get(need, {}).items():
         if str(driver.options.get(name)).lower() != value.lower():
             return f"{shown_name(driver.name)} was started without the option {name}={value}"
     return None

@@ -1,4 +1,4 @@
-"""Reads the edition that a driver declares.
+"""Reads a driver's edition, and tells its hooks and settings from its own members with the same names.
 
 Invariant: a driver that was written before Seatrial gave a name a meaning may use that name for its own purpose.
 """
@@ -11,10 +11,17 @@ import re
 from collections.abc import Iterator
 from functools import cache, cached_property
 from types import CodeType
-from typing import Final
+from typing import Any, Final, TypeVar
 
-from seatrial.assumptions import Edition
+from seatrial.assumptions import Check, Edition, given_by
 
+T = TypeVar("T")
+SHARED_HOOK: Final = Check(
+    "`after_start` as a hook, which the driver also calls itself",
+    given_by("the method may be called after each start"),
+    edition=Edition.V0_7,
+    switch="rename the method",
+)
 _EDITION_FORMAT: Final = re.compile(r"0\.\d+(\.\d+)?")
 
 
@@ -29,6 +36,27 @@ def require_known_edition(driver: object) -> None:
     value = inspect.getattr_static(driver, "edition", None)
     if _EDITION_FORMAT.fullmatch(str(value)) and not uses_itself(driver, "edition"):
         Edition.parse(value)
+
+
+def declared_by(driver: object, name: str, kind: type[T]) -> T | None:
+    """Return a setting of a driver, or None if the driver has something else under that name, such as a method."""
+    value = getattr(driver, name, None)
+    return value if isinstance(value, kind) else None
+
+
+def why_after_start_is_no_hook(driver: Any) -> str:
+    """Return why the harness must not call a driver's `after_start`, or "" if it may."""
+    if not _takes_one_node(driver.after_start):
+        return "`after_start` as a hook, because it does not take one node"
+    return SHARED_HOOK.obstacle(edition_of(driver)) if uses_itself(driver, "after_start") else ""
+
+
+def _takes_one_node(method: Any) -> bool:
+    try:
+        (name,) = inspect.signature(method).bind(None).arguments
+    except (TypeError, ValueError):
+        return False
+    return name not in ("nodes", "members", "cluster")
 
 
 def uses_itself(driver: object, name: str) -> bool:

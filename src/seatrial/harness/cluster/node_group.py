@@ -42,12 +42,14 @@ class ExitReport:
     exit_status: int
     processes: int = 1  # The number of processes that received the signal.
     forced: int = 0  # The number of processes that outlived the main process and were killed at the timeout.
+    grace_s: float = 0.0  # The time that a fault gave the node to exit by itself.
 
 
 class NodeGroup(ABC):
     """The lifecycle operations on a cluster's nodes. `unexpected_exits` lists unrequested exits, oldest first."""
 
     nodes: tuple[int, ...]
+    has_endless_stop = False  # whether a node has ignored SIGTERM for so long that no later stop is waited for
     # The further fault targets of a Compose project. They are numbered after `nodes`, and have their own majorities.
     services: tuple[int, ...] = ()
     unexpected_exits: list[NodeExited]

@@ -5,6 +5,7 @@ Invariant: a test that needs an assumption is made only if the assumption is dec
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Collection, Iterator, Sequence
 from pathlib import Path
 from typing import Final, Protocol
@@ -16,6 +17,8 @@ from seatrial.harness.cluster.driver import TOTAL_CRASHES, Driver
 NOT_TESTED: Final = "not_tested"  # the key in a fault's evidence that holds an objection
 SMALL_FILE_BYTES: Final = 64 << 10  # A larger file is data, even if it seems unchanged.
 SMALL_FILES_MAX: Final = 100
+FIRST_DATA_S: Final = 2.0
+FIRST_DATA_POLL_S: Final = 0.05
 
 
 def total_crash_of(traits: Collection[Trait]) -> str:
@@ -60,6 +63,7 @@ class Survival:
         self._cluster = cluster
         self._files_before: dict[Path, bytes] = {}  # the content of the nodes' files before the load began
         self._stores_data = False
+        self._has_waited = False
 
     def begin(self) -> None:
         """Note the files that the nodes have before the load, such as their configuration. Those are not data."""
@@ -68,6 +72,18 @@ class Survival:
             # Files that are too many, too large or unreadable are taken to be data.
             self._stores_data = files is None
             self._files_before = files or {}
+
+    async def await_first_data(self, traits: Collection[Trait]) -> None:
+        """Give the clients time for their first write, once, if a fault needs to know whether the nodes store data."""
+        if self._has_waited or Trait.STOPS_PROCESS not in traits:
+            return
+        now = asyncio.get_running_loop().time
+        deadline = now() + FIRST_DATA_S
+        while self._infers_storage_from_files() and now() < deadline:
+            if self._has_stored_data():
+                break
+            await asyncio.sleep(FIRST_DATA_POLL_S)
+        self._has_waited = True
 
     def objection(self, traits: Collection[Trait]) -> str:
         """Return why a fault with these traits may not leave the cluster without a majority now, or "" if it may."""

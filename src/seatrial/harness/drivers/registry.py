@@ -188,6 +188,7 @@ def _without_own_names(driver: Driver) -> Driver:
     # Of `status` and `leader`, only the more derived one counts.
     hidden = next(({"status", "leader"} - {n} for b in bases for n in ("status", "leader") if n in vars(b)), set())
     own = {name for each in (driver, *bases) for name in vars(each) if name in vars(Driver) and name[0] != "_"}
+    hidden |= set() if driver.implements("after_start") else {"after_start"}
     members = {name: getattr(driver, name) for name in own - hidden - {"name", "group"}}
     wrapper: Driver = type(type(driver).__name__, (Driver,), members)(driver.version)
     require_known_edition(driver)

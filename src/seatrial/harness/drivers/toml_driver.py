@@ -26,7 +26,9 @@ serves = "leader"                       # followers refuse requests; or "all"; b
 survives_on_all_nodes = ["kill"]        # the crashes that may hit all nodes at once; by default also "power-failure"
 leaders_share_terms = false             # a term has at most one leader, as in Raft; true for Paxos or openraft
 allows_slow_operations = false          # true if a backup or another operation may outlast --convergence-timeout
-majority_serves = true                  # writes succeed while any one node is down; by default, a search observes it
+majority_serves = true                  # writes succeed while a minority is away; see `seatrial docs editions`
+stops_promptly = false                  # a node may need over 30 s to exit after SIGTERM
+supports_deletion = false               # a search never deletes a key; by default, a separate cluster tries it
 client_ports = ["http"]                 # the other attributes of a Driver, such as rolls_back, are keys too
 
 [ports]
@@ -353,6 +355,18 @@ class TomlDriver(Driver):
             response = await request("GET", url := fill(health.url, self._words.of_node(node)))
             if not 200 <= response.status_code < 300:
                 raise NotReady(f"HTTP status {response.status_code} from {url}")
+
+    @property
+    def may_listen_after_ready(self) -> bool:
+        """Whether a node can pass its health check before it listens, as it does if a command tests its pid file."""
+        health = self._system.health
+        may_be_sealed = bool(self._system.after_start_command)  # Such a node may open its ports only once it is formed.
+        return health is not None and bool(health.command) and not may_be_sealed
+
+    @property
+    def runs_command_for_status(self) -> bool:
+        query = self._system.status or self._system.health
+        return query is not None and bool(query.command)
 
     async def _listens(self, node: Node) -> bool:
         for port in self.ports:

@@ -126,7 +126,7 @@ class SystemFile(Table, frozen=True):
     """A system's TOML file. `toml_driver` documents the keys."""
 
     name: Name
-    edition: Any = None  # `Edition.parse` checks it.
+    edition: Text = Edition.BASE.value
     command: Command = ()
     image: Name = ""
     entrypoint: Command = ()
@@ -167,6 +167,8 @@ class SystemFile(Table, frozen=True):
     leaders_share_terms: Annotated[bool | None, Meta(description="true or false")] = None
     allows_slow_operations: Flag = False
     majority_serves: Annotated[bool | None, Meta(description="true or false")] = None
+    stops_promptly: Flag = True
+    supports_deletion: Annotated[bool | None, Meta(description="true or false")] = None
     allows_downgrade: Flag = False
     connects_to_itself: Flag = False
     restart_needs_all_nodes: Flag = False

@@ -161,7 +161,9 @@ async def _boot(cluster: ProcessCluster) -> None:
 
 async def _join_nodes(cluster: ProcessCluster) -> None:
     """Start the nodes in order. If a node exits after a short wait for the first leader, repeat with the full wait."""
-    election_s = cluster.driver.first_election_time or JOIN_S
+    election_s = cluster.driver.first_election_time
+    if not (election_s and isinstance(election_s, int | float)):  # An older driver may have a method of that name.
+        election_s = JOIN_S
     try:
         await cluster.unless_exited(_start_in_order(cluster, election_s))
     except NodeExited as exited:

@@ -32,6 +32,7 @@ from seatrial.fault_traits import Trait
 from seatrial.former_names import link_renamed_attributes
 from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.errors import AlreadyStarted, CannotRunHere, ClusterError, DeadlineExceeded, NodeExited
+from seatrial.harness.cluster.graceful_stops import ENDLESS_S
 from seatrial.harness.cluster.status import StatusByNode, of_group
 from seatrial.harness.faults.roles import node_with
 from seatrial.harness.faults.targets import NEED_LEADER, Role, Target, View, choose
@@ -279,7 +280,8 @@ async def injected(fault: Fault, cluster: Cluster, nodes: Sequence[int], rng: Rn
     excusing = targets if fault.may_exit else ()
     cluster.may_exit.update(excusing)
     try:
-        await reached(begun, "begun", BEGIN_TIMEOUT_S + starting_s)
+        stopping_s = ENDLESS_S if cluster.has_engine and Trait.GRACEFUL in fault.traits else 0
+        await reached(begun, "begun", BEGIN_TIMEOUT_S + starting_s + stopping_s)
         yield injection
     finally:
         over.set()

@@ -31,7 +31,7 @@ from seatrial.harness.cluster.node_group import NodeState
 from seatrial.harness.cluster.survival import NOT_TESTED
 from seatrial.harness.faults.base import Fault, FaultFailed, Injection, choose_nodes, injected
 from seatrial.harness.faults.outages import Never, Outages, Stopped, Unassumed
-from seatrial.harness.faults.plan import BACKLOGS, FaultPlan, PlannedFault
+from seatrial.harness.faults.plan import BACKLOGS, FaultPlan, Load, PlannedFault
 from seatrial.harness.faults.registry import by_name
 from seatrial.harness.faults.storm import Storm
 from seatrial.harness.faults.storm_runner import StormRunner, Strike
@@ -213,6 +213,7 @@ class _Nemesis:
         self._outages = Outages(cluster, now_ns, stop, patience_s)
         self._aiming = asyncio.Lock()  # Faults choose their targets one at a time, in arrival order.
         self._heals = 0
+        self._stalls_us: dict[int | None, int] = {}  # by episode: its longest fault that waited for writes in vain
         self._past: list[_Healed] = []
         self._bit: dict[str, bool] = {}  # fault kind -> whether any injection took effect
         self._late_ns: dict[int, asyncio.Future[int]] = {}  # by node: the delay of the last fault that names it
@@ -483,10 +484,11 @@ class _Nemesis:
                     if turn.strike is not None:
                         turn.strike.has_begun = True
                         await turn.strike.over.wait()
-                    elif event := await self._timetable.until_end(number, planned, ending):
+                    elif event := await self._timetable.until_end(number, self._unless_stalled(planned), ending):
                         turn.evidence["ended_by"] = event.text
                     elif planned.until is not None:
                         turn.evidence |= self._untested(turn, planned.until)
+                        self._stalls_us[planned.episode] = max(planned.duration_us, self._stall_us(planned))
                     halt = self._halt_evidence(number, fault, before)
                     if planned.ordered:
                         stack.callback(asyncio.get_running_loop().call_later(BLOCKED_S, self._unblock, turn).cancel)
@@ -503,6 +505,16 @@ class _Nemesis:
             if injection is not None:
                 injection.evidence = {**turn.evidence, **injection.evidence, **halt}
                 self._healed(turn, injection, reason)
+
+    def _stall_us(self, planned: PlannedFault) -> int:
+        return self._stalls_us.get(planned.episode, 0)
+
+    def _unless_stalled(self, planned: PlannedFault) -> PlannedFault:
+        """Shorten an outage that waits for the others to serve, if its episode has already waited that long in vain."""
+        least_us = planned.until.after_us if planned.until and planned.load is Load.SERVED else 0
+        if least_us and self._stall_us(planned) >= planned.duration_us:
+            return replace(planned, duration_us=least_us)
+        return planned
 
     def _unblock(self, turn: _Turn) -> None:
         """If the cluster has no majority, mark this fault as ended, so that the faults scheduled after it can start.

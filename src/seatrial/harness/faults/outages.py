@@ -96,17 +96,18 @@ class Outages:
                 needed = len(targets)
         if fault.takes_out:
             if planned.assumes_survival:
-                self._require_survival(fault, targets)
+                await self._require_survival(fault, targets)
             if others := {other for other, nodes in self._out.items() if set(nodes) & set(targets)}:
                 self.overlapped |= {number, *others}
             self._out[number] = targets
             self._planned_end_ns[number] = (planned.at_us + planned.duration_us) * 1000
         return targets
 
-    def _require_survival(self, fault: Fault, targets: tuple[int, ...]) -> None:
+    async def _require_survival(self, fault: Fault, targets: tuple[int, ...]) -> None:
         """Raise Unassumed if the fault would take out a majority, and the system is not known to survive that."""
         if len(self._lost().union(targets)) <= budget_of(len(self._cluster.nodes)):
             return
+        await self._cluster.survival.await_first_data(fault.traits)
         if objection := self._cluster.survival.objection(fault.traits):
             raise Unassumed(objection)
 

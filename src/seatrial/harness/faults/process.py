@@ -19,7 +19,9 @@ import msgspec
 from seatrial.env import Rng
 from seatrial.fault_traits import Trait
 from seatrial.harness.cluster.cluster import Cluster
+from seatrial.harness.cluster.driver_edition import edition_of
 from seatrial.harness.cluster.errors import ClusterError, DeadlineExceeded
+from seatrial.harness.cluster.graceful_stops import ENDLESS_S, PROMPT_S, prompt_stops
 from seatrial.harness.cluster.node_group import ExitReport
 from seatrial.harness.cluster.status import majority_of
 from seatrial.harness.faults.base import Effect, Fault, Period, node_names, start_again
@@ -110,7 +112,8 @@ class KillAll(Kill):
 class Terminate(Kill):
     """Stop nodes gracefully with SIGTERM, and restart them afterwards.
 
-    A node that has not exited after `grace_ms` is killed, as a service manager would do.
+    A node that has not exited after `grace_ms` is killed, as a service manager would do. Under the engine, a system
+    that has not promised prompt stops gets 600 s in place of the default, which tells a slow stop from an endless one.
     """
 
     storm_weight: ClassVar[int] = 1
@@ -119,18 +122,29 @@ class Terminate(Kill):
     kills_only: ClassVar[bool] = False
 
     async def end(self, cluster: Cluster, node: int) -> ExitReport:
+        grace_s = ENDLESS_S if self._waits_for_slow_stop(cluster) else self.grace_ms / 1000
         try:
-            return await cluster.terminate(node, self.grace_ms / 1000)
+            return replace(await cluster.terminate(node, grace_s), grace_s=grace_s)
         except DeadlineExceeded:  # Otherwise the node could exit after the fault has ended, and would stay down.
+            cluster.has_endless_stop |= grace_s >= ENDLESS_S
             report = await cluster.kill(node)
-            return replace(report, forced=report.processes)
+            return replace(report, forced=report.processes, grace_s=grace_s)
+
+    def _waits_for_slow_stop(self, cluster: Cluster) -> bool:
+        """Return whether a longer wait is cheap, and is the only way to judge this stop."""
+        if not cluster.has_engine or self.grace_ms != PROMPT_S * 1000:
+            return False
+        if cluster.has_endless_stop or len(cluster.running()) < len(cluster.nodes):
+            return False
+        check = prompt_stops(is_promised=cluster.driver.stops_promptly is not False)
+        return bool(check.obstacle(edition_of(cluster.driver)))
 
     def proves(self, report: ExitReport) -> bool:
         return True
 
     def evidence_of(self, ended: Sequence[ExitReport]) -> dict[str, Any]:
-        was_killed = any(report.forced and report.exit_status == -signal.SIGKILL for report in ended)
-        return {"exceeded_grace_s": self.grace_ms / 1000} if was_killed else {}
+        killed = [report for report in ended if report.forced and report.exit_status == -signal.SIGKILL]
+        return {"exceeded_grace_s": killed[0].grace_s} if killed else {}
 
 
 class Restart(Terminate):

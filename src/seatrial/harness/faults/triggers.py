@@ -52,6 +52,7 @@ class Trigger(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
         leader_change: Whether the event is the election of a leader.
         writes: The number of acknowledged writes to wait for. The wait ends if none succeeds for three failover times.
         patient: Whether the wait for `writes` continues however long none succeeds.
+        after_us: The time before `writes` are counted.
         files: A glob pattern, relative to the data directory. It selects the files of the system call, or the log files
             to read instead of the node's output.
         nth: The number of the matching event, from 1. Log lines and system calls are counted for each node.
@@ -74,6 +75,7 @@ class Trigger(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
     hold_us: _Microseconds = 0
     writes: Annotated[int, msgspec.Meta(ge=0)] = 0
     patient: bool = False
+    after_us: _Microseconds = 0
 
     def __post_init__(self) -> None:
         if sum(map(bool, (self.log, self.syscall, self.site, self.leader_change, self.writes))) != 1:
@@ -83,6 +85,8 @@ class Trigger(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
             raise ValueError("the keys 'files', 'on' and 'nth' do not apply to writes")
         if self.patient and not self.writes:
             raise ValueError("the key 'patient' requires the key 'writes'")
+        if self.after_us and not self.writes:
+            raise ValueError("the key 'after_us' requires the key 'writes'")
         if self.site and not SITE.fullmatch(self.site):
             raise ValueError(f"site = {self.site!r}: give one of {', '.join(SITE_KINDS)}, or KIND:ID from a run")
         if self.site and (self.files or self.nth > 1):
@@ -170,7 +174,7 @@ async def armed(trigger: Trigger, cluster: Cluster, nodes: Sequence[int]) -> Asy
     Raises ClusterError if the nodes cannot be watched.
     """
     if trigger.writes:
-        yield partial(_written, cluster, trigger.writes, is_patient=trigger.patient)
+        yield partial(_written, cluster, trigger.writes, is_patient=trigger.patient, after_s=trigger.after_us / 1e6)
         return
     if reason := cluster.unsupported_reason(trigger.needs):
         raise CannotRunHere(reason)
@@ -194,7 +198,7 @@ async def armed(trigger: Trigger, cluster: Cluster, nodes: Sequence[int]) -> Asy
         yield partial(_held_call if trigger.syscall else _logged, polls)
 
 
-async def _written(cluster: Cluster, count: int, *, is_patient: bool) -> Event | None:
+async def _written(cluster: Cluster, count: int, *, is_patient: bool, after_s: float) -> Event | None:
     """Wait for this many acknowledged writes. Return None if the writes stall before that."""
     acknowledgements: asyncio.Queue[Cue] = asyncio.Queue()
     stall_s = max(STALL_S_MIN, STALL_FAILOVERS * (cluster.driver.failover_time or 0))
@@ -203,6 +207,8 @@ async def _written(cluster: Cluster, count: int, *, is_patient: bool) -> Event |
         if cue.kind is CueKind.COMMIT:
             acknowledgements.put_nowait(cue)
 
+    if after_s:
+        await asyncio.sleep(after_s)
     with cluster.cues.listening(on_cue), suppress(TimeoutError):
         for _ in range(count):
             async with asyncio.timeout(None if is_patient else stall_s):

@@ -75,6 +75,7 @@ def examination_of(run: Finished) -> Examination:
 
 
 def attempt_of(trial: Trial, run: Finished) -> Attempt:
+    trial = structs.replace(trial, deletions=trial.deletions or run.summary.deletions)
     return Attempt(trial, run.summary, examination_of(run).events)
 
 
@@ -107,6 +108,7 @@ class Campaign:
     documented: Counter[str] = field(default_factory=Counter)
     established: tuple[Count, ...] = ()
     omissions: dict[Hashable, tuple[Omission, int]] = field(default_factory=dict)  # with its trials, by its identity
+    deletions: str | None = None  # what a trial has found out, for the later ones
     edition_warnings: dict[str, str] = field(default_factory=dict)  # the first message of each anomaly
     exceptions: dict[str, Group] = field(default_factory=dict)
     _doubts: dict[tuple[int | None, Hashable], Group] = field(default_factory=dict)  # with any unusual size
@@ -220,6 +222,7 @@ class Campaign:
     def _count(self, trial: Trial, run: Finished) -> None:
         summary, examination = run.summary, examination_of(run)
         self.trials += 1
+        self.deletions = self.deletions or summary.deletions
         self.episodes += examination.episodes
         self.tunables.update(tunables_of(trial))
         self.cpu_s += run.cpu_s

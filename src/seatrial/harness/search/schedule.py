@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from msgspec.structs import replace
+
 from seatrial.env import Rng
 from seatrial.harness.search.campaign import Campaign
 from seatrial.harness.search.memory import Memory
@@ -19,5 +21,6 @@ def next_trial(space: Space, campaign: Campaign, memory: Memory) -> Trial:
     unusable = Unusable(node_counts=set(campaign.unusable), large_values=bool(campaign.large_values_refused))
     of_seed = space.for_seed(seed, is_interpreted=bool(campaign.coverage.interpreters))
     trial = of_seed.trial(seed, unusable=unusable, avoided=campaign.avoided())
+    trial = replace(trial, deletions=trial.deletions or campaign.deletions)
     rng = Rng(seed).child("avoid")
     return space.without(campaign.avoided_tunables(rng), trial, rng)

@@ -112,7 +112,7 @@ class Space:
             raise BadTrial("a search requires faults; omit --faults to use all that suit the system")
         if "faults" not in fixed and base.nodes >= 3 and base.runs_in.lacks(driver, "membership") is None:
             base = replace(base, faults=(*base.faults, "replace-node"))
-        if "faults" not in fixed and base.nodes >= 3 and driver.survives_disk_loss:
+        if "faults" not in fixed and base.nodes >= 3 and driver.survives_disk_loss is True:
             base = replace(base, faults=(*base.faults, "wipe"))
         if "faults" not in fixed and Latency.name in base.faults:
             base = replace(base, faults=(*base.faults, Reorder.name))

@@ -9,7 +9,7 @@ from __future__ import annotations
 import json
 import re
 from base64 import b64decode, b64encode
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import cache, partial
@@ -36,6 +36,8 @@ _DECODERS: Final[Mapping[str, Callable[[str], bytes]]] = {
     "base64": partial(b64decode, validate=True),
 }
 STATUS_DIGITS: Final = 3
+_STATUS_FIELD: Final = re.compile(r"code|status|err|message|msg|reason|^(rc|ret|http)$", re.IGNORECASE)
+_STATUS_TEXT: Final = re.compile(r"(?:\W|error|err|e|http|status|code)*(?P<status>\d{3}\b.*)", re.IGNORECASE)
 _NO_ERROR: Final[tuple[object, ...]] = (None, False, "", [], {})
 
 
@@ -76,9 +78,9 @@ class DescribedClient(Client):
 
     async def read(self, key: str) -> object:
         response = await send(self, self.read_request, self.headers, {"key": key})
-        if matches(self.missing or "404", text_of(response)):
+        if self._describes(self.missing or "^404 ", response, key):
             return None
-        self._require_success(response)
+        self._require_success(response, key=key)
         # The value is the whole body, unless `self.value` gives its path in a JSON body.
         value: object = response.content.decode(errors="replace").strip().strip('"')
         if self.value:
@@ -92,17 +94,40 @@ class DescribedClient(Client):
         response = await send(self, self.write_request, self.headers, {"key": key, "value": value, "number": value})
         self._require_success(response, self.acknowledged)
 
-    def _require_success(self, response: Any, pattern: str = "") -> None:
+    def _require_success(self, response: Any, pattern: str = "", key: str | None = None) -> None:
         """Raise Failed if the node refused the request, and PlainError if the outcome is unknown.
 
         A successful response has a status of 2xx, reports no error and matches `pattern`.
         """
         text = text_of(response)
         message = f"HTTP {' '.join(text.split()):.200}"
-        if self.refused and matches(self.refused, text):
+        if self.refused and self._describes(self.refused, response, key):
             raise Failed(message, reconnect=True)
-        if not 200 <= response.status_code < 300 or self._reports_error(response) or not matches(pattern, text):
+        has_failed = not 200 <= response.status_code < 300 or self._reports_error(response)
+        if has_failed or not self._describes(pattern, response):
             raise PlainError(message)
+
+    def _describes(self, pattern: str, response: Any, read_key: str | None = None) -> bool:
+        """Return whether a pattern fits a response, or a status that its body reports, as in `200 {"code": 404}`."""
+        text = text_of(response)
+        if matches(pattern, text):
+            return True
+        if not re.search(pattern, text):
+            return False
+        try:
+            body = response.json()
+        except ValueError:
+            body = response.content.decode(errors="replace")
+        if read_key is not None and self._has_value(body, read_key):
+            return False
+        is_bare_number = str(body).strip().isdigit()  # A write may be answered with its value or its index.
+        return not is_bare_number and any(re.match(pattern, status) for status in _statuses_in(body))
+
+    def _has_value(self, body: object, key: str) -> bool:
+        value = _field(body, _fill(self.value, {"key": key})) if self.value else body
+        if not isinstance(value, str | int):
+            return False
+        return bool(re.fullmatch(r"[\w+/=]+" if self.encoding else r"\d+", str(value).strip()))
 
     def _reports_error(self, response: Any) -> bool:
         try:
@@ -135,6 +160,19 @@ def _field(answer: object, path: str) -> object:
     with suppress(LookupError):
         return value_at(answer, path)
     return None
+
+
+def _statuses_in(body: object) -> Iterator[str]:
+    """Yield each status that a body reports, with the text after it. Other numbers, such as indexes, are skipped."""
+    if isinstance(body, list):
+        for item in body:
+            yield from _statuses_in(item) if isinstance(item, dict) else ()
+    elif isinstance(body, dict):
+        for name, value in body.items():
+            if isinstance(value, dict | list) or _STATUS_FIELD.search(name):
+                yield from _statuses_in(value)
+    elif found := _STATUS_TEXT.match(str(body)):
+        yield f"{found['status']} "
 
 
 def text_of(response: Any) -> str:

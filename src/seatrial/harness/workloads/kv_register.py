@@ -69,6 +69,7 @@ class KvWorkload:
         retry_pause_s: The wait before a write is sent again in its session.
         has_spares: Whether further clients send the requests that the others miss while they wait for responses.
         deletes: Whether some keys are deleted. `setup` clears it unless a probe shows that deleting works.
+        must_delete: Whether `setup` fails instead.
     """
 
     kind: type[UserClient] | None = None
@@ -92,6 +93,7 @@ class KvWorkload:
     retry_pause_s: float = 0.0
     has_spares: bool = False
     deletes: bool = False
+    must_delete: bool = False
 
     def __post_init__(self) -> None:
         if self.kind is not None:
@@ -121,10 +123,18 @@ class KvWorkload:
             new_client = partial(self._plain_client, usable, number, Rng(0))
             self.is_leader_only = await is_leader_only(usable, new_client, key=f"{self.prefix}first")
         self.deletes = self.deletes and await self._can_delete(usable)
+        if self.must_delete and not self.deletes:
+            raise ValueError('the system does not delete a key on request, although the trial has deletions = "always"')
+
+    def why_no_deletions(self) -> str:
+        """Return why this workload cannot test deletions on any system, or "" if it can."""
+        if self.kind is not None and not hasattr(self.kind, "delete"):
+            return "the client has no method `delete`"
+        # If reads may be stale, a missing key says nothing about a deletion.
+        return f"the workload does not check them with --consistency {self.consistency}" if self.needs_quiet else ""
 
     async def _can_delete(self, endpoints: Sequence[Endpoint]) -> bool:
-        has_method = self.kind is None or hasattr(self.kind, "delete")
-        if self.needs_quiet or not has_method:  # If reads may be stale, a missing key says nothing about a deletion.
+        if self.why_no_deletions():
             return False
         nodes = [None] * len(endpoints) if self.is_leader_only else self.addressed_nodes(endpoints)
         return await deletes_keys(self._plain_client(endpoints, 1, Rng(0)), self.prefix, nodes)

@@ -2,9 +2,10 @@
 
 import pytest
 
+from seatrial.assumptions import Edition
 from seatrial.checkers.base import Evidence
 from seatrial.harness.trial.judge.checking import Checks, judge
-from seatrial.harness.trial.judge.run_record import RunRecord
+from seatrial.harness.trial.judge.run_record import Observations, RunRecord
 from seatrial.history import FaultEvent, History
 
 
@@ -15,7 +16,8 @@ def fault(number, kind, begin_s, end_s, **evidence):
 
 
 COMPLETED = fault(0, "terminate", 1, 2)
-STUCK = fault(1, "terminate", 40, 41, processes_killed_at_timeout=1, exceeded_grace_s=30)
+STUCK = fault(1, "terminate", 610, 611, processes_killed_at_timeout=1, exceeded_grace_s=600)
+SLOW = fault(1, "terminate", 40, 41, processes_killed_at_timeout=1, exceeded_grace_s=30)
 HURRIED = fault(1, "terminate", 40, 41, processes_killed_at_timeout=1, exceeded_grace_s=1)
 
 
@@ -32,3 +34,14 @@ HURRIED = fault(1, "terminate", 40, 41, processes_killed_at_timeout=1, exceeded_
 def test_a_stuck_stop_is_reported(faults, problems, omissions):
     result = judge(RunRecord(Evidence(history=History(), faults=faults)), Checks())
     assert ([signature.anomaly for signature in result.problems], len(result.not_tested)) == (problems, omissions)
+
+
+@pytest.mark.parametrize(
+    ("edition", "stops_promptly", "counts"),
+    [(Edition.BASE, True, (0, 1, 0)), (Edition.V0_7, True, (1, 0, 0)), (Edition.V0_7, False, (0, 0, 1))],
+)
+def test_a_stop_that_may_only_be_slow_needs_the_edition(edition, stops_promptly, counts):
+    observed = Observations(edition=edition, stops_promptly=stops_promptly)
+    result = judge(RunRecord(Evidence(history=History(), faults=COMPLETED + SLOW), observed=observed), Checks())
+    assert (len(result.problems), len(result.warnings), len(result.not_tested)) == counts
+    assert all("stops_promptly = false" in problem.message for problem in result.problems.values())

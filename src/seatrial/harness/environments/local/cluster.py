@@ -16,7 +16,7 @@ from typing import Any
 
 import httpx
 
-from seatrial.harness.cluster.cluster import Cluster, LinkControl
+from seatrial.harness.cluster.cluster import STATUS_TIMEOUT_S, Cluster, LinkControl
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.cluster.driver_calls import ask, statuses_of
 from seatrial.harness.cluster.errors import ClusterError, DeadlineExceeded, NodeExited
@@ -26,6 +26,7 @@ from seatrial.harness.cluster.node import Node
 from seatrial.harness.cluster.node_group import ExitReport
 from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.cluster.status import NodeStatus
+from seatrial.harness.drivers.toml_driver import TomlDriver
 from seatrial.harness.environments.local.bypass import has_foreign_listener
 from seatrial.harness.environments.local.linux import disk_faults
 from seatrial.harness.environments.local.netns.client import Network
@@ -41,6 +42,9 @@ from seatrial.lifetimes import cancellation
 from seatrial.text.terminal import without_colors
 
 LATE_EXIT_S = 10.0  # PostgreSQL, for example, exits about 4 s after its disk was full.
+
+COMMAND_S_MAX = 8.0  # for a command that gives a status
+COMMAND_MARGIN = 3
 
 
 class ProcessCluster(Nodes, Cluster):
@@ -63,6 +67,7 @@ class ProcessCluster(Nodes, Cluster):
         self._grace: dict[tuple[int, int], tuple[float, str]] = {}
         self._restarts: dict[int, asyncio.Task[None]] = {}
         self._closing = False
+        self._command_s: dict[int, float] = {}  # the time that the last status command of each node took
 
     async def close(self) -> None:
         self._closing = True
@@ -233,6 +238,21 @@ class ProcessCluster(Nodes, Cluster):
         place = await self.make_place(node)
         self._add_place(place)
         return place.advertised
+
+    async def status(
+        self, node: int, *, digest: bool = False, timeout: float = STATUS_TIMEOUT_S
+    ) -> tuple[NodeStatus, ...]:
+        """Query one node's status. A command gets longer than `timeout` if it is that slow for all the nodes."""
+        runs_command = isinstance(self.driver, TomlDriver) and self.driver.runs_command_for_status
+        if not runs_command or node not in self.running():
+            return await super().status(node, digest=digest, timeout=timeout)
+        fastest_s = min(self._command_s.get(other, COMMAND_S_MAX) for other in self.running())
+        allowed_s = min(COMMAND_MARGIN * fastest_s, COMMAND_S_MAX)
+        now = asyncio.get_running_loop().time
+        began = now()
+        statuses = await super().status(node, digest=digest, timeout=max(timeout, round(allowed_s, 1)))
+        self._command_s[node] = now() - began
+        return statuses
 
     async def _ask(self, node: int, *, digest: bool) -> tuple[NodeStatus, ...]:
         return await statuses_of(self._http, self.driver, self._node(node).place, self.nodes, digest=digest)

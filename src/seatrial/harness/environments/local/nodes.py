@@ -23,7 +23,7 @@ from typing import Literal, NamedTuple, TypeVar
 import httpx
 from msgspec import structs
 
-from seatrial.harness.cluster.driver import FAILPOINT_VARIABLES, Container, Driver, NoAnswer, NotReady
+from seatrial.harness.cluster.driver import FAILPOINT_VARIABLES, Container, Driver, NoAnswer, NotReady, accepts
 from seatrial.harness.cluster.driver_calls import ask
 from seatrial.harness.cluster.errors import (
     AlreadyStarted,
@@ -37,6 +37,7 @@ from seatrial.harness.cluster.file_corruption import ConfigurationFiles
 from seatrial.harness.cluster.node import Node
 from seatrial.harness.cluster.node_group import TERMINATE_TIMEOUT_S, ExitReport, NodeGroup, NodeState
 from seatrial.harness.cluster.spec import ClusterSpec
+from seatrial.harness.drivers.toml_driver import TomlDriver
 from seatrial.harness.drivers.unprivileged import NOBODY, as_nobody
 from seatrial.harness.environments.containers.container import create_command, stop_signal
 from seatrial.harness.environments.local.free_space import lack_of_space
@@ -52,6 +53,7 @@ T = TypeVar("T")
 EXIT_POLL_S = 0.05
 READY_POLL_S = 0.02  # for three nodes; polling takes CPU time from the starting nodes
 READY_TIMEOUT_S = 1.0
+PEER_PORT_S = 5.0  # the wait for the port `peer` of a ready node that listens on its other ports
 AFTER_START_RETRY_S = 0.2
 ANSWER_S = 120.0  # A generous limit, because callers set their own timeouts.
 SIGNAL_POLL_S = 0.001
@@ -121,6 +123,7 @@ class Nodes(NodeGroup):
         self.unexpected_exits: list[NodeExited] = []
         self.assertion_files: list[Path] = []  # One for each start of a process.
         self.is_formed = not driver.implements("form")
+        self._awaits_ports = isinstance(driver, TomlDriver) and driver.may_listen_after_ready and "peer" in driver.ports
         self._after_starts: set[asyncio.Future[None]] = set()
         self.processes = Processes(self._process_ended, needs_reaper=self.needs_reaper)
         self.spawn_tree: Callable[..., NodeTree] = spawn_tree  # An exploration replaces it with a fork server.
@@ -420,7 +423,8 @@ class Nodes(NodeGroup):
         while True:
             process.check_alive()
             try:
-                return await self._check_ready(this, process, timeout)
+                await self._check_ready(this, process, timeout)
+                return await self._until_listening(this.place, process, deadline)
             except NoAnswer as error:
                 if isinstance(error, NotReady) and not self._can_serve(this.place.id):
                     process.watch_critical(self.driver.critical_processes)
@@ -433,6 +437,18 @@ class Nodes(NodeGroup):
                     this.overdue = str(late)
                     raise late from error
             await asyncio.sleep(READY_POLL_S * max(1, len(self.nodes) // 3))
+
+    async def _until_listening(self, node: Node, process: NodeTree, deadline: float) -> None:
+        """Give a ready node time to open its port `peer`. If it never does, later starts do not wait for that."""
+        now = asyncio.get_running_loop().time
+        others = [port for port in self.driver.ports if port != "peer"]
+        while self._awaits_ports and not await _listens(node, ["peer"]):
+            process.check_alive()
+            if others and await _listens(node, others):
+                deadline = min(deadline, now() + PEER_PORT_S)
+            if now() >= deadline:
+                self._awaits_ports = False
+            await asyncio.sleep(EXIT_POLL_S)
 
     async def kill(self, node: int) -> ExitReport:
         """Kill every process of the node and wait for the last exit. Raises ClusterError if the node is down."""
@@ -542,6 +558,16 @@ async def _exits_within(process: NodeTree, seconds: float) -> bool:
     with suppress(TimeoutError):
         await asyncio.wait_for(process.wait(), seconds)
     return not process.alive
+
+
+async def _listens(node: Node, ports: list[str]) -> bool:
+    try:
+        async with asyncio.timeout(READY_TIMEOUT_S):
+            for port in ports:
+                await accepts(node.address(port))
+    except (NoAnswer, TimeoutError):
+        return False
+    return True
 
 
 def _describe_members(process: NodeTree) -> str:

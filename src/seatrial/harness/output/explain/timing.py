@@ -152,6 +152,19 @@ def crashes_within(anomaly: Anomaly, evidence: Evidence) -> set[str]:
     return {span.kind for span in spans if span.is_crash and begin_ns <= span.begin_ns <= end_ns}
 
 
+def crashes_between_states(anomaly: Anomaly, evidence: Evidence) -> set[str]:
+    """Return the kinds of the crashes between two states that differ at one index, if those crashes hit a majority.
+
+    A majority that has lost entries uses their indexes again, so the difference may only follow from that loss.
+    """
+    if anomaly.name != "replica-divergence" or "earlier_ns" not in anomaly.detail:
+        return set()
+    crashes = (span for span in spans_of(evidence.faults) if span.is_crash)
+    between = [span for span in crashes if anomaly.detail["earlier_ns"] <= span.begin_ns <= (anomaly.time_ns or 0)]
+    crashed = {node for span in between for node in span.injected.targets}
+    return {span.kind for span in between} if 2 * len(crashed) > len(evidence.nodes) else set()
+
+
 def _interval_of(anomaly: Anomaly, evidence: Evidence, spans: Sequence[FaultSpan]) -> tuple[float, float] | None:
     """Return the interval in which a fault can have caused an anomaly, or None if it has no time."""
     if "first_ns" in anomaly.detail:

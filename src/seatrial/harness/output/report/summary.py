@@ -258,6 +258,7 @@ class RunSummary(msgspec.Struct, frozen=True, kw_only=True):
     client_errors: tuple[ClientError, ...] = ()
     reached: Reached = Reached()
     tunables: dict[str, str] = {}
+    deletions: str | None = None
     explanations: tuple[Explanation, ...] = ()
     stories: tuple[Story, ...] = ()
     finding: Signature | None = None  # the problem for which a search has kept the run

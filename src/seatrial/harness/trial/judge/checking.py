@@ -183,15 +183,15 @@ def _result_of(verdicts: Sequence[Verdict], assessment: Assessment | None, recor
         doubts.remove(Doubt(DoubtKind.UNDECIDED, assessment.verdict.reason, ASSUMPTIONS))
         doubts = [*assessment.doubts, *doubts]
     departures = record.observed.environment.departures
-    stops = list(stuck_stops(record.evidence.faults))
-    hung_stops = [stop for stop in stops if isinstance(stop, Problem)]
-    omissions = dict.fromkeys(stop for stop in stops if isinstance(stop, Omission))
-    for problem in (*_separate_deaths(record, problems.values()), *hung_stops, *_outage(record, doubts)):
+    stops = stuck_stops(record.evidence.faults, record.observed.edition, stops_promptly=record.observed.stops_promptly)
+    omissions = dict.fromkeys([*stops.omissions, *record.observed.omissions])
+    for problem in (*_separate_deaths(record, problems.values()), *stops.problems, *_outage(record, doubts)):
         if departures.refused:
             doubts.append(Doubt(DoubtKind.HOST, f"{problem.message}, but {departures.describe()}", ENGINE))
         else:
             problems.setdefault(problem.signature, problem)
-    return Result(verdicts, problems, doubts, [*(assessment.not_tested if assessment else ()), *omissions])
+    not_tested = [*(assessment.not_tested if assessment else ()), *omissions]
+    return Result(verdicts, problems, doubts, not_tested, stops.warnings)
 
 
 def _separate_deaths(record: RunRecord, problems: Collection[Problem]) -> Iterator[Problem]:

@@ -13,7 +13,7 @@ import msgspec
 
 from seatrial.assumptions import Edition
 from seatrial.checkers.base import Evidence, Verdict
-from seatrial.checkers.problems import Problem
+from seatrial.checkers.problems import Omission, Problem
 from seatrial.checkers.stops import Stop, unspecified
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.cluster.errors import NodeExited
@@ -92,6 +92,8 @@ class Observations:
 
     format: int = 1
     edition: Edition = Edition.BASE
+    stops_promptly: bool = True
+    omissions: Sequence[Omission] = ()  # what the settings of the run have ruled out
     nodes: tuple[int, ...] = ()
     events: int = 0
     faults_ns: int = 0

@@ -2,22 +2,31 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
+from dataclasses import dataclass, field
 from functools import partial
-from typing import Final
 
 from seatrial.assumptions import Assumption, Check, Edition
-from seatrial.checkers.problems import STOP_HANGS, Omission, Problem, Signature
+from seatrial.checkers.assumed import NOT_TESTED, with_advice
+from seatrial.checkers.problems import STOP_HANGS, Omission, OmissionKind, Problem, Signature
 from seatrial.fault_traits import Trait
+from seatrial.harness.cluster.graceful_stops import ENDLESS_S, PROMPT_S, prompt_stops
 from seatrial.history import FaultEvent
 
-GRACE_S_MIN: Final = 30.0  # A plan that gives a node less time expects it to be killed.
+
+@dataclass(frozen=True, slots=True)
+class StuckStops:
+    """The nodes that had to be killed. A stop for which the system may have had a reason is an omission."""
+
+    problems: list[Problem] = field(default_factory=list)
+    warnings: list[Problem] = field(default_factory=list)
+    omissions: list[Omission] = field(default_factory=list)
 
 
-def stuck_stops(faults: Sequence[FaultEvent]) -> Iterator[Problem | Omission]:
-    """Yield a problem for each node that had to be killed, or an omission if the system may have had a reason."""
+def stuck_stops(faults: Sequence[FaultEvent], edition: Edition, *, stops_promptly: bool) -> StuckStops:
+    found = StuckStops()
     stops = [event for event in faults if event.type == "heal" and event.has(Trait.GRACEFUL) and event.bit]
-    stuck = [stop for stop in stops if (stop.evidence or {}).get("exceeded_grace_s", 0) >= GRACE_S_MIN]
+    stuck = [stop for stop in stops if (stop.evidence or {}).get("exceeded_grace_s", 0) >= PROMPT_S]
     has_stopped = any("processes_killed_at_timeout" not in (stop.evidence or {}) for stop in stops)
     for stop in stuck:
         grace_s = (stop.evidence or {})["exceeded_grace_s"]
@@ -26,13 +35,18 @@ def stuck_stops(faults: Sequence[FaultEvent]) -> Iterator[Problem | Omission]:
             otherwise="other nodes were faulty meanwhile" if has_stopped else "no node ever exited on SIGTERM",
             observed=partial(_was_only_fault, stop, grace_s, faults) if has_stopped else lambda: False,
         )
-        if objection := Check(
-            f"why a node had to be killed after {grace_s:g} s", assumption, edition=Edition.BASE
-        ).objection():
-            yield Omission(f"not tested: {objection}")
+        check = Check("why a node had to be killed after SIGTERM", assumption, edition=Edition.BASE)
+        if assumption.holds and grace_s < ENDLESS_S:
+            check = prompt_stops(is_promised=stops_promptly)
+        if objection := check.objection():
+            found.omissions.append(Omission(NOT_TESTED + objection, OmissionKind.ASSUMPTION, check.summary))
             continue
-        message = f"node {stop.targets[0]} had not exited {grace_s:g} s after SIGTERM, although other stops completed"
-        yield Problem(signature=Signature(STOP_HANGS), message=message, node=stop.targets[0], time_ns=stop.time_ns)
+        node = stop.targets[0]
+        seen = f"node {node} had not exited {grace_s:g} s after SIGTERM, although other stops completed"
+        message = with_advice(seen, check, edition)
+        problem = Problem(signature=Signature(STOP_HANGS), message=message, node=node, time_ns=stop.time_ns)
+        (found.problems if check.applies_in(edition) else found.warnings).append(problem)
+    return found
 
 
 def _was_only_fault(stop: FaultEvent, grace_s: float, faults: Sequence[FaultEvent]) -> bool:

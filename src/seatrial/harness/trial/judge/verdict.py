@@ -30,7 +30,7 @@ from seatrial.harness.faults.plan import parse_kinds
 from seatrial.harness.faults.registry import by_name
 from seatrial.harness.output.explain.sentence import explanations
 from seatrial.harness.output.explain.story import stories_of
-from seatrial.harness.output.explain.timing import crashes_within, kinds_at
+from seatrial.harness.output.explain.timing import crashes_between_states, crashes_within, kinds_at
 from seatrial.harness.output.report.client_errors import most_common_errors
 from seatrial.harness.output.rundir import RunDirectory, write_whole
 from seatrial.harness.trial.judge.conditions import ASSUMPTIONS, Claims
@@ -197,6 +197,7 @@ def document(*, trial: Trial, run: RunDirectory, result: Result, evidence: Evide
         "duration_s": trial.duration_s,
         "workloads": list(trial.workloads),
         "options": dict(trial.options),
+        "deletions": trial.deletions,
         "tunables": trial.tunables or {},
         **decided(result, evidence),
         "run_directory": str(run.root),
@@ -236,6 +237,8 @@ def _documented(driver: Driver, result: Result, evidence: Evidence) -> dict[str,
         suspects = [kinds_at(anomaly, evidence), *({kind} for kind in sorted(crashes_within(anomaly, evidence)))]
         try:
             statements = [driver.documented(anomaly.name, kinds) for kinds in suspects]
+            if crashes := crashes_between_states(anomaly, evidence):
+                statements.append(driver.documented("lost-write", crashes))
         except Exception as error:  # A mistake in a user's driver must neither lose the verdict nor excuse a problem.
             failures[anomaly.name] = f"the driver's method `documented` failed: {plugins.where(error)}"
             return ""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import sys
+from functools import partial
 
 import msgspec
 
@@ -14,6 +15,7 @@ from seatrial.harness.output.report.console import Console
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.judge.verdict import nearly_full, write_with_report
 from seatrial.harness.trial.live.phases import CouldNotRun
+from seatrial.harness.trial.runners.deletion_trial import with_deletions_decided
 from seatrial.harness.trial.runners.run import run_trial
 from seatrial.harness.trial.settings.model import BadTrial
 from seatrial.harness.trial.settings.prepared import Prepared
@@ -24,6 +26,7 @@ def run_in_environment(
     prepared: Prepared, run: RunDirectory, console: Console, *, quiet: bool, keep_going: bool = False
 ) -> dict[str, Json]:
     """Run the trial in its environment and return the verdict. Raises CouldNotRun, CannotRecord or BadTrial."""
+    prepared = with_deletions_decided(prepared, partial(run_in_environment, quiet=True))
     if prepared.trial.runs_in.is_simulated:
         # Imported here, because the simulator is large and real processes do not need it.
         from seatrial.harness.environments.simulated.trial import run_simulated

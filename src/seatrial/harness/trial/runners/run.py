@@ -14,12 +14,13 @@ from functools import partial
 from typing import Protocol
 
 from seatrial.checkers.base import Evidence
+from seatrial.checkers.majority import MajorityRecord, has_long_outage, limit_of
 from seatrial.checkers.registry import by_model
 from seatrial.checkers.stops import Stop, StopKind
 from seatrial.env import RealClock
 from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.driver import Driver
-from seatrial.harness.cluster.driver_edition import edition_of
+from seatrial.harness.cluster.driver_edition import declared_by, edition_of
 from seatrial.harness.cluster.errors import ClusterError, NodeExited
 from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.cluster.survival import objection_on_only_node
@@ -57,6 +58,7 @@ from seatrial.harness.trial.live.online_check import checked_online
 from seatrial.harness.trial.live.phases import Collected, CouldNotRun, carry_out, files_of, prepare
 from seatrial.harness.trial.live.probes import Probes
 from seatrial.harness.trial.runners.slow_start import STARTING, announcing_start
+from seatrial.harness.trial.settings.deletions import omitted_deletions
 from seatrial.harness.trial.settings.prepared import Prepared, options_of
 from seatrial.harness.trial.settings.sizing import convergence_timeout, omitted_obligations, with_generated
 from seatrial.harness.workloads.base import Endpoint, Workload
@@ -204,8 +206,11 @@ def conclude(
     evidence = _evidence(run, collected, cluster)
     ended_early = bool(collected.stops) and collected.faults_ns < trial.duration_s * 1e9
     claims = claims_of(trial, ended_early=ended_early, observed=collected.observed)
+    claims = replace(claims, majority=claims.majority or _majority_record(prepared, evidence))
     observed = Observations(
         edition=edition_of(driver),
+        stops_promptly=driver.stops_promptly is not False,
+        omissions=omitted_deletions(prepared.workloads, trial, driver),
         nodes=tuple(cluster.nodes),
         events=collected.recorder.events,
         faults_ns=collected.faults_ns,
@@ -262,6 +267,14 @@ def _evidence(run: RunDirectory, collected: Collected, cluster: Tested) -> Evide
         duration_ns=collected.faults_ns,
         assertions=cluster.assertions(),
     )
+
+
+def _majority_record(prepared: Prepared, evidence: Evidence) -> MajorityRecord | None:
+    """Return the record for a run without the episode `minority`, or None if no outage lasted long enough to judge."""
+    driver = prepared.driver
+    limit_s = limit_of(convergence_timeout(prepared.trial, driver), driver.failover_time)
+    record = MajorityRecord(limit_s=limit_s, declared=declared_by(driver, "majority_serves", bool))
+    return record if has_long_outage(evidence, limit_s) else None
 
 
 def _disclaimed(prepared: Prepared, events: Sequence[FaultEvent]) -> str:

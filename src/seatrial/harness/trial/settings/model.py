@@ -77,6 +77,8 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     rate: float | None = None  # operations per second of each workload; 0 means no limit
     value_size: int | None = None  # in bytes
     load_shape: Literal["steady", "varied", "bursts"] | None = None  # None: steady, but quiet during the last fault
+    # Whether the load shape `bursts` deletes keys. With None, a separate cluster first shows whether that is safe.
+    deletions: Literal["always", "if-supported", "never"] | None = None
     read_from: Literal["leader", "followers"] = "leader"
     client: str | None = None
     # The consistency level for checking transactions. None uses the level that the client declares.

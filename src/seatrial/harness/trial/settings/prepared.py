@@ -7,7 +7,7 @@ from functools import partial
 from typing import Self
 
 from seatrial.checkers.registry import by_model
-from seatrial.harness.cluster.driver import Driver
+from seatrial.harness.cluster.driver import Driver, options_needed
 from seatrial.harness.cluster.machine_faults import WITHOUT_SITES
 from seatrial.harness.cluster.survival import declares_survival
 from seatrial.harness.drivers import registry as systems
@@ -15,6 +15,7 @@ from seatrial.harness.drivers.toml_driver import TomlDriver
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.faults.registry import by_name
 from seatrial.harness.faults.roles import unknown_service
+from seatrial.harness.trial.settings.deletions import allow_deletions
 from seatrial.harness.trial.settings.episode_load import enable_probes
 from seatrial.harness.trial.settings.model import BadTrial, Trial
 from seatrial.harness.trial.settings.sizing import plan_for, workloads_of
@@ -56,8 +57,7 @@ class Prepared:
                 enable_probes(workloads, trial)
             if trial.load_shape == "bursts" and plan.episodes() and _has_digests(driver):
                 _sample_reads(workloads)
-            if trial.load_shape == "bursts" and not trial.runs_in.is_simulated:
-                _allow_deletions(workloads, trial, driver)
+            allow_deletions(workloads, trial, driver)
             options = options_of(trial, plan, driver)
             if options != trial.options:
                 driver = systems.by_name(trial.system, trial.version, options)
@@ -130,16 +130,6 @@ def _set_load(workloads: tuple[Workload, ...], trial: Trial, plan: FaultPlan) ->
             workload.has_spares = trial.clients is None and not trial.runs_in.is_simulated
 
 
-def _allow_deletions(workloads: tuple[Workload, ...], trial: Trial, driver: Driver) -> None:
-    """Let the registers be deleted, unless a further checker may not know that operation.
-
-    A system that rolls back reports a position that need not count deletions, so its digests could seem to differ.
-    """
-    for workload in workloads:
-        if isinstance(workload, KvWorkload):
-            workload.deletes = not (trial.checkers or driver.rolls_back)
-
-
 def _has_digests(driver: Driver) -> bool:
     return driver.gives_digests or (isinstance(driver, TomlDriver) and driver.status_has_digest)
 
@@ -154,7 +144,7 @@ def _sample_reads(workloads: tuple[Workload, ...]) -> None:
 def options_of(trial: Trial, plan: FaultPlan, driver: Driver) -> dict[str, str]:
     """Return the options to start the system with: those that the seed picked, the plan needs and the user has set."""
     options = dict(trial.tunables or {})
-    for need, enabling in driver.options_for.items():
+    for need, enabling in options_needed(driver).items():
         if any(need in fault.requirements for fault in plan.faults):
             options |= enabling
     return options | trial.options

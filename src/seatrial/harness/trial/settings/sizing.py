@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from seatrial.checkers.majority import limit_of
 from seatrial.env import Rng
 from seatrial.harness.cluster.driver import TOTAL_CRASHES, Driver
+from seatrial.harness.cluster.driver_edition import declared_by
 from seatrial.harness.drivers import registry as systems
 from seatrial.harness.drivers.toml_driver import TomlDriver
 from seatrial.harness.environments.local.projects import ProjectDriver
@@ -160,8 +161,8 @@ def setting_of(trial: Trial, driver: Driver) -> Setting:
 
 def _majority_may_serve(driver: Driver) -> bool:
     """Return whether the system claims to serve without one node, or a run may observe that it should."""
-    if driver.majority_serves is not None:
-        return driver.majority_serves
+    if (declared := declared_by(driver, "majority_serves", bool)) is not None:
+        return declared
     return driver.status_has_log if isinstance(driver, TomlDriver) else driver.tells_leader
 
 

@@ -1,0 +1,65 @@
+"""Tries a deletion on a cluster of its own, because a request that the user has not declared may break a sound system.
+
+Invariant: whatever happens to that cluster is no finding.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import sys
+import tempfile
+from collections.abc import Callable
+from contextlib import closing
+from pathlib import Path
+from typing import Final
+
+from msgspec.structs import replace
+
+from seatrial.harness.drivers import registry as systems
+from seatrial.harness.output.report.console import Console
+from seatrial.harness.output.rundir import RunDirectory
+from seatrial.harness.trial.live.phases import CouldNotRun
+from seatrial.harness.trial.settings.deletions import allow_deletions
+from seatrial.harness.trial.settings.prepared import Prepared
+from seatrial.harness.workloads.kv_register import KvWorkload
+
+DURATION_S: Final = 0.01  # The workloads try the deletion before the trial's time begins.
+Run = Callable[[Prepared, RunDirectory, Console], object]
+
+
+def with_deletions_decided(prepared: Prepared, run: Run) -> Prepared:
+    """Return the trial with `deletions` set, if it would otherwise send a deletion to a system that may lack them."""
+    if not _is_undecided(prepared):
+        return prepared
+    trial = replace(prepared.trial, deletions="if-supported" if _deletes_keys(prepared, run) else "never")
+    allow_deletions(prepared.workloads, trial, prepared.driver)
+    return dataclasses.replace(prepared, trial=trial)
+
+
+def _is_undecided(prepared: Prepared) -> bool:
+    trial = prepared.trial
+    if trial.deletions or trial.recording:  # A replay must send what its recording did.
+        return False
+    if trial.system in (*systems.DRIVERS, *systems.BUILT_IN) and not trial.client:
+        return False
+    if prepared.driver.supports_deletion is True:
+        return False
+    return any(isinstance(workload, KvWorkload) and workload.deletes for workload in prepared.workloads)
+
+
+def _deletes_keys(prepared: Prepared, run: Run) -> bool:
+    named = zip(prepared.trial.workloads, prepared.workloads, strict=True)
+    of_registers = tuple(name for name, workload in named if isinstance(workload, KvWorkload))
+    trial = replace(prepared.trial, faults=(), plan=(), generated=None, duration_s=DURATION_S, bundle=False)
+    trial = replace(trial, workloads=of_registers, value_size=None, deletions="always")
+    probe = dataclasses.replace(Prepared.of(trial), postpones_report=True, budget_s=prepared.budget_s)
+    with (
+        tempfile.TemporaryDirectory(prefix="seatrial-deletion-", ignore_cleanup_errors=True) as directory,
+        closing(Console(sys.stderr, quiet=True)) as console,
+    ):
+        Path(directory).chmod(0o711)  # A node may run as another user.
+        try:
+            run(probe, RunDirectory(Path(directory, "run")), console)
+        except CouldNotRun:
+            return False
+    return True

@@ -1,0 +1,45 @@
+"""Decides which workloads of a trial delete keys, and says why the others do not."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from seatrial.checkers.problems import Omission, OmissionKind
+from seatrial.harness.cluster.driver import Driver
+from seatrial.harness.trial.settings.model import Trial
+from seatrial.harness.workloads.base import Workload
+from seatrial.harness.workloads.kv_register import KvWorkload
+
+
+def allow_deletions(workloads: Sequence[Workload], trial: Trial, driver: Driver) -> None:
+    for workload in _candidates(workloads, trial):
+        workload.deletes = not _obstacle(workload, trial, driver)
+        workload.must_delete = workload.deletes and trial.deletions == "always"
+
+
+def omitted_deletions(workloads: Sequence[Workload], trial: Trial, driver: Driver) -> list[Omission]:
+    """Return an omission if the trial has registers, and may delete none of them."""
+    obstacles = [_obstacle(workload, trial, driver) for workload in _candidates(workloads, trial)]
+    if not obstacles or not all(obstacles):
+        return []
+    return [Omission(f"not tested: the deletion of keys, because {obstacles[0]}", OmissionKind.OPERATION, "delete")]
+
+
+def _candidates(workloads: Sequence[Workload], trial: Trial) -> list[KvWorkload]:
+    if trial.load_shape != "bursts" or trial.runs_in.is_simulated:
+        return []
+    return [workload for workload in workloads if isinstance(workload, KvWorkload)]
+
+
+def _obstacle(workload: KvWorkload, trial: Trial, driver: Driver) -> str:
+    if driver.supports_deletion is False:
+        return "supports_deletion is false"
+    if trial.checkers:
+        return f"the checker {trial.checkers[0]} may not know that operation"
+    if driver.rolls_back:  # Its digests could seem to differ.
+        return "the system rolls back, so its position need not count deletions"
+    if reason := workload.why_no_deletions():
+        return reason
+    if trial.deletions == "never":
+        return "a DELETE request or the client's `delete` did not work on a separate cluster"
+    return ""
