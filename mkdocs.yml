@@ -45,6 +45,7 @@ nav:
       - guides/connect-a-client.md
       - guides/grpc.md
       - guides/write-a-driver.md
+      - guides/editions.md
       - start/rust.md
   - Other systems:
       - guides/named-systems.md

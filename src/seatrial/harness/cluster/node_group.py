@@ -49,7 +49,7 @@ class NodeGroup(ABC):
     """The lifecycle operations on a cluster's nodes. `unexpected_exits` lists unrequested exits, oldest first."""
 
     nodes: tuple[int, ...]
-    has_endless_stop = False  # whether a node has ignored SIGTERM for so long that no later stop is waited for
+    has_endless_stop = False  # True once a node has ignored SIGTERM for minutes; later stops get less time
     # The further fault targets of a Compose project. They are numbered after `nodes`, and have their own majorities.
     services: tuple[int, ...] = ()
     unexpected_exits: list[NodeExited]

@@ -11,7 +11,7 @@ from seatrial.checkers.linear.checker import Linearizability
 from seatrial.checkers.replica_equality import ReplicaEquality
 from seatrial.checkers.weak_registers import Convergence
 from seatrial.harness.output.explain.sentence import explanations
-from seatrial.harness.output.explain.timing import kinds_at
+from seatrial.harness.output.explain.timing import crashes_between_states, kinds_at
 from seatrial.history import FaultEvent, History, Op, OpType, StatusSample
 
 NODES = (1, 2, 3)
@@ -196,3 +196,11 @@ def test_a_divergence_names_the_faults_since_the_last_agreement(digests, sentenc
     faults = fault(0, "pause", 3, 1) + fault(1, "maintenance", 3, 10) + fault(2, "kill", 3, 11)
     (one,) = explain(ReplicaEquality(), evidence_of([], faults, statuses))
     assert one.sentence == f'{sentence}, at 20.0 s, after "maintenance node 3" at 10.0 s and "kill node 3" at 11.0 s'
+
+
+@pytest.mark.parametrize(("crashed", "at_s", "kinds"), [((1, 2), 10, {"kill"}), ((1,), 10, set()), (NODES, 1, set())])
+def test_a_divergence_may_follow_from_a_loss_only_if_a_majority_crashed_between_the_states(crashed, at_s, kinds):
+    statuses = [StatusSample(time_ns=s * SECOND, node=1, group="g", last_applied=4, digest=str(s)) for s in (5, 40)]
+    evidence = evidence_of([], [event for node in crashed for event in fault(node, "kill", node, at_s)], statuses)
+    (anomaly,) = ReplicaEquality().check(evidence).anomalies
+    assert crashes_between_states(anomaly, evidence) == kinds

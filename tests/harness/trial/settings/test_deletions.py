@@ -1,0 +1,26 @@
+"""A trial of a search either may delete keys, or says why it does not."""
+
+import pytest
+
+from seatrial.harness.trial.settings.deletions import omitted_deletions
+from seatrial.harness.trial.settings.model import Trial
+from seatrial.harness.trial.settings.prepared import Prepared
+
+
+@pytest.mark.parametrize(
+    ("line", "settings", "reason"),
+    [
+        ("", {}, None),
+        ("", {"deletions": "never"}, "separate cluster"),
+        ("", {"consistency": "eventual"}, "--consistency eventual"),
+        ("", {"checkers": ("durability",)}, "the checker durability"),
+        ("supports_deletion = false", {"deletions": "if-supported"}, "supports_deletion"),
+        ("rolls_back = true", {}, "rolls back"),
+    ],
+)
+def test_deletions_are_allowed_or_listed_as_omitted(line, settings, reason, tmp_path):
+    (file := tmp_path / "s.toml").write_text(f'name = "s"\ncommand = ["true"]\nports.peer = 7000\n{line}')
+    prepared = Prepared.of(Trial(system=str(file), workloads=("kv",), load_shape="bursts", **settings))
+    omissions = omitted_deletions(prepared.workloads, prepared.trial, prepared.driver)
+    assert prepared.workloads[0].deletes is (reason is None)
+    assert [reason in omission.text for omission in omissions] == ([] if reason is None else [True])
