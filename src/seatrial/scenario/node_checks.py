@@ -125,7 +125,8 @@ class NodeChecks:
     def _judge(self, record: RunRecord, checks: Checks) -> Sequence[Verdict]:
         """Add the exits and the logs of the nodes to the record, and return the judge's verdicts."""
         inner = self._inner
-        record = replace(record, observed=replace(record.observed, edition=edition_of(inner.driver)))
+        edition, stops_promptly = edition_of(inner.driver), inner.driver.stops_promptly is not False
+        record = replace(record, observed=replace(record.observed, edition=edition, stops_promptly=stops_promptly))
         if not ENVIRONMENTS[self._cluster.env].is_simulated:  # The simulator itself reports a server that fails.
             record = replace(record, exits=inner.crashes(), observed=replace(record.observed, nodes=inner.nodes))
         result = judge_live(record, checks, inner.run if isinstance(inner, ProcessCluster) else None)

@@ -17,6 +17,7 @@ from seatrial.checkers.access import DECLARED_CHANGE
 from seatrial.checkers.majority import MajorityRecord, limit_of
 from seatrial.checkers.stops import StopKind
 from seatrial.harness.cluster.cues import Cue, CueKind
+from seatrial.harness.cluster.driver_edition import declared_by
 from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.cluster.machine_faults import WRITTEN_BACK_S
 from seatrial.harness.faults.generators.obligations import IDLE_S
@@ -110,7 +111,9 @@ class LiveRun(Observer):
             driver = self.cluster.driver
             limit_s = limit_of(self.run.timeout, driver.failover_time)
             record = MajorityRecord(
-                faults=tuple(self._faults_to_serve), limit_s=limit_s, declared=driver.majority_serves
+                faults=tuple(self._faults_to_serve),
+                limit_s=limit_s,
+                declared=declared_by(driver, "majority_serves", bool),
             )
             collected.note_majority(record)
 
