@@ -3,14 +3,16 @@ PYTHON ?= python3
 VENV := .venv
 BIN := $(VENV)/bin
 STAMP := $(VENV)/.installed
-SKIPPED := $(VENV)/skipped-tests
 # Some images set it; here it would have each of the thousands of processes that tests start compile what it imports.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help install demo check lint test test-rest test-all plain lowest-versions scenarios scenarios-sim flakes fuzz bench bench-kafka compiled docs lock clean nightly mutation
+.PHONY: help install demo check lint test suite suites plain lowest-versions scenarios scenarios-sim flakes fuzz bench bench-bugs bench-kafka compiled docs lock clean nightly mutation
 
-help:            ## this list
-	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*##/\t/' | expand -t 18
+# The first group has the targets with `##`, and the second those with `###`.
+help:
+	@sed -nE 's/^([a-z-]+):.* ## /\1\t/p' $(MAKEFILE_LIST) | expand -t 18
+	@printf '\nLess often:\n'
+	@sed -nE 's/^([a-z-]+):.* ### /\1\t/p' $(MAKEFILE_LIST) | expand -t 18
 
 $(STAMP): pyproject.toml requirements.lock
 	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' || \
@@ -19,7 +21,7 @@ $(STAMP): pyproject.toml requirements.lock
 	$(BIN)/python -m pip install --quiet --disable-pip-version-check -c requirements.lock -e '.[dev]'
 	touch $(STAMP)
 
-install: $(STAMP) ## make .venv and install seatrial in it
+install: $(STAMP) ### make .venv and install seatrial in it
 
 demo: $(STAMP)   ## a sound 3-node cluster passes; then the README's search finds a bug, and its fix is verified
 	$(BIN)/seatrial run --system builtin --workload log,kv --faults partition,kill,pause --duration 30s --seed 7
@@ -32,68 +34,72 @@ lint: $(STAMP)   ## ruff, clang-format and mypy --strict
 	$(BIN)/mypy
 
 check: lint      ## lint, types and the tests that start no process
-	$(BIN)/pytest -q -n 2 --dist worksteal -m 'not slow and not external and not nightly'
+	$(BIN)/pytest -q -n 2 --dist worksteal -m 'not slow and not full and not external'
 
 # There are more workers than cores, because tests of real processes spend half of their time waiting.
-test: $(STAMP)   ## the main test suite, real processes included (under 4 minutes on two cores)
-	$(BIN)/pytest -q -n 3 --dist worksteal -m 'not full and not external and not nightly' --record-skipped=$(SKIPPED)
+test: $(STAMP)   ## the quick tests of all suites, real processes included (under 3 minutes on two cores)
+	$(BIN)/pytest -q -n 3 --dist worksteal -m 'not full and not external'
 
-test-rest: $(STAMP) ## what `make test` omitted or skipped, with a sample of the `sampled` tests and variants; ARGS are passed to pytest
-	$(BIN)/pytest -q -n 4 --dist worksteal -m 'not nightly' --sample 40 --remainder=$(SKIPPED) --durations 25 $(ARGS)
+suites: $(STAMP) ## list the suites; with SINCE=COMMIT, those of the files that changed
+	@$(BIN)/python -m tests.suites list $(SINCE)
 
-test-all: lint   ## every test but the nightly ones; those that need a missing optional program are skipped
-	$(BIN)/pytest -q -n 4 --dist worksteal -m 'not nightly'
+suite: $(STAMP)  ## run the suites in NAME, and record each test's CPU time; ARGS are passed to pytest
+	$(BIN)/python -m tests.suites run '$(NAME)' $(ARGS)
 
-plain: $(STAMP)  ## tests of real processes on what a plain `pip install` of the wheel gives, outside the checkout
+nightly: lint    ### every suite, one after the other (hours)
+	$(BIN)/python -m tests.suites run '*'
+
+plain: $(STAMP)  ### tests of real processes on what a plain `pip install` of the wheel gives, outside the checkout
 	PYTHON=$(abspath $(BIN)/python) scripts/test-plain-install.sh
 
-lowest-versions: $(STAMP) ## trials and the pytest plugin with the lowest declared version of each dependency
+lowest-versions: $(STAMP) ### trials and the pytest plugin with the lowest declared version of each dependency
 	scripts/test-lowest-versions.sh
 
-scenarios: scenarios-sim ## the scenario suites: in the simulator with 20 seeds, then the real ones on processes
+scenarios: scenarios-sim ### the scenario suites: in the simulator with 20 seeds, then the real ones on processes
 	$(BIN)/pytest -q -n 2 tests/server/scenarios -m real --cluster-env=local
 
-scenarios-sim: $(STAMP) ## the scenario suites in the simulator, each scenario with 20 seeds, as a table
-	$(BIN)/pytest -q -n 3 --dist loadfile --timeout 900 tests/server/scenarios -m 'not slow and not external' --cluster-env=sim --flake-hunt=20 $(ARGS)
+scenarios-sim: $(STAMP) ### the scenario suites in the simulator, each scenario with 20 seeds; SCENARIOS selects files
+	$(BIN)/pytest -q -n 3 --dist loadfile --timeout 900 tests/server/scenarios/$(SCENARIOS) -m 'not slow and not external' --cluster-env=sim --flake-hunt=20 $(ARGS)
 
-flakes: scenarios-sim ## that, and 20 runs of every real one on processes (over an hour)
+flakes: scenarios-sim ### that, and 20 runs of every real one on processes (over an hour)
 	$(BIN)/pytest -q -n 2 tests/server/scenarios -m real --cluster-env=local --flake-hunt=20
 
-fuzz: $(STAMP)   ## damaged inputs against the Kafka listener, the Raft listener and the history readers
+fuzz: $(STAMP)   ### damaged inputs against the Kafka listener, the Raft listener and the history readers
 	$(BIN)/python tests/server/fuzz/campaign.py --target kafka --inputs 8000000
 	$(BIN)/python tests/server/fuzz/campaign.py --target raft --inputs 2000000
 	$(BIN)/python tests/checkers/damaged_histories.py
 
-nightly: $(STAMP) ## every test, all known bugs, and long simulator searches, in shards; SHARDS selects some
-	scripts/nightly.sh $(SHARDS)
-
-mutation: $(STAMP) ## plant one-line bugs in the code that decides verdicts; the quick tests must detect 90 % of them
+mutation: $(STAMP) ### plant one-line bugs in the code that decides verdicts; the quick tests must detect 90 % of them
 	$(BIN)/python -m pip install --quiet --disable-pip-version-check -c requirements.lock -e '.[dev,mutation]'
 	$(BIN)/python scripts/mutation.py $(ARGS)
 
-bench: $(STAMP)  ## all benchmarks but those of whole searches, which take hours
+bench: $(STAMP)  ### all benchmarks but those of whole searches, which take hours
 	for b in $(filter-out %bugs.py %/first_findings.py %/planted.py,$(wildcard benchmarks/[a-z]*.py)); do echo "== $$b"; $(BIN)/python $$b || exit 1; done
 
-bench-kafka: $(STAMP) ## our server and Apache Kafka side by side (needs java, and mvn the first time; over an hour)
+bench-bugs: $(STAMP) ### reproduce every known bug, and search the simulator for every mutant
+	$(BIN)/python benchmarks/known_bugs.py
+	$(BIN)/seatrial sim --mutant all
+
+bench-kafka: $(STAMP) ### our server and Apache Kafka side by side (needs java, and mvn the first time; over an hour)
 	$(BIN)/python benchmarks/kafka/run.py
 
-compiled: $(STAMP) ## build the hot path with mypyc into .venv-compiled, and run every test there
+compiled: $(STAMP) ### build the hot path with mypyc into .venv-compiled, and run the tests there
 	SEATRIAL_COMPILE=1 $(BIN)/python -m pip wheel --quiet --no-deps -w .venv-compiled/dist .
 	test -x .venv-compiled/bin/python || $(BIN)/python -m venv .venv-compiled
 	.venv-compiled/bin/python -m pip install --quiet --disable-pip-version-check -c requirements.lock -e '.[dev]'
 	.venv-compiled/bin/python -m pip uninstall --quiet --yes seatrial
 	.venv-compiled/bin/python -m pip install --quiet --force-reinstall --no-deps .venv-compiled/dist/seatrial-*.whl
 	.venv-compiled/bin/python -c 'import seatrial.server.raft.node as node; assert node.__file__.endswith(".so"), node.__file__'
-	.venv-compiled/bin/pytest -q -n 4 --dist worksteal -m 'not nightly'
+	.venv-compiled/bin/pytest -q -n 4 --dist worksteal -m 'not external'
 
-docs:            ## build the manual into site/ with MkDocs, failing on broken links
+docs:            ### build the manual into site/ with MkDocs, failing on broken links
 	test -x .venv-docs/bin/python || $(PYTHON) -m venv .venv-docs
 	.venv-docs/bin/python -m pip install --quiet --disable-pip-version-check -c requirements.lock mkdocs-material
 	.venv-docs/bin/mkdocs build --strict
 
-lock: $(STAMP)   ## resolve requirements.lock again from pyproject.toml
+lock: $(STAMP)   ### resolve requirements.lock again from pyproject.toml
 	$(BIN)/python -m pip install --quiet uv
 	$(BIN)/uv pip compile --quiet --universal --python-version 3.11 --no-emit-package seatrial --all-extras pyproject.toml -o requirements.lock
 
-clean:           ## remove .venv and caches
+clean:           ### remove .venv and caches
 	rm -rf $(VENV) .venv-compiled .venv-docs site .mypy_cache .ruff_cache .pytest_cache .hypothesis

@@ -165,6 +165,7 @@ def test_offsets_in_a_transaction_count_when_it_commits(app: Bench, has_bug: boo
     assert app.check(exactly_once=True, settle_s=30) == outcome(has_bug, "early")
 
 
+@pytest.mark.full
 @both
 def test_without_a_journal_commits_are_sampled_and_the_verdict_says_so(app: Bench, has_bug: bool) -> None:
     sampled = Applications(app.cluster, app.cluster.records, None)

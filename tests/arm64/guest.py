@@ -46,14 +46,15 @@ def check(name):
         assert found == [(mode, symptom, True)], verdict
 
 
+def checks_named(word):
+    """Return the planted bugs of a fault mode, or else the word itself."""
+    return [bug for bug, (mode, *_) in BUGS.items() if mode == word] or [word]
+
+
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("checks", nargs="*", default=["host", "sound", *BUGS], help="host, sound or planted bugs")
-    parser.add_argument("--shard", default="1/1", metavar="K/N", help="run the Kth of N disjoint parts of the checks")
-    arguments = parser.parse_args()
-    number, count = map(int, arguments.shard.split("/"))
-    checks = arguments.checks[number - 1 :: count]
-    assert checks, "this shard is empty"
+    parser.add_argument("checks", nargs="*", default=["host", "sound", *BUGS], help="host, sound, bugs or fault modes")
+    checks = [name for word in parser.parse_args().checks for name in checks_named(word)]
     print(platform.platform())
     assert platform.machine() == "aarch64"
     for name in checks:

@@ -32,6 +32,7 @@ import pytest
 from tests import warm
 
 from seatrial.harness.drivers.compose.project import parser
+from seatrial.harness.environments.registry import ENVIRONMENTS
 
 ROOT = Path(__file__).resolve().parents[2]
 # `make demo` runs the commands of the README.
@@ -259,15 +260,14 @@ def skip_unless_installed(words: list[str]) -> None:
     for pattern, program in PROGRAMS.items():
         if re.search(pattern, command) and shutil.which(program) is None:
             pytest.skip(f"this example requires {program}")
+    for name in re.findall(r"env[ =](exact|netns)", command):
+        if reason := ENVIRONMENTS[name].unavailable():
+            pytest.skip(reason)
     if "examples/compose" in command and not has_containers():
         pytest.skip("this example requires Docker Compose, skopeo and Redis")
 
 
-@pytest.mark.slow
-@pytest.mark.full
-@pytest.mark.timeout(900)
-@pytest.mark.parametrize("page", [page for page in (*PAGES, *of_releases()) if commands_of(page)], ids=name_of)
-def test_every_command_on_the_page_works(page: Page, tmp_path: Path, tmp_path_factory: pytest.TempPathFactory) -> None:
+def check_page(page: Page, tmp_path: Path, tmp_path_factory: pytest.TempPathFactory) -> None:
     base = tmp_path_factory.getbasetemp()
     shared = base.parent if "PYTEST_XDIST_WORKER" in os.environ else base  # there, each worker's lies in that of all
     if not isinstance(page, Path):
@@ -282,6 +282,22 @@ def test_every_command_on_the_page_works(page: Page, tmp_path: Path, tmp_path_fa
             check_command(words, tmp_path, stated_statuses(page, words), as_written=not isinstance(page, Path))
     if left := untested(page):
         check_python(["pytest", *left], tmp_path)
+
+
+@pytest.mark.slow
+@pytest.mark.full
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize("page", list(filter(commands_of, PAGES)), ids=name_of)
+def test_every_command_on_the_page_works(page, tmp_path, tmp_path_factory):
+    check_page(page, tmp_path, tmp_path_factory)
+
+
+@pytest.mark.slow
+@pytest.mark.full
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize("page", list(filter(commands_of, of_releases())), ids=name_of)
+def test_every_command_of_an_earlier_release_works(page, tmp_path, tmp_path_factory):
+    check_page(page, tmp_path, tmp_path_factory)
 
 
 def long_searches():

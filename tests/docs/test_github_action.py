@@ -45,7 +45,7 @@ def test_no_input_is_pasted_into_a_script():
 
 
 @pytest.mark.external
-def test_actionlint_accepts_the_example_workflow_with_the_action(tmp_path):
+def test_actionlint_accepts_the_workflows_and_the_action(tmp_path):
     if not (shutil.which("actionlint") and shutil.which("shellcheck")):
         pytest.skip("this test requires actionlint and shellcheck, which conda-forge has")
     workflows = tmp_path / ".github/workflows"
@@ -53,6 +53,7 @@ def test_actionlint_accepts_the_example_workflow_with_the_action(tmp_path):
         directory.mkdir(parents=True)
     shutil.copy(ROOT / "action.yml", tmp_path / ".seatrial-action")
     shutil.copy(ROOT / "examples/github-actions.yml", workflows)
+    shutil.copy(ROOT / ".github/workflows/ci.yml", workflows)
     # actionlint examines the steps of workflows only, so those of the action are also given to it as one.
     inputs = {name: {"type": "string"} for name in ACTION["inputs"]}
     job = {"runs-on": "ubuntu-latest", "steps": ACTION["runs"]["steps"]}

@@ -34,7 +34,7 @@ NAMES = {
 HEAD = """# Scenarios
 
 Every scenario of `tests/server/scenarios/`, one test each, written once for `cluster`. *Where*: sim is the simulator,
-over many seeds; local is real processes, where CI runs those marked †; etcd is etcd {version}, by
+over many seeds; local is real processes, where the suites run those marked †; etcd is etcd {version}, by
 `SEATRIAL_ETCD=/path/to/etcd pytest --cluster-env=local --cluster-system=etcd tests/server/scenarios`,
 for what needs nothing
 of our own server. *Fails on*: [mutants](../simtest/mutants/README.md) on which the scenario was seen to fail;

@@ -39,6 +39,7 @@ def test_generated_errors_are_those_that_kafka_returns_for_the_api() -> None:
         build_fault("request-error", {"api": "Produce,Fetch,EndTxn", "error": "NOT_COORDINATOR,INVALID_RECORD"})
 
 
+@pytest.mark.full
 @pytest.mark.slow
 @pytest.mark.environments("sim", reason="leaders must not move between the fault and the comparison")
 async def test_a_plan_finds_the_coordinator_and_the_leader_of_an_unreplicated_partition(

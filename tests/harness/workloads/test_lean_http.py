@@ -94,6 +94,7 @@ def generated_response(rng):
     return [whole[begin:end] for begin, end in itertools.pairwise([0, *cuts, len(whole)])]
 
 
+@pytest.mark.full
 @pytest.mark.slow
 def test_it_agrees_with_httpx_on_generated_responses():
     rng, pieces = random.Random(1), []

@@ -30,6 +30,7 @@ def cluster(tmp_path_factory):
         process.stop()
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("name", ["other.py:Mine", "other:Mine"])
 def test_a_request_cannot_load_code(cluster, name):
     root, control, _ = cluster

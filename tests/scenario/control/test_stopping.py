@@ -11,6 +11,7 @@ from seatrial.scenario import ScenarioCluster
 from seatrial.scenario.control.api import ControlApi
 
 
+@pytest.mark.full
 @pytest.mark.slow
 async def test_a_waiting_request_gets_an_error_when_the_cluster_stops(cluster: ScenarioCluster) -> None:
     async with cluster.feed("orders", count=1):

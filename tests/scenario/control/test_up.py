@@ -80,6 +80,7 @@ def test_an_application_outside_reaches_a_cluster_that_loses_packets() -> None:
         assert control.delete(f"/faults/{lossy.json()['id']}").json()["bit"]
 
 
+@pytest.mark.full
 @pytest.mark.parametrize(
     ("request_", "status", "says"),
     [

@@ -824,6 +824,7 @@ def test_thousands_of_members_join_in_time_that_grows_with_their_number_alone() 
     assert all(scene.beat(member) == E.NONE for member in members)
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("seed", range(40))
 def test_whatever_members_do_every_request_is_answered_once_and_states_follow_each_other_legally(seed: int) -> None:
     """Random members, static ones among them, at random moments; in the end all that still live agree."""

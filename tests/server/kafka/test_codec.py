@@ -22,6 +22,7 @@ every_message = pytest.mark.parametrize(
 )
 
 
+@pytest.mark.full
 @every_message
 def test_every_version_survives_a_round_trip(name: str, versions: range) -> None:
     codec = message(name)
@@ -36,6 +37,7 @@ def test_every_version_survives_a_round_trip(name: str, versions: range) -> None
             assert shifted == (original, len(encoded) + 2), f"version {version}"
 
 
+@pytest.mark.full
 @pytest.mark.parametrize(
     ("name", "versions"),
     [pytest.param(name, versions, id=name) for name, versions in served_messages() if name not in DEFINITIONS],
@@ -52,6 +54,7 @@ def test_kafka_python_reads_and_writes_the_same_bytes(name: str, versions: range
             assert peer_round_trip(name, encoded, version) == encoded, f"version {version}"
 
 
+@pytest.mark.full
 @every_message
 def test_a_message_cut_anywhere_is_malformed_and_nothing_else(name: str, versions: range) -> None:
     codec = message(name)

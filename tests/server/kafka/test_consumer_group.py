@@ -289,6 +289,7 @@ def test_anybody_may_set_the_offsets_of_an_empty_group() -> None:
 # ---- everything at once --------------------------------------------------------------------------------------------
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("seed", range(60))
 def test_whatever_happens_no_partition_has_two_readers_and_the_group_comes_to_rest(seed: int) -> None:
     """Members come, leave, die, are slow and lose answers; topics change; coordinators follow each other."""

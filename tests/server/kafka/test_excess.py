@@ -33,6 +33,7 @@ def naming(key: ApiKey, count: int) -> bytes:
     return request_frame(key, version, codec.encode(codec.new(**{field.name: items}), version))
 
 
+@pytest.mark.full
 @pytest.mark.parametrize(
     "key",
     [

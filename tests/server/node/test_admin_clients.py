@@ -169,6 +169,7 @@ def test_a_partition_moves_with_its_records(cluster: Servers, confluent: AdminCl
     assert all(state is not None and state["voters"] == [2, 3] for state in states)
 
 
+@pytest.mark.full
 def test_the_preferred_replica_takes_the_lead_when_it_is_asked_to(
     cluster: Servers, confluent: AdminClient, python: Any
 ) -> None:

@@ -162,6 +162,7 @@ def test_a_message_for_another_node_or_from_itself_is_ignored(kind: type[Message
     assert host.node.status() == before and not host.node.has_ready()
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("kind", EVERY_MESSAGE)
 @pytest.mark.parametrize("role", list(Role))
 @pytest.mark.parametrize("term", [0, 1, 2, 3])

@@ -1,4 +1,4 @@
-"""Lets the scenarios import the modules beside them, and keeps only the `real` ones in `make test`."""
+"""Lets the scenarios import the modules beside them, and keeps them out of `make test`."""
 
 from __future__ import annotations
 
@@ -9,5 +9,4 @@ sys.path.append(str(Path(__file__).parent))
 
 
 def pytest_itemcollected(item):
-    if not item.get_closest_marker("real"):
-        item.add_marker("full")
+    item.add_marker("full")

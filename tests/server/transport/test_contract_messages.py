@@ -33,6 +33,7 @@ def test_two_nodes_pass_messages_of_all_groups_over_real_sockets_in_order(nodes:
     nodes.run(scenario())
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("size", [0, 1, 16_000, 16_384, 65_535, 65_536, 65_537, 5_000_000])
 def test_entries_of_any_size_arrive_whole(nodes: Any, size: int) -> None:
     async def scenario() -> None:

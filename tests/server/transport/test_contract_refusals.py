@@ -86,6 +86,7 @@ GARBAGE = {
 }
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("name", sorted(GARBAGE))
 def test_corrupt_frames_close_only_that_connection(nodes: Any, name: str) -> None:
     async def scenario() -> None:

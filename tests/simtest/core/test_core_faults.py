@@ -56,6 +56,7 @@ SIMPLE = sorted(
 )
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("kind", SIMPLE)
 def test_a_fault_leaves_evidence_and_is_survived(kind: str) -> None:
     nodes = (1, 2, 3) if kind == "campaign" else (2, 1)

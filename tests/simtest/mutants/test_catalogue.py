@@ -14,6 +14,7 @@ from seatrial.simtest.mutants.registry import AREAS, MUTANTS, UnknownMutant, cho
 EACH = pytest.mark.parametrize("mutant", MUTANTS.values(), ids=lambda mutant: mutant.name)
 
 
+@pytest.mark.full
 @EACH
 def test_mutant_fits_its_module_and_compiles(mutant: Mutant) -> None:
     source = source_path(mutant.module).read_text()

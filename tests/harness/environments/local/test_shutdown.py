@@ -62,6 +62,7 @@ ONCE_ORPHANED = "while os.getppid() == shell: time.sleep(0.01)\n    "
 LINUX = tuple(map(int, re.findall(r"\d+", platform.release())[:2]))
 
 
+@pytest.mark.full
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("stop", "crash"),

@@ -141,6 +141,7 @@ def test_what_cannot_be_simulated_is_refused_before_anything_is_run(changes: dic
         Prepared.of(Trial(environment="sim", **{"workloads": ("kv",), **changes}))
 
 
+@pytest.mark.full
 def test_a_fault_that_fell_into_a_silence_of_the_clients_is_repeated_under_load(tmp_path: Path) -> None:
     pause = {"kind": "pause", "target": [2], "at_us": 0, "duration_us": 8_000_000, "ordered": True, "episode": 0}
     load = {"workloads": ("kv",), "load_shape": "bursts", "rate": 20.0}

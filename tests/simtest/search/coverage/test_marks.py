@@ -120,6 +120,7 @@ def test_every_mark_has_one_owner_and_the_core_owns_what_it_runs() -> None:
     assert asked == set(owners) - set(OWNED_BY_TESTS)
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("mark", OWNED_BY_TESTS)
 def test_a_mark_that_no_search_is_asked_for_is_in_the_code_and_asserted_by_its_test(mark: str) -> None:
     assert mark in marks_in_code("full")
