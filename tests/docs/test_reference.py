@@ -95,10 +95,13 @@ VERDICT_KEYS = {
     "checkers": "Each checker's [verdict](python-api.md#verdict), with its anomalies.",
     "problems": "The first occurrence of each [signature](../concepts/glossary.md), even if it "
     "does not affect `validity`.",
-    "doubts": "The reasons why the run is not a pass, such as a fault that had no effect.",
     "deletions": "The trial's `deletions`, which a search finds out once.",
+    "doubts": "The reasons why the run is not a pass, such as a fault that had no effect. `caused_by` is the "
+    "signature of the problem from which a doubt follows, if there is one.",
     "edition_warnings": "What would be problems if the system declared a later edition.",
-    "not_tested": "The things that the run omitted.",
+    "not_tested": "The things that the run omitted, each with a `kind`, a `subject` and a `text`.",
+    "established": "[How much the run checked](../concepts/how-a-run-works.md#what-a-pass-established), as a `count` "
+    "for each `kind` and `subject`.",
     "faults": "The number of faults of each kind that were injected (`injected`) and that took effect (`bit`).",
     "stats": "The number of operations with each outcome.",
     "report": "The path of the HTML report.",

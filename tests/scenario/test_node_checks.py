@@ -1,10 +1,13 @@
 """Tests of a scenario's node checks, with given statuses and exits, in virtual time."""
 
 import asyncio
+from contextlib import suppress
 from types import SimpleNamespace
 
 import pytest
+from tests.harness.trial.live.in_memory import KILL
 
+from seatrial.api import Client
 from seatrial.checkers.base import Validity
 from seatrial.env import RealClock, Rng
 from seatrial.harness.cluster.cluster import Cluster
@@ -13,6 +16,8 @@ from seatrial.harness.cluster.errors import NodeExited
 from seatrial.harness.cluster.node import Node
 from seatrial.harness.cluster.node_group import NodeState
 from seatrial.harness.cluster.status import NodeStatus
+from seatrial.harness.workloads.kv_register import KvWorkload
+from seatrial.harness.workloads.lean_http import LeanHttp
 from seatrial.history import Assertion
 from seatrial.scenario import CheckFailed, ScenarioCluster
 from seatrial.scenario.traffic import Traffic
@@ -218,3 +223,42 @@ def test_a_response_that_another_has_overtaken_is_not_recorded():
         return [sample.last_applied for sample in cluster.records.statuses]
 
     assert simulate(main, seed=1).value == [2]
+
+
+@pytest.mark.parametrize(
+    ("edition", "is_checked", "is_repaired", "fails_in", "warnings"),
+    [
+        (None, True, True, "", 1),
+        (None, True, False, "assert_valid", 1),
+        ("0.7", True, True, "episode", 1),
+        ("0.7", False, True, "", 0),
+    ],
+)
+def test_a_test_may_repair_the_cluster_after_an_episode(edition, is_checked, is_repaired, fails_in, warnings):
+    values = {}
+
+    class Registers(Client):
+        async def read(self, key):
+            return values.get(key)
+
+        async def write(self, key, value):
+            values[key] = value
+
+    async def main(_):
+        cluster = cluster_with()
+        cluster.driver.edition = edition
+        workload = KvWorkload(kind=Registers, open_http=LeanHttp, rate=10, clients=2)
+        step = "episode"
+        with suppress(CheckFailed):
+            async with Traffic([workload], cluster, cluster.node_checks, Rng(1)).running() as traffic:
+                async with traffic._episode(KILL, is_checked=is_checked):
+                    cluster._inner.state = lambda node: (3 - node, "a")
+                if is_repaired:
+                    cluster._inner.state = lambda node: (2, "a")
+                await traffic.progress(5)
+            step = "assert_valid"
+            await traffic.assert_valid()
+            step = ""
+        assert (step, len(cluster.node_checks.omissions())) == (fails_in, warnings)
+
+    simulate(main, seed=1)

@@ -36,7 +36,11 @@ def register_checkers(level: str) -> Sequence[Checker]:
     """Return the checkers of one of `REGISTER_LEVELS`."""
     if level == LINEARIZABLE:
         return (Linearizability(),)
-    return (Convergence(),) if level == "eventual" else (Convergence(in_order=True), SessionOrder(level))
+    return (
+        (Convergence(),)
+        if level == "eventual"
+        else (Convergence(in_order=True), SessionOrder(level, ignores_deleted_keys=True))
+    )
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,6 +82,7 @@ class Convergence:
     """Reads return only written values, and in the end all replicas agree and hold every key that was written.
 
     Any write of a key may win. With `in_order`, a write must win over the values that its session saw before.
+    A deletion must win over a value that its node showed before it, and no longer showed afterwards.
     """
 
     in_order: bool = False
@@ -118,12 +123,32 @@ class Convergence:
         elif is_initial and here.acknowledged and value not in here.attempts:
             write = here.acknowledged[-1]
             found.add("lost-write", f"key {ended.key} lost the value {shown(_new(write[0]))}", *write, begun, ended)
+        elif deletion := _deletion_of(ended.value, here):
+            message = f"key {ended.key} was deleted and then read as missing, but ends as {shown(ended.value)} again"
+            found.add("lost-delete", message, *deletion, begun, ended)
         elif self.in_order and later:
             message = (
                 f"key {ended.key} lost the value {shown(_new(later))}: it ends as {shown(ended.value)}, which the "
                 "same session had seen before that write"
             )
             found.add("lost-write", message, later, begun, ended)
+
+
+def _deletion_of(value: Json, here: _Register) -> Sequence[Op]:
+    """Return the events of a deletion that was seen to remove this value from its node, if there is one.
+
+    Any other deletion may have been concurrent with the write, which is then allowed to win.
+    """
+    deletions = [(begun, ended) for begun, ended in here.acknowledged if begun.f == "delete"]
+    if value is None or identity(value) in here.repeated or not deletions:
+        return ()
+    deletion, acknowledgement = deletions[-1]
+    if acknowledgement.node is None:  # Its reads may have gone to other replicas.
+        return ()
+    reads = [(begun, ended) for begun, ended in here.reads if ended.node == acknowledgement.node]
+    before = [ended.value for _, ended in reads if ended.index < deletion.index]
+    after = [ended.value for begun, ended in reads if begun.index > acknowledgement.index]
+    return (deletion, acknowledgement) if before[-1:] == [value] and None in after else ()
 
 
 def _final_reads(reads: Sequence[tuple[Op, Op]], quiet_ns: int) -> list[tuple[Op, Op]]:
@@ -172,13 +197,20 @@ def _registers(history: History) -> dict[str | None, _Register]:
 
 @dataclass(frozen=True, slots=True)
 class SessionOrder:
-    """Checks the order of operations within sessions. `name` is "sessions" or "sequential"."""
+    """Checks the order of operations within sessions. `name` is "sessions" or "sequential".
+
+    A read that finds a deleted key missing may precede its write or follow its deletion, so it shows no order.
+    """
 
     name: str
     initial: Json = None
+    ignores_deleted_keys: bool = False
 
     def check(self, evidence: Evidence) -> Verdict:
         history = in_sessions(evidence.history)
+        deleted = {op.key for op in history if op.f == "delete"} if self.ignores_deleted_keys else set()
+        if deleted:
+            history = history.select(lambda op: op.key not in deleted)
         verdict = replace(Sessions(self.initial).check(Evidence(history=history)), checker=self.name)
         if self.name == "sessions" or verdict.validity is not Validity.VALID:
             return verdict

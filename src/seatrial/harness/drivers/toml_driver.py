@@ -28,7 +28,7 @@ leaders_share_terms = false             # a term has at most one leader, as in R
 allows_slow_operations = false          # true if a backup or another operation may outlast --convergence-timeout
 majority_serves = true                  # writes succeed while a minority is away; see `seatrial docs editions`
 stops_promptly = false                  # a node may need over 30 s to exit after SIGTERM
-supports_deletion = false               # a search never deletes a key; by default, a separate cluster tries it
+supports_deletion = false               # whether `kv` deletes keys; by default, a search tries it on a spare cluster
 client_ports = ["http"]                 # the other attributes of a Driver, such as rolls_back, are keys too
 
 [ports]
@@ -204,6 +204,8 @@ class TomlDriver(Driver):
             if key in vars(Driver) and not callable(vars(Driver)[key]):
                 setattr(self, key, value)
         self.edition = system.edition
+        if system.supports_deletion is None and system.declares_deletion_of_keys:
+            self.supports_deletion = True
         self.ports = {name: int(str(port).partition("+")[0]) for name, port in system.ports.items()}
         self.node_ports = [name for name, port in system.ports.items() if "+" in str(port)]
         self.service = Service(**structs.asdict(system.service)) if system.service else None

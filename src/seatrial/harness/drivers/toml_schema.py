@@ -196,6 +196,13 @@ class SystemFile(Table, frozen=True):
     failpoints: Failpoints | None = None
 
     @property
+    def declares_deletion_of_keys(self) -> bool:
+        """Whether one of the operations is the request with which the default client deletes a key."""
+        tables = [entry for entry in self.operations.values() if isinstance(entry, OperationTable)]
+        requests = {(table.method.upper(), table.path) for table in tables}
+        return self.client is None and ("DELETE", "/api/v1/kv/{key}") in requests
+
+    @property
     def actions(self) -> dict[str, str | tuple[str, ...]]:
         """The operations that faults perform: the driver's methods, and those of the fault `maintenance`."""
         entries = self.operations.items()

@@ -17,10 +17,14 @@ from seatrial.history import Json, OpType
 KEY_NUMBER: Final = 200_000_000
 ATTEMPTS_PER_NODE: Final = 2
 PAUSE_S: Final = 0.05
+STALE_S_MAX: Final = 5.0
 
 
-async def deletes_keys(client: Client, prefix: str, nodes: Sequence[int | None]) -> bool:
-    """Return whether a deletion removes its key on all `nodes`, spares a longer key, and allows a new write."""
+async def deletes_keys(client: Client, prefix: str, nodes: Sequence[int | None], *, may_be_stale: bool = False) -> bool:
+    """Return whether a deletion removes its key on all `nodes`, spares a longer key, and allows a new write.
+
+    If reads `may_be_stale`, each is repeated for a while until it has the expected result.
+    """
     key, neighbor = f"{prefix}{KEY_NUMBER}", f"{prefix}{KEY_NUMBER}0"
     steps: list[tuple[Request, Json]] = [
         (Request("write", key, 1), 1),
@@ -32,10 +36,14 @@ async def deletes_keys(client: Client, prefix: str, nodes: Sequence[int | None])
         (Request("write", key, 3), 3),
         (Request("read", key), 3),
     ]
+    now = asyncio.get_running_loop().time
     try:
         for request, expected in steps:
-            if not await _returns(client, request, expected, ATTEMPTS_PER_NODE * len(nodes)):
-                return False
+            deadline = now() + (STALE_S_MAX if may_be_stale and request.f == "read" else 0)
+            while not await _returns(client, request, expected, ATTEMPTS_PER_NODE * len(nodes)):
+                if now() >= deadline:
+                    return False
+                await asyncio.sleep(PAUSE_S)
         return True
     finally:
         await client.close()

@@ -50,7 +50,7 @@ class RegisterGenerator:
     Up to `single_writes` writes each get a key of their own, so that the loss of one write in a series can show.
 
     With `deletes`, some further keys are written once and deleted later. No other key is deleted, because that could
-    hide the loss of its write.
+    hide the loss of its write. With `observes_deletions`, the node that deletes a key reads it before and afterwards.
 
     Each compare-and-set becomes a plain write if `has_cas` is false, or once a client has reported it as unsupported.
     """
@@ -65,6 +65,7 @@ class RegisterGenerator:
     has_cas: bool = True
     single_writes: int = 0
     deletes: bool = False
+    observes_deletions: bool = False
 
     def __post_init__(self) -> None:
         self._writes = WRITE * (1 - self.reads) / (1 - READ)
@@ -79,6 +80,8 @@ class RegisterGenerator:
         self.writers: set[int | None] = set()  # the nodes that have accepted a write
         self._keys: dict[str, _Key] = {}
         self._to_delete: deque[_Key] = deque()
+        self._read_for_deletion: set[str | None] = set()
+        self._deletion_steps: deque[Request] = deque()
         self._active = [self._new_key() for _ in range(self.active)]
 
     @property
@@ -117,6 +120,8 @@ class RegisterGenerator:
         if self.only_single_writes:
             self.only_single_writes -= 1
             return self.single_write(None)
+        if self._deletion_steps:
+            return self._deletion_steps.popleft()
         if self.deletes and self.rng.chance(DELETION_CHANCE):
             return self._write_or_delete()
         key = self._pick()
@@ -130,9 +135,23 @@ class RegisterGenerator:
 
     def _write_or_delete(self) -> Request:
         if len(self._to_delete) >= KEYS_TO_DELETE:
-            return Request("delete", self._to_delete.popleft().name)
+            name = self._to_delete.popleft().name
+            if not self.observes_deletions:
+                return Request("delete", name)
+            self._read_for_deletion.add(name)
+            return Request("read", name)
         self._to_delete.append(self._new_key())
         return Request("write", self._to_delete[-1].name, self.fresh_value())
+
+    def _continue_deletion(self, request: Request, completion: Completion) -> None:
+        """Delete a key at the node that has just shown its value, and then read it there again."""
+        is_ok = completion.type is OpType.OK
+        if request.f == "delete" and is_ok:
+            self._deletion_steps.append(Request("read", request.key, node=completion.node))
+        elif request.f == "read" and request.key in self._read_for_deletion:
+            self._read_for_deletion.remove(request.key)
+            if is_ok and completion.value is not None:
+                self._deletion_steps.append(Request("delete", request.key, node=completion.node))
 
     def single_write(self, node: int | None) -> Request:
         """Return a write through this node to a key of its own."""
@@ -175,6 +194,8 @@ class RegisterGenerator:
     def completed(self, request: Request, completion: Completion) -> None:
         if request.f == "cas" and (completion.error or "").partition(":")[0] == f"error {NOT_SUPPORTED}":
             self.has_cas = False
+        if self.observes_deletions:
+            self._continue_deletion(request, completion)
         if request.f != "read" and request.key in self._keys:
             self._note_write(self._keys[request.key], request, completion)
         answered = completion.type is OpType.OK or completion.error == "mismatch"

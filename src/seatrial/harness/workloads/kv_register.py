@@ -130,14 +130,15 @@ class KvWorkload:
         """Return why this workload cannot test deletions on any system, or "" if it can."""
         if self.kind is not None and not hasattr(self.kind, "delete"):
             return "the client has no method `delete`"
-        # If reads may be stale, a missing key says nothing about a deletion.
-        return f"the workload does not check them with --consistency {self.consistency}" if self.needs_quiet else ""
+        return ""
 
     async def _can_delete(self, endpoints: Sequence[Endpoint]) -> bool:
         if self.why_no_deletions():
             return False
         nodes = [None] * len(endpoints) if self.is_leader_only else self.addressed_nodes(endpoints)
-        return await deletes_keys(self._plain_client(endpoints, 1, Rng(0)), self.prefix, nodes)
+        return await deletes_keys(
+            self._plain_client(endpoints, 1, Rng(0)), self.prefix, nodes, may_be_stale=self.needs_quiet
+        )
 
     async def _prepare(self, endpoints: Sequence[Endpoint], timeout: float) -> None:
         if self.kind is not None:
@@ -161,6 +162,7 @@ class KvWorkload:
             sets_aside=True,
             single_writes=self.single_writes,
             deletes=self.deletes,
+            observes_deletions=self.needs_quiet,
         )
         self._generator.has_cas = self.kind is None or hasattr(self.kind, "cas")
         if self.consistency in SESSION_LEVELS and self._nodes:
@@ -326,7 +328,8 @@ class KvWorkload:
     def has_converged(self, key: str | None, values: Sequence[Json], waited_s: float) -> bool:
         written = self._generator.last_written(key) if self._generator is not None else None
         # The replicas may rightly agree on an earlier write, or may all still wait for the last one.
-        is_settled = values[0] == written or (values[0] is not None and waited_s >= AGREEMENT_S)
+        may_be_final = values[0] is not None or (self.deletes and self.registers.may_take_effect(key, None))
+        is_settled = values[0] == written or (may_be_final and waited_s >= AGREEMENT_S)
         return is_settled and all(value == values[0] for value in values)
 
 

@@ -5,6 +5,10 @@ import pytest
 from seatrial.harness.trial.settings.deletions import omitted_deletions
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.trial.settings.prepared import Prepared
+from seatrial.history import Op, OpType
+
+DELETION = Op(index=0, time_ns=0, client=0, type=OpType.OK, f="delete", key="kv.1")
+DECLARED = 'endpoints.http = "http://{peer_address}"\noperations.remove = { method = "DELETE", path = "%s/{key}" }'
 
 
 @pytest.mark.parametrize(
@@ -13,6 +17,9 @@ from seatrial.harness.trial.settings.prepared import Prepared
         ("", {}, None),
         ("", {"deletions": "never"}, "separate cluster"),
         ("", {"consistency": "eventual"}, "--consistency eventual"),
+        ("supports_deletion = true", {"consistency": "eventual"}, None),
+        (DECLARED % "/api/v1/kv", {"consistency": "sessions"}, None),
+        (DECLARED % "/tables", {"consistency": "sessions"}, "supports_deletion = true"),
         ("", {"checkers": ("durability",)}, "the checker durability"),
         ("supports_deletion = false", {"deletions": "if-supported"}, "supports_deletion"),
         ("rolls_back = true", {}, "rolls back"),
@@ -21,6 +28,9 @@ from seatrial.harness.trial.settings.prepared import Prepared
 def test_deletions_are_allowed_or_listed_as_omitted(line, settings, reason, tmp_path):
     (file := tmp_path / "s.toml").write_text(f'name = "s"\ncommand = ["true"]\nports.peer = 7000\n{line}')
     prepared = Prepared.of(Trial(system=str(file), workloads=("kv",), load_shape="bursts", **settings))
-    omissions = omitted_deletions(prepared.workloads, prepared.trial, prepared.driver)
+    omissions = omitted_deletions(
+        prepared.workloads, prepared.trial, prepared.driver, [DELETION] if reason is None else []
+    )
+    assert omitted_deletions(prepared.workloads, prepared.trial, prepared.driver, [])
     assert prepared.workloads[0].deletes is (reason is None)
     assert [reason in omission.text for omission in omissions] == ([] if reason is None else [True])

@@ -210,7 +210,7 @@ def conclude(
     observed = Observations(
         edition=edition_of(driver),
         stops_promptly=driver.stops_promptly is not False,
-        omissions=omitted_deletions(prepared.workloads, trial, driver),
+        omissions=omitted_deletions(prepared.workloads, trial, driver, evidence.history),
         nodes=tuple(cluster.nodes),
         events=collected.recorder.events,
         faults_ns=collected.faults_ns,

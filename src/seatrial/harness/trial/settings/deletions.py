@@ -2,31 +2,37 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 
 from seatrial.checkers.problems import Omission, OmissionKind
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.workloads.base import Workload
 from seatrial.harness.workloads.kv_register import KvWorkload
+from seatrial.history import Op, OpType
 
 
 def allow_deletions(workloads: Sequence[Workload], trial: Trial, driver: Driver) -> None:
-    for workload in _candidates(workloads, trial):
+    for workload in _candidates(workloads, trial, driver):
         workload.deletes = not _obstacle(workload, trial, driver)
         workload.must_delete = workload.deletes and trial.deletions == "always"
 
 
-def omitted_deletions(workloads: Sequence[Workload], trial: Trial, driver: Driver) -> list[Omission]:
-    """Return an omission if the trial has registers, and may delete none of them."""
-    obstacles = [_obstacle(workload, trial, driver) for workload in _candidates(workloads, trial)]
-    if not obstacles or not all(obstacles):
+def omitted_deletions(
+    workloads: Sequence[Workload], trial: Trial, driver: Driver, history: Iterable[Op]
+) -> list[Omission]:
+    """Return an omission if the trial has registers that it should have deleted, and deleted none of them."""
+    obstacles = [_obstacle(workload, trial, driver) for workload in _candidates(workloads, trial, driver)]
+    if not obstacles or any(op.f == "delete" and op.type is OpType.OK for op in history):
         return []
-    return [Omission(f"not tested: the deletion of keys, because {obstacles[0]}", OmissionKind.OPERATION, "delete")]
+    reason = obstacles[0] if all(obstacles) else "a first deletion did not work as expected, or the load had none"
+    return [Omission(f"not tested: the deletion of keys, because {reason}", OmissionKind.OPERATION, "delete")]
 
 
-def _candidates(workloads: Sequence[Workload], trial: Trial) -> list[KvWorkload]:
-    if trial.load_shape != "bursts" or trial.runs_in.is_simulated:
+def _candidates(workloads: Sequence[Workload], trial: Trial, driver: Driver) -> list[KvWorkload]:
+    """A search deletes keys wherever it can, and a single run only if the system has declared that it may."""
+    is_wanted = trial.load_shape == "bursts" or driver.supports_deletion is True
+    if not is_wanted or trial.runs_in.is_simulated:
         return []
     return [workload for workload in workloads if isinstance(workload, KvWorkload)]
 
@@ -40,6 +46,8 @@ def _obstacle(workload: KvWorkload, trial: Trial, driver: Driver) -> str:
         return "the system rolls back, so its position need not count deletions"
     if reason := workload.why_no_deletions():
         return reason
+    if workload.needs_quiet and not driver.supports_deletion:
+        return f"with --consistency {workload.consistency}, the system must declare supports_deletion = true"
     if trial.deletions == "never":
         return "a DELETE request or the client's `delete` did not work on a separate cluster"
     return ""
