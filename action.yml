@@ -10,6 +10,9 @@ inputs:
   budget:
     description: The time for which the search starts new trials.
     default: 5m
+  time-limit:
+    description: The time within which the search ends and writes its reports. Set it below the job's own timeout.
+    default: ""
   options:
     description: More options for `seatrial search`, separated by spaces.
     default: ""
@@ -68,6 +71,7 @@ runs:
         SYSTEM: ${{ inputs.system }}
         FINDINGS: ${{ inputs.findings }}
         BUDGET: ${{ inputs.budget }}
+        TIME_LIMIT: ${{ inputs.time-limit }}
         OPTIONS: ${{ inputs.options }}
         ARTIFACT: ${{ inputs.artifact }}
       run: |
@@ -75,6 +79,7 @@ runs:
         rm -rf "$results"
         read -rd '' -a options <<< "$OPTIONS" || true
         if [ -e "$FINDINGS" ] || [ "$FINDINGS" != findings.toml ]; then options+=(--findings "$FINDINGS"); fi
+        if [ -n "$TIME_LIMIT" ]; then options+=(--time-limit "$TIME_LIMIT"); fi
         options+=(--resume "$RUNNER_TEMP/seatrial-learned-$ARTIFACT.json")
         status=0
         seatrial search --system "$SYSTEM" --budget "$BUDGET" --out "$results" --junit "$results.xml" "${options[@]}" \

@@ -41,6 +41,7 @@ nav:
       - start/report.md
       - start/verify.md
       - start/ci.md
+      - guides/long-searches.md
   - Connect your system:
       - guides/connect-a-client.md
       - guides/grpc.md

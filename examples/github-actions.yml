@@ -26,3 +26,4 @@ jobs:
           system: store.toml
           findings: findings.toml
           budget: ${{ github.event_name == 'schedule' && '2h' || '3m' }}
+          time-limit: ${{ github.event_name == 'schedule' && '165m' || '15m' }}

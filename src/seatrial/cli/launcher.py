@@ -33,7 +33,7 @@ def _run() -> int:
         return print_error(f"requires Linux, and this is {sys.platform}")
     command, rest = (sys.argv[1] if len(sys.argv) > 1 else ""), sys.argv[2:]
     starts_nodes = command in LINUX_ONLY or (command == "zoo" and not set(rest) <= {"--json"})
-    if starts_nodes and "--help" not in rest and (reason := without_linux(f"`{command}`")):
+    if starts_nodes and {"-h", "--help"}.isdisjoint(rest) and (reason := without_linux(f"`{command}`")):
         return print_error(reason)
     if command == "serve":
         from seatrial.server.process import main as serve

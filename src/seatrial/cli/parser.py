@@ -18,7 +18,7 @@ import click
 from seatrial import __version__
 from seatrial.cli.options.info import catalogue, docs, examples, schema
 from seatrial.cli.options.records import AllowBundle, AllowCode, Verbose, check, debug, report, view
-from seatrial.cli.options.search import search
+from seatrial.cli.options.search import merge, search
 from seatrial.cli.options.server import members, serve, sim
 from seatrial.cli.options.verify import verify
 from seatrial.exit_status import USAGE_ERROR, error_object, explain, print_error, run_command
@@ -29,7 +29,7 @@ from seatrial.inputs.system_names import BUILTIN, shown_name, system_name
 
 # The headings of `seatrial --help`.
 COMMAND_SECTIONS = {
-    "Find bugs": "doctor run search debug verify explore check",
+    "Find bugs": "doctor run search merge debug verify explore check",
     "Tools": "up proxy view report list zoo docs examples schema",
     "The built-in server": "serve members sim",
 }
@@ -63,7 +63,7 @@ def run_arguments(arguments: list[str]) -> int:
         return USAGE_ERROR
     try:
         command = command_line()
-        with command.make_context("seatrial", list(arguments)) as context:
+        with command.make_context("seatrial", list(arguments), help_option_names=["-h", "--help"]) as context:
             result = command.invoke(context)
     except click.exceptions.Exit as end:  # raised by --help and --version
         return end.exit_code
@@ -92,7 +92,7 @@ class CommandGroup(click.Group):
 def command_line() -> click.Group:
     """Return the group of all commands, for `main` and for the generated reference."""
     # The launcher handles `serve` and `proxy` before this module is imported, so they are here only for `--help`.
-    plain = (doctor, search, debug, verify, explore, check, up, proxy, view, report, zoo, docs, examples, schema)
+    plain = (doctor, search, merge, debug, verify, explore, check, up, proxy, view, report, zoo, docs, examples, schema)
     command = partial(command_of, rejection=BadTrial)
     commands = [command(function) for function in (*plain, serve, members, sim)]
     commands += [command(run, sections=RUN_SECTIONS), command(catalogue, "list")]
@@ -219,7 +219,7 @@ def run(
         int | None, Option(help="Run this many times with consecutive seeds, and keep the runs that are not VALID.")
     ] = None,
     budget: Annotated[str | None, Option(help="Repeat the run with consecutive seeds for this long, e.g. 30m.")] = None,
-    jobs: Annotated[int, Option(help="The number of concurrent runs with --repeat or --budget.")] = 1,
+    jobs: Annotated[int, Option("--jobs", "-j", help="The number of concurrent runs with --repeat or --budget.")] = 1,
     on: Annotated[str | None, Option(help="Distribute the runs over the workers of this Dask scheduler.")] = None,
     view: Annotated[bool, Option("--view", help="Serve a live view of the run for a browser.")] = False,
     junit: Annotated[Path | None, Option(help="Also write the verdict to this file as JUnit XML.")] = None,
@@ -369,7 +369,9 @@ def explore(
     budget: Annotated[
         str | None, Option(help="The time to take, e.g. 30m. Default: 10m, or longer until every site has had a crash.")
     ] = None,
-    jobs: Annotated[int | None, Option(help="Concurrent experiments. Default: one per core, up to 8.")] = None,
+    jobs: Annotated[
+        int | None, Option("--jobs", "-j", help="Concurrent experiments. Default: one per core, up to 8.")
+    ] = None,
     on: Annotated[str | None, Option(help="Run the experiments on the workers of this Dask scheduler.")] = None,
     replay: Annotated[
         Path | None,

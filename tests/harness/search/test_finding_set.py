@@ -75,7 +75,9 @@ def test_the_worst_harm_leads_and_the_smallest_run_of_each_signature_is_kept(tmp
     (finding,) = campaign.to_data()["findings"]
     assert (finding["title"], finding["also"]) == ("lost-write after kill", ["term-went-back"])
     assert sorted(path.name for path in tmp_path.iterdir()) == ["both", "smallest"]
-    assert [entry.title for entry in campaign.to_store(BASE)] == ["lost-write after kill", "term-went-back after kill"]
+    assert [(entry.title, *entry.also) for entry in campaign.to_store(BASE)] == [
+        ("lost-write after kill", Signature("term-went-back"))
+    ]
 
 
 LOST = {"name": "lost-write"}

@@ -1,10 +1,9 @@
 """A search shrinks, measures and retries its findings, on a system that is only a rule."""
 
-from dataclasses import replace
-
 import pytest
 from msgspec import structs
 from tests.harness.search.made_up import accepting, failure
+from tests.harness.search.simulated import examined
 from tests.harness.trial.shrinking.pretend import (
     LOST,
     RuleRunner,
@@ -12,14 +11,12 @@ from tests.harness.trial.shrinking.pretend import (
 )
 
 from seatrial.checkers.problems import Signature
-from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.search.campaign import Campaign, attempt_of
 from seatrial.harness.search.finding_set import FindingSet
-from seatrial.harness.search.findings import Examination, failure_of
-from seatrial.harness.search.follow_up import FollowUp
+from seatrial.harness.search.follow_up import FollowUp, without_accepted_faults
 from seatrial.harness.search.trials import Space
-from seatrial.harness.trial.runners.benches import Benches
+from seatrial.harness.trial.runners.benches import Benches, Budget
 from seatrial.harness.trial.runners.repeat import Job
 from seatrial.harness.trial.shrinking.reproduction import Reproduction, load_reproductions
 
@@ -32,20 +29,13 @@ def elsewhere(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
 
 
-def examined(trial, run):
-    """Add the failures that a search's worker finds in a run."""
-    plan, events = FaultPlan.from_data(trial.plan), run.examination
-    failures = [failure_of(problem, plan, events) for problem in run.summary.problems]
-    return replace(run, examination=Examination(failures=failures, events=events))
-
-
 class Search:
     """A campaign on the system of a rule, and the work that its failures leave."""
 
     def __init__(self, rule, root, *, stored=(), cpu_s=1.0):
         self.root, self.runner = root, RuleRunner(rule, cpu_s=cpu_s)
         self.campaign = Campaign(kinds=["kill"], findings=FindingSet(stored))
-        benches = Benches(self.runner, root, attempt_of=self._add_attempt)
+        self.benches = benches = Benches(self.runner, root, attempt_of=self._add_attempt)
         self.follow_up = FollowUp(Space.of(SPACE), self.campaign, benches, 0, lambda note: None)
 
     def _add_attempt(self, trial, run):
@@ -57,10 +47,11 @@ class Search:
             trial = structs.replace(planned(kinds), seed=seed, workloads=("kv",))
             ((_, run),) = self.runner.run_all([Job(trial, seed)], self.root)
             run = examined(trial, run)
-            for found in self.campaign.add(trial, run):
-                self.follow_up.add(attempt_of(trial, run), found)
+            failures = self.campaign.add(trial, run)
+            for repeat in without_accepted_faults(attempt_of(trial, run), failures, self.campaign.findings):
+                self.benches.bench(Budget(0)).run([repeat])
         for _ in range(STEPS_MAX):
-            if not self.follow_up.is_due:
+            if not self.follow_up.is_due():
                 return self.campaign.to_data()
             self.follow_up.step()
         raise AssertionError("the work does not end")
@@ -139,3 +130,26 @@ def test_an_entry_without_a_baseline_is_not_called_fixed_until_it_has_recurred(t
     assert "does not record" in retried(old, lost_after(), "old").result().verified[0].doubt
     (completed,) = retried(old, lost_after("kill"), "again").to_store(base)
     assert retried(completed, lost_after(), "new").result().verified[0].answer == "fixed"
+
+
+def test_problems_that_one_script_gives_under_different_seeds_are_accepted_together(tmp_path):
+    def rule(trial, kinds):
+        symptom = Signature(("lost-write", "nonlinearizable", "replica-stuck")[trial.seed % 3])
+        return [symptom] * any(kind in ("cut", "isolate", "partition") for kind in kinds)
+
+    first = Search(rule, tmp_path / "first")
+    (finding,) = first.after(["isolate"], ["cut", "kill"])["findings"]
+    (entry,) = first.campaign.to_store(Space.of(SPACE).base)
+    assert [one.anomaly for one in entry.also] == finding["also"] == ["nonlinearizable", "replica-stuck"]
+
+    def later(name, more):
+        search = Search(
+            lambda *run: rule(*run) + more(*run), tmp_path / name, stored=[structs.replace(entry, accepted="known")]
+        )
+        return [one["title"] for one in search.after(["partition"], ["cut", "kill"], ["isolate", "cut"])["findings"]]
+
+    assert later("same", lost_after()) == []
+    assert later("another effect", lost_after("kill")) == ["lost-write after kill"]
+    assert later("another signature", lambda _, kinds: [Signature("G1a")] * ("partition" in kinds)) == [
+        "G1a after partition"
+    ]

@@ -6,7 +6,7 @@ import pytest
 from tests.harness.search.made_up import failure, finished, searched, summary_of
 
 from seatrial.harness.output.report.html import render_search
-from seatrial.harness.search.summary import format_junit, format_progress, format_summary
+from seatrial.harness.search.summary import format_junit, format_summary
 
 
 @pytest.fixture(autouse=True)
@@ -48,12 +48,6 @@ def test_a_long_message_is_wrapped_but_a_command_stays_on_one_line():
 
 def test_a_fault_that_never_took_effect_is_listed_as_untested():
     assert "faults kill 1 untested pause" in summary_of(searched(finished(), kinds=["kill", "pause"]))
-
-
-def test_the_progress_has_no_negative_time_and_none_without_a_budget():
-    result = searched(finished(situations=["log a"]), finished(failure("kill"), cpu_s=3)).result()
-    assert format_progress(result, None) == "2 trials, 1 finding, last new behavior 3 CPU s ago"
-    assert format_progress(result, -5).startswith("0 s left, 2 trials")
 
 
 def test_only_a_long_script_that_may_be_reducible_comes_with_the_command_that_shrinks_it():

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import math
 from dataclasses import replace
 from pathlib import Path
 from typing import Annotated
 
-from seatrial.harness.trial.settings.table import key_and_value, parse_duration, parse_options
-from seatrial.inputs.click_commands import Json, Option, SystemBinary, UpgradeFrom
+from seatrial.harness.trial.settings.table import BadTrial, key_and_value, parse_duration, parse_options
+from seatrial.inputs.click_commands import Argument, Json, Option, SystemBinary, UpgradeFrom
 
 
 def search(
@@ -29,10 +30,16 @@ def search(
     convergence_timeout: Annotated[str | None, Option(help="The wait for replicas, as in `seatrial run`.")] = None,
     seed: Annotated[int | None, Option(help="The seed of the first trial. Default: a new seed.")] = None,
     budget: Annotated[
-        str | None, Option(help="Start new trials for this much wall time. Default: 10m without --repeat.")
+        str | None,
+        Option(help="Start new trials for this much wall time. Default without --repeat: --time-limit, or 10m."),
+    ] = None,
+    time_limit: Annotated[
+        str | None, Option(help="End the whole command within this time, including its shrinking and its reports.")
     ] = None,
     repeat: Annotated[int | None, Option(help="Run at most this many trials.")] = None,
-    jobs: Annotated[int | None, Option(help="Concurrent trials. Default: one per core with --env exact, or 1.")] = None,
+    jobs: Annotated[
+        int | None, Option("--jobs", "-j", help="Concurrent trials. Default: one per core with --env exact, or 1.")
+    ] = None,
     on: Annotated[str | None, Option(help="Distribute the trials over the workers of this Dask scheduler.")] = None,
     out: Annotated[Path | None, Option(help="The directory for findings. Default: a new one under runs/.")] = None,
     findings: Annotated[
@@ -63,11 +70,45 @@ def search(
     from seatrial.harness.trial.runners.benches import jobs_for
     from seatrial.harness.trial.runners.repeat import Repeats
 
+    time_limit_s = math.inf if time_limit is None else parse_duration(time_limit)
+    if time_limit_s <= 0:
+        raise BadTrial("--time-limit must be greater than 0")
     if budget is None and repeat is None:
-        budget = "10m"
+        budget = time_limit or "10m"
     budget_s = None if budget is None else parse_duration(budget)
     space = replace(Space.of(changes, system_binary, upgrade_from), counts_trials=budget is None)
     repeats = Repeats(runs=repeat, budget_s=budget_s, jobs=jobs_for(space.base, jobs), on=on)
     return search_command(
-        space, repeats, out=out, json=json, findings_file=findings, junit_file=junit, lcov=lcov, resume=resume
+        space,
+        repeats,
+        out=out,
+        json=json,
+        findings_file=findings,
+        junit_file=junit,
+        lcov=lcov,
+        resume=resume,
+        time_limit_s=time_limit_s,
     )
+
+
+def merge(
+    directories: Annotated[list[Path] | None, Argument(help="The directories of searches of one system.")],
+    *,
+    out: Annotated[Path | None, Option(help="The directory for the result. Default: a new one under runs/.")] = None,
+    junit: Annotated[Path | None, Option(help="Also write the findings to this file as JUnit XML.")] = None,
+    json: Json = False,
+) -> int:
+    """Combine several searches into one report.
+
+    It adds up their trials, and keeps the smallest run of each finding. The exit status is that of a search.
+
+    Example:
+
+    \b
+        seatrial merge shard-1 shard-2 --out night
+    """
+    from seatrial.cli.search_command import merge_command
+
+    if not directories:
+        raise BadTrial("give the directory of at least one search")
+    return merge_command(directories, out=out, json=json, junit_file=junit)

@@ -1,46 +1,51 @@
 """Collects the results of a search's trials: its findings, its doubts, its omissions and its coverage.
 
-Invariant: the directory of the smallest run with each signature or doubt is kept, and all others are deleted.
+Invariants:
+1. The result follows from the records that `apply` has seen, so a journal gives the same result again.
+2. The directory of the smallest run with each signature or doubt is kept, and all others are deleted.
 """
 
 from __future__ import annotations
 
 import re
 import shlex
-import shutil
 from collections import Counter
-from collections.abc import Collection, Hashable, Iterator, Sequence
+from collections.abc import Callable, Collection, Hashable, Iterator, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
 
 from msgspec import structs
 
-from seatrial.checkers.counts import Count, added_up
-from seatrial.checkers.problems import Doubt, Omission
+from seatrial.checkers.counts import CountKind
+from seatrial.checkers.problems import Doubt, Omission, OmissionKind
 from seatrial.checkers.stops import StopKind
 from seatrial.env import Rng
-from seatrial.harness.environments.exact.coverage import Coverage
 from seatrial.harness.environments.exact.trial.contrast import Contrast
 from seatrial.harness.faults.generators.chains import STEP_WEIGHTS
 from seatrial.harness.faults.process import Preempt
 from seatrial.harness.output.rundir import RunDirectory
+from seatrial.harness.search.directory import remove_run
+from seatrial.harness.search.effects import like
 from seatrial.harness.search.finding_set import Finding, FindingSet, Tunable, tunables_of
 from seatrial.harness.search.findings import Examination, Failure, doubts_of
+from seatrial.harness.search.journal import Ended, Ran, Record, Retried, Studied
 from seatrial.harness.search.log_lines import template_of
-from seatrial.harness.search.result import SearchResult, ShownFinding, ShownGroup, Situations, Verified
+from seatrial.harness.search.result import SearchResult, ShownFinding, ShownGroup, Verified
 from seatrial.harness.search.stored_findings import Cause, StoredFinding
 from seatrial.harness.search.story import story_of
+from seatrial.harness.search.totals import Totals
 from seatrial.harness.trial.runners.finished import Finished
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.trial.shrinking.attempts import Attempt
 from seatrial.harness.trial.shrinking.reproduction import Reproduction
-from seatrial.harness.trial.shrinking.verification import Verification
+from seatrial.harness.trial.shrinking.verification import Answer, Verification
 from seatrial.text.wording import plural
 
 KNOWN_SHARE_MAX: Final = 0.25  # While a finding has occurred in more of the trials, the next ones avoid its cause.
 AVOIDANCE_MAX: Final = 0.9  # Other bugs may need the same value of a tunable.
-RECENT_SHARE: Final = 0.5  # A search still gains if it reached something new in this last share of its time.
+# One trial's omission is none of the search, if another trial has this count for the same subject.
+MADE_UP_BY: Final = {OmissionKind.OPERATION: CountKind.ACKNOWLEDGED, OmissionKind.RESTART: CountKind.ANSWERS_RECALLED}
 WITHIN_BLOCKS: Final = (
     "races between adjacent instructions, because threads switch only between basic blocks "
     "(a build with -fsanitize=thread or Go's -race shows them)"
@@ -86,19 +91,15 @@ class Campaign:
     kinds: Collection[str]
     required: Collection[str] = ()
     findings: FindingSet = field(default_factory=FindingSet)
-    retried: list[tuple[StoredFinding, Verification]] = field(default_factory=list)  # the entries of earlier searches
+    journal: Callable[[Record], None] = lambda _: None
+    totals: Totals = field(default_factory=Totals)  # The other counts omit the searches that this one continues.
+    retried: list[Retried] = field(default_factory=list)
     trials: int = 0
+    spoiled: list[str] = field(default_factory=list)  # the reasons of the trials that had to run again
+    cut_by_limit: int = 0
     passed: int = 0
     cut_short: int = 0  # the trials that a problem ended before their last check
-    episodes: int = 0
-    operations: int = 0
-    elections: int = 0
-    cpu_s: float = 0.0
-    novel_cpu_s: float = 0.0  # when the last new situation was reached
-    situations: set[str] = field(default_factory=set)
-    coverage: Coverage = field(default_factory=Coverage)
     contrast: Contrast = field(default_factory=Contrast)
-    progress: list[tuple[float, int]] = field(default_factory=list)  # the CPU time and situations after each trial
     routine: set[str] = field(default_factory=set)  # the templates of the log lines of passing episodes
     effective: Counter[str] = field(default_factory=Counter)
     effective_until_end: set[str] = field(default_factory=set)  # the kinds of fault in trials that were not cut short
@@ -106,12 +107,12 @@ class Campaign:
     tunables: Counter[Tunable] = field(default_factory=Counter)  # the number of trials with each value
     large_values_refused: str = ""  # the reason of a trial in which the system refused them before any fault
     documented: Counter[str] = field(default_factory=Counter)
-    established: tuple[Count, ...] = ()
     omissions: dict[Hashable, tuple[Omission, int]] = field(default_factory=dict)  # with its trials, by its identity
     deletions: str | None = None  # what a trial has found out, for the later ones
     edition_warnings: dict[str, str] = field(default_factory=dict)  # the first message of each anomaly
     exceptions: dict[str, Group] = field(default_factory=dict)
     _doubts: dict[tuple[int | None, Hashable], Group] = field(default_factory=dict)  # with any unusual size
+    _established: set[tuple[CountKind, str]] = field(default_factory=set)
     directories: set[Path] = field(default_factory=set)
 
     def add(self, trial: Trial, run: Finished, *, is_usual_size: bool = True) -> list[Failure]:
@@ -119,10 +120,88 @@ class Campaign:
 
         `is_usual_size` is false if the search chose another number of nodes for this trial.
         """
-        summary, examination = run.summary, examination_of(run)
-        example = attempt_of(trial, run)
-        self._count(trial, run)
-        self.contrast.add(example.signatures, examination.coverage)
+        self._record_run(trial, run, is_usual_size=is_usual_size)
+        return examination_of(run).failures
+
+    def add_attempt(self, trial: Trial, run: Finished, *, is_spoiled: bool = False) -> Attempt:
+        """Record a run that only varied a failure, or that is repeated. Its problems count, but not its doubts."""
+        return self._record_run(trial, run, is_attempt=True, is_spoiled=is_spoiled)
+
+    def _record_run(self, trial: Trial, run: Finished, **traits: bool) -> Attempt:
+        attempt, examination = attempt_of(trial, run), examination_of(run)
+        self.record(Ran(trial=trial, summary=run.summary, examination=examination, cpu_s=run.cpu_s, **traits))
+        self.contrast.add(attempt.signatures, examination.coverage)
+        self._prune(attempt.directory)
+        return attempt
+
+    def add_verification(self, entry: StoredFinding, verification: Verification) -> None:
+        """Record the retry of an entry. One of release 0.6.0 or earlier gets its baseline if its script has failed."""
+        failure = None if verification.is_failure_a_variation else verification.failure
+        if failure and not entry.reproduction.has_baseline:
+            entry = structs.replace(entry, reproduction=entry.reproduction.including(failure.summary))
+        verified = Verified(entry.title, verification.answer, verification.describe())
+        obstacle = verification.reason if verification.unchecked and not verification.passes else ""
+        self.record(Retried(entry=entry, verified=verified, obstacle=obstacle))
+
+    def amend(self, finding: Finding, **facts: Any) -> None:
+        """Record what has been learned about a finding's kept run. `facts` are fields of `Studied`."""
+        known = Studied(
+            signature=finding.signature,
+            run_directory=finding.example.summary.run_directory,
+            is_minimal=finding.is_minimal,
+            reproduction=finding.reproduction,
+            companions=finding.companions,
+            story=finding.failure.story,
+        )
+        if (studied := structs.replace(known, **facts)) != known:
+            self.record(studied)
+
+    def record(self, record: Record) -> None:
+        self.journal(record)
+        self.apply(record)
+
+    def apply(self, record: Record) -> None:
+        """Update the state. This touches no file."""
+        match record:
+            case Ran():
+                self._apply_run(record)
+            case Studied():
+                self._apply_study(record)
+            case Retried():
+                self.retried.append(record)
+            case Ended():
+                self.cut_by_limit += record.cut
+
+    def _apply_study(self, study: Studied) -> None:
+        for finding in self.findings:
+            if (finding.signature, finding.example.summary.run_directory) == (study.signature, study.run_directory):
+                finding.is_minimal, finding.reproduction = study.is_minimal, study.reproduction
+                finding.companions = study.companions
+                finding.failure = structs.replace(finding.failure, story=study.story)
+
+    def _apply_run(self, ran: Ran) -> None:
+        run = Finished(ran.summary, ran.cpu_s, ran.examination)
+        example, failures = attempt_of(ran.trial, run), ran.examination.failures
+        self.totals.add(ran)
+        self.routine.update(ran.examination.routine)
+        if ran.is_spoiled:
+            self.spoiled.append(ran.summary.reason)
+        if not ran.is_attempt:
+            self._count(example, ran.examination)
+            self._record_outcome(example, run, failures, is_usual_size=ran.is_usual_size)
+        for failure in failures:
+            finding = self.findings.add(failure, example, self.totals.cpu_s)
+            if not (ran.is_attempt and finding.seeds):
+                finding.seeds.add(example.trial.seed)
+
+    def _count(self, example: Attempt, examination: Examination) -> None:
+        trial, summary = example.trial, example.summary
+        self.trials += 1
+        self.deletions = self.deletions or summary.deletions
+        self._established.update(count.identity for count in summary.established)
+        self.tunables.update(tunables_of(trial))
+        self.checked += Counter({trial.nodes: summary.was_checked})
+        self.effective += Counter(summary.faults.bit)
         for identity, omission in {omission.identity: omission for omission in summary.not_tested}.items():
             first, trials = self.omissions.get(identity, (omission, 0))
             self.omissions[identity] = first, trials + 1
@@ -131,29 +210,6 @@ class Campaign:
         for error in examination.exceptions:
             group = self._group(error.name, f"{error.text} ({error.place})", example)
             _add_to(self.exceptions.setdefault(template_of(error.text), group), group)
-        failures = examination_of(run).failures
-        self._record_outcome(example, run, failures, is_usual_size=is_usual_size)
-        self._add_failures(failures, example)
-        return failures
-
-    def add_attempt(self, trial: Trial, run: Finished) -> Attempt:
-        """Record a run that only varied a failure. Each of its problems counts, but not its doubts."""
-        attempt = attempt_of(trial, run)
-        self.cpu_s += run.cpu_s
-        self.routine.update(examination_of(run).routine)
-        self.contrast.add(attempt.signatures, examination_of(run).coverage)
-        self._add_failures(examination_of(run).failures, attempt, is_attempt=True)
-        return attempt
-
-    def add_verification(self, entry: StoredFinding, verification: Verification) -> None:
-        self.retried.append((entry, verification))
-
-    def _add_failures(self, failures: Sequence[Failure], example: Attempt, *, is_attempt: bool = False) -> None:
-        for failure in failures:
-            finding = self.findings.add(failure, example, self.cpu_s)
-            if not (is_attempt and finding.seeds):
-                finding.seeds.add(example.trial.seed)
-        self._prune(example.directory)
 
     def _record_outcome(
         self, example: Attempt, run: Finished, failures: Sequence[Failure], *, is_usual_size: bool
@@ -202,7 +258,8 @@ class Campaign:
         for finding in self.findings:
             kinds = finding.entry.cause.faults if finding.entry else finding.failure.kinds
             if kinds and len(finding.seeds) > KNOWN_SHARE_MAX * self.trials:
-                avoided.add(min(kinds, key=lambda kind: weights.get(kind, 0)))
+                rarest = min(kinds, key=lambda kind: weights.get(kind, 0))
+                avoided |= {rarest, *like([rarest], self.kinds, finding.example.trial.nodes)}
         return avoided
 
     def avoided_tunables(self, rng: Rng) -> set[Tunable]:
@@ -219,54 +276,44 @@ class Campaign:
                 avoided.add(min(sorted(finding.tunables), key=lambda value: self.tunables[value]))
         return avoided
 
-    def _count(self, trial: Trial, run: Finished) -> None:
-        summary, examination = run.summary, examination_of(run)
-        self.trials += 1
-        self.deletions = self.deletions or summary.deletions
-        self.episodes += examination.episodes
-        self.tunables.update(tunables_of(trial))
-        self.cpu_s += run.cpu_s
-        before = self._reached().total()
-        self.situations.update(examination.situations)
-        self.coverage = self.coverage.merged(examination.coverage)
-        if (reached := self._reached().total()) > before:
-            self.novel_cpu_s = self.cpu_s
-        self.progress.append((round(self.cpu_s, 1), reached))
-        self.routine.update(examination.routine)
-        self.checked += Counter({trial.nodes: summary.was_checked})
-        self.operations += summary.acknowledged
-        self.established = added_up([*self.established, *summary.established])
-        self.elections += summary.reached.elections or 0
-        self.effective += Counter(summary.faults.bit)
-
-    def _reached(self) -> Counter[str]:
-        """Count the situations of each kind."""
-        reached = Counter(situation.partition(" ")[0] for situation in self.situations)
-        reached["code"] = sum(len(program.reached) for program in self.coverage.programs)
-        return reached
-
     def _group(self, name: str, message: str, example: Attempt) -> Group:
-        return Group(name=name, message=message, example=example, first_cpu_s=self.cpu_s, seeds={example.trial.seed})
+        return Group(
+            name=name, message=message, example=example, first_cpu_s=self.totals.cpu_s, seeds={example.trial.seed}
+        )
+
+    @property
+    def examples(self) -> list[Attempt]:
+        return [keeper.example for keeper in (*self.findings, *self._doubts.values(), *self.exceptions.values())]
 
     def _prune(self, newest: Path) -> None:
         """Delete this run directory and the earlier ones, unless they are examples."""
-        keepers = (*self.findings, *self._doubts.values(), *self.exceptions.values())
-        kept = {keeper.example.directory for keeper in keepers}
+        kept = {example.directory for example in self.examples}
         for directory in {*self.directories, newest} - kept:
-            shutil.rmtree(directory, ignore_errors=True)
+            remove_run(directory)
         self.directories = kept
+
+    def _retry_of(self, entry: StoredFinding) -> Retried | None:
+        """Return the most telling retry of an entry. Merged searches have one each."""
+        retries = [one for one in self.retried if one.entry.identity == entry.identity]
+        return min(retries, key=lambda one: (bool(one.obstacle), one.verified.answer is not Answer.FIXED), default=None)
+
+    def _unseen(self) -> list[StoredFinding]:
+        return [entry for entry in self.findings.stored if not self.findings.has_seen(entry)]
 
     def shortcoming(self) -> str:
         """Return why a search without a finding is not VALID, or ""."""
         if self.doubts:
             return f"{sum(len(group.seeds) for group in self.doubts)} of {self.trials} trials had no verdict"
+        if self.cut_by_limit and not self.trials:
+            return "no trial ended in time: use a longer --time-limit"
         if missing := [kind for kind in self.required if not self.effective[kind]]:
             return f"no {' or '.join(missing)} took effect: use a longer --budget"
         if self.findings.reported():
             return ""
-        for entry, verification in self.retried:
-            if verification.unchecked and not (verification.passes or self.findings.has_seen(entry)):
-                return f"the stored finding '{entry.title}' could not be tried: {verification.reason}"
+        for entry in self._unseen():
+            retry = self._retry_of(entry)
+            if obstacle := (retry.obstacle if retry else "the search ended first; use a longer --time-limit"):
+                return f"the stored finding '{entry.title}' could not be tried: {obstacle}"
         unfinished = [kind for kind in self.required if kind not in self.effective_until_end]
         if self.cut_short and (unfinished or not self.passed):
             trials = f"every trial with {' or '.join(unfinished)}" if unfinished else "every trial"
@@ -280,32 +327,33 @@ class Campaign:
     def _omitted(self) -> Iterator[str]:
         """Yield a sentence for each thing that a trial, or the whole search, did not test."""
         for omission, trials in self.omissions.values():
+            if (MADE_UP_BY.get(omission.kind), omission.subject) in self._established:
+                continue
             yield omission.text if trials == self.trials else f"in {trials} of {self.trials} trials, {omission.text}"
         if self.cut_short and not self.findings.reported():
             yield f"the rest of {plural(self.cut_short, 'trial')} that an accepted problem ended early"
             if only_there := [kind for kind in self.kinds if kind in self.effective.keys() - self.effective_until_end]:
                 yield f"{', '.join(only_there)} took effect only in such trials"
-        if self.effective[Preempt.name] and self.coverage.programs:
+        if self.cut_by_limit:
+            yield f"{plural(self.cut_by_limit, 'run')} that --time-limit ended"
+        if self.spoiled:
+            yield f"the first run of {plural(len(self.spoiled), 'trial')} that had to run again: {self.spoiled[0]:.200}"
+        if self.effective[Preempt.name] and self.totals.coverage.programs:
             yield WITHIN_BLOCKS
 
     def to_store(self, base: Trial) -> list[StoredFinding]:
         """Return the entries of earlier searches, and one for each new finding."""
         entries = [self._with_baseline(entry) for entry in self.findings.stored]
-        for finding in self.findings.reported():
-            if self.findings.entry_of(finding) is None:
-                cause = Cause.of(finding.failure, self.routine, is_minimal=finding.is_minimal)
-                reproduction = (finding.reproduction or Reproduction()).including(finding.example.summary)
-                entries.append(StoredFinding.of(finding.title, cause, finding.example.trial, base, reproduction))
+        for finding, others in self.findings.new_entries():
+            cause = Cause.of(finding.failure, self.routine, is_minimal=finding.is_minimal)
+            reproduction = (finding.reproduction or Reproduction()).including(finding.example.summary)
+            entry = StoredFinding.of(finding.title, cause, finding.example.trial, base, reproduction)
+            entries.append(structs.replace(entry, also=tuple(other.signature for other in others)))
         return entries
 
     def _with_baseline(self, entry: StoredFinding) -> StoredFinding:
-        """Complete an entry of release 0.6.0 or earlier, if its script has failed again."""
-        verification = next((one for retried, one in self.retried if retried is entry), None)
-        if entry.reproduction.has_baseline or verification is None:
-            return entry
-        if verification.failure is None or verification.is_failure_a_variation:
-            return entry
-        return structs.replace(entry, reproduction=entry.reproduction.including(verification.failure.summary))
+        retry = self._retry_of(entry)
+        return structs.replace(entry, reproduction=retry.entry.reproduction) if retry else entry
 
     def _described(self, finding: Finding, related: Sequence[Finding] = (), accepted: str = "") -> ShownFinding:
         """Return a finding as search.json lists it, with the findings that the page shows under it."""
@@ -343,35 +391,34 @@ class Campaign:
         without_finding = "UNKNOWN" if reason else "VALID"
         findings = [self._described(first, related) for first, *related in self.findings.grouped()]
         accepted = [self._described(one, accepted=one.entry.accepted) for one in self.findings.accepted() if one.entry]
-        unseen = [(entry, one) for entry, one in self.retried if not self.findings.has_seen(entry)]
+        verified = [retry.verified for retry in map(self._retry_of, self._unseen()) if retry]
         return SearchResult(
             validity="INVALID" if findings else without_finding,
             reason=reason,
             findings=findings,
             accepted=accepted,
-            no_longer_seen=[entry.title for entry, _ in unseen],
-            verified=[
-                Verified(entry.title, verification.answer, verification.describe()) for entry, verification in unseen
-            ],
+            no_longer_seen=[one.title for one in verified],
+            verified=verified,
             unknown=[group.shown() for group in self.doubts],
             exceptions=[group.shown() for group in self.exceptions.values()],
             edition_warnings=list(self.edition_warnings.values()),
             documented=dict(self.documented),
             not_tested=list(self._omitted()),
-            established=list(self.established),
-            trials=self.trials,
-            rounds=self.episodes,
-            operations=self.operations,
-            elections=self.elections,
-            cpu_s=round(self.cpu_s, 1),
-            cpu_s_since_new_situation=round(self.cpu_s - self.novel_cpu_s, 1),
-            is_still_gaining=self.novel_cpu_s >= (1 - RECENT_SHARE) * self.cpu_s,
-            situations=Situations(**self._reached()),
-            progress=self.progress,
+            established=list(self.totals.established),
+            trials=self.totals.trials,
+            earlier_trials=self.totals.trials - self.trials,
+            rounds=self.totals.episodes,
+            operations=self.totals.operations,
+            elections=self.totals.elections,
+            cpu_s=round(self.totals.cpu_s, 1),
+            cpu_s_since_new_situation=round(self.totals.cpu_s - self.totals.novel_cpu_s, 1),
+            is_still_gaining=self.totals.is_still_gaining,
+            situations=self.totals.situations,
+            progress=self.totals.progress,
             nodes=sorted(self.checked),
             large_values_refused=self.large_values_refused,
             unusable_nodes={str(nodes): why for nodes, why in self.unusable.items()},
-            faults={kind: self.effective[kind] for kind in self.kinds},
+            faults={kind: self.totals.effective[kind] for kind in self.kinds},
         )
 
 

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import shlex
+import shutil
 from collections.abc import Collection
+from contextlib import suppress
 from pathlib import Path, PurePath
 from typing import Final
 
@@ -15,6 +17,8 @@ from seatrial.harness.trial.settings.model import BadTrial
 from seatrial.inputs.structs import parse_struct_json
 
 RESULT: Final = "search.json"
+OVERVIEW: Final = "report.html"
+FINDINGS: Final = "findings.toml"
 DEPTH_MAX: Final = 2  # A run is `seed-N` or `retry-N/seed-N`.
 
 
@@ -34,9 +38,22 @@ class ListedFinding(msgspec.Struct, frozen=True):
 
     def run_in(self, root: Path) -> RunDirectory:
         """Return its run in the search's directory."""
-        *_, parent, name = ("", *PurePath(self.run_directory).parts)
-        nested = root / parent / name
-        return RunDirectory(nested if parent.startswith("retry-") and nested.is_dir() else root / name)
+        return run_in(root, self.run_directory)
+
+
+def run_in(root: Path, recorded: str) -> RunDirectory:
+    """Return the run in a search's directory that had the path `recorded` when the search ran."""
+    *_, parent, name = ("", "", *PurePath(recorded).parts)
+    nested = root / parent / name
+    return RunDirectory(nested if parent.startswith("retry-") and nested.is_dir() else root / name)
+
+
+def remove_run(directory: Path) -> None:
+    """Delete a run, and its `retry-N` if it has one."""
+    shutil.rmtree(directory, ignore_errors=True)
+    if directory.parent.name.startswith("retry-"):
+        with suppress(OSError):  # The user has given that name to the search's own directory.
+            directory.parent.rmdir()
 
 
 class Listing(msgspec.Struct, frozen=True):
@@ -45,6 +62,7 @@ class Listing(msgspec.Struct, frozen=True):
     findings: tuple[ListedFinding, ...] = ()
     accepted: tuple[ListedFinding, ...] = ()
     requested_faults: tuple[str, ...] = ()
+    seed: int | None = None
 
     @classmethod
     def of(cls, root: Path) -> Listing | None:

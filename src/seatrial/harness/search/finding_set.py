@@ -6,11 +6,12 @@ Invariant: every signature that is added is either reported or accepted by name,
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
 from seatrial.checkers.problems import OF_STATUSES, Harm, Signature
+from seatrial.harness.search.effects import effects_of, like
 from seatrial.harness.search.findings import Failure
 from seatrial.harness.search.stored_findings import Cover, StoredFinding
 from seatrial.harness.trial.settings.model import Trial
@@ -32,6 +33,7 @@ class Finding:
         first_cpu_s: The CPU time of the search until the end of the first.
         seeds: Those of the trials. The runs that only varied a failure do not count.
         reproduction: How often the example's script fails, once it has been shrunk and measured.
+        companions: The signatures that the script gave while it was measured.
         tunables: The values that all of them had.
     """
 
@@ -43,10 +45,25 @@ class Finding:
     tunables: set[Tunable] = field(default_factory=set)
     reproduction: Reproduction | None = None
     is_minimal: bool = False
+    companions: frozenset[Signature] = frozenset()
 
     @property
     def signature(self) -> Signature:
         return self.failure.problem.signature
+
+    @property
+    def effects(self) -> frozenset[str]:
+        return effects_of(self.failure.kinds, self.example.trial.nodes)
+
+    def produces(self, other: Finding) -> bool:
+        """Return whether its script has shown another finding's problem."""
+        return other.signature in self.example.signatures | self.companions
+
+    def stands_for(self, other: Finding) -> bool:
+        """Return whether one entry can describe both: a short script has shown both, and they need the same effects."""
+        if not self.is_short or not (self.produces(other) or other.produces(self)):
+            return False
+        return self.effects == other.effects or (self.produces(other) and self.effects < other.effects)
 
     @property
     def is_short(self) -> bool:
@@ -70,7 +87,7 @@ class Finding:
         self.tunables &= tunables_of(example.trial)
         if example.size < self.example.size:
             self.failure, self.example = failure, example
-            self.reproduction, self.is_minimal = None, False
+            self.reproduction, self.is_minimal, self.companions = None, False, frozenset()
 
 
 def tunables_of(trial: Trial) -> set[Tunable]:
@@ -97,7 +114,7 @@ class FindingSet:
 
     def add(self, failure: Failure, example: Attempt, cpu_s: float) -> Finding:
         """Add one problem of a run, and return the finding to which it belongs."""
-        key = self._key_of(failure)
+        key = self._key_of(failure, example.trial.nodes)
         entry = None if key.entry_index is None else self.stored[key.entry_index]
         tunables = tunables_of(example.trial)
         first = Finding(failure=failure, example=example, entry=entry, first_cpu_s=cpu_s, tunables=tunables)
@@ -105,22 +122,24 @@ class FindingSet:
         finding.add(failure, example)
         return finding
 
-    def _key_of(self, failure: Failure) -> _Key:
+    def _key_of(self, failure: Failure, nodes: int) -> _Key:
         signature = failure.problem.signature
-        covers = [entry.cover(entry.signature_for(failure.problem), failure.kinds) for entry in self.stored]
+        covers = [_cover_of(entry, failure, nodes) for entry in self.stored]
         for cover in (Cover.CERTAIN, Cover.POSSIBLE):
             if cover in covers:
                 return _Key(signature, cover, covers.index(cover))
         return _Key(signature, Cover.NONE)
 
-    def possible_cover_of(self, failure: Failure) -> StoredFinding | None:
-        """Return the entry that accepts a failure's weak signature, if the failure also had other faults."""
-        key = self._key_of(failure)
-        return self._findings[key].entry if key.cover is Cover.POSSIBLE else None
+    def accepted_faults_of(self, failure: Failure, among: Collection[str], nodes: int) -> frozenset[str]:
+        """Return the faults under which a failure's weak signature is accepted, if the failure had others too."""
+        if self._key_of(failure, nodes).cover is not Cover.POSSIBLE:
+            return frozenset()
+        entries = [entry for entry in self.stored if _cover_of(entry, failure, nodes) is Cover.POSSIBLE]
+        return frozenset().union(*(like(entry.cause.faults, among, entry.fewest_nodes(nodes)) for entry in entries))
 
     def _is_accepted(self, key: _Key) -> bool:
         """A run that also had other faults counts as the accepted bug only if that bug is seen to still exist."""
-        return key.cover is not Cover.NONE and key._replace(cover=Cover.CERTAIN) in self._findings
+        return key.entry_index in {other.entry_index for other in self._findings if other.cover is Cover.CERTAIN}
 
     def accepted(self) -> list[Finding]:
         return _worst_first([finding for key, finding in self._findings.items() if key.cover is Cover.CERTAIN])
@@ -145,6 +164,15 @@ class FindingSet:
                 group.append(finding)
         return [sorted(group, key=lambda finding: finding.obscurity) for group in groups]
 
+    def new_entries(self) -> Iterator[tuple[Finding, list[Finding]]]:
+        """Yield each finding that needs an entry, with the others that this entry also names."""
+        for group in self.grouped():
+            new = [finding for finding in group if self.entry_of(finding) is None]
+            while new:
+                first, *others = new
+                yield first, [other for other in others if first.stands_for(other)]
+                new = [other for other in others if not first.stands_for(other)]
+
     def entry_of(self, finding: Finding) -> StoredFinding | None:
         """Return the entry of an earlier search that describes a reported finding, if there is one."""
         unaccepted = (entry for entry in self.stored if not entry.accepted)
@@ -152,8 +180,12 @@ class FindingSet:
 
     def has_seen(self, entry: StoredFinding) -> bool:
         if entry.accepted:
-            return any(finding.entry is entry for finding in self.accepted())
+            return Cover.CERTAIN in (_cover_of(entry, one.failure, one.example.trial.nodes) for one in self.accepted())
         return any(entry.describes(finding.failure.problem) for finding in self)
+
+
+def _cover_of(entry: StoredFinding, failure: Failure, nodes: int) -> Cover:
+    return entry.cover(entry.signature_for(failure.problem), failure.kinds, nodes)
 
 
 def _worst_first(findings: list[Finding]) -> list[Finding]:
@@ -167,8 +199,10 @@ def _worst_first(findings: list[Finding]) -> list[Finding]:
 
 
 def _occur_together(first: Finding, second: Finding) -> bool:
-    """Return whether two findings do the same harm, and the smallest run of one also shows the other."""
+    """Return whether one script shows both findings. Unless that script is short, they must do the same harm."""
+    if first.stands_for(second) or second.stands_for(first):
+        return True
     harm = first.signature.harm
     if harm is not second.signature.harm or harm is Harm.CRASH:
         return False
-    return first.signature in second.example.signatures or second.signature in first.example.signatures
+    return first.produces(second) or second.produces(first)

@@ -13,7 +13,7 @@ from msgspec import structs
 from seatrial.checkers.problems import Problem, Signature
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.search.campaign import Campaign
-from seatrial.harness.search.finding_set import Finding
+from seatrial.harness.search.finding_set import Finding, FindingSet
 from seatrial.harness.search.findings import Failure
 from seatrial.harness.search.stored_findings import StoredFinding
 from seatrial.harness.search.trials import Space, similar_trials
@@ -62,18 +62,11 @@ class FollowUp:
         self._benches = benches
         self._budget_s = budget_s
         self._note = note
-        self._unclear: list[tuple[Attempt, Failure]] = []
         self._attempts: dict[bytes, Attempt] = {}  # by their encoded trials
         self._shrunk: set[Signature] = set()
 
-    def add(self, attempt: Attempt, failure: Failure) -> None:
-        """Take note of a failure in a drawn trial."""
-        if self._findings.possible_cover_of(failure):
-            self._unclear.append((attempt, failure))
-
-    @property
     def is_due(self) -> bool:
-        return bool(self._unclear) or self._unshrunk() is not None
+        return self._unshrunk() is not None
 
     def _unshrunk(self) -> Finding | None:
         """Return the next finding to shrink. Those that lead their groups come first."""
@@ -84,20 +77,17 @@ class FollowUp:
         return [first for first, *_ in self._findings.grouped()]
 
     def step(self) -> None:
-        """Find out whether one failure is an accepted one, or else shrink the worst finding."""
-        if self._unclear:
-            self._try_without_accepted_faults(*self._unclear.pop())
-        elif finding := self._unshrunk():
+        """Shrink and measure the worst finding."""
+        if finding := self._unshrunk():
             share = self._share_of(finding)
             if not share:
-                finding.reproduction = Reproduction()
+                self._campaign.amend(finding, reproduction=Reproduction())
             elif self._shrink(finding, share):
                 self._measure(finding, _budget(share, MEASURING_S, MEASURED_RUNS_MIN))
-        if not self.is_due:
+        if not self.is_due():
             self._attempts.clear()
-        self._benches.remove_empty_directories()
 
-    def retry(self, entry: StoredFinding) -> None:
+    def retry(self, entry: StoredFinding, has_time: Callable[[], bool] = lambda: True) -> None:
         """Run the script of an earlier search's finding until it recurs, or is shown to be fixed."""
         self._note(f"trying the stored finding: {entry.title}")
         trial = entry.trial_for(self._space.base)
@@ -107,29 +97,18 @@ class FollowUp:
         verification = verify(
             trial,
             entry.reproduction,
-            self._benches.bench(budget),
+            self._benches.bench(budget, has_time),
             counts=lambda problem: entry.describes(problem) or is_alike(problem),
             draw=draw,
         )
         if entry.reproduction.failed and not entry.reproduction.has_baseline:
             verification.obstacle = NO_BASELINE
         self._campaign.add_verification(entry, verification)
-        self._benches.remove_empty_directories()
 
     def _is_alike(self, signature: Signature, other: Problem) -> bool:
         """Return whether a problem counts as a recurrence. An accepted one does not."""
         is_accepted = any(entry.accepted and entry.describes(other) for entry in self._findings.stored)
         return other.signature == signature or (other.signature.resembles(signature) and not is_accepted)
-
-    def _try_without_accepted_faults(self, attempt: Attempt, failure: Failure) -> None:
-        """Repeat a failure without the faults under which its signature was accepted. If it recurs, it is new."""
-        entry = self._findings.possible_cover_of(failure)
-        if entry is None or not entry.cause.faults:
-            return
-        trial = without_kinds(Script.of(attempt.trial, attempt.events), entry.cause.faults)
-        if trial is not None:
-            seeds = range(trial.seed, trial.seed + RUNS_WITHOUT_ACCEPTED_FAULTS)
-            self._benches.bench(Budget(0)).run([structs.replace(trial, seed=seed) for seed in seeds])
 
     def _bench(self, budget: Budget, is_wanted: Callable[[], bool]) -> Bench:
         """Return a bench that runs no trial twice. The signatures of one run get many of the same trials."""
@@ -181,7 +160,7 @@ class FollowUp:
         if gives_way(leader()):
             return False
         self._shrunk.add(finding.signature)
-        finding.is_minimal = shrunk.is_minimal and finding.example.size <= shrunk.attempt.size
+        self._campaign.amend(finding, is_minimal=shrunk.is_minimal and finding.example.size <= shrunk.attempt.size)
         return True
 
     def _announce(self, signature: Signature, attempt: Attempt) -> None:
@@ -194,10 +173,31 @@ class FollowUp:
         # A long script is costly, and `verify` can measure it when it has to.
         is_wanted = finding in (self._findings.reported() if finding.is_short else self._leading())
         counts = partial(self._is_alike, finding.signature)
-        reproduction = measure(example.trial, counts, bench) if is_wanted else Reproduction()
+        companions: set[Signature] = set()
+
+        def run(trials: Sequence[Trial]) -> Sequence[Attempt]:
+            attempts = bench.run(trials)
+            companions.update(*(attempt.signatures for attempt in attempts))
+            return attempts
+
+        reproduction = measure(example.trial, counts, replace(bench, run=run)) if is_wanted else Reproduction()
         if finding.example is example:
-            finding.reproduction = reproduction
+            self._campaign.amend(finding, reproduction=reproduction, companions=frozenset(companions))
             store_reproductions(RunDirectory(example.directory), {finding.signature: reproduction})
+
+
+def without_accepted_faults(attempt: Attempt, failures: Sequence[Failure], findings: FindingSet) -> list[Trial]:
+    """Return trials that repeat a run without the faults under which its problems were accepted.
+
+    A problem that recurs in them is a new one.
+    """
+    injected, nodes = attempt.summary.faults.injected, attempt.trial.nodes
+    accepted = dict.fromkeys(findings.accepted_faults_of(failure, injected, nodes) for failure in failures)
+    repeats = []
+    for kinds in filter(None, accepted):
+        if trial := without_kinds(Script.of(attempt.trial, attempt.events), kinds):
+            repeats += [structs.replace(trial, seed=trial.seed + step) for step in range(RUNS_WITHOUT_ACCEPTED_FAULTS)]
+    return repeats
 
 
 def _budget(share: float, seconds: float, runs_min: int) -> Budget:

@@ -83,6 +83,7 @@ class SearchResult(msgspec.Struct, frozen=True, kw_only=True):
     not_tested: list[str]
     established: list[Count]
     trials: int
+    earlier_trials: int  # those of the searches that this one continues. The verdict does not rest on them.
     rounds: int  # episodes
     operations: int
     elections: int

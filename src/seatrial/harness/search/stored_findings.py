@@ -6,7 +6,7 @@ Invariant: a search writes every entry that it has read, so its file can replace
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Hashable, Sequence
 from enum import Enum, auto
 from pathlib import Path
 from typing import Any, Final
@@ -25,6 +25,7 @@ from seatrial.checkers.problems import (
     Signature,
 )
 from seatrial.harness.cluster.logs import COMPLAINT, pattern_of
+from seatrial.harness.search.effects import effects_of
 from seatrial.harness.search.findings import Failure
 from seatrial.harness.search.log_lines import template_of
 from seatrial.harness.trial.settings.model import BadTrial, Trial
@@ -104,10 +105,16 @@ class Cause(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
 
 
 class StoredFinding(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """One entry. `trial` holds the settings of its smallest trial that the options of a search do not give."""
+    """One entry.
+
+    Attributes:
+        also: The other problems that its script produces. Accepting the entry accepts each of them.
+        trial: The settings of its smallest trial that the options of a search do not give.
+    """
 
     title: str
     accepted: str = ""
+    also: tuple[Signature, ...] = ()
     reproduction: Reproduction = Reproduction()
     cause: Cause
     trial: dict[str, Any]
@@ -126,6 +133,11 @@ class StoredFinding(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fi
     def signature(self) -> Signature:
         """The stored signature. If the anomaly is unknown, the usual one of its harm stands in for it."""
         return Signature(self._anomaly or _USUAL_ANOMALY[self.cause.harm], self.cause.error, self.cause.place)
+
+    @property
+    def identity(self) -> Hashable:
+        """What two files' entries for one finding share, however their users have edited them."""
+        return self.signature, self.also, self.cause.faults
 
     @property
     def _anomaly(self) -> str:
@@ -148,6 +160,8 @@ class StoredFinding(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fi
 
     def has_signature(self, signature: Signature) -> bool:
         """Return whether this entry describes a problem with the signature, as far as its release stored that."""
+        if signature in self.also:
+            return True
         stored = self.signature
         if self.cause.anomaly:
             return stored == signature
@@ -158,18 +172,24 @@ class StoredFinding(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fi
         # An entry without an error is not about a crash that logs one.
         return signature.harm is not Harm.CRASH or not COMPLAINT.search(signature.error)
 
-    def cover(self, signature: Signature, kinds: Collection[str]) -> Cover:
+    def cover(self, signature: Signature, kinds: Collection[str], nodes: int = 3) -> Cover:
         """Return whether the user has accepted, by this entry, a problem that followed these kinds of fault."""
         if not (self.accepted and self.has_signature(signature)):
             return Cover.NONE
-        seen, accepted = set(kinds), set(self.cause.faults)
-        if not self.signature.is_weak or seen == accepted:
+        nodes = self.fewest_nodes(nodes)
+        seen, accepted = effects_of(kinds, nodes), effects_of(self.cause.faults, nodes)
+        named = signature if signature in self.also else self.signature
+        if not named.is_weak or seen == accepted:
             return Cover.CERTAIN
         if self.cause.is_minimal:  # The accepted bug needs each of its faults.
             return Cover.POSSIBLE if seen > accepted else Cover.NONE
         if accepted and seen.isdisjoint(accepted):
             return Cover.NONE
         return Cover.CERTAIN if seen < accepted else Cover.POSSIBLE
+
+    def fewest_nodes(self, nodes: int) -> int:
+        """Return the size at which the effects of its faults are compared with those in a run with so many nodes."""
+        return 1 if self.trial.get("nodes") == 1 else nodes
 
     def trial_for(self, base: Trial) -> Trial:
         """Return the finding's trial for a search with these settings. Raises ValueError."""
@@ -203,6 +223,15 @@ def load_findings(path: Path, base: Trial) -> list[StoredFinding]:
         except ValueError as error:
             raise BadTrial(f"{path}: the finding '{finding.title}' cannot be tried: {error}") from error
     return file.finding
+
+
+def joined(*files: Sequence[StoredFinding]) -> list[StoredFinding]:
+    """Return the entries of the first file, and those of each later one that the files before it lack."""
+    entries: list[StoredFinding] = []
+    for file in files:
+        known = {entry.identity for entry in entries}
+        entries += [entry for entry in file if entry.identity not in known]
+    return entries
 
 
 def encode_findings(findings: Sequence[StoredFinding]) -> str:

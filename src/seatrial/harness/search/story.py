@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import textwrap
 from collections.abc import Collection, Sequence
 from typing import Final
@@ -59,13 +60,18 @@ def _shortened(text: str) -> str:
     return text if len(text) <= STORY_WIDTH else f"{text[: STORY_WIDTH - 1]}…"
 
 
-def story_lines(story: Sequence[str]) -> list[str]:
+def story_lines(story: Sequence[str], width: int = STORY_WIDTH) -> list[str]:
     """Return a story as the console shows it."""
-    return [line for step in story for line in _wrapped(step)]
+    return [line for step in story for line in _wrapped(step, width)]
 
 
-def _wrapped(text: str) -> list[str]:
+def _wrapped(text: str, width: int) -> list[str]:
     words = " ".join(text.split())
     return textwrap.wrap(
-        words, STORY_WIDTH, max_lines=3, placeholder=" …", subsequent_indent="  ", break_on_hyphens=False
+        words,
+        width,
+        max_lines=math.ceil(3 * STORY_WIDTH / width),
+        placeholder=" …",
+        subsequent_indent="  ",
+        break_on_hyphens=False,
     )

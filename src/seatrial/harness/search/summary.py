@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import shutil
+import sys
 import textwrap
 from collections.abc import Iterator
 from typing import Any, Final
@@ -13,21 +15,13 @@ from seatrial.text.terminal import printable
 from seatrial.text.wording import plural
 
 WIDTH: Final = 100
+WIDTH_MIN: Final = 40
 LABEL_WIDTH: Final = 9
 MESSAGE_CHARACTERS: Final = 360
 
 
-def format_progress(result: SearchResult, left_s: float | None) -> str:
-    """Return one line on a search in progress. `left_s` is the rest of its budget, if it has one."""
-    parts = [] if left_s is None else [f"{max(0, left_s):.0f} s left"]
-    parts += [plural(result.trials, "trial")]
-    parts += [plural(result.elections, "election")] if result.elections else []
-    parts += [plural(len(result.findings), "finding")]
-    return ", ".join([*parts, f"last {_novelty(result)} {result.cpu_s_since_new_situation:.0f} CPU s ago"])
-
-
 def _novelty(result: SearchResult) -> str:
-    """Name what a search can see to be new. Without coverage, that is a log message or a combination of faults."""
+    """Name what a search can see to be new. Without coverage, that is only a log message."""
     return "new code or behavior" if result.situations.code else "new behavior"
 
 
@@ -78,7 +72,7 @@ def _finding(finding: ShownFinding) -> Iterator[str]:
     yield ""
     known = "" if finding.is_new else ", as in an earlier search"
     yield format_row("finding", finding.title + known)
-    yield from (" " * LABEL_WIDTH + printable(line) for line in story_lines(finding.story))
+    yield from (" " * LABEL_WIDTH + printable(line) for line in story_lines(finding.story, _width() - LABEL_WIDTH))
     yield from _example(finding)
     yield from unwrapped_rows(shrink=finding.shrink, debug=finding.debug, verify=finding.verify)
     for other in finding.related:
@@ -130,6 +124,9 @@ def _effort(result: SearchResult) -> Iterator[str]:
     tried += [plural(result.operations, "acknowledged operation")]
     sizes = ", ".join(map(str, result.nodes))
     yield format_row("tried", f"{', '.join(tried)}; nodes: {sizes}")
+    if result.earlier_trials:
+        earlier, own = plural(result.earlier_trials, "earlier trial"), result.trials - result.earlier_trials
+        yield format_row("resumed", f"the totals include {earlier}; the verdict rests on the other {own:,}")
     if result.findings:
         return
     if result.is_still_gaining:
@@ -146,8 +143,12 @@ def unwrapped_rows(**by_label: str) -> list[str]:
 def format_row(label: str, text: str) -> str:
     return textwrap.fill(
         printable(" ".join(text.split())),
-        WIDTH,
+        _width(),
         initial_indent=label.ljust(LABEL_WIDTH),
         subsequent_indent=" " * LABEL_WIDTH,
         break_on_hyphens=False,
     )
+
+
+def _width() -> int:
+    return max(WIDTH_MIN, min(WIDTH, shutil.get_terminal_size().columns)) if sys.stdout.isatty() else WIDTH

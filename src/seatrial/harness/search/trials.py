@@ -16,10 +16,7 @@ from msgspec.structs import replace
 
 from seatrial.env import Rng
 from seatrial.harness.cluster.driver import TOTAL_CRASHES, Driver
-from seatrial.harness.cluster.errors import CannotRunHere
 from seatrial.harness.drivers import registry as systems
-from seatrial.harness.environments.exact.execution import Settings as EngineSettings
-from seatrial.harness.environments.exact.execution import execute
 from seatrial.harness.environments.registry import EXACT, SIMULATED
 from seatrial.harness.faults.base import log_uniform
 from seatrial.harness.faults.episodes import FAILOVERS, QUICK_FAILOVER_US, Scope, episodes_of, plan_of
@@ -343,7 +340,4 @@ def exact_obstacle(trial: Trial, driver: Driver, *, has_named_faults: bool) -> s
     for choice in parse_kinds(",".join(trial.faults)) if has_named_faults else ():
         if reason := EXACT.lacks(driver, by_name(choice.kind).needs):
             return f"{choice.kind}: {reason}"
-    try:  # Running a trivial program shows whether the engine works on this host.
-        return execute(["/bin/true"], EngineSettings(seed=0)).failure or ""
-    except CannotRunHere as error:
-        return str(error)
+    return EXACT.unavailable() or ""

@@ -47,13 +47,10 @@ def test_the_order_in_which_runs_end_changes_neither_the_attempts_nor_the_first_
     assert benches.failures == {LOST: attempts[1]}
 
 
-def test_only_its_own_directories_are_removed_and_a_kept_run_only_on_request(tmp_path):
+def test_only_its_own_directories_are_removed(tmp_path):
     (tmp_path / "seed-1").mkdir()
     benches = Benches(RuleRunner(passing), tmp_path)
-    deleted, kept = benches.bench(Budget(99)).attempts(trials(2))
-    deleted.directory.rmdir()
-    benches.remove_empty_directories()
-    assert set(tmp_path.iterdir()) == {tmp_path / "seed-1", kept.directory.parent}
+    assert all(one.directory.exists() for one in benches.bench(Budget(99)).attempts(trials(2)))
     benches.remove_runs()
     assert set(tmp_path.iterdir()) == {tmp_path / "seed-1"}
 

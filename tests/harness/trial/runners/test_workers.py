@@ -11,7 +11,9 @@ def test_a_lost_call_is_reported_with_only_its_own_output():
     calls = [Call(key=None, function=function, timeout_s=60, may_change_process=False) for function in functions]
     workers = Workers()
     try:
-        _, (_, result) = workers.results(calls, at_once=1)
+        for call in calls:
+            workers.start(call)
+            _, result = workers.wait()
     finally:
         workers.close()
     assert isinstance(result, Lost) and result.reason.endswith(": the second call")

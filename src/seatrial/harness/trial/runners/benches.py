@@ -6,19 +6,18 @@ import dataclasses
 import math
 import os
 import shutil
-from collections.abc import Callable, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from itertools import count
 from pathlib import Path
-from typing import Final
+from typing import Final, Protocol
 
 from seatrial.checkers.problems import Signature
 from seatrial.env import RealClock
 from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.runners.finished import Finished
-from seatrial.harness.trial.runners.repeat import Job, Runner
+from seatrial.harness.trial.runners.repeat import Job
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.trial.shrinking.attempts import Attempt, Bench
 from seatrial.history import FaultEvent
@@ -63,12 +62,21 @@ def _plain_attempt(trial: Trial, finished: Finished) -> Attempt:
     return Attempt(trial, finished.summary, finished.examination or ())
 
 
+class BatchRunner(Protocol):
+    """A `Runner`, or the share of a search's workers that follows up its failures."""
+
+    @property
+    def width(self) -> int: ...
+
+    def run_all(self, jobs: Iterable[Job], root: Path) -> Iterable[tuple[Job, Finished]]: ...
+
+
 class Benches:
     """Makes benches whose runs are `retry-N` in `root`. `attempt_of` sees each run, in the order of the trials."""
 
     def __init__(
         self,
-        runner: Runner,
+        runner: BatchRunner,
         root: Path,
         job_of: Callable[[Trial], Job] = _plain_job,
         attempt_of: Callable[[Trial, Finished], Attempt] = _plain_attempt,
@@ -92,8 +100,12 @@ class Benches:
             has_time=lambda: budget.allows(self._runs - runs, self.spent_s - spent_s) and is_wanted(),
         )
 
+    def job_of(self, trial: Trial) -> Job:
+        """Return a job with a directory of its own."""
+        return dataclasses.replace(self._job_of(trial), place=f"retry-{next(self._numbers)}")
+
     def _run(self, trials: Sequence[Trial]) -> list[Attempt]:
-        jobs = [dataclasses.replace(self._job_of(trial), place=f"retry-{next(self._numbers)}") for trial in trials]
+        jobs = [self.job_of(trial) for trial in trials]
         began_us = self._clock.now_us()
         by_place = {job.place: finished for job, finished in self._runner.run_all(jobs, self._root)}
         cpu_s = sum(finished.cpu_s for finished in by_place.values())
@@ -106,11 +118,6 @@ class Benches:
         for attempt in attempts:
             self.failures = dict.fromkeys(attempt.signatures, attempt) | self.failures
         return attempts
-
-    def remove_empty_directories(self) -> None:
-        for directory in self._root.glob("retry-*"):
-            with suppress(OSError):  # It holds a run that is kept.
-                directory.rmdir()
 
     def remove_runs(self) -> None:
         for directory in self._root.glob("retry-*"):

@@ -14,6 +14,7 @@ import queue
 import time
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import CancelledError
+from contextlib import closing, contextmanager
 from importlib import import_module
 from importlib.util import find_spec
 from itertools import islice
@@ -40,36 +41,79 @@ def on_workers(
     At most `ahead` items per worker thread are submitted at a time, so workers that join later also get work. Raises
     NoWorkers.
     """
-    try:
-        dask: Any = import_module("distributed")
-    except ImportError as error:
-        raise NoWorkers(f"--on requires Dask: pip install distributed ({error})") from error
-    try:
-        dask.comm.resolve_address(scheduler)
-    except (ValueError, OSError) as error:
-        raise NoWorkers(f"--on {scheduler}: {error}; write for example tcp://scheduler:8786") from error
-    waiting, ours = iter(items), sources()
-    running: dict[Any, Item] = {}
-    ended: queue.SimpleQueue[Any] = queue.SimpleQueue()
-    try:
-        with dask.Client(scheduler, timeout=CONNECT_S) as client:
+    waiting = iter(items)
+    with closing(DaskWorkers(scheduler)) as workers:
+        while True:
+            for item in islice(waiting, max(0, ahead * workers.threads - workers.running)):
+                workers.start(item, function, item)
+            if not workers.running:
+                return
+            if ended := workers.wait(COUNT_EVERY_S):
+                yield ended
+
+
+class DaskWorkers:
+    """A connection to a scheduler, and the calls that are in progress there. Every method raises NoWorkers."""
+
+    def __init__(self, scheduler: str) -> None:
+        try:
+            self._dask: Any = import_module("distributed")
+        except ImportError as error:
+            raise NoWorkers(f"--on requires Dask: pip install distributed ({error})") from error
+        try:
+            self._dask.comm.resolve_address(scheduler)
+        except (ValueError, OSError) as error:
+            raise NoWorkers(f"--on {scheduler}: {error}; write for example tcp://scheduler:8786") from error
+        self._scheduler = scheduler
+        self._sources = sources()
+        self._keys: dict[Any, Any] = {}  # by future
+        self._ended: queue.SimpleQueue[Any] = queue.SimpleQueue()
+        with self._connected():
+            self._client = self._dask.Client(scheduler, timeout=CONNECT_S)
             # The scheduler needs the package too, because it unpickles each task.
-            if client.run_on_scheduler(find_spec, "seatrial") is None:
+            if self._client.run_on_scheduler(find_spec, "seatrial") is None:
+                self._client.close()
                 raise NoWorkers(f"the scheduler {scheduler} lacks Seatrial: install it there and on every worker")
-            for threads in _threads(client, scheduler):
-                for item in islice(waiting, max(0, ahead * threads - len(running))):
-                    future = client.submit(_call, pickle.dumps((function, item)), ours, pure=False)
-                    running[future] = item
-                    future.add_done_callback(ended.put)
-                if not running:
-                    return
-                try:
-                    future = ended.get(timeout=COUNT_EVERY_S)
-                except queue.Empty:
-                    continue
-                yield running.pop(future), future.result(timeout=WITHOUT_WORKERS_S)
-    except (OSError, CancelledError, dask.KilledWorker) as error:
-        raise error if isinstance(error, NoWorkers) else NoWorkers(f"{scheduler}: {error}") from error
+        self._threads = _threads(self._client, scheduler)
+
+    @contextmanager
+    def _connected(self) -> Iterator[None]:
+        try:
+            yield
+        except NoWorkers:
+            raise
+        except (OSError, CancelledError, self._dask.KilledWorker) as error:
+            raise NoWorkers(f"{self._scheduler}: {error}") from error
+
+    @property
+    def threads(self) -> int:
+        with self._connected():
+            return next(self._threads)
+
+    @property
+    def running(self) -> int:
+        return len(self._keys)
+
+    def start(self, key: Any, function: Callable[[Item], object], item: Item) -> None:
+        with self._connected():
+            future = self._client.submit(_call, pickle.dumps((function, item)), self._sources, pure=False)
+        self._keys[future] = key
+        future.add_done_callback(self._ended.put)
+
+    def wait(self, timeout_s: float) -> tuple[Any, Any] | None:
+        """Return the key and the result of the next call that ends in time."""
+        try:
+            future = self._ended.get(timeout=timeout_s)
+        except queue.Empty:
+            return None
+        with self._connected():
+            return self._keys.pop(future), future.result(timeout=WITHOUT_WORKERS_S)
+
+    def close(self, farewell: Callable[[], None] | None = None) -> None:
+        """Disconnect, after `farewell` has been called on each worker that can still be reached."""
+        with closing(self._client), self._connected():
+            if farewell is not None and self._client.status == "running":
+                self._client.run(farewell, on_error="ignore")
 
 
 def _threads(client: Any, scheduler: str) -> Iterator[int]:

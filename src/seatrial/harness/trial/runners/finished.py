@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from seatrial.harness.output.report.summary import RunSummary
+from seatrial.harness.trial.runners.workers import Lost
 
 
 @dataclass(frozen=True, slots=True)
@@ -15,3 +16,4 @@ class Finished:
     summary: RunSummary
     cpu_s: float = 0.0
     examination: Any = None
+    lost: Lost | None = None  # why its worker gave no result

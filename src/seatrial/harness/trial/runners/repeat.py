@@ -14,6 +14,7 @@ import shutil
 import sys
 import tempfile
 import time
+import uuid
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import closing
 from dataclasses import dataclass
@@ -32,9 +33,10 @@ from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.judge.verdict import relocate
 from seatrial.harness.trial.runners.coverage_command import require_coverage, write_lcov
-from seatrial.harness.trial.runners.dask_runner import NoWorkers, on_workers
+from seatrial.harness.trial.runners.dask_runner import COUNT_EVERY_S, DaskWorkers, NoWorkers
 from seatrial.harness.trial.runners.dispatch import complete_run, describe_failure, run_in_environment
 from seatrial.harness.trial.runners.finished import Finished
+from seatrial.harness.trial.runners.guests import dismiss_guests, guest_of
 from seatrial.harness.trial.runners.repeat_summary import RepeatedRuns, describe_run
 from seatrial.harness.trial.runners.workers import Call, Lost, Workers
 from seatrial.harness.trial.settings.model import BadTrial, Trial
@@ -42,11 +44,9 @@ from seatrial.harness.trial.settings.obstacles import require_workable_plan
 from seatrial.harness.trial.settings.output_directory import fresh_directory, require_place_for_junit, run_output
 from seatrial.harness.trial.settings.prepared import Prepared
 from seatrial.harness.trial.settings.resolver import resolve
-from seatrial.text.terminal import printable
 
 OVERTIME_S: Final = 3600.0  # the time beyond its duration that a run has to download its system, start, read and check
 PROGRESS_EVERY_S: Final = 1.0
-PROGRESS_WIDTH: Final = 100
 TRIES: Final = 3  # Give up after this many runs if all of them failed before they could be checked.
 
 Files = dict[str, bytes]
@@ -83,16 +83,15 @@ class Job:
     """One run of a trial with a seed.
 
     The worker calls `examine` before it deletes any file. The result becomes `Finished.examination`. The
-    directory of a VALID run is deleted, unless it has a problem or `keeps` is true of that result. With
-    `shows_progress`, the run's progress line is printed to stderr at intervals. Without `completes`, a run that is kept
-    has no report and no bundle until the caller passes it to `dispatch.complete_run`.
+    directory of a VALID run is deleted, unless it has a problem or `keeps` is true of that result. Without
+    `completes`, a run that is kept has no report and no bundle until the caller passes it to
+    `dispatch.complete_run`.
     """
 
     trial: Trial
     seed: int
     examine: Callable[[RunDirectory, RunSummary], object] | None = None
     keeps: Callable[[Any], bool] | None = None
-    shows_progress: bool = False
     completes: bool = True
     place: str = ""  # a subdirectory, for a job whose seed another job may have too
     budget_s: float | None = None  # of the search that the job belongs to
@@ -164,31 +163,77 @@ def _coverage_of(run: RunDirectory, summary: RunSummary) -> Coverage:
 
 
 class Runner:
-    """Runs jobs in workers that it keeps until `close`. The directory of each is `seed-N` in `root`."""
+    """Runs jobs in workers that it keeps until `close`. With Dask, every method raises NoWorkers.
 
-    def __init__(self, repeats: Repeats) -> None:
+    The directory of a job is `seed-N` in its `root`. `report` receives the progress of a long local run at intervals.
+    """
+
+    def __init__(self, repeats: Repeats, report: Callable[[Job, str], None] | None = None) -> None:
         self._repeats = repeats
+        self._report = report
         self._workers = Workers()
+        self._connection: DaskWorkers | None = None
+        self._id = uuid.uuid4().hex
+
+    @property
+    def _dask(self) -> DaskWorkers | None:
+        if self._connection is None and self._repeats.on is not None:
+            self._connection = DaskWorkers(self._repeats.on)
+        return self._connection
 
     @property
     def width(self) -> int:
-        """The number of jobs that run at once on this host."""
-        return self._repeats.jobs
+        """The number of jobs that can run at once."""
+        return self._dask.threads if self._dask else self._repeats.jobs
 
     def close(self) -> None:
+        """End the jobs that are still running, and stop the workers."""
         self._workers.close()
+        if connection := self._connection:
+            self._connection = None
+            connection.close(partial(dismiss_guests, self._id))
+
+    def start(self, job: Job, root: Path) -> None:
+        keep_going, key = self._repeats.keep_going, (job, root / job.place)
+        if self._dask:
+            self._dask.start(key, partial(_run_elsewhere, self._id, keep_going), _with_files(job))
+            return
+        call = _call_of(job, partial(_run_here, root / job.place, keep_going, job))
+        self._workers.start(dataclasses.replace(call, key=key, report=self._report and partial(self._report, job)))
+
+    def wait(self, timeout_s: float) -> tuple[Job, Finished] | None:
+        """Return the next job that ends in time, with its result."""
+        ended = (self._dask or self._workers).wait(timeout_s)
+        if ended is None:
+            return None
+        (job, root), result = ended
+        finished, files = result if self._dask else (_unknown_if_lost(result), {})
+        return job, _at_home(job.trial, job.seed, root, finished, files)
 
     def run_all(self, jobs: Iterable[Job], root: Path) -> Iterator[tuple[Job, Finished]]:
-        """Yield the verdicts as the runs end. A job is taken only when a worker is free. Raises NoWorkers."""
-        repeats = self._repeats
-        if repeats.on is None:
-            calls = (_call_of(job, partial(_run_here, root / job.place, repeats.keep_going, job)) for job in jobs)
-            for job, result in self._workers.results(calls, repeats.jobs):
-                yield job, _at_home(job.trial, job.seed, root / job.place, _unknown_if_lost(result), {})
-            return
-        run = partial(_run_elsewhere, repeats.keep_going)
-        for (job, _), (finished, files) in on_workers(repeats.on, run, map(_with_files, jobs), ahead=1):
-            yield job, _at_home(job.trial, job.seed, root / job.place, finished, files)
+        """Yield the verdicts as the runs end. A job is taken only when a worker is free."""
+        waiting, running = iter(jobs), 0
+        try:
+            while True:
+                for job in islice(waiting, max(0, self.width - running)):
+                    self.start(job, root)
+                    running += 1
+                if not running:
+                    return
+                if ended := self.wait(COUNT_EVERY_S):
+                    running -= 1
+                    yield ended
+        finally:
+            self._workers.abandon()
+
+
+def abandoned(job: Job, root: Path, reason: str) -> Finished:
+    """Return the result of a job that was ended early. Its directory has at least its trial."""
+    run = _directory(root / job.place, job.seed)
+    if not run.trial.exists():
+        run.root.mkdir(parents=True, exist_ok=True)
+        job.trial.keep(run.root)
+    return _at_home(job.trial, job.seed, root / job.place, _unknown_if_lost(Lost(reason)), {})
 
 
 def run_jobs(jobs: Iterable[Job], repeats: Repeats, root: Path) -> Iterator[tuple[Job, Finished]]:
@@ -203,16 +248,11 @@ def _call_of(job: Job, function: Callable[[], Finished]) -> Call[Finished]:
         function=function,
         timeout_s=job.trial.duration_s + OVERTIME_S,
         may_change_process=not job.trial.runs_in.has_engine,  # Otherwise the clients run in a process of their own.
-        report=partial(_print_progress, job.seed) if job.shows_progress else None,
     )
 
 
-def _print_progress(seed: int, line: str) -> None:
-    print(f"    seed {seed}: {printable(' '.join(line.split()))}"[:PROGRESS_WIDTH], file=sys.stderr, flush=True)
-
-
 def _unknown_if_lost(result: Finished | Lost) -> Finished:
-    return _unknown(result.reason) if isinstance(result, Lost) else result
+    return Finished(RunSummary.not_run(result.reason), lost=result) if isinstance(result, Lost) else result
 
 
 def _with_files(job: Job) -> tuple[Job, Files]:
@@ -223,10 +263,6 @@ def _with_files(job: Job) -> tuple[Job, Files]:
 
 def _directory(root: Path, seed: int) -> RunDirectory:
     return RunDirectory(root / f"seed-{seed}")
-
-
-def _unknown(reason: str) -> Finished:
-    return Finished(RunSummary.not_run(reason))
 
 
 def _run_here(root: Path, keep_going: bool, job: Job) -> Finished:
@@ -277,24 +313,24 @@ def _result_of(job: Job, run: RunDirectory, keep_going: bool) -> RunSummary:
     return RunSummary.of(verdict)
 
 
-def _run_elsewhere(keep_going: bool, parcel: tuple[Job, Files]) -> tuple[Finished, Files]:
+def _run_elsewhere(command: str, keep_going: bool, parcel: tuple[Job, Files]) -> tuple[Finished, Files]:
     """Run a job, which comes with its trial's files, on a Dask worker.
 
     Returns the verdict and the files of the run directory, without the nodes' data directories.
     """
-    with tempfile.TemporaryDirectory(prefix="seatrial-repeat-") as directory:
-        root = Path(directory)
+    with guest_of(command) as guest:
+        root = guest.root
         job, sent = parcel
         _unpack(sent, root)
         run = _directory(root, job.seed)
         # Only this host has the files for the bundle, so the run is completed here.
         job = dataclasses.replace(job, trial=Trial.load(RunDirectory(root).trial), completes=True)
-        with closing(Workers(forks=False)) as workers:
-            call = _call_of(job, partial(_run_here, root, keep_going, job))
-            ((_, result),) = workers.results([call], 1)
+        result = guest.result_of(_call_of(job, partial(_run_here, root, keep_going, job)))
         for data in run.root.glob("nodes/*/data"):
             shutil.rmtree(data)
-        return _unknown_if_lost(result), _packed(run.root)
+        files = _packed(run.root)
+        shutil.rmtree(run.root, ignore_errors=True)
+        return _unknown_if_lost(result), files
 
 
 def _packed(root: Path) -> Files:

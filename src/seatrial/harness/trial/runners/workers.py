@@ -6,6 +6,7 @@ Invariant: no worker outlives its `Workers`, even if the caller is interrupted o
 from __future__ import annotations
 
 import gc
+import math
 import os
 import pickle
 import signal
@@ -14,7 +15,7 @@ import sys
 import tempfile
 import time
 import traceback
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable
 from dataclasses import dataclass
 from multiprocessing.connection import Connection, Pipe, wait
 from typing import IO, Any, Final, Generic, NoReturn, TypeVar
@@ -50,6 +51,7 @@ class Lost:
     """Stands for the result of a call whose worker died or did not answer in time."""
 
     reason: str
+    has_died: bool = False
 
 
 class _Worker:
@@ -122,31 +124,29 @@ class Workers:
     def __init__(self, *, forks: bool = True) -> None:
         self._forks = forks
         self._idle: list[_Worker] = []
+        self._busy: list[_Worker] = []
 
     def close(self) -> None:
+        self.abandon()
         while self._idle:
             self._idle.pop().stop()
 
-    def results(self, calls: Iterable[Call[Result]], at_once: int) -> Iterator[tuple[Any, Result | Lost]]:
-        """Yield the key and the result of each call as it ends. A call is taken only when a worker is free.
+    def abandon(self) -> None:
+        """End the calls that are in progress."""
+        while self._busy:
+            self._busy.pop().kill()
 
-        An exception of a function is raised here.
-        """
-        waiting = iter(calls)
-        busy: list[_Worker] = []
-        try:
-            while True:
-                while len(busy) < at_once and (call := next(waiting, None)) is not None:
-                    busy.append(self._idle_worker())
-                    busy[-1].begin(call)
-                if not busy:
-                    return
-                worker = _first_to_end(busy)
-                busy.remove(worker)
-                yield worker.call.key, self._result_of(worker)
-        finally:
-            for worker in busy:
-                worker.kill()
+    def start(self, call: Call[Any]) -> None:
+        self._busy.append(self._idle_worker())
+        self._busy[-1].begin(call)
+
+    def wait(self, timeout_s: float = math.inf) -> tuple[Any, Any] | None:
+        """Return the key and the result of the next call that ends in time. An exception of its function is raised."""
+        worker = _first_to_end(self._busy, time.monotonic() + timeout_s)
+        if worker is None:
+            return None
+        self._busy.remove(worker)
+        return worker.call.key, self._result_of(worker)
 
     def _idle_worker(self) -> _Worker:
         while self._idle:
@@ -164,7 +164,7 @@ class Workers:
             result, error = worker.connection.recv()
         except (EOFError, ConnectionError):
             printed = worker.printed()
-            return Lost(f"it ended with status {worker.kill()}: {printed}")
+            return Lost(f"it ended with status {worker.kill()}: {printed}", has_died=True)
         if worker.call.may_change_process:
             worker.stop()
         else:
@@ -174,15 +174,17 @@ class Workers:
         return result
 
 
-def _first_to_end(busy: list[_Worker]) -> _Worker:
-    """Wait until a worker has answered, has died or has passed its deadline."""
+def _first_to_end(busy: list[_Worker], until: float) -> _Worker | None:
+    """Wait until a worker has answered, has died or has passed its deadline. Return None at `until`."""
     while True:
         next_event = min(min(worker.deadline, worker.next_report) for worker in busy)
-        readable = wait([worker.connection for worker in busy], next_event - time.monotonic())
+        readable = wait([worker.connection for worker in busy], min(next_event, until) - time.monotonic())
         for worker in busy:
             if worker.connection in readable or worker.deadline <= time.monotonic():
                 return worker
             worker.report_if_due()
+        if time.monotonic() >= until:
+            return None
 
 
 def _fork_worker(connection: Connection, output: IO[bytes]) -> int:

@@ -1,0 +1,253 @@
+"""Runs a search: it draws the trials, records their results, and follows up their failures.
+
+Invariant: a finding is announced only after it is in the journal and in findings.toml.
+"""
+
+from __future__ import annotations
+
+import json
+import math
+import uuid
+from collections.abc import Iterator
+from contextlib import closing
+from itertools import count, islice
+from pathlib import Path
+from typing import Final
+
+from seatrial.checkers.problems import DoubtKind, Signature
+from seatrial.harness.output.report.summary import RunSummary
+from seatrial.harness.output.rundir import RunDirectory
+from seatrial.harness.search.campaign import Campaign, attempt_of
+from seatrial.harness.search.directory import remove_run
+from seatrial.harness.search.finding_set import FindingSet
+from seatrial.harness.search.findings import examine, is_worth_keeping
+from seatrial.harness.search.follow_up import FollowUp, without_accepted_faults
+from seatrial.harness.search.journal import JOURNAL, Began, Ended, JournalWriter, Saved, place_of_copy
+from seatrial.harness.search.memory import MEMORY
+from seatrial.harness.search.progress import Progress, Status
+from seatrial.harness.search.reports import Reports
+from seatrial.harness.search.result import SearchResult
+from seatrial.harness.search.resuming import Earlier, copy_journals
+from seatrial.harness.search.schedule import next_trial
+from seatrial.harness.search.time_limit import OutOfTime, TimeLimit
+from seatrial.harness.search.trials import Space
+from seatrial.harness.search.work_queue import Pool, Purpose, Task, WorkQueue
+from seatrial.harness.trial.judge.checking import HOST, PROCESSES
+from seatrial.harness.trial.judge.verdict import write_with_report
+from seatrial.harness.trial.runners.benches import Benches
+from seatrial.harness.trial.runners.dispatch import complete_run
+from seatrial.harness.trial.runners.finished import Finished
+from seatrial.harness.trial.runners.repeat import TRIES, Job, Repeats, abandoned
+from seatrial.harness.trial.settings.model import Trial
+from seatrial.harness.trial.shrinking.attempts import Attempt
+
+SAVE_EVERY_S: Final = 10.0
+RETRYING_SHARE: Final = 0.5  # of the time limit, for all stored findings together
+# A trial that the time limit ends may hang if it has run this long, and this many times as long as any other.
+STUCK_S: Final = 30.0
+STUCK_FACTOR: Final = 3
+
+
+class CannotSearch(Exception):
+    """No trial gets as far as a check."""
+
+
+class Coordinator:
+    """One search, whose files are in `root`."""
+
+    def __init__(
+        self,
+        space: Space,
+        repeats: Repeats,
+        earlier: Earlier,
+        *,
+        root: Path,
+        pool: Pool,
+        limit: TimeLimit,
+        progress: Progress,
+    ) -> None:
+        began = Began(
+            id=uuid.uuid4().hex,
+            driver=space.driver.name,
+            base=space.base,
+            kinds=space.kinds,
+            required=space.kinds if "faults" in space.fixed else (),
+            why_not_exact=space.why_not_exact,
+            earlier=[journal.began.id for journal in earlier.journals],
+            stored=earlier.stored,
+        )
+        findings = FindingSet(earlier.stored)
+        self.campaign = Campaign(kinds=began.kinds, required=began.required, findings=findings, totals=earlier.totals)
+        self.reports = Reports(self.campaign, began, root, earlier.directory, len(earlier.memory.rounds))
+        self._space = space
+        self._repeats = repeats
+        self._earlier = earlier
+        self._root = root
+        self._pool = pool
+        self._limit = limit
+        self._progress = progress
+        self._queue = WorkQueue(pool, root, limit, self._trials(), self._tick)
+        self._benches = Benches(self._queue, root, self._job_of, self._add_attempt)
+        self._follow_up = FollowUp(space, self.campaign, self._benches, repeats.budget_s or 0, progress.note)
+        self._announced: set[Signature] = set()
+        self._saved_s = 0.0
+        self._saved_runs: set[Path] = set()
+
+    def begin(self) -> None:
+        """Create the journal, also in the directory that is resumed. Raises OSError."""
+        began, earlier = self.reports.began, self._earlier
+        earlier.memory.seed = began.base.seed
+        self._save_memory()
+        copy_journals(earlier.journals, self._root)
+        copies = [place_of_copy(earlier.directory, began)] if earlier.directory else []
+        self.campaign.journal = JournalWriter([*copies, self._root / JOURNAL], began).append
+
+    def run(self) -> Ended:
+        """Work until the budget is spent and each finding is shrunk, or until the time limit. Raises CannotSearch."""
+        try:
+            with closing(self._pool):
+                self._retry_stored()
+                self._follow_up_failures()
+                while self._queue.advance():
+                    self._follow_up_failures()
+        except OutOfTime:
+            return self._end_at_limit()
+        return Ended()
+
+    def conclude(self, ended: Ended) -> SearchResult:
+        """Write the final reports. Raises OSError."""
+        self.campaign.record(ended)
+        self.reports.save(ended.problem)  # The findings are safe before they are examined, which can take long.
+        self._complete_kept_runs()
+        result = self.reports.save(ended.problem)
+        self.campaign.record(Saved())
+        return result
+
+    def _retry_stored(self) -> None:
+        stored = self.campaign.findings.stored
+        with self._queue.reserving():
+            each_s = RETRYING_SHARE * max(1.0, self._limit.left_for_runs_s) / max(1, len(stored))
+            for entry in stored:
+                self._follow_up.retry(entry, self._limit.for_seconds(each_s))
+
+    def _follow_up_failures(self) -> None:
+        while self._follow_up.is_due():
+            with self._queue.reserving():
+                self._follow_up.step()
+                self._save()
+                if not self._follow_up.is_due():
+                    self._complete_kept_runs()
+
+    def _end_at_limit(self) -> Ended:
+        """Keep the trials that seem to hang, and delete what the other unfinished runs have left."""
+        queue = self._queue
+        for task in queue.running:
+            seconds = self._limit.spent_s - task.began_s
+            if task.purpose is Purpose.SEARCH and seconds > max(STUCK_S, STUCK_FACTOR * queue.longest_s):
+                reason = f"the trial was still running after {seconds:.0f} s, when --time-limit ended it"
+                self.campaign.add(task.job.trial, abandoned(task.job, self._root, reason))
+        for directory in {*self._root.glob("seed-*"), *self._root.glob("retry-*/seed-*")} - self.campaign.directories:
+            remove_run(directory)
+        return Ended(cut=len(queue.running) + len(queue.waiting))
+
+    def _complete_kept_runs(self) -> None:
+        """Write their reports and bundles. Most failed runs are soon replaced by smaller ones, and never get these."""
+        findings = self.campaign.findings
+        worst_first = [*findings.reported(), *findings.accepted()]
+        directories = [*(finding.example.directory for finding in worst_first), *self.campaign.directories]
+        for run in map(RunDirectory, dict.fromkeys(directories)):
+            shown = [finding for finding in worst_first if finding.example.directory == run.root]
+            try:
+                with self._limit.enforced():
+                    verdict = complete_run(run, shown[0].signature if shown else None, self.campaign.contrast)
+            except OutOfTime:
+                self._report_without_bundle(run)
+                continue
+            for finding in shown if verdict else ():
+                self.campaign.amend(finding, story=RunSummary.of(verdict).story_of(finding.signature))
+
+    def _report_without_bundle(self, run: RunDirectory) -> None:
+        if run.verdict.exists() and not run.report.exists():
+            self._progress.note(f"--time-limit left no time for the bundle of {run.root}")
+            write_with_report(run, json.loads(run.verdict.read_bytes()))
+
+    @property
+    def _budget_left_s(self) -> float:
+        return (self._repeats.budget_s or math.inf) - self._queue.searched_s
+
+    def _trials(self) -> Iterator[Task]:
+        """Yield new trials until the budget is spent. The first one always runs."""
+        for number in islice(count(), self._repeats.runs):
+            if number > 0 and self._budget_left_s <= 0:
+                return
+            trial = next_trial(self._space, self.campaign, self._earlier.memory)
+            self._save_memory()  # A resumed search must not count this seed again.
+            yield Task(self._job_of(trial), Purpose.SEARCH, self._add_unless_spoiled)
+
+    def _save_memory(self) -> None:
+        for file in filter(None, (self._earlier.memory_file, self._root / MEMORY)):
+            self._earlier.memory.save(file)
+
+    def _job_of(self, trial: Trial) -> Job:
+        return Job(trial, trial.seed, examine, is_worth_keeping, completes=False, budget_s=self._repeats.budget_s)
+
+    def _add_unless_spoiled(self, job: Job, run: Finished) -> None:
+        if not self._is_spoiled(job.trial, run):
+            self._add(job, run)
+            return
+        self.campaign.add_attempt(job.trial, run, is_spoiled=True)
+        self._progress.note(f"running seed {job.seed} again: {run.summary.reason:.200}")
+        self._queue.waiting.append(Task(self._benches.job_of(job.trial), Purpose.SEARCH, self._add))
+        self._announce(job.trial)
+
+    def _is_spoiled(self, trial: Trial, run: Finished) -> bool:
+        """Return whether the host may have cost a trial its verdict. A doubt about the system gets no second chance."""
+        if run.lost is not None:
+            return run.lost.has_died
+        if not run.summary.was_checked:  # A system may be unable to start with an unusual number of nodes.
+            return trial.nodes == self._space.base.nodes or trial.nodes in self.campaign.checked
+        return any(doubt.kind is DoubtKind.HOST or doubt.subject in (HOST, PROCESSES) for doubt in run.summary.doubts)
+
+    def _add(self, job: Job, run: Finished) -> None:
+        campaign, trial = self.campaign, job.trial
+        failures = campaign.add(trial, run, is_usual_size=trial.nodes == self._space.base.nodes)
+        for repeat in without_accepted_faults(attempt_of(trial, run), failures, campaign.findings):
+            self._queue.waiting.append(Task(self._benches.job_of(repeat), Purpose.REPEAT, self._add_repeat))
+        self._announce(trial)
+        # A trial is `unusable`, and does not count, if the system cannot start with its number of nodes.
+        if campaign.trials - len(campaign.unusable) >= TRIES and not campaign.checked:
+            remedy = "; try --env local" if trial.runs_in.has_engine else ""
+            raise CannotSearch(f"none of the first trials could be completed{remedy}")
+
+    def _add_repeat(self, job: Job, run: Finished) -> None:
+        self._add_attempt(job.trial, run)
+
+    def _add_attempt(self, trial: Trial, run: Finished) -> Attempt:
+        attempt = self.campaign.add_attempt(trial, run)
+        self._announce(trial)
+        return attempt
+
+    def _announce(self, trial: Trial) -> None:
+        """Save the files if this trial has replaced a run that they name, and announce its new findings."""
+        if self.campaign.directories != self._saved_runs:
+            self._save()
+        for finding in self.campaign.findings.reported():
+            if finding.signature not in self._announced and finding.entry is None:
+                self._announced.add(finding.signature)
+                self._progress.note(f"found {finding.signature.describe()} with seed {trial.seed}")
+
+    def _save(self) -> None:
+        self.reports.save()
+        self._saved_s, self._saved_runs = self._limit.spent_s, self.campaign.directories
+
+    def _tick(self) -> None:
+        if self._limit.spent_s >= self._saved_s + SAVE_EVERY_S:
+            self._save()
+        status = Status(
+            spent_s=self._limit.spent_s,
+            left_s=min(self._budget_left_s, self._limit.left_for_runs_s),
+            totals=self.campaign.totals,
+            running=self._queue.running,
+            findings=[first.title for first, *_ in self.campaign.findings.grouped()],
+        )
+        self._progress.show(status)

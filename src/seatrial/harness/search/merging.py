@@ -1,0 +1,106 @@
+"""Combines the directories of several searches of one system, such as those of a CI matrix, from their journals."""
+
+from __future__ import annotations
+
+import shlex
+import shutil
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+
+from msgspec import structs
+
+from seatrial.harness.output.rundir import RunDirectory
+from seatrial.harness.search.campaign import Campaign
+from seatrial.harness.search.directory import run_in
+from seatrial.harness.search.finding_set import FindingSet
+from seatrial.harness.search.journal import JOURNAL, Ended, Journal, Ran, Record, Studied, journals_in
+from seatrial.harness.search.reports import UNFINISHED, Reports
+from seatrial.harness.search.resuming import copy_journals, latest_of, totals_of
+from seatrial.harness.search.stored_findings import joined
+from seatrial.harness.trial.judge.verdict import relocate
+from seatrial.harness.trial.settings.model import BadTrial
+from seatrial.inputs.system_names import shown_name
+
+
+def journals_to_merge(directories: Sequence[Path]) -> list[Journal]:
+    """Return the journal of each search once, unless another of them continues it. Raises BadTrial."""
+    by_id = {}
+    for directory in directories:
+        journal = Journal.open(directory / JOURNAL)
+        if journal is None:
+            raise BadTrial(f"{directory} has no {JOURNAL}; give the --out of a search by release 0.7.0 or later")
+        by_id[journal.began.id] = journal
+    systems = sorted({shown_name(journal.began.driver) for journal in by_id.values()})
+    if len(systems) > 1:
+        raise BadTrial(f"the searches tested different systems: {', '.join(systems)}")
+    return latest_of([*by_id.values()])
+
+
+def merge(journals: Sequence[Journal], root: Path) -> tuple[Reports, str]:
+    """Copy the runs that are kept to `root`. Return the reports, and why a search ended early if one did."""
+    beginnings = [journal.began for journal in journals]
+    continued = {earlier for began in beginnings for earlier in began.earlier}
+    nearby = journals_in(*(journal.path.parent for journal in journals))
+    earlier = [journal for journal in nearby if journal.began.id in continued]
+    campaign = Campaign(
+        kinds=dict.fromkeys(kind for began in beginnings for kind in began.kinds),
+        required=dict.fromkeys(kind for began in beginnings for kind in began.required),
+        findings=FindingSet(joined(*(began.stored for began in beginnings))),
+        totals=totals_of(earlier),
+    )
+    _require_same_acceptance(journals)
+    sources: dict[Path, Path] = {}
+    problems = []
+    for journal in journals:
+        problem = UNFINISHED
+        for record in _moved(journal, root, sources):
+            campaign.apply(record)
+            problem = record.problem if isinstance(record, Ended) else problem
+        problems += [f"{journal.path.parent}: {problem}"] if problem else []
+    for directory in {example.directory for example in campaign.examples}:
+        _copy_run(sources[directory], RunDirectory(directory))
+    copy_journals([*earlier, *journals], root)
+    return Reports(campaign, beginnings[0], root), "; ".join(problems)
+
+
+def _require_same_acceptance(journals: Sequence[Journal]) -> None:
+    """A finding that one search has reported must not be excused by the entry of another."""
+    first, *others = journals
+
+    def accepted_by(journal: Journal) -> set[object]:
+        return {entry.identity for entry in journal.began.stored if entry.accepted}
+
+    for other in others:
+        if accepted_by(other) != accepted_by(first):
+            names = f"{first.path.parent} and {other.path.parent}"
+            raise BadTrial(f"{names} accepted different findings; give each search the same --findings")
+
+
+def _moved(journal: Journal, root: Path, sources: dict[Path, Path]) -> Iterator[Record]:
+    """Yield the records with a new directory in `root` for each run, and note in `sources` where that run is now."""
+    places: dict[str, str] = {}
+    for record in journal.records():
+        if isinstance(record, Ran):
+            run = RunDirectory(root / f"retry-{len(sources) + 1}" / f"seed-{record.trial.seed}")
+            sources[run.root] = run_in(journal.path.parent, record.summary.run_directory).root
+            places[record.summary.run_directory] = str(run.root)
+            summary = structs.replace(record.summary, run_directory=str(run.root), replay=_replay_of(run))
+            yield structs.replace(record, summary=summary)
+        elif isinstance(record, Studied):
+            yield structs.replace(record, run_directory=places.get(record.run_directory, ""))
+        else:
+            yield record
+
+
+def _copy_run(source: Path, run: RunDirectory) -> None:
+    """Copy a run without its nodes' data. A trial whose worker was lost may have left no directory."""
+    if not (source.name.startswith("seed-") and source.is_dir()):
+        return
+    shutil.copytree(source, run.root, symlinks=True, ignore=shutil.ignore_patterns("data"))
+    run.reject_outside_links()
+    if run.verdict.exists():
+        relocate(run, _replay_of(run))
+
+
+def _replay_of(run: RunDirectory) -> str:
+    return shlex.join(["seatrial", "run", str(run.trial)])

@@ -1,0 +1,95 @@
+"""Shows a search while it runs: as a live status area on a terminal, and as a line for each event in a log."""
+
+from __future__ import annotations
+
+import math
+import os
+from collections import Counter
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Final, TextIO
+
+from seatrial.harness.search.totals import Totals
+from seatrial.harness.search.work_queue import Purpose, Task
+from seatrial.harness.trial.runners.repeat import Job
+from seatrial.text.terminal import printable
+from seatrial.text.wording import plural
+
+REDRAW_EVERY_S: Final = 0.2
+SILENCE_S_MAX: Final = 30.0  # CI services end a job whose log stays silent.
+LISTED_MAX: Final = 4  # findings, and slow runs
+LOG_WIDTH: Final = 120
+ACTIVITIES: Final = {Purpose.SEARCH: "searching", Purpose.BATCH: "on a finding", Purpose.REPEAT: "repeating a failure"}
+ERASE_BELOW: Final = "\r\x1b[J"
+NO_WRAP, WRAP = "\x1b[?7l", "\x1b[?7h"  # A wide character must not add a line.
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Status:
+    """The state of a search. `left_s` is the time in which it still starts trials, and `findings` has their titles."""
+
+    spent_s: float
+    left_s: float
+    totals: Totals
+    running: Sequence[Task] = ()
+    findings: Sequence[str] = ()
+
+    def headline(self) -> str:
+        parts = [] if self.left_s == math.inf else [f"{_duration(max(0, self.left_s))} left"]
+        parts += [plural(self.totals.trials, "trial")]
+        parts += [plural(self.totals.elections, "election")] if self.totals.elections else []
+        return ", ".join([*parts, plural(len(self.findings), "finding")])
+
+    def workers(self) -> str:
+        busy = Counter(task.purpose for task in self.running)
+        return ", ".join(f"{busy[purpose]} {activity}" for purpose, activity in ACTIVITIES.items() if busy[purpose])
+
+
+def _duration(seconds: float) -> str:
+    return f"{seconds:.0f} s" if seconds < 120 else f"{seconds / 60:.0f} min"
+
+
+class Progress:
+    """Writes to a stream. On a terminal, the cursor rests at the top of the status area."""
+
+    def __init__(self, stream: TextIO) -> None:
+        self._stream = stream
+        self._is_live = stream.isatty() and os.environ.get("TERM") != "dumb"
+        self._shown_s = 0.0
+        self._area: list[str] = []
+        self._activities: dict[tuple[str, int], str] = {}  # the last line of each slow run, by its place and seed
+
+    def note(self, text: str) -> None:
+        """Print a line that stays."""
+        self._write(printable(text) + "\n")
+
+    def on_slow_run(self, job: Job, line: str) -> None:
+        self._activities[job.place, job.seed] = f"  seed {job.seed}: {' '.join(line.split())}"
+
+    def show(self, status: Status) -> None:
+        if status.spent_s < self._shown_s + (REDRAW_EVERY_S if self._is_live else SILENCE_S_MAX):
+            return
+        self._shown_s = status.spent_s
+        running = {(task.job.place, task.job.seed) for task in status.running}
+        self._activities = {key: line for key, line in self._activities.items() if key in running}
+        slow = [*self._activities.values()][:LISTED_MAX]
+        if not self._is_live:
+            for line in (status.headline(), *slow[:1]):
+                self.note(line[:LOG_WIDTH])
+            return
+        findings = [f"finding  {title}" for title in status.findings[:LISTED_MAX]]
+        self._area = [status.headline(), f"workers  {status.workers()}", *slow, *findings]
+        self._write("")
+
+    def close(self) -> None:
+        self._area = []
+        self._write("")
+
+    def _write(self, text: str) -> None:
+        self._stream.write(ERASE_BELOW + text + self._drawn_area() if self._is_live else text)
+        self._stream.flush()
+
+    def _drawn_area(self) -> str:
+        columns, rows = os.get_terminal_size(self._stream.fileno())  # Both are 0 if the terminal has no known size.
+        lines = [printable(line)[: columns or None] + "\n" for line in self._area[: rows - 1 if rows else None]]
+        return f"{NO_WRAP}{''.join(lines)}{WRAP}\x1b[{len(lines)}A" if lines else ""

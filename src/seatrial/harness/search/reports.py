@@ -1,0 +1,66 @@
+"""Writes the files that follow from a campaign: search.json, its page, findings.toml and the coverage."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, Final
+
+from msgspec import structs
+
+from seatrial.harness.output.report.html import render_search
+from seatrial.harness.output.rundir import write_whole
+from seatrial.harness.search.campaign import Campaign
+from seatrial.harness.search.directory import FINDINGS, OVERVIEW, RESULT
+from seatrial.harness.search.journal import Began
+from seatrial.harness.search.result import SearchResult
+from seatrial.harness.search.stored_findings import encode_findings
+from seatrial.inputs.system_names import shown_name
+
+UNFINISHED: Final = "the search has not finished"
+
+
+@dataclass(frozen=True, slots=True)
+class Reports:
+    """The files of a search in `root`. A `resumed` directory gets its findings too."""
+
+    campaign: Campaign
+    began: Began
+    root: Path
+    resumed: Path | None = None
+    kept_rounds: int = 0
+
+    @property
+    def system(self) -> str:
+        return f"{shown_name(self.began.driver)} {self.began.base.version or ''}".strip()
+
+    def result(self, problem: str) -> SearchResult:
+        base = self.began.base
+        return structs.replace(
+            self.campaign.result(problem),
+            system=base.system,
+            environment=base.environment,
+            seed=base.seed,
+            options=dict(base.options),
+            requested_faults=list(base.faults),
+            why_not_exact=self.began.why_not_exact,
+            kept_rounds=self.kept_rounds,
+        )
+
+    def save(self, problem: str = UNFINISHED) -> SearchResult:
+        """Write the files, and return the content of search.json. Raises OSError."""
+        result = structs.replace(self.result(problem), report=str(self.root / OVERVIEW))
+        if self.campaign.totals.coverage.programs:
+            self.campaign.totals.coverage.save(self.root)
+        if entries := self.campaign.to_store(self.began.base):
+            for directory in filter(None, (self.resumed, self.root)):
+                write_whole(directory / FINDINGS, encode_findings(entries))
+            result = structs.replace(result, findings_file=str(self.root / FINDINGS))
+        self.write(result.to_data())
+        return result
+
+    def write(self, data: Mapping[str, Any]) -> None:
+        write_whole(self.root / RESULT, json.dumps(data, indent=1) + "\n")
+        write_whole(self.root / OVERVIEW, render_search(self.system, data, self.root))

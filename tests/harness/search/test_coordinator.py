@@ -1,0 +1,36 @@
+"""A trial that the host has spoiled runs again, and no other does."""
+
+import pytest
+from tests.harness.search.simulated import SimulatedPool, search_in
+
+from seatrial.checkers.problems import Doubt, DoubtKind
+from seatrial.harness.output.report.summary import RunSummary
+from seatrial.harness.trial.runners.finished import Finished
+from seatrial.harness.trial.runners.workers import Lost
+
+
+def doubting(*doubt):
+    return Finished(RunSummary(validity="UNKNOWN", doubts=(Doubt(*doubt),)))
+
+
+KILLED = Finished(RunSummary.not_run("status -9"), lost=Lost("status -9", has_died=True))
+
+
+@pytest.mark.parametrize(
+    ("spoiled", "times", "runs", "validity"),
+    [
+        (KILLED, 1, 2, "VALID"),
+        (KILLED, 2, 2, "UNKNOWN"),
+        (doubting(DoubtKind.UNDECIDED, "killed from outside", "processes"), 1, 2, "VALID"),
+        (doubting(DoubtKind.HOST, "the host stood still"), 1, 2, "VALID"),
+        (doubting(DoubtKind.INCOMPLETE, "the replicas did not converge"), 1, 1, "UNKNOWN"),
+        (Finished(RunSummary.not_run("too long"), lost=Lost("too long")), 1, 1, "UNKNOWN"),
+    ],
+)
+def test_a_spoiled_trial_counts_once_and_is_always_mentioned(spoiled, times, runs, validity, tmp_path):
+    results = iter([spoiled] * times)
+    pool = SimulatedPool(spoils=lambda job, run: next(results, run) if job.seed == 1 else run)
+    result = search_in(tmp_path / "out", pool, runs=3)
+    assert (result.validity, result.trials, [job.seed for job in pool.started].count(1)) == (validity, 3, runs)
+    assert spoiled.summary.reason in str(result.to_data())
+    assert [str(path) for path in tmp_path.rglob("seed-*")] == [group.run_directory for group in result.unknown]

@@ -1,0 +1,55 @@
+"""`seatrial merge` combines the directories of several searches."""
+
+import json
+import shutil
+
+import pytest
+from tests.harness.search.simulated import SimulatedPool, accepted_loss, begun, loses_after_kill, search_in
+
+from seatrial.cli.parser import run_arguments
+from seatrial.harness.search.directory import Listing
+
+
+@pytest.fixture
+def merged(tmp_path, monkeypatch, capsys):
+    monkeypatch.chdir(tmp_path)
+
+    def run(*names):
+        status = run_arguments(["merge", *names, "--out", "all", "--json"])
+        output = capsys.readouterr()
+        return status, json.loads(output.out) if output.out else output.err
+
+    return run
+
+
+@pytest.mark.slow
+def test_moved_directories_give_one_finding_and_each_trial_counts_once(merged, tmp_path):
+    search_in(tmp_path / "base", SimulatedPool(), runs=1)
+    for name, seed in (("a", 0), ("b", 100)):
+        cache = shutil.copytree(tmp_path / "base", tmp_path / f"cache-{name}")
+        search_in(tmp_path / "out", SimulatedPool(loses_after_kill), runs=3, seed=seed, resume=cache)
+        (tmp_path / "out").rename(name)
+    before = sorted(tmp_path.glob("[ab]/**/*"))
+    status, result = merged("a", "b", "a", "base")
+    (finding,) = result["findings"]
+    assert (status, result["trials"], finding["seeds"], finding["is_minimal"]) == (1, 7, [1, 101], True)
+    assert Listing.of(tmp_path / "all").reported[0].run_in(tmp_path / "all").root.is_dir()
+    assert sorted(tmp_path.glob("[ab]/**/*")) == before
+
+
+def test_a_search_that_was_killed_is_no_pass(merged, tmp_path):
+    search_in(tmp_path / "a", SimulatedPool(), runs=1)
+    begun(tmp_path / "b", SimulatedPool(), runs=1).run()
+    status, result = merged("a", "b")
+    assert (status, result["reason"]) == (2, "b: the search has not finished")
+
+
+def test_one_searchs_acceptance_does_not_hide_anothers_finding(merged, tmp_path):
+    search_in(tmp_path / "b", SimulatedPool(loses_after_kill), runs=1, findings=accepted_loss(tmp_path / "a"))
+    status, error = merged("a", "b")
+    assert status == 64 and "accepted different findings" in error
+
+
+def test_a_directory_without_a_journal_is_rejected(merged):
+    status, error = merged("missing")
+    assert status == 64 and "missing has no journal.jsonl" in error
