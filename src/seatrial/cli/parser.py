@@ -246,6 +246,7 @@ def run(
     changes = parse_options(locals())
     from seatrial.cli.run_command import read_plan
     from seatrial.harness.environments.exact.trial.stored import read_trial
+    from seatrial.harness.trial.settings.fallback import for_this_host
     from seatrial.harness.trial.settings.model import Trial
     from seatrial.harness.trial.settings.resolver import compose_system, resolve
 
@@ -269,6 +270,10 @@ def run(
         from seatrial.cli.dry_run_command import dry_run_command
 
         return dry_run_command(trial, json=json)
+    if "environment" not in changes and on is None:
+        trial, notice = for_this_host(trial)
+        if notice:
+            print(notice, file=sys.stderr, flush=True)
     return command(trial, out=out, json=json, junit_file=junit, lcov=lcov, then=_shrinker(json) if shrink else None)
 
 

@@ -16,6 +16,7 @@ from typing import Any, Final
 import msgspec
 
 from seatrial.checkers.problems import Problem, Signature
+from seatrial.cli.tested_build import Build, build_of, with_old_program
 from seatrial.env import RealClock
 from seatrial.exit_status import EXIT_STATUS, INTERRUPTED, error_object, print_error
 from seatrial.harness.drivers import registry as systems
@@ -30,11 +31,12 @@ from seatrial.harness.trial.judge.stored_run import check_run
 from seatrial.harness.trial.runners.benches import Benches, Budget, jobs_for
 from seatrial.harness.trial.runners.repeat import Repeats, Runner
 from seatrial.harness.trial.runners.shrink_command import SMALLEST, keep_run
-from seatrial.harness.trial.runners.tested_build import Build, build_of
+from seatrial.harness.trial.settings.fallback import for_this_host, on_real_processes
 from seatrial.harness.trial.settings.model import BadTrial, Trial
 from seatrial.harness.trial.settings.output_directory import fresh_directory, new_output
 from seatrial.harness.trial.settings.planned import with_stored_plan
 from seatrial.harness.trial.settings.prepared import Prepared
+from seatrial.harness.trial.shrinking.attempts import Bench
 from seatrial.harness.trial.shrinking.reproduction import (
     Reproduction,
     load_reproductions,
@@ -51,17 +53,19 @@ MEASURING_SHARE: Final = 0.3  # of a finding's time, if its rate of failure is n
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class _Subject:
-    """A stored failure, and its script with the user's changes."""
+    """A stored failure, and its script with the user's changes. `fallback` says why it runs without the engine."""
 
     title: str
     signature: Signature
     run: RunDirectory
     trial: Trial
     kinds: Collection[str]
+    fallback: str = ""
 
     @property
     def measured(self) -> Reproduction:
-        return load_reproductions(self.run).get(self.signature, Reproduction())
+        """The rate under the engine says nothing about that on real processes."""
+        return Reproduction() if self.fallback else load_reproductions(self.run).get(self.signature, Reproduction())
 
 
 class _Outcome(msgspec.Struct, frozen=True, kw_only=True):
@@ -70,6 +74,7 @@ class _Outcome(msgspec.Struct, frozen=True, kw_only=True):
     title: str
     answer: Answer
     evidence: str
+    fallback: str
     before: Reproduction
     passes: int
     variations: int
@@ -199,12 +204,19 @@ def _subject(
     run: RunDirectory, signatures: Sequence[Signature], title: str, changes: Mapping[str, Any], binary: Path | None
 ) -> _Subject:
     """Describe a run by the signature that its script has shown most often."""
-    trial = with_stored_plan(run.trial, changes, binary)
+    trial, fallback = for_this_host(with_stored_plan(run.trial, changes, binary))
     measured = load_reproductions(run)
     passes_needed = {one: measured.get(one, Reproduction()).passes_needed or math.inf for one in signatures}
     signature = min(signatures, key=passes_needed.__getitem__)
     kinds = dict.fromkeys(kind for fault in Prepared.of(trial).plan.faults for kind in fault.kinds)
-    return _Subject(title=title or signatures[0].describe(), signature=signature, run=run, trial=trial, kinds=kinds)
+    return _Subject(
+        title=title or signatures[0].describe(),
+        signature=signature,
+        run=run,
+        trial=trial,
+        kinds=kinds,
+        fallback=fallback,
+    )
 
 
 def _verify(
@@ -212,7 +224,11 @@ def _verify(
 ) -> Verification:
     _note(f"verifying {subject.title}")
     is_in_time = _for_seconds(seconds)
-    before = subject.measured.including(_with_counts(subject.run))
+    before = subject.measured
+    if subject.fallback:
+        _note(subject.fallback)
+    else:
+        before = before.including(_with_counts(subject.run))
     known = listing.excused_beside(subject.signature, _signatures_of(subject.run))
     draw = similar_trials(subject.trial, listing.requested_faults or subject.kinds)
     check = partial(verify, subject.trial, counts=partial(_is_unexcused, subject, known), draw=draw)
@@ -220,7 +236,8 @@ def _verify(
         first_run = check(before, benches.bench(Budget(math.inf, runs_max=1)))
         if first_run.answer is Answer.STILL_FAILS:
             return first_run
-        before = _measure_with_bundle(subject, known, before, _for_seconds(MEASURING_SHARE * seconds))
+        bench = benches.bench(Budget(math.inf), _for_seconds(MEASURING_SHARE * seconds))
+        before = _measure_old_program(subject, known, before, bench)
     return check(before, benches.bench(Budget(math.inf), is_in_time), on_progress=on_progress)
 
 
@@ -249,22 +266,27 @@ def _for_seconds(seconds: float) -> Callable[[], bool]:
     return lambda: clock.now_us() < end_us
 
 
-def _measure_with_bundle(
-    subject: _Subject, known: Collection[Signature], so_far: Reproduction, has_time: Callable[[], bool]
+def _measure_old_program(
+    subject: _Subject, known: Collection[Signature], so_far: Reproduction, bench: Bench
 ) -> Reproduction:
-    """Continue to measure how often a run's script fails, with the programs in its bundle if it has one."""
-    bench = bench_of_bundle(subject.run)
-    if bench is None:
+    """Continue to measure how often a run's script fails with the program that it had, if that is still there."""
+    if subject.fallback:
+        trial = with_old_program(subject.run)
+        trial = trial and on_real_processes(trial)
+    elif bundled := bench_of_bundle(subject.run):
+        trial, bench = with_stored_plan(subject.run.trial), replace(bundled, has_time=bench.has_time)
+    else:
+        trial = None
+    if trial is None:
         return so_far
-    _note("measuring how often the bundled programs fail")
-    trial = with_stored_plan(subject.run.trial)
+    _note(f"measuring how often the old program fails with --env {trial.environment}")
 
     def counts(problem: Problem) -> bool:
         return subject.signature.recurs_as(problem) and _is_unexcused(subject, known, problem)
 
     with templates.kept():
-        before = measure(trial, counts, replace(bench, has_time=has_time), so_far)
-    if before.failed:
+        before = measure(trial, counts, bench, so_far)
+    if before.failed and not subject.fallback:
         try:
             store_reproductions(subject.run, {subject.signature: before})
         except OSError as error:
@@ -279,6 +301,7 @@ def _outcome_of(subject: _Subject, verification: Verification, place: Path) -> _
         title=subject.title,
         answer=verification.answer,
         evidence=verification.describe(),
+        fallback=subject.fallback,
         before=verification.before.rate,
         passes=verification.passes,
         variations=verification.variations,
@@ -295,5 +318,6 @@ def _format(answer: Answer, outcomes: Sequence[_Outcome], build: Build) -> str:
     for outcome in outcomes:
         lines += [f"{outcome.answer}: {printable(outcome.title)}", format_row("", outcome.evidence)]
         lines += unwrapped_rows(replay=outcome.replay, report=outcome.report)
+    lines += [format_row("note", fallback) for fallback in {outcome.fallback for outcome in outcomes} if fallback]
     lines += unwrapped_rows(tested=build.describe())
     return "\n".join([*lines, "", answer.upper()] if len(outcomes) > 1 else lines)

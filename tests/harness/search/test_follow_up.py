@@ -130,6 +130,8 @@ def test_an_entry_without_a_baseline_is_not_called_fixed_until_it_has_recurred(t
     assert "does not record" in retried(old, lost_after(), "old").result().verified[0].doubt
     (completed,) = retried(old, lost_after("kill"), "again").to_store(base)
     assert retried(completed, lost_after(), "new").result().verified[0].answer == "fixed"
+    elsewhere = structs.replace(completed, measured_in="local")
+    assert "failed with --env local" in retried(elsewhere, lost_after(), "elsewhere").result().verified[0].doubt
 
 
 def test_problems_that_one_script_gives_under_different_seeds_are_accepted_together(tmp_path):

@@ -95,14 +95,14 @@ def load_with(accepted, directory):
     return load_findings(directory / "findings.toml", BASE)
 
 
-@pytest.mark.parametrize("text", ["no", "No.", "FALSE", "0", " ", "-", "not yet", "no, we must fix it", "TODO", False])
+@pytest.mark.parametrize("text", ["no", "No.", "FALSE", "0", " ", "-", "not yet", "no, we must fix it", "Todo", False])
 def test_a_denial_does_not_accept_a_finding(text, tmp_path):
     with pytest.raises(BadTrial, match="accepted"):
         load_with(text, tmp_path)
 
 
 @pytest.mark.parametrize(
-    "text", ["yes", "no fix is planned", "not a bug", "0.3 fixes it", "no-recovery is known", "#12", "TODO: fix in 2.0"]
+    "text", ["yes", "no fix is planned", "not a bug", "0.3 fixes it", "no-recovery is known", "#12", "Todo: fix in 2.0"]
 )
 def test_a_reason_may_begin_like_a_denial(text, tmp_path):
     assert load_with(text, tmp_path)[0].accepted == text

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Annotated
 
@@ -70,25 +71,20 @@ def search(
     from seatrial.harness.trial.runners.benches import jobs_for
     from seatrial.harness.trial.runners.repeat import Repeats
 
-    time_limit_s = math.inf if time_limit is None else parse_duration(time_limit)
-    if time_limit_s <= 0:
-        raise BadTrial("--time-limit must be greater than 0")
     if budget is None and repeat is None:
         budget = time_limit or "10m"
     budget_s = None if budget is None else parse_duration(budget)
     space = replace(Space.of(changes, system_binary, upgrade_from), counts_trials=budget is None)
     repeats = Repeats(runs=repeat, budget_s=budget_s, jobs=jobs_for(space.base, jobs), on=on)
-    return search_command(
-        space,
-        repeats,
-        out=out,
-        json=json,
-        findings_file=findings,
-        junit_file=junit,
-        lcov=lcov,
-        resume=resume,
-        time_limit_s=time_limit_s,
-    )
+    command = partial(search_command, out=out, json=json, junit_file=junit, lcov=lcov)
+    return command(space, repeats, findings_file=findings, resume=resume, time_limit_s=_seconds_of(time_limit))
+
+
+def _seconds_of(time_limit: str | None) -> float:
+    seconds = math.inf if time_limit is None else parse_duration(time_limit)
+    if seconds <= 0:
+        raise BadTrial("--time-limit must be greater than 0")
+    return seconds
 
 
 def merge(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
@@ -13,6 +14,7 @@ from seatrial.harness.drivers import programs
 from seatrial.inputs import plugins
 
 OPTION: Final = "upgrade_from"  # the option that `--upgrade-from` sets
+PROGRAM_OPTION: Final = "seatrial.program"  # With this option, `verify` runs the program from a failure's bundle.
 _VERSION: Final = re.compile(r"v?\d+(\.\d[\w+~-]*)*")
 
 Create = Callable[[str, str | None, Mapping[str, Any]], Driver]  # from a system, its version and its options
@@ -34,7 +36,7 @@ def driver_of(newer: Driver, system: str, options: Mapping[str, Any], create: Cr
     That build is a version, another description of the system, or a program.
     """
     source = str(options[OPTION])
-    shared = {name: value for name, value in options.items() if name not in (OPTION, programs.OPTION)}
+    shared = {name: value for name, value in options.items() if name not in (OPTION, PROGRAM_OPTION, programs.OPTION)}
     if _VERSION.fullmatch(source):
         older = create(system, source.removeprefix("v"), shared)
     elif source.lower().endswith(".toml") or ".py:" in source:
@@ -43,7 +45,7 @@ def driver_of(newer: Driver, system: str, options: Mapping[str, Any], create: Cr
         older = create(system, None, {**shared, programs.OPTION: source})
     else:
         older = create(system, None, shared)
-        _substitute_program(older, Path(source).expanduser().absolute())
+        substitute_program(older, Path(source).expanduser().absolute())
     if dict(older.ports) != dict(newer.ports):
         raise ValueError(f"both builds must have the same ports, but they have {older.ports} and {newer.ports}")
     if bool(older.container) != bool(newer.container):
@@ -51,7 +53,7 @@ def driver_of(newer: Driver, system: str, options: Mapping[str, Any], create: Cr
     return older
 
 
-def _substitute_program(driver: Driver, program: Path) -> None:
+def substitute_program(driver: Driver, program: Path) -> None:
     """Make the driver's command run `program`, in place of the word with the same file name or else the first word."""
     own_command = driver.start
 
@@ -61,4 +63,5 @@ def _substitute_program(driver: Driver, program: Path) -> None:
         words[names.index(program.name) if program.name in names else 0] = program
         return words
 
-    vars(driver).update(start=start, program=str(program), version_command=())
+    is_script = program.is_file() and not os.access(program, os.X_OK) and program.name != Path(driver.program).name
+    vars(driver).update(start=start, program=driver.program if is_script else str(program), version_command=())

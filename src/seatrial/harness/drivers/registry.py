@@ -121,7 +121,10 @@ def by_name(system: str, version: str | None, options: Mapping[str, Any]) -> Dri
 
     Raises ValueError. For an unknown name, the message lists the known ones.
     """
-    driver = _create(system, version, {name: value for name, value in options.items() if name != older_build.OPTION})
+    of_harness = older_build.OPTION, older_build.PROGRAM_OPTION
+    driver = _create(system, version, {name: value for name, value in options.items() if name not in of_harness})
+    if older_build.PROGRAM_OPTION in options:
+        older_build.substitute_program(driver, Path(options[older_build.PROGRAM_OPTION]))
     if "peer" not in driver.ports:
         raise ValueError(f"{driver.name}: ports needs `peer`, the port over which the nodes communicate")
     companions.attach(driver, partial(_create, is_companion=True))

@@ -44,7 +44,7 @@ from seatrial.text.wording import plural
 
 KNOWN_SHARE_MAX: Final = 0.25  # While a finding has occurred in more of the trials, the next ones avoid its cause.
 AVOIDANCE_MAX: Final = 0.9  # Other bugs may need the same value of a tunable.
-# One trial's omission is none of the search, if another trial has this count for the same subject.
+# A search does not list a trial's omission if another trial has this count for the same subject.
 MADE_UP_BY: Final = {OmissionKind.OPERATION: CountKind.ACKNOWLEDGED, OmissionKind.RESTART: CountKind.ANSWERS_RECALLED}
 WITHIN_BLOCKS: Final = (
     "races between adjacent instructions, because threads switch only between basic blocks "

@@ -103,6 +103,8 @@ class FollowUp:
         )
         if entry.reproduction.failed and not entry.reproduction.has_baseline:
             verification.obstacle = NO_BASELINE
+        elif entry.measured_in not in ("", trial.environment):
+            verification.obstacle = f"it failed with --env {entry.measured_in}, but ran with --env {trial.environment}"
         self._campaign.add_verification(entry, verification)
 
     def _is_alike(self, signature: Signature, other: Problem) -> bool:

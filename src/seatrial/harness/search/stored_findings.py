@@ -109,6 +109,7 @@ class StoredFinding(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fi
 
     Attributes:
         also: The other problems that its script produces. Accepting the entry accepts each of them.
+        measured_in: The environment in which `reproduction` holds. Releases before 0.7.0 did not store it.
         trial: The settings of its smallest trial that the options of a search do not give.
     """
 
@@ -116,6 +117,7 @@ class StoredFinding(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fi
     accepted: str = ""
     also: tuple[Signature, ...] = ()
     reproduction: Reproduction = Reproduction()
+    measured_in: str = ""
     cause: Cause
     trial: dict[str, Any]
 
@@ -127,7 +129,7 @@ class StoredFinding(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fi
         differing = {
             name: value for name, value in settings.items() if value != base_settings[name] or name in ALWAYS_STORED
         }
-        return cls(title=title, cause=cause, trial=differing, reproduction=reproduction)
+        return cls(title=title, cause=cause, trial=differing, reproduction=reproduction, measured_in=trial.environment)
 
     @property
     def signature(self) -> Signature:
@@ -136,7 +138,7 @@ class StoredFinding(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fi
 
     @property
     def identity(self) -> Hashable:
-        """What two files' entries for one finding share, however their users have edited them."""
+        """The fields that two files' entries for one finding share, however their users have edited them."""
         return self.signature, self.also, self.cause.faults
 
     @property

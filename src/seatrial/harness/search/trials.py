@@ -160,13 +160,10 @@ class Space:
     def _without_engine(self) -> Space:
         """The same search on real processes, with the faults that work there. If none does, it is this search."""
         base = replace(self.base, environment=self.driver.required_environment or "local")
-        faults = []
-        for name, choice in zip(base.faults, self.choices, strict=True):
-            if not base.runs_in.lacks(self.driver, by_name(choice.kind).needs):
-                faults.append(name)
+        faults = _possible_in(base, self.driver, base.faults)
         if not faults:
             return self
-        return Space(base=replace(base, faults=tuple(faults)), driver=self.driver, fixed=self.fixed)
+        return Space(base=replace(base, faults=faults), driver=self.driver, fixed=self.fixed)
 
     def trial(self, seed: int, unusable: Unusable = NOTHING_UNUSABLE, avoided: Collection[str] = ()) -> Trial:
         """Return the trial of a seed, without the `unusable` settings, and if possible without the `avoided` faults."""
@@ -315,13 +312,19 @@ def _weights_of(values: Sequence[object]) -> dict[int, float]:
     return {index: SMALLEST_WEIGHT if value == smallest else 1 for index, value in enumerate(values)}
 
 
+def _possible_in(trial: Trial, driver: Driver, faults: Sequence[str]) -> tuple[str, ...]:
+    """Return those of the faults, which may have targets, that work in the trial's environment."""
+    needs = {fault: by_name(parse_kinds(fault)[0].kind).needs for fault in faults}
+    return tuple(fault for fault in faults if not trial.runs_in.lacks(driver, needs[fault]))
+
+
 def similar_trials(trial: Trial, kinds: Collection[str]) -> Callable[[int], Trial] | None:
     """Return a function that draws a search's trial by its number, with these faults and a trial's settings."""
-    faults = tuple(kind for kind in kinds if kind != UPGRADE.kind)
+    driver = systems.by_name(trial.system, trial.version, trial.options)
+    faults = _possible_in(trial, driver, [kind for kind in kinds if kind != UPGRADE.kind])
     if not faults or trial.runs_in.is_simulated:
         return None
     base = replace(trial, faults=faults, plan=())
-    driver = systems.by_name(trial.system, trial.version, trial.options)
     space = Space(base=base, driver=driver, fixed=set(Trial.__struct_fields__) - {"faults"})
     upgrades = [episode for episode in episodes_of(FaultPlan.from_data(trial.plan)) if episode.is_upgrade]
 

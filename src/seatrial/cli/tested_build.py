@@ -9,12 +9,16 @@ from pathlib import Path
 import msgspec
 
 from seatrial.harness.cluster.driver import Driver
+from seatrial.harness.drivers.older_build import PROGRAM_OPTION
+from seatrial.harness.environments.exact import trust
+from seatrial.harness.environments.exact.bundle import Bundle
 from seatrial.harness.environments.exact.recording import Recording
 from seatrial.harness.environments.exact.trial.stored import changed_own_files
 from seatrial.harness.output.report.summary import load_summary
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.settings.checkout import relocation
 from seatrial.harness.trial.settings.model import RECORDING, BadTrial, Trial
+from seatrial.harness.trial.settings.planned import with_stored_plan
 from seatrial.inputs.system_names import shown_name
 
 
@@ -48,6 +52,27 @@ def build_of(trial: Trial, driver: Driver, failure: RunDirectory) -> Build:
     elif changes and files:
         changes.insert(0, "unchanged since the failure")
     return Build(files or [name], changes, is_compared=bool(files))
+
+
+def with_old_program(failure: RunDirectory) -> Trial | None:
+    """Return a run's script for the program that failed, or None if this host no longer has it. Raises BadTrial.
+
+    A program that has been rebuilt is taken from the run's bundle, if the user has packed that on this host.
+    """
+    trial, files = with_stored_plan(failure.trial), _files_in_command(failure)
+    changed = [file for file in _changed_files(files, failure) if file in files]
+    if not changed:
+        return trial
+    try:
+        bundle = Bundle.of_run(failure.root)
+        if bundle is None or not trust.is_own(bundle, Recording.load(failure.root / RECORDING).launch):
+            return None
+        program = bundle.file(changed[0])
+    except ValueError as error:
+        raise BadTrial(str(error)) from error
+    if program is None:
+        return None
+    return msgspec.structs.replace(trial, options={**trial.options, PROGRAM_OPTION: str(program)})
 
 
 def _files_in_command(run: RunDirectory) -> list[str]:

@@ -6,9 +6,9 @@ import shlex
 
 import pytest
 
+from seatrial.cli.tested_build import build_of
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.output.rundir import RunDirectory
-from seatrial.harness.trial.runners.tested_build import build_of
 from seatrial.harness.trial.settings.model import Trial
 
 
