@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import errno
 import json as json_library
-import math
 import sys
 from collections.abc import Mapping, Sequence
 from contextlib import closing
@@ -53,12 +52,12 @@ def search_command(
     junit_file: Path | None = None,
     lcov: Path | None = None,
     resume: Path | None = None,
-    time_limit_s: float = math.inf,
+    limit: TimeLimit | None = None,
 ) -> int:
     """Search, shrink the findings, print the result and return the exit status. Raises BadTrial."""
     require_place_for_junit(junit_file)
     require_coverage(lcov, space.base.environment)
-    limit, progress = TimeLimit(RealClock(), time_limit_s), Progress(sys.stderr)
+    limit, progress = limit or TimeLimit(RealClock()), Progress(sys.stderr)
     earlier = Earlier.load(space.driver.name, space.base, findings_file, resume)
     if "seed" not in space.fixed and earlier.memory.seed is not msgspec.UNSET:
         space = replace(space, base=structs.replace(space.base, seed=earlier.memory.seed))

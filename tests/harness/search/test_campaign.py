@@ -1,9 +1,13 @@
 """How a search counts its trials, and when it has earned VALID."""
 
+from dataclasses import replace
+
 import pytest
+from msgspec import structs
 from tests.harness.search.made_up import BASE, accepting, failure, finished, searched, summary_of
 
 from seatrial.checkers.counts import Count, CountKind
+from seatrial.checkers.problems import Omission, OmissionKind
 from seatrial.env import Rng
 from seatrial.harness.environments.exact.coverage import Coverage, ProgramCoverage
 from seatrial.harness.output.report.summary import RunSummary
@@ -145,3 +149,11 @@ def test_omissions_and_doubts_with_similar_words_stay_apart():
 def test_a_search_adds_up_what_its_trials_established():
     campaign = searched(*(finished(counts=[Count(CountKind.FAILOVERS, "", count)]) for count in (3, 4)))
     assert campaign.to_data()["established"] == [{"kind": "failovers", "subject": "", "count": 7}]
+    assert "checked 7 failovers with writes on both sides" in summary_of(campaign)
+
+
+def test_an_operation_that_another_trial_has_tested_is_no_omission():
+    omissions = tuple(Omission(f"{name} was not sent", OmissionKind.OPERATION, name) for name in ("do:add", "do:drop"))
+    without = replace(finished(), summary=structs.replace(finished().summary, not_tested=omissions))
+    campaign = searched(without, finished(counts=[Count(CountKind.ACKNOWLEDGED, "do:add", 1)]))
+    assert campaign.result().not_tested == ["in 1 of 2 trials, do:drop was not sent"]

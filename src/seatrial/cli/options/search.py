@@ -4,12 +4,29 @@ from __future__ import annotations
 
 import math
 from dataclasses import replace
-from functools import partial
 from pathlib import Path
 from typing import Annotated
 
+from seatrial.env import RealClock
+from seatrial.harness.search.time_limit import TimeLimit
 from seatrial.harness.trial.settings.table import BadTrial, key_and_value, parse_duration, parse_options
 from seatrial.inputs.click_commands import Argument, Json, Option, SystemBinary, UpgradeFrom
+
+Budget = Annotated[
+    str | None,
+    Option(help="Start new trials for this much wall time. Default without --repeat: --time-limit, or 10m."),
+]
+Limit = Annotated[
+    str | None, Option(help="End the whole command within this time, including its shrinking and its reports.")
+]
+Findings = Annotated[
+    Path | None,
+    Option(help="The findings.toml of an earlier search. Its trials run first, and accepted findings do not fail."),
+]
+Resume = Annotated[
+    Path | None,
+    Option(help="Continue the search in this directory with its next seeds, or count the trials in this file."),
+]
 
 
 def search(
@@ -30,27 +47,16 @@ def search(
     env: Annotated[str | None, Option(help="exact, local or netns. Default: exact where it is available.")] = None,
     convergence_timeout: Annotated[str | None, Option(help="The wait for replicas, as in `seatrial run`.")] = None,
     seed: Annotated[int | None, Option(help="The seed of the first trial. Default: a new seed.")] = None,
-    budget: Annotated[
-        str | None,
-        Option(help="Start new trials for this much wall time. Default without --repeat: --time-limit, or 10m."),
-    ] = None,
-    time_limit: Annotated[
-        str | None, Option(help="End the whole command within this time, including its shrinking and its reports.")
-    ] = None,
+    budget: Budget = None,
+    time_limit: Limit = None,
     repeat: Annotated[int | None, Option(help="Run at most this many trials.")] = None,
     jobs: Annotated[
         int | None, Option("--jobs", "-j", help="Concurrent trials. Default: one per core with --env exact, or 1.")
     ] = None,
     on: Annotated[str | None, Option(help="Distribute the trials over the workers of this Dask scheduler.")] = None,
     out: Annotated[Path | None, Option(help="The directory for findings. Default: a new one under runs/.")] = None,
-    findings: Annotated[
-        Path | None,
-        Option(help="The findings.toml of an earlier search. Its trials run first, and accepted findings do not fail."),
-    ] = None,
-    resume: Annotated[
-        Path | None,
-        Option(help="Continue the search in this directory with its next seeds, or count the trials in this file."),
-    ] = None,
+    findings: Findings = None,
+    resume: Resume = None,
     junit: Annotated[Path | None, Option(help="Also write the findings to this file as JUnit XML.")] = None,
     lcov: Annotated[Path | None, Option(help="Write the source lines that ran under --env exact to this file.")] = None,
     json: Json = False,
@@ -66,6 +72,7 @@ def search(
         seatrial search --system etcd --budget 10m
     """
     changes = parse_options(locals()) | {"options": dict(map(key_and_value, option or ()))}
+    limit = TimeLimit(RealClock(), _seconds_of(time_limit))
     from seatrial.cli.search_command import search_command
     from seatrial.harness.search.trials import Space
     from seatrial.harness.trial.runners.benches import jobs_for
@@ -76,8 +83,17 @@ def search(
     budget_s = None if budget is None else parse_duration(budget)
     space = replace(Space.of(changes, system_binary, upgrade_from), counts_trials=budget is None)
     repeats = Repeats(runs=repeat, budget_s=budget_s, jobs=jobs_for(space.base, jobs), on=on)
-    command = partial(search_command, out=out, json=json, junit_file=junit, lcov=lcov)
-    return command(space, repeats, findings_file=findings, resume=resume, time_limit_s=_seconds_of(time_limit))
+    return search_command(
+        space,
+        repeats,
+        out=out,
+        json=json,
+        findings_file=findings,
+        junit_file=junit,
+        lcov=lcov,
+        resume=resume,
+        limit=limit,
+    )
 
 
 def _seconds_of(time_limit: str | None) -> float:

@@ -8,6 +8,7 @@ import textwrap
 from collections.abc import Iterator
 from typing import Any, Final
 
+from seatrial.checkers.counts import describe_counts
 from seatrial.harness.output.report.junit import junit
 from seatrial.harness.search.result import SearchResult, ShownFinding, ShownGroup
 from seatrial.harness.search.story import story_lines
@@ -124,6 +125,8 @@ def _effort(result: SearchResult) -> Iterator[str]:
     tried += [plural(result.operations, "acknowledged operation")]
     sizes = ", ".join(map(str, result.nodes))
     yield format_row("tried", f"{', '.join(tried)}; nodes: {sizes}")
+    if checked := describe_counts(result.established):
+        yield format_row("checked", checked)
     if result.earlier_trials:
         earlier, own = plural(result.earlier_trials, "earlier trial"), result.trials - result.earlier_trials
         yield format_row("resumed", f"the totals include {earlier}; the verdict rests on the other {own:,}")

@@ -23,6 +23,7 @@ import msgspec
 
 from seatrial.checkers import verdict_text
 from seatrial.checkers.availability import PAUSE_NS_MAX
+from seatrial.checkers.counts import Count, describe_counts
 from seatrial.harness.environments.registry import EXACT
 from seatrial.harness.output.report.charts import (
     WAITS_FOR_DATA,
@@ -143,7 +144,10 @@ def render_search(system: str, result: Mapping[str, Json], root: Path) -> str:
         return quote(bytes(report.relative_to(root))) if report.is_file() else ""
 
     template = _environment().get_template("search.html.j2")
-    return template.render(system=system, result=result, link=link, plural=plural, css=_static("report.css"))
+    checked = describe_counts(msgspec.convert(result["established"], list[Count]))
+    return template.render(
+        system=system, result=result, checked=checked, link=link, plural=plural, css=_static("report.css")
+    )
 
 
 def render_page(records: RunRecords) -> str:
