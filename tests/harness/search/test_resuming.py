@@ -36,7 +36,11 @@ def crashes_by_seed(trial, kinds):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("is_chain", [True, False], ids=["each resumes the last", "all resume the first"])
+@pytest.mark.parametrize(
+    "is_chain",
+    [pytest.param(True, marks=pytest.mark.full), False],
+    ids=["each resumes the last", "all resume the first"],
+)
 def test_twenty_kills(is_chain, tmp_path):
     rng, resume, records = Rng(1), None, []
     for number in range(20):

@@ -9,7 +9,7 @@ def searching_until(pool, end_s):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("is_accepted", [True, False])
+@pytest.mark.parametrize("is_accepted", [True, pytest.param(False, marks=pytest.mark.full)])
 def test_most_of_64_workers_keep_searching_beside_a_bug_in_one_of_twenty_trials(is_accepted, tmp_path):
     pool, findings = SimulatedPool(loses_after_kill, 64), accepted_loss(tmp_path / "first") if is_accepted else None
     result = search_in(tmp_path / "night", pool, budget_s=12, findings=findings)

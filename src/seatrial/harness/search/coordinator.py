@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import json
 import math
+import shutil
 import uuid
 from collections.abc import Iterator
 from contextlib import closing
@@ -15,6 +16,7 @@ from pathlib import Path
 from typing import Final
 
 from seatrial.checkers.problems import DoubtKind, Signature
+from seatrial.harness.environments.exact.trial.run import has_postponed
 from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.search.campaign import Campaign, attempt_of
@@ -167,8 +169,10 @@ class Coordinator:
                 self.campaign.amend(finding, story=RunSummary.of(verdict).story_of(finding.signature))
 
     def _report_without_bundle(self, run: RunDirectory) -> None:
+        if has_postponed(run):
+            self._progress.note(f"--time-limit left no time for a bundle, so {run.root} replays only on this host")
+            shutil.rmtree(run.root / "bundle", ignore_errors=True)  # It may be incomplete.
         if run.verdict.exists() and not run.report.exists():
-            self._progress.note(f"--time-limit left no time for the bundle of {run.root}")
             write_with_report(run, json.loads(run.verdict.read_bytes()))
 
     @property

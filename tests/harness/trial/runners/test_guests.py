@@ -21,6 +21,7 @@ def process_of(command):
 
 
 @pytest.mark.slow
+@pytest.mark.full
 def test_a_process_serves_one_command_and_ends_with_it_even_during_a_trial():
     first, other, again = map(process_of, "aba")
     dismiss_guests("b")

@@ -22,14 +22,14 @@ Baseline = dict[CountKind, dict[str, Annotated[int, msgspec.Meta(ge=1)]]]
 SHARE_MIN: Final = 0.5  # of the acknowledged operations of each kind, apart from chance
 # The kinds that are compared. Failovers and reads after crashes are not, because the bug itself may have caused them.
 NOUNS: Final = {
-    CountKind.ACKNOWLEDGED: "acknowledged `{}` operations",
-    CountKind.CUES: "faults on the cue `{}`",
-    CountKind.STATUS_FIELDS: "comparisons of the status field `{}`",
-    CountKind.FAULTS: "`{}` faults that took effect",
-    CountKind.CHECKS: "completed `{}` checks",
-    CountKind.ANSWER_FIELDS: "comparisons of the answer field `{}`",
-    CountKind.ANSWERS_COMPARED: "answers to `{}` compared between nodes",
-    CountKind.ANSWERS_RECALLED: "answers to `{}` compared across a restart",
+    CountKind.ACKNOWLEDGED: "acknowledged `{}` operation{s}",
+    CountKind.CUES: "fault{s} on the cue `{}`",
+    CountKind.STATUS_FIELDS: "comparison{s} of the status field `{}`",
+    CountKind.FAULTS: "`{}` fault{s} that took effect",
+    CountKind.CHECKS: "completed `{}` check{s}",
+    CountKind.ANSWER_FIELDS: "comparison{s} of the answer field `{}`",
+    CountKind.ANSWERS_COMPARED: "answer{s} to `{}` compared between nodes",
+    CountKind.ANSWERS_RECALLED: "answer{s} to `{}` compared across a restart",
 }
 IN_EACH_RUN: Final = (CountKind.CUES, CountKind.STATUS_FIELDS)  # Whether a run has the others depends on its seed.
 
@@ -41,7 +41,7 @@ class Shortfall(NamedTuple):
     now: int
 
     def describe(self) -> str:
-        noun = NOUNS[self.before.kind].format(self.before.subject)
+        noun = NOUNS[self.before.kind].format(self.before.subject, s="" if self.now == 1 else "s")
         return f"{self.now or 'no'} {noun} ({self.before.count} before)"
 
 
