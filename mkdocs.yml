@@ -45,6 +45,7 @@ nav:
   - Connect your system:
       - guides/connect-a-client.md
       - guides/grpc.md
+      - guides/own-model.md
       - guides/write-a-driver.md
       - guides/editions.md
       - start/rust.md

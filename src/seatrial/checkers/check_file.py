@@ -22,6 +22,7 @@ from seatrial.checkers.kafka.read_cycles import with_read_cycles
 from seatrial.checkers.linear.checker import Linearizability
 from seatrial.checkers.linear.columns import REGISTER_OPERATIONS
 from seatrial.checkers.linear.multi_register import MultiRegister
+from seatrial.checkers.linear.mutex import LOCK_OPERATIONS
 from seatrial.checkers.linear.string_kv import StringKv
 from seatrial.checkers.notation import notation
 from seatrial.checkers.registry import MODELS, Model, canonical, starting_at, with_coverage
@@ -184,7 +185,11 @@ def _observes(op: Op) -> bool:
     """Return whether an event reveals the state of a register."""
     if op.type is not OpType.OK:
         return op.f == "cas" and op.type is OpType.FAIL and op.error == "mismatch"
-    return any(part[0] == READ for part in op.value or ()) if op.f == TRANSACTION else op.f in ("read", "get", "cas")
+    return (
+        any(part[0] == READ for part in op.value or ())
+        if op.f == TRANSACTION
+        else op.f in ("read", "get", "cas", *LOCK_OPERATIONS)
+    )
 
 
 def _may_hide_losses(verdict: Verdict) -> bool:

@@ -28,6 +28,7 @@ from seatrial.checkers.kafka.partition_log import PartitionLog
 from seatrial.checkers.linear.checker import Linearizability
 from seatrial.checkers.linear.columns import REGISTER_OPERATIONS
 from seatrial.checkers.linear.multi_register import MultiRegister
+from seatrial.checkers.linear.mutex import LOCK_OPERATIONS, Mutex
 from seatrial.checkers.linear.string_kv import STRING_OPERATIONS, StringKv
 from seatrial.checkers.queues import QUEUE_OPERATIONS, Queue
 from seatrial.checkers.raft_invariants import RaftInvariants
@@ -80,8 +81,8 @@ MODELS: Final[Mapping[str, Model]] = {
     ),
     "mutex": Model(
         "a lock that is never acquired while it is held",
-        lambda: Linearizability(operations=_CAS_REGISTER),
-        _CAS_REGISTER,
+        lambda: Mutex(operations=_CAS_REGISTER),
+        _CAS_REGISTER | LOCK_OPERATIONS,
     ),
     "set": Model(
         "a linearizable grow-only set whose reads return all elements", lambda: Adding("set", of_set), ADDING_OPERATIONS
@@ -222,6 +223,10 @@ OPERATIONS: Final[Mapping[str, str]] = {
     "delete": "none; equivalent to writing null",
     "cas": "compare-and-set: `[expected, new]`, with null for no value. A `fail` means that it had no effect. With "
     '`"error": "mismatch"`, it also means that the value differed from the expected one',
+    "acquire": "anything; ok: anything, such as a token, or false if the lock was refused",
+    "release": "like `acquire`",
+    "lock": "another name of `acquire`",
+    "unlock": "another name of `release`",
     "get": "ok: the string; empty or null if the key has none",
     "add": "a unique element; for a counter, a number, which may be negative",
     "broadcast": "a unique message; a `read` returns `[message, …]`",

@@ -51,7 +51,7 @@ def _line(row: Mapping[str, Json]) -> str:
 
 
 def argument(detail: Mapping[str, Json]) -> list[str]:
-    """Format the evidence for a transaction anomaly as lines of text.
+    """Format the evidence for an anomaly of transactions or of a model as lines of text.
 
     There is one line for each transaction involved, followed by one for each dependency in its cycles.
     """
@@ -59,4 +59,17 @@ def argument(detail: Mapping[str, Json]) -> list[str]:
     return [
         *(f"{row['transaction']}, {_line(row)}client {row['client']}: {row['value']}" for row in rows),
         *detail.get("because", ()),
+        *(_step_of_model(row) for row in detail.get("core", ()) if is_step_of_model(row)),
     ]
+
+
+def is_step_of_model(row: Json) -> bool:
+    """Return whether a row of an anomaly's `core` is a step of the longest valid order, or cannot follow that."""
+    return isinstance(row, Mapping) and {"call", "client", "node", "time_ns"} <= row.keys()
+
+
+def _step_of_model(row: Mapping[str, Json]) -> str:
+    where = _line(row) or f"{row['time_ns'] / 1e9:.3f} s, "
+    node = "" if row["node"] is None else f", node {row['node']}"
+    operation = f"{where}client {row['client']}{node}: {row['call']}"
+    return f"step {row['position']}: {operation}; state {row['state']}" if "state" in row else f"refused: {operation}"

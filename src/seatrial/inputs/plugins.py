@@ -98,6 +98,18 @@ def file_of(name: str) -> Path | None:
     return Path(match["source"]) if match and match["source"].endswith(".py") else None
 
 
+def with_file(name: str, file: Path | str) -> str:
+    """Return a name for which `file_of` gives a file, with another file in its place."""
+    match = _REFERENCE.fullmatch(name)
+    return str(file) if match is None or suffix_of(name) == ".toml" else f"{file}{name[match.end('source') :]}"
+
+
+def beside(name: str, directory: Path) -> str:
+    """Return a name with its file in this directory, if the file is there."""
+    file = file_of(name)
+    return with_file(name, directory / file) if file and (directory / file).is_file() else name
+
+
 def local_imports(file: Path) -> list[Path]:
     """Return the Python files beside `file` that it imports, directly or indirectly, without running any of them.
 

@@ -57,7 +57,7 @@ If numbers were written and only strings were read, the strings are
 parsed as numbers. A read of `""`, `"nil"` or `"null"` means no value, unless that string was written.
 A warning mentions these conversions. A `cas` may use
 `{"from": 1, "to": 2}` instead of `[1, 2]`. The `acquire` and `release` of a lock are treated as a `cas` from null to
-`"held"` and back.
+`"held"` and back. If they have values, such as tokens, use `--model mutex` or your own model.
 
 **Transactions** have Jepsen's shape, `:value [[:append 1 2] [:r 1 [1 2]]]`, with any `:f` or none, and `:read` and
 `:write` may stand for `:r` and `:w`. They are checked for Adya's anomalies under Elle's names, at the level that
@@ -250,7 +250,8 @@ def _load_any(
         for op in records.ops:
             op.f = _PORCUPINE_NAMES.get(op.f, op.f)
     if not is_kafka:
-        records.warnings += translate(records.ops, transactions=TRANSACTION in operations)
+        knows_locks = not operations or "acquire" in operations
+        records.warnings += translate(records.ops, transactions=TRANSACTION in operations, locks=knows_locks)
     has_real_time = has_invocations or has_times(records.ops)
     ops = put_in_order(records.ops, records.warnings, trusts_times=trusts_times or records.has_intervals)
     if has_real_time or TRANSACTION in operations:

@@ -27,15 +27,18 @@ _NUMBER: Final = re.compile(r"-?(0|[1-9]\d{0,999})")
 _Converted: TypeAlias = Iterator[tuple[StoredOp, str, Json]]  # an example: the event, its text and the new value
 
 
-def translate(ops: Sequence[StoredOp], *, transactions: bool = False) -> list[str]:
+def translate(ops: Sequence[StoredOp], *, transactions: bool = False, locks: bool = False) -> list[str]:
     """Convert the keys and values of the events to Seatrial's conventions, in place.
 
     With `transactions`, any operation whose value looks like a transaction is treated as one, whatever its `f`.
+    With `locks`, the operations of a lock keep their names if any of them has a value, such as a token.
     Return a warning if values that were read were converted.
     """
     _take_transactions(ops, any_name=transactions)
     others = [op for op in ops if op.f != TRANSACTION]
     _take_keys_from_values(others)
+    if not (locks and any(op.f in _LOCKS and op.value is not None for op in others)):
+        _take_locks(others)
     _take_swaps(others)
     converted = [*_take_values_from_text(others), *_take_elements_from_text(others), *_take_lists_from_text(ops)]
     if not converted:
@@ -104,15 +107,20 @@ def _take_key(op: StoredOp) -> None:
         raise UnreadableHistory(f"{op.place}: the reads have keys, so a {op.f} needs the value {_KEYED_FORMS[op.f]}")
 
 
+def _take_locks(ops: Sequence[StoredOp]) -> None:
+    """Rewrite the operations of a lock to a `cas` of its state."""
+    for op in ops:
+        if op.f in _LOCKS and op.value is None:
+            op.f, op.value = "cas", _LOCKS[op.f]
+
+
 def _take_swaps(ops: Sequence[StoredOp]) -> None:
-    """Rewrite lock operations and `cas` operations to the standard form, a `cas` with the value `[old, new]`.
+    """Rewrite `cas` operations to the standard form, a `cas` with the value `[old, new]`.
 
     For example, the value `{"from": 1, "to": 2}` becomes `[1, 2]`.
     """
     for op in ops:
-        if op.f in _LOCKS and op.value is None:
-            op.f, op.value = "cas", _LOCKS[op.f]
-        elif op.f == "cas" and isinstance(op.value, dict):
+        if op.f == "cas" and isinstance(op.value, dict):
             op.value = next(
                 ([op.value[old], op.value[new]] for old, new in _SWAPPED if op.value.keys() == {old, new}), op.value
             )

@@ -6,9 +6,10 @@ The search is Wing and Gong's, with Lowe's memoization of configurations. Each k
 from __future__ import annotations
 
 import math
+import reprlib
 import time
 from collections.abc import Callable, Collection, Hashable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, Final, NamedTuple, TypeAlias
 
 from seatrial.checkers.base import Anomaly, Checker, Evidence, Verdict
@@ -21,6 +22,7 @@ Step: TypeAlias = Callable[[Any, str, Json, Json], Hashable]
 
 CONFIGURATIONS_MAX: Final = 1_000_000
 SECONDS_MAX: Final = 60.0
+STEPS_SHOWN: Final = 4  # of the longest valid order, and of the operations that cannot follow it
 
 
 def linearizable(step: Step, initial: Hashable, *, name: str = "") -> Checker:
@@ -45,6 +47,33 @@ class Operation(NamedTuple):
     value: Json
     answer: Json
     ops: tuple[int, ...]
+    client: int = 0
+    node: int | None = None
+
+    @property
+    def call(self) -> str:
+        return f"{self.f}({'' if self.value is None else shown(self.value)})"
+
+    def describe(self) -> str:
+        if self.answer is ...:
+            return f"{self.call}, whose outcome is unknown"
+        return self.call if self.answer is None else f"{self.call} → {shown(self.answer)}"
+
+
+@dataclass(slots=True, eq=False)
+class _Order:
+    """A valid order of operations, as its last one, the model's state after that, and the order before it."""
+
+    last: Operation
+    state: Hashable
+    before: _Order | None
+
+
+class _DeadEnd(NamedTuple):
+    """The longest valid order, and the pending operations that the model refuses there, the earliest first."""
+
+    order: _Order | None
+    refused: Sequence[Operation]
 
 
 class _Configuration(NamedTuple):
@@ -66,6 +95,7 @@ class Model:
 
     Operations named in `reads` never change the state, so the search takes them as soon as they are possible. `refute`
     may find a few operations of a key that contradict each other, the unexplained one last, before the search begins.
+    `ignores_values` states that `step` does not use its argument `value`.
     """
 
     step: Step
@@ -73,6 +103,7 @@ class Model:
     name: str
     reads: Collection[str] = ()
     refute: Callable[[Sequence[Operation]], Sequence[Operation]] = lambda _: ()
+    ignores_values: bool = False
 
     def check(self, evidence: Evidence) -> Verdict:
         by_key: dict[str | None, list[Operation]] = {}
@@ -88,25 +119,80 @@ class Model:
                     value=begun.value,
                     answer=ended.value if known and ended else ...,
                     ops=(begun.index, ended.index) if ended else (begun.index,),
+                    client=begun.client,
+                    node=begun.node if ended is None or ended.node is None else ended.node,
                 )
             )
         deadline = time.monotonic() + SECONDS_MAX
         found = Findings(self.name, by_key=True)
         for key, operations in by_key.items():
-            shown_by = self.refute(operations)
-            blocked = shown_by[-1] if shown_by else _Search(self, operations, deadline).run(self.initial)
-            if isinstance(blocked, str):
-                found.undecided.append(f"key {key}: {blocked}")
-            elif blocked is not None:
-                given = "" if blocked.value is None else shown(blocked.value)
-                message = (
-                    f"no order of the operations explains why {blocked.f}({given}) returned {shown(blocked.answer)}"
-                )
-                ops = tuple(sorted(op for one in shown_by or [blocked] for op in one.ops))
-                found.extend([Anomaly(name="nonlinearizable", message=message, key=key, ops=ops)])
+            if shown_by := self.refute(operations):
+                found.extend([_anomaly_of(shown_by[-1], shown_by, key)])
+                continue
+            result = _Search(self, operations, deadline).run(self.initial)
+            if isinstance(result, str):
+                found.undecided.append(f"key {key}: {result}")
+            elif result is not None:
+                found.extend([_explained(result, self.initial, key)])
         if not any(operation.answer is not ... for operations in by_key.values() for operation in operations):
             found.undecided.append("nothing to check: no operation succeeded")
         return found.verdict({})
+
+
+def _anomaly_of(blocked: Operation, cited: Sequence[Operation], key: str | None) -> Anomaly:
+    return Anomaly(
+        name="nonlinearizable",
+        message=f"no order of the operations explains why {blocked.call} returned {shown(blocked.answer)}",
+        key=key,
+        ops=tuple(sorted(op for one in cited for op in one.ops)),
+        node=blocked.node,
+        time_ns=int(blocked.end),
+    )
+
+
+def _explained(dead_end: _DeadEnd, initial: Hashable, key: str | None) -> Anomaly:
+    """Describe a violation by the end of the longest valid order, including the step that led to its state."""
+    steps = _steps_of(dead_end.order)
+    states = [initial, *(step.state for step in steps)]
+    changes = [number for number in range(len(steps)) if states[number + 1] != states[number]]
+    numbers = sorted({*changes[-1:], *range(len(steps))[-STEPS_SHOWN:]})
+    refused = dead_end.refused[:STEPS_SHOWN]
+    rows = [_row_of(steps[n].last) | {"position": n + 1, "state": _text_of(steps[n].state)} for n in numbers]
+    anomaly = _anomaly_of(refused[0], [*(steps[number].last for number in numbers), *refused], key)
+    origin = f"after {steps[changes[-1]].last.describe()}" if changes else "as at the start"
+    return replace(
+        anomaly,
+        message=f"{anomaly.message}: the longest valid order ends in the state {_text_of(states[-1])}, {origin}",
+        detail={"core": [*rows, *map(_row_of, refused)]},
+    )
+
+
+def _steps_of(order: _Order | None) -> list[_Order]:
+    steps = []
+    while order is not None:
+        steps.append(order)
+        order = order.before
+    return steps[::-1]
+
+
+def _row_of(operation: Operation) -> dict[str, Json]:
+    invocation, *completions = operation.ops
+    return {
+        "op": invocation,
+        "completion": completions[0] if completions else None,
+        "client": operation.client,
+        "node": operation.node,
+        "time_ns": operation.start if operation.answer is ... else int(operation.end),
+        "call": operation.describe(),
+    }
+
+
+def _text_of(state: Hashable) -> str:
+    """Format a state in limited space, with the elements of a set in sorted order."""
+    limits = reprlib.Repr()
+    limits.maxstring = limits.maxother = 120
+    limits.maxtuple = limits.maxfrozenset = 12
+    return limits.repr(state)
 
 
 class _Search:
@@ -118,19 +204,20 @@ class _Search:
         self._unknown = [
             operation for operation in ordered if operation.answer is ... and operation.f not in model.reads
         ]
+        self._effects = [(one.f, "" if model.ignores_values else repr(one.value)) for one in self._unknown]
 
-    def run(self, initial: Hashable) -> Operation | str | None:
+    def run(self, initial: Hashable) -> _DeadEnd | str | None:
         """Search for a linearization, starting from the model state `initial`.
 
-        Return None if there is one. If there is none, return the operation that the search could not get past. If a
+        Return None if there is one. If there is none, return the point that the search could not get past. If a
         limit is reached, return the reason as a string.
         """
         first = _Configuration(0, 0, 0, initial)
         seen: dict[tuple[int, int, Hashable], list[int]] = {}  # the values of `used` that were tried in each position
-        stack, explored = [first], 0
-        furthest, blocked = -1, None
+        stack: list[tuple[_Configuration, _Order | None]] = [(first, None)]
+        explored, furthest, dead_end = 0, -1, None
         while stack:
-            at = stack.pop()
+            at, order = stack.pop()
             if at.low == len(self._certain):
                 return None
             # Where fewer unknown operations were not enough, more are not either, because each may stay unused.
@@ -143,39 +230,41 @@ class _Search:
                 return f"undecided after {CONFIGURATIONS_MAX:,} configurations"
             if time.monotonic() > self._deadline:
                 return f"undecided after {SECONDS_MAX:g} s"
-            candidates, next_to_return = self._candidates(at)
+            candidates = self._candidates(at)
             if (depth := at.low + at.done.bit_count()) > furthest:
-                furthest, blocked = depth, next_to_return
+                furthest, dead_end = depth, _DeadEnd(order, [self._certain[one] for one in candidates if one >= 0])
             following = [(one, found) for one in candidates if (found := self._taken(at, one)) is not None]
-            reads = [found for one, found in following if one >= 0 and self._certain[one].f in self._reads]
-            stack += reads[:1] or [found for _, found in reversed(following)]
-        return blocked
+            reads = [(one, found) for one, found in following if one >= 0 and self._certain[one].f in self._reads]
+            for one, found in reads[:1] or reversed(following):
+                stack.append((found, _Order(self._operation(one), found.state, order)))
+        return dead_end
 
-    def _candidates(self, at: _Configuration) -> tuple[list[int], Operation]:
-        """Return the operations that may come next in the linearization, and the pending one that completes first.
+    def _operation(self, item: int) -> Operation:
+        return self._certain[item] if item >= 0 else self._unknown[~item]
+
+    def _candidates(self, at: _Configuration) -> list[int]:
+        """Return the operations that may come next in the linearization.
 
         The candidates are indexes. Those with a known outcome come first, in order of completion. An index i into the
         operations with an unknown outcome is encoded as `~i`.
         """
         place, open_places = at.low, []
-        bound, first = math.inf, self._certain[at.low]
+        bound = math.inf
         while place < len(self._certain) and self._certain[place].start <= bound:
             if not at.done >> (place - at.low) & 1:
                 open_places.append(place)
-                if self._certain[place].end < bound:
-                    bound, first = self._certain[place].end, self._certain[place]
+                bound = min(bound, self._certain[place].end)
             place += 1
         found = [place for place in open_places if self._certain[place].start <= bound]
         found.sort(key=lambda place: self._certain[place].end)
-        unknown = [
-            ~number
-            for number, operation in enumerate(self._unknown)
-            if operation.start <= bound and not at.used >> number & 1
-        ]
-        return found + unknown, first
+        unknown: dict[tuple[str, str], int] = {}  # Equal operations that have begun and never end are interchangeable.
+        for number, operation in enumerate(self._unknown):
+            if operation.start <= bound and not at.used >> number & 1:
+                unknown.setdefault(self._effects[number], ~number)
+        return [*found, *unknown.values()]
 
     def _taken(self, at: _Configuration, item: int) -> _Configuration | None:
-        operation = self._certain[item] if item >= 0 else self._unknown[~item]
+        operation = self._operation(item)
         state = self._step(at.state, operation.f, operation.value, operation.answer)
         if state is None:
             return None

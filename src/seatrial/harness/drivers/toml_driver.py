@@ -135,7 +135,7 @@ from seatrial.harness.environments.containers.container import join_command
 from seatrial.harness.environments.containers.images import source_of
 from seatrial.inputs.durations import seconds
 from seatrial.inputs.files import text_of
-from seatrial.inputs.plugins import file_of
+from seatrial.inputs.plugins import beside, file_of
 from seatrial.inputs.suggestions import unknown_name_message
 
 PLACEHOLDERS_PAGE = "`seatrial docs your-own-system` lists the placeholders"
@@ -161,7 +161,10 @@ class TomlDriver(Driver):
         self.status_has_digest = bool(self._system.status and self._system.status.digest)
         self._reader = StatusReader(self._system.status or StatusQuery())
         self._joined: set[int] = set()
-        self.clients = clients_of(self._system, self._here, problems)
+        clients = clients_of(self._system, self._here, problems)
+        self.clients = {self._workload_named(name): client for name, client in clients.items()}
+        self.default_workloads = tuple(map(self._workload_named, self.default_workloads))
+        self.search_workloads = tuple(map(self._workload_named, self.search_workloads))
         if self._system.client and not self.search_workloads:
             self.search_workloads = [name for name in self._system.client.workloads if file_of(name) is None]
         if sender := operations_client(self._system, next(iter(self.clients.values()), None), problems):
@@ -197,6 +200,13 @@ class TomlDriver(Driver):
             read_only={here: here} if is_used else {},
             **{key: value for key in IMAGE_KEYS if (value := getattr(system, key))},
         )
+
+    def _workload_named(self, name: str) -> str:
+        """Look for the file of a user's workload beside the system's file, and else in the working directory."""
+        if file_of(name) is None:
+            return name
+        here = Path(os.path.relpath(self._here))  # A file of findings stores the name, and is used on other hosts.
+        return beside(name.removeprefix("{here}/"), here)
 
     def _set_attributes(self, file: Path) -> None:
         system = self._system

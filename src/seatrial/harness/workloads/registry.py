@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
+from pathlib import Path
 from typing import Any, Final, Literal, TypeVar
 
 from seatrial.checkers.base import Checker
@@ -177,6 +178,8 @@ class Settings:
             return program_client(split_command(self.client))
         if self.client is not None:
             return found(self.client, Client, "client")
+        if plugins.file_of(name) and name not in self.clients:  # A stored trial names its own copy of the file.
+            return next((client for other, client in self.clients.items() if Path(other).name == Path(name).name), None)
         return self.clients.get(name) or (self.clients.get("kv") if name in ("set", "lin-kv") else None)
 
     def operations_client(self) -> type[Client] | None:

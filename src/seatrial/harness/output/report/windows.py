@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from seatrial.checkers.notation import whole
+from seatrial.checkers.verdict_text import is_step_of_model
 from seatrial.harness.output.report.client_errors import is_mismatch
 from seatrial.harness.output.report.loading import Operation
 from seatrial.harness.output.report.summary import AnomalySummary
@@ -28,10 +29,13 @@ AFTERMATH_NS = 5_000_000_000
 class Bar:
     """One operation's interval; `left` and `width` are percent of the window.
 
-    `place` maps each time to its position, and `name` is that of a transaction, or "".
+    `place` maps each time to its position, and `name` is that of a transaction, or "". `step` describes the
+    operation as a step of a model.
     """
 
-    def __init__(self, operation: Operation, place: Mapping[int, float], name: str, *, offending: bool) -> None:
+    def __init__(
+        self, operation: Operation, place: Mapping[int, float], name: str, *, offending: bool, step: str = ""
+    ) -> None:
         invoked, completed = operation.invoked, operation.completed
         self.index = invoked.index
         self.client = invoked.client
@@ -39,7 +43,7 @@ class Bar:
         self.outcome = "mismatch" if completed is not None and is_mismatch(completed) else operation.outcome.value
         self.f = invoked.f
         self.key = invoked.key or ""
-        self.what = f"{name}: {describe(operation)}" if name else describe(operation)
+        self.what = f"{name}: {describe(operation)}" if name else step or describe(operation)
         self.label = name or self.what
         self.offending = offending  # The operation cannot be linearized, or is a read that misses a write.
         self.error = (completed.error or "") if completed is not None else "no completion was recorded"
@@ -140,6 +144,7 @@ def window_of(
     named = [found[index] for index in sorted(found)]
     drawn = [o for place, o in enumerate(named) if place < OPERATIONS_MAX or o.invoked.index in offenders]
     names = {entry.get("op"): str(entry["transaction"]) for entry in _core(anomaly) if "transaction" in entry}
+    steps = {entry.get("op"): _step_of(entry) for entry in _core(anomaly) if is_step_of_model(entry)}
     times = sorted({time for o in drawn for time in _times(o)})
     begin, end = times[0], times[-1]
     injected = [fault for fault in faults if fault.acts]
@@ -151,7 +156,14 @@ def window_of(
     place = {time: 100 * number / len(times) for number, time in enumerate(times)}
     return Window(
         bars=tuple(
-            Bar(o, place, names.get(o.invoked.index, ""), offending=o.invoked.index in offenders) for o in drawn
+            Bar(
+                o,
+                place,
+                names.get(o.invoked.index, ""),
+                offending=o.invoked.index in offenders,
+                step=steps.get(o.invoked.index, ""),
+            )
+            for o in drawn
         ),
         fault_bars=tuple(FaultBar(f, place[f.begin_ns], place[f.end_ns] - place[f.begin_ns]) for f in shown),
         moments=place if len(times) <= LABELLED_MOMENTS_MAX else {},
@@ -178,6 +190,12 @@ def _offenders(anomaly: AnomalySummary, named: Sequence[Operation]) -> list[Oper
         return []
     found = [o for o in named if o.completed is not None and o.completed.time_ns == anomaly.time_ns]
     return found if len(found) == 1 else []
+
+
+def _step_of(entry: Mapping[str, Json]) -> str:
+    if "state" in entry:
+        return f"{entry['position']}. {entry['call']}; state {entry['state']}"
+    return f"{entry['call']}; refused"
 
 
 def _core(anomaly: AnomalySummary) -> list[Mapping[str, Json]]:

@@ -12,6 +12,7 @@ from typing import Final
 
 from seatrial.checkers.access import access_of, is_read_step
 from seatrial.checkers.base import Evidence, Validity, Verdict
+from seatrial.checkers.linear.mutex import LOCK_OPERATIONS
 from seatrial.checkers.majority import MajorityRecord
 from seatrial.checkers.operations import OperationsRecord
 from seatrial.checkers.problems import Doubt, DoubtKind, Omission, OmissionKind
@@ -329,6 +330,8 @@ def _shows_a_write(ops: Iterator[Op]) -> bool:
             continue
         if op.f == "txn" and isinstance(op.value, list):
             shown = any(is_read_step(step) and step[2] not in (None, []) for step in op.value)
+        elif op.f in LOCK_OPERATIONS:
+            shown = op.value is not False
         elif op.f == "cas":
             shown = isinstance(op.value, list) and op.value[:1] != [None]
         elif op.f not in ("read", "get", "final-read"):

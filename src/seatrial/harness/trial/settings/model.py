@@ -24,7 +24,7 @@ from seatrial.harness.trial.settings.table import parse_duration as parse_durati
 from seatrial.harness.trial.settings.table import parse_duration_range as parse_duration_range
 from seatrial.harness.trial.settings.table import words as words
 from seatrial.inputs.files import read_settings, toml_of
-from seatrial.inputs.plugins import file_of, local_imports
+from seatrial.inputs.plugins import beside, file_of, local_imports, with_file
 from seatrial.inputs.structs import parse_struct
 from seatrial.inputs.suggestions import invalid_choice_message
 from seatrial.text.surrogates import encode_json
@@ -174,13 +174,13 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
             raise BadTrial(f"format = {table['format']!r}: this release reads format {FORMAT}; upgrade Seatrial")
         trial = parse_struct(parse_fields(table), cls)
 
-        def found(name: str) -> str:
-            file = file_of(name)
-            return name.replace(str(file), str(directory / file), 1) if file and (directory / file).is_file() else name
-
         relocated = relocation(directory)
         options = {key: relocated(value) for key, value in trial.options.items()}
-        return msgspec.structs.replace(trial, options=options).renamed(relocated).renamed(found)
+        return (
+            msgspec.structs.replace(trial, options=options)
+            .renamed(relocated)
+            .renamed(lambda name: beside(name, directory))
+        )
 
     def renamed(self, name: Callable[[str], str]) -> Self:
         """Return a copy of the trial with the function `name` applied to each name that may refer to a user's file.
@@ -227,7 +227,7 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
                     copy.parent.mkdir(parents=True, exist_ok=True)
                     shutil.copy(source, copy)
                 same &= copy.read_bytes() == source.read_bytes()
-            return name.replace(str(file), file.name if same else str(file.resolve()), 1)
+            return with_file(name, file.name if same else file.resolve())
 
         self.renamed(kept).save(directory / "trial.toml")
         store_places(directory)

@@ -60,7 +60,7 @@ from seatrial.harness.trial.settings.model import RECORDING, BadTrial, Trial
 from seatrial.harness.trial.settings.prepared import Prepared
 from seatrial.harness.workloads.recorder import Recorder
 from seatrial.history import Json
-from seatrial.inputs.plugins import file_of, local_imports
+from seatrial.inputs.plugins import file_of, local_imports, with_file
 from seatrial.text.surrogates import decode_json, encode_json
 
 # The virtual time for start-up, late faults, hanging requests, recovery and final reads. Each has its own limit too.
@@ -426,7 +426,7 @@ def _report_messages(run: RunDirectory, capture: Path) -> None:
 
 def _absolute(name: str) -> str:
     file = file_of(name)
-    return name.replace(str(file), os.path.abspath(file), 1) if file else name  # noqa: PTH100
+    return with_file(name, os.path.abspath(file)) if file else name  # noqa: PTH100
 
 
 def _users_files(trial: Trial) -> list[Path]:
