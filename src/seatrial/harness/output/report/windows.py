@@ -195,7 +195,7 @@ def _offenders(anomaly: AnomalySummary, named: Sequence[Operation]) -> list[Oper
 def _step_of(entry: Mapping[str, Json]) -> str:
     if "state" in entry:
         return f"{entry['position']}. {entry['call']}; state {entry['state']}"
-    return f"{entry['call']}; refused"
+    return str(entry["call"])
 
 
 def _core(anomaly: AnomalySummary) -> list[Mapping[str, Json]]:

@@ -44,7 +44,8 @@ def stuck_stops(faults: Sequence[FaultEvent], edition: Edition, *, stops_promptl
         node = stop.targets[0]
         seen = f"node {node} had not exited {grace_s:g} s after SIGTERM, although other stops completed"
         message = with_advice(seen, check, edition)
-        problem = Problem(signature=Signature(STOP_HANGS), message=message, node=node, time_ns=stop.time_ns)
+        killed_ns = min(event.time_ns for event in faults if event.id == stop.id)
+        problem = Problem(signature=Signature(STOP_HANGS), message=message, node=node, time_ns=killed_ns)
         (found.problems if check.applies_in(edition) else found.warnings).append(problem)
     return found
 
