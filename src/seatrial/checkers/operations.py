@@ -12,7 +12,7 @@ from seatrial.checkers.access import DECLARED_CHANGE
 from seatrial.checkers.answers.anomalies import anomalies_of, summary_of
 from seatrial.checkers.answers.comparison import Comparison
 from seatrial.checkers.answers.log import Declaration, Entry, Repetition
-from seatrial.checkers.answers.rules import ANSWER_CHANGED, DIFFERENT_ANSWERS, UNREADABLE, UNREPLICATED_CHANGE
+from seatrial.checkers.answers.rules import ANSWER_CHANGED, DIFFERENT_ANSWERS, UNREADABLE, UNREPLICATED_CHANGE, Mismatch
 from seatrial.checkers.answers.tally import speakers
 from seatrial.checkers.base import Anomaly, Evidence, Verdict
 from seatrial.checkers.counts import Count, CountKind
@@ -123,7 +123,17 @@ class Operations:
             "repeated": record.repeated + sum(one.has_ended is not None for one in record.repetitions),
         }
         findings = Findings(self.name, anomalies, listed_max=len(anomalies))  # No signature may go unlisted.
+        findings.undecided += self._doubts(evidence)
         return replace(findings.verdict(stats), examined=sum(stats.values()))
+
+    def _doubts(self, evidence: Evidence) -> list[str]:
+        """Return the signs of damage that a whole check has left undecided. One that was cut short says so itself."""
+        if not self._comparison.is_at_rest:
+            return []
+        allowed = (
+            {UNREPLICATED_CHANGE, ANSWER_CHANGED} if self._survival(evidence).objection() else {UNREPLICATED_CHANGE}
+        )
+        return [_not_decided(one) for one in self._comparison.undecided() if one.signature.anomaly not in allowed]
 
     def _hang(self, repetition: Repetition) -> Anomaly:
         node, operation = repetition.node, repetition.operation
@@ -162,8 +172,7 @@ class Operations:
 
     def _undecided(self) -> Iterator[Omission]:
         for signature, mismatch in {one.signature: one for one in self._comparison.undecided()}.items():
-            text = f"not decided: {summary_of(mismatch)}, but the run could not confirm or refute that"
-            yield Omission(text, OmissionKind.CHECK, f"{signature.anomaly} of {signature.error}")
+            yield Omission(_not_decided(mismatch), OmissionKind.CHECK, f"{signature.anomaly} of {signature.error}")
         for operation in dict.fromkeys(one.operation for one in self.record.repetitions if one.has_ended is None):
             text = f"not decided: the operation {operation} timed out, and the run ended before it could be repeated"
             yield Omission(text, OmissionKind.CHECK, f"{REQUEST_HANGS} of {operation}")
@@ -176,6 +185,10 @@ class Operations:
             if (f, OpType.OK) not in outcomes:
                 why = "was never accepted" if (f, OpType.INVOKE) in outcomes else "the load of this seed left out"
                 yield Omission(f"not tested: the operation {name}, which {why}", OmissionKind.OPERATION, f)
+
+
+def _not_decided(mismatch: Mismatch) -> str:
+    return f"not decided: {summary_of(mismatch)}, but the run could not confirm or refute that"
 
 
 class AcceptedChanges:

@@ -60,6 +60,8 @@ def _anomaly(finding: Finding, origin_ns: int) -> Anomaly:
     }
     if name in (ANSWER_CHANGED, UNREADABLE):  # Any fault since the earlier answer may have caused it.
         detail |= {"first_ns": max(0, origin_ns + expected.time_ns), "last_ns": time_ns}
+    if _was_a_mere_difference(mismatch):
+        detail["former_signature"] = {"error": mismatch.question.read}
     accepted = ", ".join(change.operation for change in finding.changes if change.is_acknowledged)
     return Anomaly(
         name=name,
@@ -69,6 +71,14 @@ def _anomaly(finding: Finding, origin_ns: int) -> Anomaly:
         time_ns=time_ns,
         detail=detail,
     )
+
+
+def _was_a_mere_difference(mismatch: Mismatch) -> bool:
+    """Return whether release 0.6 gave this missing object the signature of a wrong value."""
+    if EXISTENCE not in mismatch.differences or mismatch.actual is None:
+        return False
+    has_differing_field = not mismatch.actual.fields.keys().isdisjoint(mismatch.differences)  # such as a status of 404
+    return mismatch.signature.anomaly != ANSWER_CHANGED or has_differing_field
 
 
 def _circumstances(finding: Finding) -> str:

@@ -68,6 +68,7 @@ class _OpenSurvey:
     since_ns: dict[Question, dict[Signature, int]] = field(default_factory=dict)
     changes: Counter[tuple[Question, int | None, str]] = field(default_factory=Counter)
     served_ns: dict[int | None, int] = field(default_factory=dict)
+    has_met_change: bool = False
 
     def lasted_ns(self, question: Question, signature: Signature) -> int:
         now_ns = self.latest[question].time_ns
@@ -99,6 +100,9 @@ class Comparison:
         self._position += 1
         match entry:
             case Change():
+                if not self._survey.has_met_change:  # If it was cut short, this change would hide what it saw.
+                    self._unconfirmed |= self._cut_short()
+                    self._survey.has_met_change = True
                 self.objects.add_change(entry, self.declared[entry.operation], self._position)
             case Peak():
                 self.objects.add_peak(entry, self._position)
@@ -134,6 +138,11 @@ class Comparison:
         """Return the mismatches that have been neither confirmed nor refuted."""
         unconfirmed = (one for some in (self._unconfirmed | self._cut_short()).values() for one in some)
         return [*self.suspects(), *filter(self._is_open, unconfirmed)]
+
+    @property
+    def is_at_rest(self) -> bool:
+        """Whether the last check has ended, with its experiments."""
+        return not (self._survey.latest or self.suspects())
 
     def earlier(self, question: Question) -> Replies | None:
         """Return the replies that the next ones must equal, if there are any."""
@@ -321,7 +330,8 @@ class Comparison:
         former = self._suspects.get(question, {})
         open_before = [*self._unconfirmed.pop(question, ()), *(one.finding.mismatch for one in former.values())]
         unconfirmed = {one.signature: one for one in open_before if not self._can_refute(replies, one)}
-        suspects = {}
+        # A suspect that has been seen twice needs only its experiment, even if the object has been changed since.
+        suspects = {signature: one for signature, one in former.items() if one.is_repeated and signature in unconfirmed}
         for mismatch in self._blamed(self._mismatches(replies), habits):
             signature = mismatch.signature
             unconfirmed.pop(signature, None)

@@ -1,4 +1,4 @@
-"""What a run has learned about the answers to one declared read: which differences between them mean nothing.
+"""The differences between the answers to one declared read that a run has found to be harmless.
 
 Invariant: whatever is learned here is listed by `omissions`. Whether an object exists is never an unstable field.
 """

@@ -17,7 +17,7 @@ class OperationLog:
     """The log of one run. Every request of a declared operation passes through it, whoever sends it.
 
     Attributes:
-        comparison: What follows from the entries so far. It only decides which requests are sent next.
+        comparison: The conclusions from the entries so far. They only decide which requests are sent next.
         timed_out: The last request that got no response, for each operation and node.
         outcomes: For each operation, a completion of it: a successful one, if there was any.
     """

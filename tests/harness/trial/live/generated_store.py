@@ -6,21 +6,24 @@ It keeps an undamaged copy of its data, and so knows whether it has ever served 
 import asyncio
 import json
 import random
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
 from itertools import count
-from types import SimpleNamespace
 
 import msgspec
 
-from seatrial.api import Client, Evidence, Failed, Node
+from seatrial.api import Client, Driver, Evidence, Failed, Node
 from seatrial.assumptions import Edition
 from seatrial.checkers.problems import Signature
 from seatrial.env import RealClock, Rng
+from seatrial.harness.cluster.status import UP, NodeStatus
 from seatrial.harness.trial.judge.checking import Checks, judge
 from seatrial.harness.trial.judge.run_record import Observations, RunRecord
+from seatrial.harness.trial.live.checks import LiveChecks, When
 from seatrial.harness.trial.live.collected import Collected
-from seatrial.harness.trial.live.operations_check import OperationsCheck
+from seatrial.harness.trial.live.context import RunContext
+from seatrial.harness.trial.live.status_poller import StatusPoll
 from seatrial.harness.workloads.lean_http import LeanHttp
 from seatrial.harness.workloads.operations import Operation
 from seatrial.harness.workloads.operations_workload import OperationsWorkload
@@ -69,7 +72,7 @@ class Case:
 
     Attributes:
         episode: The episode whose restart does the damage. The accepted problem begins with the first.
-        deadline: An episode, and the seconds after which its check is cancelled.
+        deadline: An episode, or EPISODES for the end, and the seconds after which its checks are cancelled.
     """
 
     damage: str = ""
@@ -96,7 +99,7 @@ class Case:
             nodes=nodes,
             edition=rng.choice(list(Edition)),
             episode=rng.randrange(EPISODES),
-            deadline=(rng.randrange(EPISODES), 10 ** rng.uniform(-3, 1.6)) if rng.random() < 0.5 else None,
+            deadline=(rng.randrange(EPISODES + 1), 10 ** rng.uniform(-3, 1.6)) if rng.random() < 0.5 else None,
             seed=seed,
         )
 
@@ -108,10 +111,9 @@ def now():
 class Store:
     def __init__(self, case):
         self.case, self.habits = case, case.habits
-        self.has_engine = False
-        self.driver = SimpleNamespace(
-            allows_slow_operations=False, survives_on_all_nodes=("kill",), edition=case.edition.value
-        )
+        self.has_engine = True  # Its time is virtual, too.
+        self.driver = type("Shelves", (Driver,), {"survives_on_all_nodes": ("kill",), "edition": case.edition.value})()
+        self.nodes = tuple(range(1, case.nodes + 1))
         self.replicas = {node: {} for node in range(case.nodes + 1)}
         self.has_served_damage = False
         self._rng = random.Random(case.seed)
@@ -121,6 +123,20 @@ class Store:
         self._slow_reads = 0
         self._shouted = set()
 
+    # -- the cluster
+
+    def running(self):
+        return self.nodes
+
+    def overdue_nodes(self):
+        return {}
+
+    async def status(self, node, *, digest, timeout):
+        return (NodeStatus(node=node, group="shelves", role=UP),)
+
+    async def wait_for_consensus(self, timeout):
+        """Return at once, because the nodes report no leader."""
+
     # -- faults
 
     def restart(self):
@@ -128,7 +144,7 @@ class Store:
         self._shouted |= set(self.replicas[TRUTH])
         if self._restarts == self.case.episode:
             damage = self.case.damage
-            for node in [self.case.nodes] if damage in OF_ONE_NODE else range(1, self.case.nodes + 1):
+            for node in [self.case.nodes] if damage in OF_ONE_NODE else self.nodes:
                 self._damage(self.replicas[node], damage.removeprefix("one-"))
         self._restarts += 1
 
@@ -217,8 +233,9 @@ class Store:
         await asyncio.sleep(3 if "slow-answers" in self.habits and self._slow_reads >= 0 else 0.001)
         self._require_service(node)
         shelf = self._shelf(node, key)
-        if "lagging" in self.habits and node == 2 and now() < self._restarted_at + 4:
-            shelf = shelf if "leader-only" in self.habits else None
+        may_lag = "lagging" in self.habits and "leader-only" not in self.habits
+        if may_lag and node == 2 and now() < self._restarted_at + 4:
+            shelf = None
         else:
             self.has_served_damage |= _content(shelf) != _content(self._shelf(TRUTH, key))
         if shelf is None:
@@ -280,28 +297,33 @@ async def _run(store):
     await workload.setup(nodes, timeout=5)
     workload.generator(Rng(case.seed))
     collected = Collected(recorder=Recorder(RealClock()))
-    check = OperationsCheck(store, [workload], nodes, collected, Rng(case.seed), timeout=TIMEOUT_S, advice="wait")
+    poll = StatusPoll(store, lambda sample: None, collected.recorder.now_ns)
+    parts = {"cluster": store, "workloads": [workload], "endpoints": nodes, "collected": collected, "poll": poll}
+    checks = LiveChecks(RunContext(**parts, rng=Rng(case.seed), timeout=TIMEOUT_S))
+    deadlines = dict([case.deadline] if case.deadline else [])
     faults = []
     for episode in range(EPISODES):
-        await check.prepare_episode()
+        await checks.operations.prepare_episode()
         await asyncio.sleep(1)
         kill = FaultEvent(time_ns=collected.recorder.now_ns(), type="inject", id=episode, fault="kill", description="")
         faults += [kill, replace(kill, type="heal", bit=True)]
         store.restart()
         await asyncio.sleep(0.1)
-        has_deadline = case.deadline and case.deadline[0] == episode
         try:
-            await asyncio.wait_for(check.check(), case.deadline[1] if has_deadline else None)
+            await asyncio.wait_for(checks.make(When.EPISODE), deadlines.get(episode))
         except TimeoutError:
             break
-    await check.check(is_final=True)
+    with suppress(TimeoutError):
+        await asyncio.wait_for(checks.make(When.END), deadlines.get(EPISODES))
     return collected, faults
 
 
 def record_of(store):
     """Run the live checks on a store in virtual time, and return the record as a run directory would hold it."""
     collected, faults = simulate(lambda _: _run(store), seed=store.case.seed, deadline_s=1e5).value
-    observed = Observations(claims=collected.observed, edition=store.case.edition)
+    observed = Observations(
+        claims=collected.observed, stops=collected.stops, rounds=collected.rounds, edition=store.case.edition
+    )
     stored = msgspec.convert(json.loads(json.dumps(msgspec.to_builtins(observed))), Observations)
     return RunRecord(Evidence(history=collected.recorder.history, faults=faults), observed=stored)
 

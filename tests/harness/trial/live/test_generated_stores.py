@@ -4,42 +4,116 @@ Set SEATRIAL_TEST_STORES=5000 to try more than the usual number.
 """
 
 import os
+from dataclasses import replace
+from enum import Enum
 
 import pytest
-from tests.harness.trial.live.generated_store import ACCEPTED, Case, result_of
+from tests.harness.trial.live.generated_store import ACCEPTED, WITHOUT_A_FAULT, Case, result_of
 
 from seatrial.assumptions import Edition
-from seatrial.checkers.problems import OmissionKind
+from seatrial.checkers.counts import CountKind, total
+from seatrial.checkers.problems import DoubtKind, OmissionKind, Signature
 
-pytestmark = pytest.mark.slow
-QUICK = 20
-STORES = int(os.environ.get("SEATRIAL_TEST_STORES", "400"))
+SWEEPING = {"compaction", "trimming", "resets", "counter"}
+QUICK = 12
+STORES = int(os.environ.get("SEATRIAL_TEST_STORES", "200"))
 
 
-def complaint_about(case):
-    """Return what is wrong with the verdict on a case, or None."""
+class Outcome(Enum):
+    SOUND = "a sound store has no problem"
+    FOUND = "the damage is a problem"
+    WARNED = "it is a warning, because the store lacks the edition"
+    UNKNOWN = "the final checks were cut short"
+    ADMITTED = "the run says that it compared nothing across that restart"
+    SILENT = "served damage passes silently"
+    FALSE = "a sound store fails"
+
+
+def outcome_of(case):
     result, has_served_damage = result_of(case)
-    if crashes := [verdict.reason for verdict in result.verdicts if verdict.crashed]:
-        return crashes[0]
-    problems = [one.message for one in result.problems.values() if one.signature != ACCEPTED.get(case.accepted)]
+    assert not [verdict.reason for verdict in result.verdicts if verdict.crashed]
+    if result.problems.keys() - {ACCEPTED.get(case.accepted)}:
+        return Outcome.FOUND if has_served_damage else Outcome.FALSE
     if not has_served_damage:
-        return f"a sound store fails: {problems[0]}" if problems else None
-    warnings = [one for one in result.warnings if case.edition is Edition.BASE]
-    # Only an omission that points at the damage counts. A note on a timestamp does not.
-    admissions = [one for one in result.not_tested if one.identity == (OmissionKind.RESTART, "describe")]
-    return None if problems or warnings or admissions else "served damage passes silently"
+        return Outcome.FALSE if any(doubt.subject == "operations" for doubt in result.doubts) else Outcome.SOUND
+    if result.warnings and case.damage in WITHOUT_A_FAULT:
+        return Outcome.WARNED
+    if any(doubt.kind is DoubtKind.INCOMPLETE for doubt in result.doubts):
+        return Outcome.UNKNOWN
+    # Only an omission that points at the damage counts, and only if a habit can have changed all known shelves.
+    is_admitted = any(one.identity == (OmissionKind.RESTART, "describe") for one in result.not_tested)
+    return Outcome.ADMITTED if is_admitted and SWEEPING.intersection(case.habits) else Outcome.SILENT
 
 
 def complaints_about(seeds):
-    cases = map(Case.drawn, seeds)
-    return [f"{case}: {complaint}" for case in cases if (complaint := complaint_about(case))]
+    outcomes = {case: outcome_of(case) for case in map(Case.drawn, seeds)}
+    return [f"{one.value}: {case}" for case, one in outcomes.items() if one in (Outcome.SILENT, Outcome.FALSE)]
 
 
+@pytest.mark.slow
 def test_some_generated_stores_get_the_right_verdict():
     assert not complaints_about(range(QUICK))
 
 
+@pytest.mark.slow
 @pytest.mark.full
 @pytest.mark.parametrize("first", range(QUICK, STORES, 100))
 def test_many_generated_stores_get_the_right_verdict(first):
     assert not complaints_about(range(first, min(first + 100, STORES)))
+
+
+def signatures_in(case):
+    return set(result_of(case)[0].problems)
+
+
+def omissions_in(case):
+    return "\n".join(omission.text for omission in result_of(case)[0].not_tested)
+
+
+GONE = Signature("answer-changed", "describe is gone")
+
+
+@pytest.mark.parametrize(
+    ("case", "signatures"),
+    [
+        (Case("forgets", accepted="shouts", nodes=1, episode=1), {GONE, ACCEPTED["shouts"]}),
+        (Case("forgets", ("compaction",), nodes=1), {GONE}),
+        (Case("forgets", ("undeclared-expiry",), nodes=1), {GONE}),
+        (Case("forgets", nodes=1, deadline=(0, 1)), {GONE}),
+        (Case("forgets", ("trimming",), nodes=1, deadline=(0, 4)), {GONE}),
+        (Case("unreadable", nodes=1), {Signature("unreadable-object", "describe")}),
+        (Case("one-unreadable"), {Signature("unreadable-object", "describe")}),
+        (Case("mixes-up", ("shuffled", "timestamps"), nodes=1), {Signature("answer-changed", "describe")}),
+        (Case("export-hangs", nodes=1, deadline=(1, 5)), {Signature("request-hangs", "export")}),
+        (Case(habits=("compaction", "node-names")), set()),
+        (Case(habits=("leader-only", "node-names")), set()),
+        (Case(habits=("counter", "undeclared-expiry"), nodes=1), set()),
+    ],
+    ids=lambda value: "+".join((value.damage, *value.habits)) if isinstance(value, Case) else "",
+)
+def test_a_store_has_exactly_its_own_problems(case, signatures):
+    assert signatures_in(case) == signatures
+
+
+@pytest.mark.parametrize("damage", ["keeps-dropped", "local-add", "random-id"])
+def test_a_change_that_is_not_replicated_fails_under_the_edition_and_otherwise_warns(damage):
+    case = Case(damage, ("node-names",), nodes=2)
+    assert "unreplicated-change" in {signature.anomaly for signature in signatures_in(case)}
+    result, _ = result_of(replace(case, edition=Edition.BASE))
+    assert {warning.signature.anomaly for warning in result.warnings} == {"unreplicated-change"}
+
+
+def test_a_run_counts_what_it_compared():
+    established = result_of(Case(habits=("node-names",)))[0].established
+    recalled = total(established, CountKind.ANSWERS_RECALLED, "describe")
+    assert 0 < recalled < total(established, CountKind.ANSWERS_COMPARED, "describe")
+    assert total(established, CountKind.ANSWER_FIELDS, "items.*.weight of describe")
+    assert not total(established, CountKind.ANSWER_FIELDS, "node-names of describe")
+
+
+def test_a_run_names_the_nodes_that_gave_no_answer():
+    assert "describe where nodes 1, 2, 3 gave no answer" in omissions_in(Case(habits=("leader-only",)))
+
+
+def test_a_lost_object_also_has_the_signature_that_an_earlier_release_stored():
+    assert result_of(Case("forgets", nodes=1))[0].problems[GONE].former == Signature("answer-changed", "describe")

@@ -49,7 +49,7 @@ from seatrial.harness.trial.judge.cross_check import (
 from seatrial.harness.trial.judge.established import established_by
 from seatrial.harness.trial.judge.result import Result, identity_of_crash, problem_of, signature_of
 from seatrial.harness.trial.judge.rounds import account_of_rounds, unreported_stops
-from seatrial.harness.trial.judge.run_record import RunRecord, StatusTraits
+from seatrial.harness.trial.judge.run_record import Observations, RunRecord, StatusTraits
 from seatrial.harness.trial.judge.spins import without_idle_spins
 from seatrial.harness.trial.judge.stuck_stops import stuck_stops
 from seatrial.harness.workloads.base import Workload
@@ -213,8 +213,17 @@ def _outage(record: RunRecord, doubts: Sequence[Doubt]) -> Iterator[Problem]:
         return
     if any(doubt.kind is DoubtKind.HOST for doubt in doubts):
         return
-    if all(crash.stopping for crash in record.crashes):  # Those nodes were going down anyway.
+    if not any(_explains_outage(crash, observed) for crash in record.crashes):
         yield _hang(observed.claims.outage, observed.environment.waiters)
+
+
+def _explains_outage(crash: NodeExited, observed: Observations) -> bool:
+    """Return whether the crashed process may still have been down. Releases before 0.7.0 did not record that."""
+    if crash.stopping:  # That node was going down anyway.
+        return False
+    if crash.node is None or not observed.rounds:
+        return True
+    return any(crash.node in stop.lost_nodes for stop in observed.stops)
 
 
 def _hang(message: str, waiters: Sequence[Waiters]) -> Problem:

@@ -1,0 +1,141 @@
+"""The checker of declared operations, on logs that are written out here."""
+
+import msgspec
+import pytest
+
+from seatrial.checkers.answers.log import (
+    Change,
+    Controlled,
+    Declaration,
+    Failure,
+    Purpose,
+    Question,
+    Reading,
+    Repetition,
+    Reply,
+    Survey,
+    Surveyed,
+)
+from seatrial.checkers.base import Evidence
+from seatrial.checkers.operations import Operations, OperationsRecord
+from seatrial.checkers.problems import Omission
+from seatrial.history import FaultEvent, History
+
+DECLARED = (
+    Declaration(name="put"),
+    Declaration(name="compact", has_key=False),
+    Declaration(name="get", reads=True),
+)
+PATIENCE = 10
+OLD, NEW = {"size": 1}, {"size": 2}
+REFUSED, DISCONNECTED = Failure.REFUSED, Failure.DISCONNECTED
+KILL = FaultEvent(time_ns=50, type="inject", id=0, fault="kill", description="")
+
+
+def reading(key, time, values):
+    replies = (
+        Reply((node,), failure=value, error="no") if isinstance(value, Failure) else Reply((node,), value)
+        for node, value in enumerate(values, 1)
+    )
+    return Reading(Question("get", key), time, tuple(replies))
+
+
+def survey(*values, at=100, lasting=PATIENCE, unused=(None, None), purpose=Purpose.CHECK):
+    """Return a survey in which two nodes give these replies about one object for some time."""
+    rounds = [(reading("n2", time, values), reading("n1", time, unused)) for time in (at, at + lasting)]
+    return [Survey(purpose, at, PATIENCE), *rounds[0], *rounds[1], Surveyed()]
+
+
+def confirmed(*values, **how):
+    return [*survey(*values, **how), *survey(*values, at=200, **how), Controlled(("n2",))]
+
+
+def checker_of(log, first=(OLD, OLD), survives=("kill",), **fields):
+    log = [Change("put", "n2"), *survey(*first, at=0, purpose=Purpose.CALIBRATION), *log]
+    return Operations(
+        OperationsRecord(declared=DECLARED, log=log, survives=survives, expects_replication=True, **fields)
+    )
+
+
+def judged(log, **fields):
+    """Return the names of the anomalies, and the text of the omissions."""
+    checker, evidence = checker_of(log, **fields), Evidence(history=History(), faults=[KILL])
+    verdict = checker.check(evidence)
+    omissions = (entry.text for entry in checker.account(evidence, verdict) if isinstance(entry, Omission))
+    return [anomaly.name for anomaly in verdict.anomalies], "\n".join(omissions)
+
+
+@pytest.mark.parametrize(
+    ("log", "anomaly"),
+    [
+        (survey(OLD, NEW), "different-answers"),
+        (survey(OLD, None), "different-answers"),
+        (survey(OLD, REFUSED), "unreadable-object"),
+        (survey(OLD, DISCONNECTED), "unreadable-object"),
+        (confirmed(REFUSED, REFUSED), "unreadable-object"),
+        (confirmed(REFUSED, REFUSED, unused=(REFUSED, REFUSED)), "unreadable-object"),
+        (confirmed(NEW, NEW), "answer-changed"),
+        ([Change("put", "n2"), *survey(OLD, REFUSED)], "unreplicated-change"),
+    ],
+)
+def test_a_lasting_mismatch_is_an_anomaly(log, anomaly):
+    assert judged(log)[0] == [anomaly]
+
+
+@pytest.mark.parametrize(
+    ("log", "omission"),
+    [
+        (survey(OLD, NEW, lasting=PATIENCE - 1), "not decided: get n2: size differs (1 and 2)"),
+        (survey(OLD, NEW)[:-1], "not decided"),
+        (survey(NEW, NEW), "not decided"),
+        ([*survey(NEW, NEW), Controlled(("n2",))], "not decided"),
+        ([*survey(NEW, NEW)[:-1], Change("compact", "n3"), *survey(NEW, NEW, at=200)], "not decided"),
+        (survey(OLD, REFUSED, unused=(None, REFUSED)), "get where node 2 gave no answer"),
+        (survey(OLD, Failure.TIMED_OUT), "get where node 2 gave no answer"),
+        (confirmed(DISCONNECTED, DISCONNECTED, unused=(DISCONNECTED, DISCONNECTED)), "never answered"),
+        ([Change("put", "n2"), *confirmed(NEW, NEW)], "get survive a restart"),
+        ([Change("compact", "n3"), *confirmed(NEW, NEW)], "get survive a restart"),
+        (survey(OLD, OLD), "the operation put, which the load of this seed left out"),
+    ],
+)
+def test_what_is_neither_wrong_nor_established_is_named(log, omission):
+    anomalies, omissions = judged(log)
+    assert not anomalies
+    assert omission in omissions
+
+
+@pytest.mark.parametrize("before", [survey(OLD, NEW)[:-1], survey(NEW, NEW), []])
+def test_a_mismatch_that_disappears_leaves_nothing_open(before):
+    anomalies, omissions = judged([*before, *survey(OLD, OLD, at=200), Controlled(("n2",))])
+    assert not anomalies
+    assert all("left out" in line for line in omissions.splitlines())
+
+
+@pytest.mark.parametrize(("survives", "validity"), [(["kill"], "UNKNOWN"), ([], "VALID")])
+def test_a_changed_answer_that_a_whole_check_cannot_decide_is_no_pass(survives, validity):
+    log = [*survey(NEW, NEW)[:-1], Change("compact", "n3"), *survey(NEW, NEW, at=200)]
+    assert checker_of(log, survives=survives).check(Evidence(history=History())).validity.name == validity
+
+
+def test_a_change_with_an_unknown_outcome_may_arrive_at_any_time():
+    log = [Change("put", "n2", is_acknowledged=False), *survey(OLD, OLD, at=20), *confirmed(NEW, NEW)]
+    assert not judged(log)[0]
+
+
+def test_the_node_that_serves_an_object_may_change():
+    assert not judged(survey(REFUSED, OLD), first=(OLD, REFUSED))[0]
+
+
+@pytest.mark.parametrize(("has_ended", "anomalies"), [(True, []), (False, ["request-hangs"]), (None, [])])
+def test_a_repetition_without_an_outcome_is_named(has_ended, anomalies):
+    found, omissions = judged([], repetitions=[Repetition(operation="put", node=1, has_ended=has_ended)])
+    assert (found, "put timed out" in omissions) == (anomalies, has_ended is None)
+
+
+def test_the_conclusions_that_an_earlier_release_stored_still_count():
+    stored = {"anomalies": [{"name": "answer-changed", "message": "lost"}], "recalled": 3, "ignored": ["age of get"]}
+    checker, evidence = Operations(msgspec.convert(stored, OperationsRecord)), Evidence(history=History())
+    verdict = checker.check(evidence)
+    assert (verdict.anomalies[0].message, verdict.examined) == ("lost", 3)
+    assert [entry.text for entry in checker.account(evidence, verdict)] == ["not compared: age of get"]
+    assert "does not claim to survive" in checker.checks(evidence)[-1].objection()
