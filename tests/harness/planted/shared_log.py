@@ -1,4 +1,4 @@
-"""Registers whose nodes replay one shared, locked log. Usage: shared_log.py NODE DATA_DIR HTTP_ADDRESS BUG
+"""Registers and lists whose nodes replay one shared, locked log. Usage: shared_log.py NODE DATA_DIR HTTP_ADDRESS BUG
 
 Node 1 is called the leader, and each of its starts begins a term. The store is sound unless BUG names a mistake.
 """
@@ -15,7 +15,7 @@ from socketserver import StreamRequestHandler, ThreadingTCPServer
 node, data, address, bug = sys.argv[1:]
 log = Path(data).parents[1].joinpath("log").open("a+")
 lock = threading.Lock()
-registers, sessions = {}, {}
+registers, sessions, lists = {}, {}, {}
 state = {"leader": 1, "term": 0, "applied": 0}
 read_until = 0
 
@@ -27,6 +27,8 @@ def catch_up():
         state["applied"] += 1
         if entry is None:
             state["term"] += 1
+        elif "verb" in entry:
+            change_list(**entry)
         elif entry["client"] is None or sessions.get(entry["client"], 0) < entry["sequence"]:
             sessions[entry["client"]] = entry["sequence"]
             if not (bug == "drops-writes" and state["applied"] % 5 == 0):
@@ -34,6 +36,33 @@ def catch_up():
         elif bug == "repeats-retries":
             registers[entry["key"]] = entry["value"]
     read_until = log.tell()
+
+
+def change_list(verb, key, value):
+    if verb == "create":
+        lists.setdefault(key, [{"slot": 0, "size": "10"}, {"slot": 1, "size": "20"}])
+    elif verb == "add" and key in lists:
+        lists[key].append({"slot": len(lists[key]), "size": value})
+    elif verb == "drop" and (bug, node) != ("keeps-dropped-lists", "3"):
+        lists.pop(key, None)
+
+
+def serve_list(verb, key, body):
+    if verb != "describe":
+        append({"verb": verb, "key": key, "value": body})
+        return 200, "{}"
+    if bug == "unreadable-lists" and key in recovered:
+        return 500, "checksum mismatch"
+    return (200, json.dumps({"items": lists[key], "served_by": node})) if key in lists else (404, "{}")
+
+
+def recover_lists():
+    catch_up()
+    if bug == "forgets-lists":
+        lists.clear()
+    for first, second, *_ in lists.values() if bug == "mixes-up-lists" else ():
+        first["size"], second["size"] = second["size"], first["size"]
+    return set(lists)
 
 
 def append(entry):
@@ -61,6 +90,8 @@ class Handler(StreamRequestHandler):
             return 200, status()
         if key == "/abort":
             os.abort()
+        if key.startswith("/lists/"):
+            return serve_list(*key.split("/")[2:], body)
         if not key.startswith("/api/v1/kv/"):
             return 404, ""
         if self.command == "GET":
@@ -86,6 +117,8 @@ class Handler(StreamRequestHandler):
         body = self.rfile.read(length)
         if len(body) < length:
             return
+        if bug == "create-hangs" and self.path.startswith("/lists/create/") and not is_first_start:
+            return
         with lock:
             fcntl.flock(log, fcntl.LOCK_EX)
             try:
@@ -110,9 +143,10 @@ is_first_start = starts == 1
 if bug == "panics-in-recovery" and starts == 2:  # The next start works.
     print("panic: the journal has no checkpoint", file=sys.stderr, flush=True)
     os._exit(70)
+fcntl.flock(log, fcntl.LOCK_EX)
+recovered = recover_lists()
 if node == "1":
-    fcntl.flock(log, fcntl.LOCK_EX)
     append(None)
-    fcntl.flock(log, fcntl.LOCK_UN)
+fcntl.flock(log, fcntl.LOCK_UN)
 host, port = address.rsplit(":", 1)
 Server((host, int(port)), Handler).serve_forever()

@@ -25,10 +25,19 @@ term = "term"
 last_applied = "applied"
 digest = "digest"
 """
+LISTS = """
+[operations]
+create = { method = "POST", path = "/lists/create/{key}" }
+add = { path = "/lists/add/{key}", body = "{number}" }
+drop = { method = "POST", path = "/lists/drop/{key}" }
+compact = { method = "POST", path = "/lists/compact/all" }
+describe = { path = "/lists/describe/{key}" }
+"""
 
 
-def write_shared_log(file, bug):
-    file.write_text(SHARED_LOG.format(python=sys.executable, store=HERE / "shared_log.py", bug=bug))
+def write_shared_log(file, bug, *, has_lists=False):
+    text = SHARED_LOG.format(python=sys.executable, store=HERE / "shared_log.py", bug=bug)
+    file.write_text(f'edition = "0.7"{text}{LISTS}' if has_lists else text)
 
 
 class Fault(NamedTuple):
@@ -56,10 +65,14 @@ class Row(NamedTuple):
 
     def system(self, bug, directory):
         """Return the system and its options."""
-        if self.store != "SharedLog":
+        if self.store not in ("SharedLog", "Lists"):
             return f"{HERE}/driver.py:{self.store}", {"bug": "" if bug.startswith("sound") else bug}
-        write_shared_log(directory / f"{bug}.toml", bug)
+        write_shared_log(directory / f"{bug}.toml", bug, has_lists=self.store == "Lists")
         return str(directory / f"{bug}.toml"), {}
+
+    @property
+    def workloads(self):
+        return ["kv", "operations"] if self.store == "Lists" else ["kv"]
 
     @property
     def consistency(self):
@@ -130,4 +143,10 @@ ROWS = {
     "diverges": Row("SharedLog", KILL_FIRST, "INVALID", "replica-divergence"),
     "forgets-term": Row("SharedLog", KILL_FIRST, "INVALID", "term-went-back"),
     "repeats-retries": Row("SharedLog", KILL_ALL, "INVALID", "retry-applied-twice"),
+    "sound-lists": Row("Lists", KILL_ALL, "VALID", "", None),
+    "forgets-lists": Row("Lists", KILL_ALL, "INVALID", "answer-changed", None),
+    "unreadable-lists": Row("Lists", KILL_ALL, "INVALID", "unreadable-object", None),
+    "mixes-up-lists": Row("Lists", KILL_FIRST, "INVALID", "different-answers", None),
+    "keeps-dropped-lists": Row("Lists", KILL_FIRST, "INVALID", "unreplicated-change", None),
+    "create-hangs": Row("Lists", KILL_ALL, "INVALID", "request-hangs", None),
 }

@@ -5,9 +5,9 @@ import os
 import re
 from xml.etree import ElementTree
 
-import msgspec
 import pytest
-from tests.harness.planted.table import HERE, OUTAGES, ROWS
+from tests.harness.planted.table import HERE, ROWS
+from tests.harness.planted.trials import assert_search, assert_verdict, write_trial
 
 from seatrial.cli.parser import run_arguments
 from seatrial.harness.drivers import registry
@@ -16,16 +16,11 @@ from seatrial.harness.environments.exact.launcher import Launcher
 from seatrial.harness.environments.exact.template import templates
 from seatrial.harness.environments.exact.trial.run import RARE_COLLECTIONS
 from seatrial.harness.environments.registry import EXACT
-from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.output.rundir import RunDirectory
-from seatrial.harness.search.campaign import Campaign
-from seatrial.harness.search.findings import examine
-from seatrial.harness.trial.runners.finished import Finished
-from seatrial.harness.trial.settings.model import Trial
 from seatrial.pytest_plugin import exact_runner
 
 pytestmark = pytest.mark.slow
-QUICK = ("sound-log", "panics", "diverges", "forgets-term")
+QUICK = ("sound-lists",)  # It makes every live check. test_records.py judges the stored records of all rows.
 PARTS = 3  # of the rows, each of which one pytest runs
 STATUS = {"VALID": 0, "INVALID": 1, "UNKNOWN": 2}
 
@@ -51,54 +46,6 @@ def seatrial(capsys):
     return verdict_of
 
 
-def plan_of(fault):
-    """Return one episode. The clients stay quiet only under a kind of fault that they have already met."""
-    kind, target, seconds, load = fault
-    planned = {"kind": kind, "target": target, "over_budget": target == "all", "ordered": True, "episode_name": kind}
-    last = planned | {"at_us": 700_000, "duration_us": int(seconds * 1e6), "load": load}
-    first = [planned | {"at_us": 100_000, "duration_us": 200_000, "load": "steady"}] * (load == "quiet-recovery")
-    return [one | {"episode": number} for number, one in enumerate([*first, last])]
-
-
-def write_trial(bug, directory):
-    row = ROWS[bug]
-    system, options = row.system(bug, directory)
-    settings = {
-        "system": system,
-        "options": options,
-        "environment": row.environment,
-        "workloads": ["kv"],
-        "consistency": row.consistency,
-        "plan": plan_of(row.fault),
-        "duration_s": 0.8 + row.fault.seconds,
-        "rate": 15,
-        "clients": 3,
-        "load_shape": "varied",
-        "convergence_timeout_s": 4 if row.environment == "exact" else None,
-        "unavailability_max_s": row.unavailability_max_s,
-        "bundle": False if row.environment == "exact" else None,
-        "seed": 1,
-    }
-    file = directory / "trial.toml"
-    file.write_bytes(msgspec.toml.encode({name: value for name, value in settings.items() if value is not None}))
-    return file
-
-
-def findings_of(verdict):
-    findings = [verdict.get("reason", "")]  # A run that could not start has only this.
-    for checker in verdict.get("checkers", ()):
-        if checker["validity"] != "VALID":
-            findings += [checker["reason"], *(anomaly["name"] for anomaly in checker["anomalies"])]
-    return "\n".join(findings)
-
-
-def searched(run, verdict, kind):
-    """Return the result of a search whose only trial had this run."""
-    summary, campaign = RunSummary.of(verdict), Campaign(kinds=[kind])
-    campaign.add(Trial.load(run.trial), Finished(summary, 0, examine(run, summary)))
-    return campaign.to_data()
-
-
 def rows():
     return [pytest.param(bug, marks=() if bug in QUICK else pytest.mark.full) for bug in ROWS]
 
@@ -108,18 +55,12 @@ def test_run_check_and_a_search_give_the_verdict(bug, seatrial, tmp_path, monkey
     monkeypatch.chdir(tmp_path)
     row, run = ROWS[bug], RunDirectory(tmp_path / "run")
     ran = seatrial("run", write_trial(bug, tmp_path), "--out", run.root)
-    assert ran["validity"] == row.validity and re.search(row.shows, findings_of(ran)), findings_of(ran)
+    assert_verdict(row, ran)
 
     checked = seatrial("check", run.root)
     assert (checked["validity"], checked.get("checkers")) == (row.validity, ran.get("checkers"))
 
-    found = searched(run, ran, row.fault.kind)
-    anomalies = [one["anomaly"] for first in found["findings"] for one in (first, *first["related"])]
-    if row.shows in OUTAGES:
-        assert (found["validity"], anomalies) == ("INVALID", ["no-recovery"])
-    else:
-        assert found["validity"] == row.validity
-        assert re.search(row.shows, " ".join(anomalies)) if row.validity == "INVALID" else not anomalies
+    assert_search(row, run, ran)
 
 
 def failures_in_pytest(bugs, directory):
