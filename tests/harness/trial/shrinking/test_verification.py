@@ -8,6 +8,7 @@ from tests.harness.trial.shrinking.pretend import LOST, attempt, bench_of, injec
 
 from seatrial.checkers.counts import Count, CountKind
 from seatrial.checkers.problems import Doubt, DoubtKind, Signature
+from seatrial.harness.output.report.summary import FaultCounts
 from seatrial.harness.trial.shrinking.attempts import Bench
 from seatrial.harness.trial.shrinking.reproduction import Reproduction
 from seatrial.harness.trial.shrinking.script import Fidelity, Script
@@ -127,3 +128,16 @@ def test_a_build_that_refuses_requests_is_not_fixed(now, answer, evidence):
     counts = [Count(CountKind.ACKNOWLEDGED, *item) for item in now.items()]
     verification = verify(SCRIPT, before, passing_with(lambda _: {"established": counts}))
     assert verification.answer == answer and evidence in verification.describe()
+
+
+@pytest.mark.parametrize("kills", [1, 0])
+def test_only_a_drawn_trial_counts_with_a_fault_that_had_no_effect(kills):
+    doubt = Doubt(DoubtKind.FAULT_WITHOUT_EFFECT, "no pause had an effect")
+    bench = passing_with(
+        lambda _: {"validity": "UNKNOWN", "doubts": (doubt,), "faults": FaultCounts(bit={"kill": kills})}
+    )
+    verification = verify(SCRIPT, OFTEN, bench, draw=lambda _: planned(["kill", "pause"]))
+    assert (verification.passes, verification.variations > 0) == (
+        0,
+        kills > 0,
+    ) and doubt.text in verification.describe()

@@ -45,6 +45,9 @@ class Effort(NamedTuple):
     variations: int
     drawn_period: int
 
+    def is_drawn(self, variation: int) -> bool:
+        return variation % self.drawn_period == self.drawn_period - 1
+
 
 IN_REAL_TIME: Final = Effort(variations=8, drawn_period=8)
 FOR_EPISODES: Final = Effort(variations=12, drawn_period=2)  # A run has several variations of an episode.
@@ -203,18 +206,27 @@ def verify(
         draw: Returns the trial of a search with this number and the same settings.
         on_progress: Is called after each run that has not ended the wait.
     """
-    evidence = Verification(before=before, variations_needed=_effort_for(trial).variations)
+    effort = _effort_for(trial)
+    evidence = Verification(before=before, variations_needed=effort.variations)
     for attempt in bench.attempts(_trials(trial, evidence, draw)):
-        is_variation = attempt.trial.seed >= trial.seed + VARIED_SEEDS
+        variation = attempt.trial.seed - trial.seed - VARIED_SEEDS
+        is_variation = variation >= 0
         if signatures := [problem.signature for problem in attempt.problems if counts(problem)]:
             evidence.problem = attempt.problem(min(signatures, key=lambda signature: (signature.rank, signature)))
             evidence.failure, evidence.is_failure_a_variation = attempt, is_variation
             break
-        evidence.add(attempt.summary, is_variation=is_variation)
+        is_drawn = is_variation and draw is not None and effort.is_drawn(variation)
+        evidence.add(_as_in_a_search(attempt.summary) if is_drawn else attempt.summary, is_variation=is_variation)
         if evidence.is_hopeless:
             break
         on_progress(evidence)
     return evidence
+
+
+def _as_in_a_search(run: RunSummary) -> RunSummary:
+    """Let a drawn trial pass although some of its many faults had no effect, if others had."""
+    lacks_only_effects = {doubt.kind for doubt in run.doubts} == {DoubtKind.FAULT_WITHOUT_EFFECT}
+    return structs.replace(run, validity="VALID") if lacks_only_effects and any(run.faults.bit.values()) else run
 
 
 def _effort_for(trial: Trial) -> Effort:
@@ -228,7 +240,7 @@ def _trials(trial: Trial, evidence: Verification, draw: Callable[[int], Trial] |
     """Yield the stored run's own trial, and then new seeds and variations in turn, while either is still needed."""
     yield trial
     seeds, passes_needed = with_new_seeds(trial), evidence.before.passes_needed
-    drawn_period = _effort_for(trial).drawn_period
+    effort = _effort_for(trial)
     for number in count():
         lacks_passes = evidence.passes < (passes_needed or evidence.variations_needed)
         lacks_variations = evidence.variations < evidence.variations_needed
@@ -239,9 +251,8 @@ def _trials(trial: Trial, evidence: Verification, draw: Callable[[int], Trial] |
         if not lacks_variations:
             continue
         seed = trial.seed + VARIED_SEEDS + number
-        drawn, place = divmod(number, drawn_period)
-        if draw and place == drawn_period - 1:
-            yield structs.replace(draw(drawn), seed=seed)
+        if draw and effort.is_drawn(number):
+            yield structs.replace(draw(number // effort.drawn_period), seed=seed)
         else:
             yield vary(structs.replace(portable(trial), seed=seed))
 
