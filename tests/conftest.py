@@ -6,6 +6,7 @@ import atexit
 import gc
 import os
 import signal
+import subprocess
 from pathlib import Path
 
 import pytest
@@ -80,6 +81,14 @@ def engine():
     if reason := unavailable():
         pytest.skip(reason)
     return built()
+
+
+@pytest.fixture(scope="session")
+def fixed_addresses():
+    """Skip the test if this host does not let a process switch off address randomization."""
+    status, output = subprocess.getstatusoutput("setarch --addr-no-randomize true")
+    if status:
+        pytest.skip(output)
 
 
 def _of_the_process():

@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 from tests.pytest_plugin.conftest import RunTests, Suite, SuiteResult, line_after, properties_in
 
+from seatrial.harness.environments.registry import NETNS
 from seatrial.pytest_plugin.flakes import Hunted, hunted_in, table, wilson
 from seatrial.pytest_plugin.runner import file_name
 from seatrial.pytest_plugin.settings import seed_of
@@ -264,6 +265,8 @@ def test_a_flake_hunt_of_a_file_that_cannot_be_imported_says_why_and_prints_an_e
 def test_what_makes_no_sense_is_refused_with_what_to_write(
     pytester: pytest.Pytester, mark: str, arguments: tuple[str, ...], complaint: str
 ) -> None:
+    if "--cluster-env=netns" in arguments and (reason := NETNS.unavailable()):
+        pytest.skip(reason)
     pytester.makepyfile(f"import pytest\n@pytest.mark.{mark}\nasync def test_x(cluster): pass\n")
     result = pytester.runpytest_inprocess("-p", "no:asyncio", *arguments)
     assert result.ret == pytest.ExitCode.USAGE_ERROR

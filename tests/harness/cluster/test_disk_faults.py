@@ -24,7 +24,7 @@ from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.environments.local.cluster import ProcessCluster
 from seatrial.harness.environments.local.linux import ptrace as held
 from seatrial.harness.environments.local.linux import seccomp_attach
-from seatrial.harness.environments.local.linux.disk_faults import NAME, unavailable
+from seatrial.harness.environments.local.linux.disk_faults import NAME, cannot_attach, unavailable
 from seatrial.harness.environments.local.linux.seccomp_exec import SYNCS, WRITES
 from seatrial.harness.environments.local.machine_faults import needed_at_start
 from seatrial.harness.environments.spawn import spawn_cluster
@@ -251,6 +251,9 @@ def test_who_ignores_that_the_disk_is_full_is_caught(manner: str, verdict: str, 
 
 
 def test_a_disk_fault_may_hit_a_node_that_is_just_starting_under_the_filter() -> None:
+    if reason := cannot_attach():
+        pytest.skip(reason)
+
     async def scenario(cluster: ProcessCluster) -> None:
         await cluster.machines.track_writes([1], 0)  # From now on, the node starts under the filter.
         for _ in range(3):

@@ -35,6 +35,7 @@ def said(program: str, **environment: str) -> str:
 @linux
 @pytest.mark.slow
 @pytest.mark.full
+@pytest.mark.usefixtures("fixed_addresses")
 def test_a_pinned_process_lies_at_the_same_addresses_with_the_same_hashes() -> None:
     program = "import sys; print(id(object()), hash('text'), hash(None), sys.flags.hash_randomization)"
     assert said(program) == said(program)

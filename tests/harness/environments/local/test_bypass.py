@@ -1,5 +1,6 @@
 """Traffic between two nodes' processes is found, and their other sockets are not mistaken for it."""
 
+import os
 import socket
 import subprocess
 import sys
@@ -8,6 +9,7 @@ from contextlib import ExitStack
 import pytest
 
 from seatrial.harness.environments.local.bypass import Bypass, Sockets, describe_bypasses
+from seatrial.harness.environments.local.linux.seccomp_calls import copy_descriptor
 
 NODE = """
 import socket, sys
@@ -45,12 +47,21 @@ def listen(process, protocol):
     )
 
 
+def skip_unless_descriptors_can_be_copied(process):
+    try:
+        os.close(copy_descriptor(process.pid, 0))
+    except PermissionError:
+        pytest.skip("this host denies pidfd_getfd")
+
+
 def sockets(nodes):
     return Sockets({node: [process.pid] for node, process in nodes.items()})
 
 
 @pytest.mark.parametrize("protocol", KINDS)
 def test_traffic_between_nodes_is_found_but_an_unused_port_is_not(protocol, nodes):
+    if protocol != "tcp":
+        skip_unless_descriptors_can_be_copied(nodes[2])
     address = listen(nodes[2], protocol)
     assert sockets(nodes).bypasses() == []
     do(
