@@ -9,11 +9,12 @@ from tests.harness.output.explain.test_explanations import NODES, SECOND, eviden
 
 from seatrial.checkers.base import Evidence, run_checkers
 from seatrial.checkers.durability import Durability
+from seatrial.checkers.problems import Problem, Signature
 from seatrial.checkers.replica_equality import ReplicaEquality
 from seatrial.harness.output.explain.sentence import explanations
 from seatrial.harness.output.explain.story import FAULTS_MAX, stories_of
 from seatrial.harness.trial.judge.result import Result
-from seatrial.history import History, Op, OpType, StatusSample
+from seatrial.history import FaultEvent, History, Op, OpType, StatusSample
 
 
 def story_of(checker, evidence):
@@ -140,3 +141,10 @@ def test_writes_are_said_to_be_acknowledged_during_a_fault_only_if_they_were(see
     late = [op.time_ns > 12 * SECOND for op in evidence.history if (op.type, op.f) == (OpType.OK, "write")]
     assert ('writes during "pause' in one.sentence) == (not any(late))
     assert "had ended; they were sent during it" not in one.sentence or all(late)
+
+
+def test_a_graceful_stop_is_dated_by_its_signal_and_precedes_what_it_caused():
+    stop = FaultEvent(time_ns=31, signalled_ns=1, type="inject", id=0, fault="terminate", description="", targets=(1,))
+    crash = Problem(signature=Signature("process-crashed"), message="", time_ns=30)
+    (story,) = stories_of([crash], [], Evidence(history=History(), faults=[stop]))
+    assert [(step.fault, step.time_ns) for step in story.steps] == [(0, 1)]

@@ -1,8 +1,10 @@
 """Each kind of fault must have taken effect."""
 
+import json
 from dataclasses import replace
 
 import pytest
+from tests import warm
 from tests.harness.trial.judge.records import (
     BOTH,
     assert_unknown,
@@ -98,3 +100,19 @@ def test_only_events_of_the_cluster_count_as_cues():
     struck = [replace(BOTH[0], struck={"step": {"on": cue}}) for cue in ("clock", "election", "start")]
     triggered = [replace(event, evidence={"trigger": "a sync"}) for event in BOTH[:2]]
     assert list(cues_in([*BOTH, *struck, *triggered])) == ["election", "trigger"]
+
+
+@pytest.mark.slow
+@pytest.mark.full
+def test_a_run_whose_step_lies_beyond_its_storm_is_unknown(tmp_path):
+    (tmp_path / "plan.toml").write_text("""[[plan]]
+        kind = "storm"
+        target = "all"
+        at_us = 0
+        duration_us = 900_000
+        settings.script = [{ kind = "pause", aim = "one", duration_ms = 50 },
+                           { kind = "pause", aim = "one", duration_ms = 50, delay_ms = 4000 }]""")
+    options = "run --env sim --workload kv --plan plan.toml --duration 2s --seed 1 --json"
+    done = warm.run([*warm.SEATRIAL, *options.split()], cwd=tmp_path, timeout=200)
+    (doubt,) = json.loads(done.stdout)["doubts"]
+    assert doubt["text"].startswith("step 2 (pause) of the storm at 0 s was not reached")

@@ -36,7 +36,7 @@ from seatrial.harness.output.record_file import FileHistory, RecordFile
 from seatrial.harness.output.report.console import Console
 from seatrial.harness.output.rundir import RecordWriter, RunDirectory, client_log_of, writing
 from seatrial.harness.trial.judge.checking import Checks
-from seatrial.harness.trial.judge.fault_effects import objection_to, parts_of
+from seatrial.harness.trial.judge.fault_effects import PlanPart, objection_to, parts_of
 from seatrial.harness.trial.judge.recovery import LONGER_WAIT
 from seatrial.harness.trial.judge.run_record import EnvironmentRecord, Observations, RunRecord, StatusTraits, Wait
 from seatrial.harness.trial.judge.verdict import (
@@ -218,7 +218,7 @@ def conclude(
         claims=replace(
             claims,
             omitted=_omitted(prepared, collected.faults),
-            plan=parts_of(prepared.plan) if trial.plan and not ended_early else (),
+            plan=() if ended_early else _written_plan(prepared, collected),
             disclaimed=_disclaimed(prepared, collected.faults),
         ),
         stops=collected.stops,
@@ -275,6 +275,11 @@ def _majority_record(prepared: Prepared, evidence: Evidence) -> MajorityRecord |
     limit_s = limit_of(convergence_timeout(prepared.trial, driver), driver.failover_time)
     record = MajorityRecord(limit_s=limit_s, declared=declared_by(driver, "majority_serves", bool))
     return record if has_long_outage(evidence, limit_s) else None
+
+
+def _written_plan(prepared: Prepared, collected: Collected) -> list[PlanPart]:
+    """Return the parts of the trial's own plan. The harness in an older bundle records neither rounds nor outcomes."""
+    return parts_of(prepared.plan) if prepared.trial.plan and collected.rounds else []
 
 
 def _disclaimed(prepared: Prepared, events: Sequence[FaultEvent]) -> str:
