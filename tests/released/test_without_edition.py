@@ -10,7 +10,10 @@ from pathlib import Path
 import pytest
 from tests import warm
 
-REQUESTS = {"GET /api/v1/kv/KEY", "PUT /api/v1/kv/KEY", "GET /sizes/KEY", "PUT /sizes/KEY 1..8"}
+REQUESTS = {
+    *("GET /version", "GET /readyz", "GET /sizes/KEY", "PUT /sizes/KEY 1..8"),
+    *("GET /api/v1/kv/KEY", "GET /api/v1/kv/KEY timeout_ms", "PUT /api/v1/kv/KEY timeout_ms", "PUT /api/v1/kv/KEY"),
+}
 HOOKS = {
     *("after_start", "client_view", "configure", "container_of", "environment", "form", "http", "implements"),
     *("kafka", "packages", "prepare_host", "ready", "start", "unavailable"),
@@ -26,7 +29,7 @@ HOOKS = {
         ("run --faults kill --duration 3s --rate 40 --seed 1", set()),
         (
             "search --env local --faults kill --budget 1s --jobs 1 --seed 1",
-            {"DELETE /api/v1/kv/KEY on a separate cluster"},
+            {"DELETE /api/v1/kv/KEY timeout_ms on a separate cluster"},
         ),
     ],
     ids=["doctor", "run", "search"],

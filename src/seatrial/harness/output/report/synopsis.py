@@ -47,7 +47,7 @@ def synopsis(summary: RunSummary, *, report: str | None = None, verbose: bool = 
     title = f"{GLYPHS.get(summary.validity, '?')} {summary.validity}  {_subject(summary)}"
     parts = [Paragraph("", title, f"bold {STYLES.get(summary.validity, 'yellow')}", keep=2)]
     parts += _findings(summary, verbose)
-    parts += [*(Paragraph("warning", text, "yellow", keep=2) for text in summary.warnings), _GAP]
+    parts += [*(Paragraph("warning", text, "yellow", keep=6) for text in summary.warnings), _GAP]
     parts += [Paragraph("program", summary.program, keep=1, rank=6)] if summary.program else []
     parts += _each_checker(summary) if verbose else _checkers(summary)
     parts += _account(summary, verbose)
