@@ -126,8 +126,8 @@ class SystemFile(Table, frozen=True):
     """A system's TOML file. `toml_driver` documents the keys."""
 
     name: Name
-    edition: Text = Edition.BASE.value
     command: Command = ()
+    edition: Text = Edition.BASE.value
     image: Name = ""
     entrypoint: Command = ()
     user: Name = ""

@@ -1,4 +1,4 @@
-"""A majority must serve without the leader, and also after a transfer to a follower that is down."""
+"""A majority must serve without any one node, and also after a transfer to a follower that is down."""
 
 from seatrial.env import Rng
 from seatrial.harness.faults.episodes import Scope, Setting
@@ -13,13 +13,25 @@ def faults_of(kinds):
     return draw_minority(Scope(parse_kinds(kinds), SETTING), Rng(1)).faults
 
 
-def test_without_transfers_the_episode_ends_with_a_long_outage_of_the_leader():
-    last = faults_of("kill,isolate")[-1]
-    assert (last.kind, last.target) == ("kill", Target.LEADER) and last.duration_us > SETTING.majority_wait_us
+def long_outages(faults):
+    return [fault for fault in faults if fault.duration_us > SETTING.majority_wait_us]
+
+
+def test_the_leader_and_each_node_are_away_long_enough_to_show_a_stall():
+    assert [fault.target for fault in long_outages(faults_of("kill"))] == [Target.LEADER, (1,), (2,), (3,)]
+
+
+def test_a_silent_node_stays_away_until_the_others_have_noticed():
+    outages = long_outages(faults_of("pause,isolate"))
+    wanted = {(kind, target) for kind in ("pause", "isolate") for target in (Target.LEADER, Target.FOLLOWER)}
+    assert wanted <= {(fault.kind, fault.target) for fault in outages}
+    assert all(fault.until.after_us >= SETTING.failover_us for fault in outages)
 
 
 def test_the_leader_hands_over_to_a_follower_that_then_stays_down_long_enough_to_show_a_stall():
-    *_, outage, transfer, ordinary = faults_of("kill,transfer-leadership")
+    faults = faults_of("kill,transfer-leadership")
+    transfer, ordinary = (fault for fault in faults if fault.kind == "transfer-leadership")
+    outage = faults[faults.index(transfer) - 1]
     assert outage.target is Target.FOLLOWER and transfer.build().to_stopped
     assert outage.at_us < transfer.at_us < outage.at_us + outage.duration_us - SETTING.majority_wait_us
     assert ordinary.at_us > outage.at_us + outage.duration_us and not ordinary.build().to_stopped
