@@ -20,6 +20,7 @@ from seatrial.harness.faults.base import injected
 from seatrial.harness.faults.machine import OpenFiles
 from seatrial.harness.faults.process import Pause
 from seatrial.harness.output.rundir import RunDirectory
+from seatrial.harness.trial.judge.run_record import load_crashes
 from seatrial.harness.trial.judge.stored_run import check_run
 from seatrial.harness.trial.live import crash_watch
 
@@ -53,7 +54,7 @@ def test_an_exit_shortly_after_a_fault_that_allows_exits_belongs_to_it(fault, ex
                 [] if excused else [1]
             )
             assert cluster.node_state(1).state == ("running" if excused else "down")
-            assert len(cluster.crashes()) == len(crash_watch.load_crashes(RunDirectory(tmp_path))) == (not excused)
+            assert len(cluster.crashes()) == len(load_crashes(RunDirectory(tmp_path))) == (not excused)
 
     asyncio.run(run())
     assert len(notices) == 1 and "node 1 was killed by signal" in notices[0]
