@@ -152,6 +152,7 @@ class Operations:
             yield from self._comparison.tally.account(habits)
         yield from self._across_restarts(evidence)
         yield from self._undecided()
+        yield from self._refused_since_timeout(evidence)
         yield from self._untried(evidence)
 
     def _across_restarts(self, evidence: Evidence) -> Iterator[Count | Omission]:
@@ -177,6 +178,16 @@ class Operations:
             text = f"not decided: the operation {operation} timed out, and the run ended before it could be repeated"
             yield Omission(text, OmissionKind.CHECK, f"{REQUEST_HANGS} of {operation}")
 
+    def _refused_since_timeout(self, evidence: Evidence) -> Iterator[Omission]:
+        """Yield the operations whose first request may still run, and hold a lock for which the others are refused."""
+        latest = {repetition.operation: repetition for repetition in self.record.repetitions}
+        for operation, repetition in latest.items():
+            if repetition.was_refused and not _was_accepted_again(operation, evidence):
+                text = (
+                    f"not decided: the operation {operation} timed out and was then refused, so it may still be stuck"
+                )
+                yield Omission(text, OmissionKind.CHECK, f"{REQUEST_HANGS} of {operation}")
+
     def _untried(self, evidence: Evidence) -> Iterator[Omission]:
         """Yield the declared changes of which the load has no acknowledged request."""
         changes = {DECLARED_CHANGE + one.name: one.name for one in self.record.declared if not one.reads}
@@ -189,6 +200,13 @@ class Operations:
 
 def _not_decided(mismatch: Mismatch) -> str:
     return f"not decided: {summary_of(mismatch)}, but the run could not confirm or refute that"
+
+
+def _was_accepted_again(operation: str, evidence: Evidence) -> bool:
+    """Return whether the load had a request of the operation accepted after its last one with an unknown outcome."""
+    outcomes = [op.type for op in evidence.history if op.f == DECLARED_CHANGE + operation]
+    unrefused = [outcome for outcome in outcomes if outcome in (OpType.OK, OpType.INFO)]
+    return OpType.INFO in unrefused and unrefused[-1] is OpType.OK
 
 
 class AcceptedChanges:

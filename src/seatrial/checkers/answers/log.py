@@ -124,11 +124,13 @@ class Repetition(Struct, frozen=True, kw_only=True):
 
     Attributes:
         has_ended: Whether it got a response within `waited_s`, or None if the run ended before that was known.
+        was_refused: Whether that response was an error.
         time_ns: The time of that outcome in the history.
     """
 
     operation: str
     node: int | None
     has_ended: bool | None = None
+    was_refused: bool = False
     waited_s: float = 0
     time_ns: int = 0

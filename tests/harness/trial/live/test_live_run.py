@@ -28,6 +28,7 @@ async def test_between_episodes_reads_are_not_awaited_and_a_steady_load_is_not_s
         bench.heal(answers=lambda node, key: False, state=lambda node: (node, ""))
         assert await seconds_of(bench.live.after_episode()) < 1
         assert await seconds_of(bench.live.before_episode(replace(KILL, load=Load.IDLE))) < 1
+        assert "--load-shape steady" in bench.collected.rounds[0].skipped["convergence"]
         assert not bench.reasons()
 
 

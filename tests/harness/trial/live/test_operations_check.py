@@ -252,3 +252,24 @@ def test_only_virtual_time_or_the_edition_tells_a_hang_from_a_slow_request(
     store.has_engine, store.driver.allows_slow_operations = has_engine, is_allowed
     verdict, omissions, _ = store.after(lambda store: vars(store).update(purge_s=seconds), edition=edition)
     assert (names_in(verdict), bool(omissions)) == (["request-hangs"] * hangs, is_allowed)
+
+
+@pytest.mark.parametrize("is_locked", [True, False])
+def test_a_refusal_does_not_show_that_the_request_which_timed_out_has_ended(is_locked):
+    async def maintain(operation, node, timeout):
+        if is_locked:
+            raise NoAnswer("HTTP 409: already running")
+
+    async def run(_):
+        store, collected = Store(), Collected(recorder=Recorder(RealClock()))
+        store.maintain = maintain
+        check = OperationsCheck(store, [], NODES, collected, Rng(1), timeout=30, advice="")
+        check.on_fault(
+            FaultEvent(time_ns=0, type="heal", id=0, fault="", description="", evidence={"unanswered": {"backup": 2}})
+        )
+        await check.check()
+        checker, evidence = Operations(collected.observed.operations), Evidence(history=History())
+        account = checker.account(evidence, checker.check(evidence))
+        assert [entry.subject for entry in account] == ["request-hangs of backup"] * is_locked
+
+    simulate(run, seed=1)

@@ -277,3 +277,38 @@ def test_what_cannot_run_is_unknown_with_its_reason(tmp_path: Path) -> None:
     assert done.returncode == 2
     assert json.loads(done.stdout)["validity"] == "UNKNOWN"
     assert "0.0.1" in done.stderr
+
+
+CRASHES_AT_POST = """
+import os, sys
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+
+class Handler(BaseHTTPRequestHandler):
+    def do_GET(self):
+        self.send_error(404)
+
+    def do_POST(self):
+        print("panic: the table is in use", file=sys.stderr, flush=True)
+        os._exit(2)
+
+ThreadingHTTPServer((sys.argv[1], int(sys.argv[2])), Handler).serve_forever()
+"""
+
+
+@pytest.mark.full
+def test_a_crash_at_the_first_request_of_a_declared_operation_is_a_finding(tmp_path):
+    (tmp_path / "node.py").write_text(CRASHES_AT_POST)
+    (tmp_path / "s.toml").write_text("""
+        name = "s"
+        command = ["python3", "{here}/node.py", "{peer_host}", "{peer_port}"]
+        ports.peer = 7000
+        endpoints.http = "http://{peer_address}"
+        operations.drop = { method = "POST", path = "/tables/{key}" }
+        operations.show = { path = "/tables/{key}" }
+    """)
+    options = ["--system", str(tmp_path / "s.toml"), "--nodes", "1", "--workload", "operations", "--duration", "1s"]
+    status, verdict = run(tmp_path / "run", *options)
+    signature = verdict["problems"][0]["signature"]
+    assert (status, signature["anomaly"]) == (1, "process-crashed")
+    assert verdict["doubts"][0]["caused_by"] == signature
+    assert warm.run([*warm.SEATRIAL, "check", str(tmp_path / "run")], timeout=60).returncode == 1

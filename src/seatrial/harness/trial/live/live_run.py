@@ -220,6 +220,8 @@ class LiveRun(Observer):
         if self._stops_load:
             with self._announced_if_long("waiting for the replicas to agree and accept writes"):
                 await self.check()
+        else:
+            await self.checks.make(When.EPISODE, obstacle="--load-shape steady never stops the load")
         if self.collected.stops:
             self.collected.note_end_of_faults(healed_ns)
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import replace
+from enum import Enum, auto
 from functools import partial
 from itertools import islice
 from typing import Final
@@ -35,8 +36,16 @@ PAUSE_S: Final = 0.1
 # One attempt may be lost although the cluster serves, for example while the shard of its key still elects a leader.
 ATTEMPTS_MIN: Final = 2
 
-# Sends a request with this timeout, and returns whether it ended.
-Attempt = Callable[[float], Awaitable[bool]]
+
+class Ending(Enum):
+    """The outcome of one attempt at a request."""
+
+    ACCEPTED = auto()
+    REFUSED = auto()
+    TIMED_OUT = auto()
+
+
+Attempt = Callable[[float], Awaitable[Ending]]  # It sends a request with this timeout.
 
 
 class OperationsCheck:
@@ -168,52 +177,61 @@ class OperationsCheck:
             return
         self.is_awaiting_request = True
         try:
-            has_ended, waited_s = await self._ends_in_time(ends), self._timeout
-            if not has_ended and self._cluster.has_engine:
-                has_ended, waited_s = await self._ends_at_all(ends)
+            ending, waited_s = await self._ends_in_time(ends), self._timeout
+            if ending is Ending.TIMED_OUT and self._cluster.has_engine:
+                ending, waited_s = await self._ends_at_all(ends)
         finally:
             self.is_awaiting_request = False
         now_ns = self._collected.recorder.now_ns()
         self._repetitions.append(
-            Repetition(operation=operation, node=node, has_ended=has_ended, waited_s=waited_s, time_ns=now_ns)
+            Repetition(
+                operation=operation,
+                node=node,
+                has_ended=ending is not Ending.TIMED_OUT,
+                was_refused=ending is Ending.REFUSED,
+                waited_s=waited_s,
+                time_ns=now_ns,
+            )
         )
 
-    async def _ends_in_time(self, ends: Attempt) -> bool:
-        """Return false if every attempt times out. A client library or a server may give up sooner than this check."""
+    async def _ends_in_time(self, ends: Attempt) -> Ending:
+        """Repeat a request while it times out. A client library or a server may give up sooner than this check."""
         now = asyncio.get_running_loop().time
         deadline = now() + self._timeout
         attempts = 0
         while attempts < ATTEMPTS_MIN or now() < deadline:
-            if await ends(self._timeout):
-                return True
+            if (ending := await ends(self._timeout)) is not Ending.TIMED_OUT:
+                return ending
             attempts += 1
             await asyncio.sleep(PAUSE_S)
-        return False
+        return Ending.TIMED_OUT
 
-    async def _ends_at_all(self, ends: Attempt) -> tuple[bool, float]:
-        """Make one attempt with enough time for any slow request. Return whether it ended, and how long it had."""
+    async def _ends_at_all(self, ends: Attempt) -> tuple[Ending, float]:
+        """Make one attempt with enough time for any slow request. Return its outcome, and how long it had."""
         now = asyncio.get_running_loop().time
         began = now()
-        has_ended = await ends(ENDLESS_S + 1)
+        ending = await ends(ENDLESS_S + 1)
         was_given_up_early = now() - began < ENDLESS_S  # by the client library or by the server
-        return has_ended, self._timeout if was_given_up_early else max(ENDLESS_S, self._timeout)
+        return ending, self._timeout if was_given_up_early else max(ENDLESS_S, self._timeout)
 
-    async def _maintenance_ends(self, operation: str, node: int, timeout: float) -> bool:
+    async def _maintenance_ends(self, operation: str, node: int, timeout: float) -> Ending:
         try:
             async with asyncio.timeout(timeout):
                 await self._cluster.maintain(operation, node, timeout)
         except (NoAnswer, TimeoutError) as error:
-            return not has_timed_out(error)
-        return True
+            return Ending.TIMED_OUT if has_timed_out(error) else Ending.REFUSED
+        return Ending.ACCEPTED
 
-    async def _request_ends(self, workload: OperationsWorkload, request: Request, timeout: float) -> bool:
+    async def _request_ends(self, workload: OperationsWorkload, request: Request, timeout: float) -> Ending:
         """Send a request to its node. If that refuses it, try the others, because the leader may have changed."""
         client = workload.client(self._endpoints, 0, self._rng, timeout)
         try:
             for node in dict.fromkeys((request.node, *workload.requests.nodes)):
                 completion = await client.perform(replace(request, node=node))
-                if completion.timed_out or completion.type is OpType.OK:
-                    break
+                if completion.timed_out:
+                    return Ending.TIMED_OUT
+                if completion.type is OpType.OK:
+                    return Ending.ACCEPTED
         finally:
             await client.close()
-        return not completion.timed_out
+        return Ending.REFUSED
