@@ -12,6 +12,7 @@ from seatrial.harness.cluster.driver_calls import request as http_request
 from seatrial.harness.cluster.node import Address, Node
 from seatrial.harness.faults.base import Effect, Fault
 from seatrial.harness.faults.targets import Target
+from seatrial.harness.proxy.messages.format import MessageFormat
 from seatrial.harness.workloads.base import Request
 from seatrial.harness.workloads.operations import operation
 from seatrial.harness.workloads.user_client import Client, Failed
@@ -29,6 +30,7 @@ __all__ = [
     "Failed",
     "Failpoints",
     "Fault",
+    "MessageFormat",
     "Node",
     "NotReady",
     "Request",

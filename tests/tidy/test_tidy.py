@@ -48,7 +48,8 @@ MAY_IMPORT = {
     "server.transport": "server.raft",
     "harness.cluster": "harness.cluster.node harness.proxy",
     "harness.cluster.node": "",
-    "harness.drivers": "harness.cluster harness.environments.containers harness.drivers.packages harness.workloads",
+    "harness.drivers": "harness.cluster harness.environments.containers harness.drivers.packages harness.workloads "
+    "harness.proxy.messages.format",
     "harness.drivers.compose": "harness.output.assertion_files harness.cluster harness.environments.containers "
     "harness.environments.local harness.drivers harness.drivers.packages harness.proxy harness.output.rundir "
     "harness.workloads",
@@ -56,7 +57,7 @@ MAY_IMPORT = {
     "harness.workloads.resting",
     "harness.drivers.packages": "",
     "harness.drivers.registry": "harness.cluster harness.drivers.compose harness.environments.containers "
-    "harness.drivers.maelstrom harness.drivers.packages harness.drivers",
+    "harness.drivers.maelstrom harness.drivers.packages harness.drivers harness.proxy.messages.format",
     "harness.environments.containers": "harness.cluster harness.drivers.packages",
     "harness.environments.exact": "harness.cluster harness.environments.local harness.drivers.packages "
     "harness.drivers.registry harness.environments.spawn harness.drivers harness.workloads.lean_http "

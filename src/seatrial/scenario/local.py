@@ -78,6 +78,8 @@ async def local(
         )
         inner = await stack.enter_async_context(of_processes(environment).start(spec, boot=boot))
         inner.survival.begin()
+        if inner.proxies is not None:  # A run looks for such connections itself, and reports them in its verdict.
+            inner.proxies.find_direct_links = inner.direct_links
         cluster = ScenarioCluster(inner, LocalOps(inner), seed=seed, journal=journal)
         stack.push_async_callback(cluster.close)
         cluster.variables = await stack.enter_async_context(connection_strings(inner))

@@ -1,28 +1,26 @@
-"""Faults that drop, delay or alter individual Raft messages, using the built-in server's message filters.
-
-A filter applies a named rule, such as "drop-votes" (see `cluster.message_filters`). `GET /api/v1/test/filters` lists a
-node's rules and says which of them model a real network. A node rejects an unknown rule and lists the valid ones.
-"""
+"""The message filters of a scenario test, which drop, delay or alter individual messages between nodes."""
 
 from __future__ import annotations
 
 import contextlib
 from collections.abc import AsyncIterator, Mapping, Sequence
+from itertools import groupby
 from typing import Any, Literal
 
 from seatrial.env import Rng
 from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.connectivity import Link
 from seatrial.harness.cluster.message_filters import FilterFault
-from seatrial.harness.faults.base import Injection, node_names
+from seatrial.harness.faults.base import Injection
+from seatrial.harness.faults.messages import Messages, effect_of, evidence_of
 
 Direction = Literal["in", "out", "both"]
-SIDES: Mapping[Direction, tuple[str, ...]] = {"out": ("send",), "in": ("receive",), "both": ("send", "receive")}
+Requests = Sequence[Mapping[str, Any]]
 
 
 @contextlib.asynccontextmanager
 async def broken_messages(
-    cluster: Cluster, requests: Mapping[int, Sequence[Mapping[str, Any]]], description: str
+    cluster: Cluster, requests: Mapping[int, Requests], description: str
 ) -> AsyncIterator[Injection]:
     """Attach message filters to nodes during the block. `requests` maps each node id to its filters.
 
@@ -30,33 +28,53 @@ async def broken_messages(
     """
     injection = Injection(description=description, targets=tuple(sorted(requests)))
     faults: list[FilterFault] = []
+
+    async def read() -> FilterFault:
+        return _combined([await fault.so_far() for fault in faults])
+
+    injection._begin(effect_of(FilterFault(read=read), description, cluster.driver))
     try:
         async with contextlib.AsyncExitStack() as stack:
-            for node, wanted in sorted(requests.items()):
-                faults.append(await stack.enter_async_context(cluster.filtered([node], wanted)))
+            for nodes, wanted in _batches(cluster, requests):
+                faults.append(await stack.enter_async_context(cluster.filtered(nodes, wanted)))
             yield injection
     finally:
-        injection.bit = any(fault.bit for fault in faults)
-        by_node = {str(node): counters for fault in faults for node, counters in fault.by_node.items()}
-        injection.evidence = {"nodes": by_node, "lost": [text for fault in faults for text in fault.lost]}
+        total = _combined(faults)
+        injection.bit = total.bit
+        injection.evidence = evidence_of(total)
+        if cluster.driver.test_hooks:
+            injection.evidence = {"nodes": injection.evidence["nodes"], "lost": total.lost}
 
 
-def by_rule(
-    cluster: Cluster, rule: str, *, at: Sequence[int], value: float, direction: Direction, group: str | None, rng: Rng
+def _batches(cluster: Cluster, requests: Mapping[int, Requests]) -> list[tuple[list[int], Requests]]:
+    """Give nodes with the same requests one filter, so that it acts only once on the links between them."""
+    nodes = sorted(requests)
+    if cluster.driver.test_hooks:
+        return [([node], requests[node]) for node in nodes]
+    return [(list(same), wanted) for wanted, same in groupby(nodes, requests.__getitem__)]
+
+
+def _combined(faults: Sequence[FilterFault]) -> FilterFault:
+    total = FilterFault()
+    for fault in faults:
+        total.counters.update(fault.counters)
+        total.types.update(fault.types)
+        total.by_node |= fault.by_node
+        total.lost += fault.lost
+    if faults and not total.matched:
+        total.note = faults[0].note
+    return total
+
+
+def at_nodes(
+    cluster: Cluster, fault: Messages, nodes: Sequence[int], group: str | None, rng: Rng
 ) -> contextlib.AbstractAsyncContextManager[Injection]:
-    """Return a context manager that applies a message filter rule, such as "drop-votes", on the nodes in `at`.
-
-    `value` is the rule's parameter. `direction` selects sent messages, received messages or both. If `group` is given,
-    only that Raft group is affected.
-    """
-    seed = rng.integer(0, 1 << 30)
+    """Return a context manager that applies a filter at these nodes, and only to the Raft `group` if it is given."""
     requests = [
-        {"rule": rule, "value": value, "side": side, "seed": seed, "group": group or ""} for side in SIDES[direction]
+        {**request, "group": group or ""} for request in fault.requests(cluster.driver, rng.integer(0, 1 << 30))
     ]
-    what = {"out": "sent by", "in": "sent to", "both": "from and to"}[direction]
     where = f" in group {group}" if group else ""
-    description = f"{rule} {value:g} on messages {what} {node_names(tuple(at))}{where}"
-    return broken_messages(cluster, dict.fromkeys(at, requests), description)
+    return broken_messages(cluster, dict.fromkeys(nodes, requests), fault.describe(nodes) + where)
 
 
 def on_links(

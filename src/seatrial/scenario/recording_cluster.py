@@ -24,6 +24,7 @@ from seatrial.harness.cluster.message_filters import FilterFault
 from seatrial.harness.cluster.node_group import TERMINATE_TIMEOUT_S, ExitReport
 from seatrial.harness.cluster.status import NodeStatus
 from seatrial.harness.faults.base import Fault, Injection, choose_nodes, injected
+from seatrial.harness.faults.messages import Messages
 from seatrial.harness.faults.plan import build_fault
 from seatrial.harness.faults.process import KillAll
 from seatrial.harness.faults.targets import Role, Target, parse_target, qualified
@@ -32,9 +33,8 @@ from seatrial.harness.scripted.faults import FaultLog, RecordedLinks
 from seatrial.harness.scripted.run_records import Records
 from seatrial.harness.trial.judge.expectations import Incarnation
 from seatrial.history import StatusSample
-from seatrial.inputs.system_names import shown_name
 from seatrial.scenario.environment import DAMAGES, EnvironmentName, EnvironmentOps
-from seatrial.scenario.messages import Direction, by_rule, on_links
+from seatrial.scenario.messages import Direction, at_nodes, on_links
 
 F = TypeVar("F", bound=Callable[..., Any])
 DOWN = ("kill", "terminate", "power-failure")
@@ -176,6 +176,8 @@ class RecordedCluster(Cluster):
         if (reason := fault.unavailable(self)) is not None:
             raise NotSupported(reason)
         self._injections += 1
+        if isinstance(fault, Messages) and fault.only_counts:  # It only observes, so it needs no effect.
+            return self._hitting(fault, target, self._injections)
         return self._faults.recorded(fault.name, self._hitting(fault, target, self._injections), fault.traits)
 
     def _default_target(self, fault: Fault) -> Target:
@@ -345,11 +347,8 @@ class RecordedCluster(Cluster):
     def filtered(
         self, nodes: Sequence[int], requests: Sequence[Mapping[str, Any]]
     ) -> AbstractAsyncContextManager[FilterFault]:
-        if not self.driver.test_hooks:
-            raise NotSupported(
-                f"{shown_name(self.system)} does not support message faults; "
-                "they require the built-in server (system builtin)"
-            )
+        if reason := self.unsupported_reason("messages"):
+            raise NotSupported(reason)
         return self._inner.filtered(nodes, requests)
 
     def messages(
@@ -360,22 +359,47 @@ class RecordedCluster(Cluster):
         value: float = 0,
         direction: Direction = "both",
         group: str | None = None,
+        types: str | Collection[str] = (),
+        peers: int | Collection[int] = (),
+        after: int = 0,
+        probability: float | None = None,
+        delay_ms: float = 0,
     ) -> AbstractAsyncContextManager[Injection]:
         """Drop, delay, hold, duplicate or rewrite individual Raft messages at these nodes during a block.
 
         Args:
-            rule: A rule such as "drop-votes", "delay-appends" or "duplicate-messages". The reference lists all of them.
+            rule: "drop", "hold", "delay", "reorder", "duplicate" or "count". The built-in server has further rules,
+                such as "drop-votes", which the reference lists.
             at: The nodes whose messages are affected.
-            value: The rule's parameter.
+            value: The parameter of such a further rule.
             direction: "out" for messages that the nodes send, "in" for those they receive, or "both".
-            group: The only Raft group to affect.
+            group: The only Raft group of the built-in server to affect.
+            types: The types of the messages, such as a path or a gRPC method. The default is all.
+            peers: The nodes at the other end of the links. The default is all.
+            after: The number of matching messages that pass first, on each link.
+            probability: The probability with which the rule acts on each further message.
+            delay_ms: The delay of "delay", or the longest delay of "reorder".
+
+        Returns:
+            A context manager, whose value has the methods `matched` and `wait_for_messages`.
 
         Raises:
             NotSupported: This cluster does not support the fault.
         """
         nodes = sorted({at} if isinstance(at, int) else set(at))
-        context = by_rule(self, rule, at=nodes, value=value, direction=direction, group=group, rng=self._filter_rng())
-        return self._faults.recorded("messages", context)
+        settings = {
+            "rule": rule,
+            "value": value,
+            "direction": direction,
+            "types": [types] if isinstance(types, str) else sorted(types),
+            "peers": [peers] if isinstance(peers, int) else sorted(peers),
+            "after": after,
+            "probability": probability,
+            "delay_ms": delay_ms,
+        }
+        fault = cast(Messages, build_fault(Messages.name, settings))
+        context = at_nodes(self, fault, nodes, group, self._filter_rng())
+        return context if fault.only_counts else self._faults.recorded("messages", context)
 
     def loss(self, links: Sequence[Link], probability: float) -> AbstractAsyncContextManager[Injection]:
         """Drop random Raft messages on these links during the block.

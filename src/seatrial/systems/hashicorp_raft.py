@@ -7,8 +7,9 @@ from collections.abc import Collection
 from pathlib import Path
 from typing import Any
 
-from seatrial.api import Driver, Node, Service, Status, http_request
+from seatrial.api import Driver, MessageFormat, Node, Service, Status, http_request
 from seatrial.systems.documented import POWER, lost_in
+from seatrial.systems.hashicorp_messages import split
 
 SOURCE = Path(__file__).with_name("hashicorp-raft")
 
@@ -24,6 +25,7 @@ class HashicorpRaft(Driver):
     leaders_share_terms = False
     serves = "all"
     client_ports = ("http",)
+    message_format = MessageFormat(split=split)
     maintenance = ("snapshot",)
     explore_options = {"trailing-logs": 0}
     tunables = {"snapshot-threshold": (None, 50), "trailing-logs": (None, 0, 20)}

@@ -9,7 +9,7 @@ from typing import Any
 
 import httpx
 
-from seatrial.api import Client, Driver, Failed, Node, Service, Status, http_request
+from seatrial.api import Client, Driver, Failed, MessageFormat, Node, Service, Status, http_request
 
 # The library's API changes with each minor version, so each has its own server. The values are in their Cargo.lock.
 SOURCES = {"openraft": "0.10.2", "openraft-0.9": "0.9.24"}
@@ -54,6 +54,7 @@ class Openraft(Driver):
     majority_serves = True
     leaders_share_terms = True  # openraft orders its leaders by their term and their node id.
     clients = {"kv": Registers}
+    message_format = MessageFormat("http")
     maintenance = ("snapshot",)
     explore_options = {"trailing-logs": 0}
     tunables = {"snapshot-threshold": (None, 50), "trailing-logs": (None, 0, 20)}

@@ -24,6 +24,7 @@ from seatrial.harness.cluster.cues import Cues
 from seatrial.harness.cluster.database_proxies import DatabaseProxy
 from seatrial.harness.cluster.driver import DRIVER_NEEDS, Driver, NoAnswer, driver_lacks, options_lack
 from seatrial.harness.cluster.errors import CannotRunHere, ClusterError, DeadlineExceeded, NodeExited
+from seatrial.harness.cluster.link_filters import filters_lack
 from seatrial.harness.cluster.links import SHARE, LinkFault, Message
 from seatrial.harness.cluster.log_tail import LogTail, emit_rare_lines
 from seatrial.harness.cluster.machine_faults import WITHOUT_ENGINE, WITHOUT_PACKETS, Machines, simulation_lacks
@@ -39,7 +40,6 @@ from seatrial.harness.cluster.status import (
 )
 from seatrial.harness.cluster.survival import Survival
 from seatrial.history import Assertion
-from seatrial.inputs.system_names import shown_name
 from seatrial.lifetimes.cancellation import cancel_and_wait
 from seatrial.text.surrogates import encodable
 
@@ -137,9 +137,8 @@ class Cluster(NodeGroup):
             reason = "clients reach the nodes of this cluster directly (ClusterSpec.clients)"
             return None if self.has_links and self.links.has_clients else reason
         if need == "messages":
-            name = shown_name(self.driver.name)
-            how = "they require the built-in server (--system builtin) with the option test_hooks=true"
-            return None if self.driver.test_hooks else f"{name} does not support message faults: {how}"
+            lack = filters_lack(self.driver, has_namespaces=self.has_packets, has_engine=self.has_engine)
+            return None if self.driver.test_hooks else lack
         return self.machines.unsupported_reason(need)
 
     lacks = unsupported_reason  # its name in older releases

@@ -7,6 +7,7 @@ all systems. The harness calls its methods through `driver_calls`.
 from __future__ import annotations
 
 import asyncio
+import inspect
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 from enum import StrEnum
@@ -17,6 +18,7 @@ import msgspec
 
 from seatrial.harness.cluster.driver_edition import why_after_start_is_no_hook
 from seatrial.harness.cluster.node import Address, Node
+from seatrial.harness.proxy.messages.format import MessageFormat
 from seatrial.inputs import plugins
 from seatrial.inputs.system_names import shown_name
 
@@ -234,6 +236,7 @@ class Driver:
     # may fail. An empty list excuses it in every run.
     excused_assertions: Mapping[str, Sequence[str]] = {}
     failpoints: Failpoints | None = None
+    message_format: MessageFormat | None  # Enables message filters between the nodes.
     node_count: int | None = None  # The number of nodes, if the system's description fixes it.
     named_nodes: Mapping[str, int] = {}  # The node of each service of a Compose project, by name.
     container: Container | None = None  # Runs each node from an image, in its own network namespace.
@@ -470,6 +473,12 @@ class Driver:
         depend on `self.options`.
         """
         return None
+
+
+def message_format_of(driver: Driver) -> MessageFormat | None:
+    """Return the driver's format of messages. An attribute of that name with another type is the driver's own."""
+    declared = inspect.getattr_static(driver, "message_format", None)
+    return declared if isinstance(declared, MessageFormat) else None
 
 
 def driver_lacks(driver: Driver, need: str) -> str | None:

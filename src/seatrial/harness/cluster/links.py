@@ -6,7 +6,7 @@ A link (i, j) is the flow of bytes from node i to node j, whichever of them open
 With `per_link`, there is one proxy for each ordered pair of nodes. The link is then the upstream direction of the proxy
 `i-j` and the downstream direction of `j-i`. With `per_destination`, there is one proxy for each node. The link is then
 the upstream direction of `to-j` on connections that i opened, and the downstream direction of `to-i` on connections
-that j opened.
+that j opened. If node i connects to the proxy `k-j`, because nodes pass their addresses on, `i-j` takes the connection.
 
 Invariant: the object that applies a fault also removes it, and then reports the bytes and connections it affected.
 """
@@ -15,15 +15,19 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import permutations
 from typing import Any, NamedTuple
+
+import msgspec
 
 from seatrial.harness.cluster.connectivity import Cuts, Link
 from seatrial.harness.cluster.driver import LinkStyle
 from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.proxy.client import ProxyClient, ProxyError
+from seatrial.harness.proxy.messages.filters import FilterReport, FilterRule
+from seatrial.harness.proxy.routes import caller_name
 from seatrial.lifetimes.cancellation import run_shielded
 from seatrial.text.wording import plural
 
@@ -111,10 +115,6 @@ def client_proxy(node: int, port: str) -> str:
     return f"clients-{node}.{port}"
 
 
-def caller_name(node: int) -> str:
-    return f"n{node}"
-
-
 class Message(NamedTuple):
     """Bytes sent between two nodes, timed by the host's monotonic clock. `arrived_us` is None if they were lost."""
 
@@ -166,10 +166,13 @@ class Links:
         self._newcomers: list[int] = []
         self._followed = [name + suffix for name in proxy_names(style, nodes) for suffix in self._suffixes]
         self._last_segment = 0
+        self._filtered_links: dict[int, Collection[Link]] = {}
         self.cuts = Cuts()
+        # If set, this returns the links on which nodes are connected without a proxy.
+        self.find_direct_links: Callable[[], Awaitable[Collection[Link]]] | None = None
 
     async def set_caller(self, node: int, pids: Sequence[int], service: str = "") -> None:
-        """Register a node's process IDs, so that a shared proxy can tell which node opened a connection.
+        """Register a node's process IDs, so that a proxy can tell which node opened a connection.
 
         If `service` is given, the processes are those of that auxiliary service of the node.
         """
@@ -177,6 +180,50 @@ class Links:
         self._callers[caller_name(node)] = [pid for group in self._pids[node].values() for pid in group]
         if self._style is LinkStyle.PER_DESTINATION or self._newcomers:
             await _all([self._client.set_callers(self._callers)])
+        elif self._followed:
+            await _all([self._set_callers_if_possible()])
+
+    async def _set_callers_if_possible(self) -> None:
+        try:
+            await self._client.set_callers(self._callers)
+        except ProxyError as error:
+            if error.status != 501:  # Without sock_diag, a connection belongs to the link whose address it used.
+                raise
+
+    async def _require_proxied(self, links: Collection[Link]) -> None:
+        """Raise ClusterError if nodes share a list of peers, and use its one direct address on one of these links."""
+        if self.find_direct_links is None or self._style is not LinkStyle.PER_LINK:
+            return
+        try:
+            if not await self._client.has_adopted_connections():
+                return
+        except ProxyError as error:
+            raise ClusterError(f"could not read the counters of the proxy: {error}") from error
+        for source, target in await self.find_direct_links():
+            if (source, target) in links or (target, source) in links:
+                raise ClusterError(
+                    f"the fault does not reach the direct connection from node {source} to node {target}, because the "
+                    'nodes pass a list of peers on to each other; set links = "per_destination"'
+                )
+
+    async def attach_filter(self, number: int, rule: FilterRule) -> None:
+        await self._require_proxied(rule.links)
+        await self._filter("PUT", number, msgspec.to_builtins(rule))
+        self._filtered_links[number] = rule.links
+
+    async def read_filter(self, number: int) -> FilterReport:
+        return await self._filter("GET", number)
+
+    async def detach_filter(self, number: int) -> FilterReport:
+        report = await self._filter("DELETE", number)
+        await self._require_proxied(self._filtered_links.pop(number))
+        return report
+
+    async def _filter(self, method: str, number: int, rule: object = None) -> FilterReport:
+        try:
+            return msgspec.convert(await self._client.message_filter(method, number, rule), FilterReport)
+        except ProxyError as error:
+            raise ClusterError(f"the proxy could not apply a message filter: {error}") from error
 
     async def set_down(self, node: int, down: bool) -> None:
         """Make every proxy that leads to the node refuse connections while the node is down."""
@@ -219,10 +266,12 @@ class Links:
             self.cuts.add(between_nodes)
         try:
             await self._add(kind, attributes, placed, added)
+            await self._require_proxied(links)
             yield fault
         finally:
             try:
                 await run_shielded(self._undo(added, fault))
+                await self._require_proxied(links)
             finally:
                 if severs:
                     self.cuts.remove(between_nodes)

@@ -7,7 +7,7 @@ process, so they are attached again after a restart, and their counters are summ
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from typing import Any
@@ -20,7 +20,7 @@ from seatrial.lifetimes.cancellation import run_shielded
 PATH = "/api/v1/test/filters"
 CHANGE_S = 10.0  # The timeout for attaching or detaching a filter. A node still applies a request that has timed out.
 COUNTERS_S = 1.0  # The timeout for reading counters before a kill. It is short, because the node may be paused.
-HARMLESS = frozenset({"seen", "passed"})
+HARMLESS = frozenset({"seen", "passed", "matched"})
 
 
 @dataclass(slots=True)
@@ -30,6 +30,18 @@ class FilterFault:
     counters: Counter[str] = field(default_factory=Counter)
     by_node: dict[int, dict[str, int]] = field(default_factory=dict)
     lost: list[str] = field(default_factory=list)  # nodes whose counters could not be read, with the reason
+    types: Counter[str] = field(default_factory=Counter)  # all messages on its links, if a proxy has read them
+    note: str = ""
+    read: Callable[[], Awaitable[FilterFault]] | None = field(default=None, repr=False, compare=False)  # while attached
+
+    @property
+    def matched(self) -> int:
+        """The number of messages of the filter's types, including those that it let pass."""
+        return self.counters["matched"] + self.counters["seen"]  # The built-in server uses the second name.
+
+    async def so_far(self) -> FilterFault:
+        """Return the current counters. Raises ClusterError."""
+        return self if self.read is None else await self.read()
 
     @property
     def bit(self) -> bool:
@@ -48,7 +60,7 @@ class NodeFilters:
     """The filters of one fault, kept on every incarnation of its nodes while the fault lasts."""
 
     def __init__(self, http: httpx.AsyncClient, urls: Mapping[int, str], requests: Sequence[Mapping[str, Any]]) -> None:
-        self.fault = FilterFault()
+        self.fault = FilterFault(read=self._read)
         self._http = http
         self.urls = urls
         self._requests = requests
@@ -74,12 +86,24 @@ class NodeFilters:
         if not numbers:
             return
         try:
-            response = await self._http.get(f"{self.urls[node]}{PATH}", timeout=COUNTERS_S)
-            counters = {one["id"]: one["counters"] for one in response.json()["filters"]}
-            for number in numbers:
-                self.fault.count(node, counters[number])
+            await self._count(node, numbers, self.fault)
         except (httpx.HTTPError, ValueError, KeyError) as error:
             self.fault.lost.append(f"node {node}, before it was stopped: {error or type(error).__name__}")
+
+    async def _count(self, node: int, numbers: Sequence[int], fault: FilterFault) -> None:
+        response = await self._http.get(f"{self.urls[node]}{PATH}", timeout=COUNTERS_S)
+        counters = {one["id"]: one["counters"] for one in response.json()["filters"]}
+        for number in numbers:
+            fault.count(node, counters[number])
+
+    async def _read(self) -> FilterFault:
+        current = FilterFault(counters=self.fault.counters.copy())
+        for node, numbers in list(self._attached.items()):
+            try:
+                await self._count(node, numbers, current)
+            except (httpx.HTTPError, ValueError, KeyError) as error:
+                current.note = f"the counters of node {node} could not be read: {error!r}"
+        return current
 
     async def started(self, node: int) -> None:
         """Attach the filters again to a restarted node."""
@@ -94,6 +118,7 @@ class NodeFilters:
 
     async def detach(self) -> None:
         """Detach all filters and add their counters to `fault`."""
+        self.fault.read = None
         for node, numbers in self._attached.items():
             for number in numbers:
                 try:

@@ -30,6 +30,7 @@ class ClusterSpec:
         needs: The capabilities from `machine_faults.NEEDS` that faults will use. Some must be set up at startup.
         clients: Whether clients also reach the nodes through proxies.
         forwards_clients: Whether the exact engine takes the place of those proxies. It can only cut and delay.
+        reads_messages: Whether the proxies prepare for message filters, if the system describes its messages.
         well_known: Whether those proxies listen on 127.0.0.1 at the system's usual ports. If these are taken, multiples
             of 10,000 are added. A reused directory gets the same ports as before.
         directory: The run directory. None creates a temporary one, which is removed at the end.
@@ -44,6 +45,7 @@ class ClusterSpec:
     needs: Collection[str] = ()
     clients: bool = False
     forwards_clients: bool = False
+    reads_messages: bool = True
     well_known: bool = False
     seed: int = 0
     directory: Path | None = None

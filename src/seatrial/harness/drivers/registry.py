@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any
 
 from seatrial.assumptions import Edition
-from seatrial.harness.cluster.driver import LOG_EVENTS, Driver, LinkStyle
+from seatrial.harness.cluster.driver import LOG_EVENTS, Driver, LinkStyle, message_format_of
 from seatrial.harness.cluster.driver_edition import edition_of, require_known_edition
 from seatrial.harness.cluster.errors import CannotRunHere
 from seatrial.harness.drivers import companions, older_build, programs
@@ -26,6 +26,7 @@ from seatrial.harness.drivers.packages import installer
 from seatrial.harness.drivers.toml_driver import TomlDriver
 from seatrial.harness.environments.containers import images
 from seatrial.harness.environments.containers.layers import BadImage
+from seatrial.harness.proxy.messages.format import checked
 from seatrial.inputs import plugins
 from seatrial.inputs.structs import parse_struct
 from seatrial.inputs.suggestions import unknown_name_message
@@ -205,6 +206,7 @@ def _check_declarations(driver: Driver) -> None:
         raise ValueError("critical_processes must be a list of names, not a string")
     if driver.failpoints and driver.failpoints.port not in ("", *driver.ports):
         raise ValueError(f"failpoints: {unknown_name_message('port', driver.failpoints.port, driver.ports)}")
+    _check_message_format(driver)
     LinkStyle(driver.links)
     for name, values in driver.tunables.items():
         is_list = isinstance(values, list | tuple)
@@ -219,6 +221,20 @@ def _check_declarations(driver: Driver) -> None:
             raise ValueError(
                 f"the pattern of the log event {event} is not a valid regular expression ({error})"
             ) from error
+
+
+def _check_message_format(driver: Driver) -> None:
+    if (declared := message_format_of(driver)) is None:
+        return
+    try:
+        source = getattr(inspect.getmodule(type(driver)), "__file__", "")
+        driver.message_format = checked(declared, Path(source).parent)
+    except ValueError as error:
+        raise ValueError(f"messages: {error}") from error
+    known = driver.ports if declared.protocol == "udp" else driver.linked_ports
+    for port in declared.ports:
+        if port not in known:
+            raise ValueError(f"messages: {unknown_name_message('port between nodes', port, known)}")
 
 
 def _instance(system: object, version: str | None, options: Mapping[str, Any], is_companion: bool) -> Driver:

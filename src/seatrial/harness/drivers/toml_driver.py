@@ -104,6 +104,10 @@ lost-write = "replication is asynchronous"
 [failpoints]                            # for the fault `failpoint`; optional: port, path, points
 library = "gofail"                      # or pingcap, or fail-rs
 
+[messages]                              # for message filters; or one line above the tables, such as messages = "http"
+protocol = "grpc"                       # or http, udp, or tcp with split = "wire.py:split"; optional: name, ports,
+                                        # allows, streams
+
 [companions.etcd]                       # a service that is not a replica; its ports are {etcd_client_address}, ...
 system = "etcd"                         # a name or a TOML file; optional: version, options, count, start
 """
@@ -119,7 +123,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
-from typing import Any
+from typing import Any, cast
 
 from msgspec import structs
 
@@ -133,6 +137,7 @@ from seatrial.harness.drivers.toml_schema import DRIVER_METHODS, IMAGE_KEYS, Pee
 from seatrial.harness.drivers.toml_status import StatusReader
 from seatrial.harness.environments.containers.container import join_command
 from seatrial.harness.environments.containers.images import source_of
+from seatrial.harness.proxy.messages.format import MessageFormat, checked
 from seatrial.inputs.durations import seconds
 from seatrial.inputs.files import text_of
 from seatrial.inputs.plugins import beside, file_of
@@ -160,6 +165,7 @@ class TomlDriver(Driver):
         self.status_has_log = bool(status.term and status.commit_index)
         self.status_has_digest = bool(self._system.status and self._system.status.digest)
         self._reader = StatusReader(self._system.status or StatusQuery())
+        self.message_format = self._read_message_format(problems)
         self._joined: set[int] = set()
         clients = clients_of(self._system, self._here, problems)
         self.clients = {self._workload_named(name): client for name, client in clients.items()}
@@ -191,6 +197,18 @@ class TomlDriver(Driver):
             used += [p for p in self.ports for style in (system.peers, *lists.values()) if f"{{{p}_" in style.format]
             between_nodes = {"peer"} | set(used).difference(self.client_ports)
             self.client_ports = [port for port in self.ports if port not in between_nodes]
+
+    def _read_message_format(self, problems: list[str]) -> MessageFormat | None:
+        entry: Any = self._system.messages
+        if not entry:
+            return None
+        if isinstance(entry, str):
+            entry = MessageFormat(split=entry) if ":" in entry or "." in entry else MessageFormat(cast(Any, entry))
+        try:
+            return checked(entry, self._here)
+        except ValueError as error:
+            problems.append(f"messages: {error}")
+            return None
 
     def _container(self) -> Container:
         system, here = self._system, str(self._here)

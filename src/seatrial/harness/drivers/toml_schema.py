@@ -15,6 +15,7 @@ from seatrial.assumptions import Edition
 from seatrial.harness.cluster.driver import OPERATIONS, TOTAL_CRASHES, Companion, Failpoints
 from seatrial.harness.cluster.spec import NODES_MAX
 from seatrial.harness.drivers.packages.installer import Packages
+from seatrial.harness.proxy.messages.format import MessageFormat
 from seatrial.inputs.durations import seconds
 from seatrial.inputs.files import read_settings, toml_of
 from seatrial.inputs.structs import parse_struct
@@ -40,6 +41,7 @@ Content = Annotated[
     str | Annotated[dict[Literal["template"], str], Meta(min_length=1)],
     Meta(description='text in quotes, or { template = "FILE" }'),
 ]
+MessagesEntry = Annotated[Name | MessageFormat, Meta(description='"http", "grpc", "udp", "FILE.py:split" or a table')]
 
 
 class Table(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -194,6 +196,7 @@ class SystemFile(Table, frozen=True):
     excused_assertions: dict[str, Names] = {}
     documented: dict[str, Name] = {}
     failpoints: Failpoints | None = None
+    messages: MessagesEntry = ""
 
     @property
     def declares_deletion_of_keys(self) -> bool:
@@ -249,6 +252,7 @@ def _valid_part(table: Mapping[str, Any], kind: Any, path: str, problems: list[s
             continue
         inner = get_args(kinds[key])[0] if isinstance(kinds[key], UnionType) else kinds[key]  # without None
         inner = OperationTable if inner is OperationEntry and isinstance(value, dict) else inner
+        inner = MessageFormat if inner is MessagesEntry and isinstance(value, dict) else inner
         expected = next((one.description for one in reversed(get_args(inner)) if isinstance(one, Meta)), None)
         is_table = isinstance(value, dict) and (_is_struct(inner) or get_origin(inner) is dict)
         part = _valid_part(value, inner, f"{path}.{key}".lstrip("."), problems) if is_table else value

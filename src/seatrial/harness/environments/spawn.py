@@ -15,9 +15,11 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
+import msgspec
+
 from seatrial.harness.cluster.cluster import RoutedDriver
 from seatrial.harness.cluster.database_proxies import DatabaseProxy
-from seatrial.harness.cluster.driver import Driver, LinkStyle, NoAnswer, companion_port, port_number
+from seatrial.harness.cluster.driver import Driver, LinkStyle, NoAnswer, companion_port, message_format_of, port_number
 from seatrial.harness.cluster.errors import CannotRunHere, ClusterError, DeadlineExceeded, NodeExited
 from seatrial.harness.cluster.links import Links, client_proxy, proxy_names, suffix_of
 from seatrial.harness.cluster.node import Address, Node
@@ -37,6 +39,7 @@ from seatrial.harness.environments.local.projects import ProjectCluster, Project
 from seatrial.harness.environments.local.temp_dirs import TemporaryWorkspace, sweep
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.proxy.client import ProxyClient, ProxyError
+from seatrial.harness.proxy.routes import Route
 from seatrial.lifetimes.cancellation import cancel_and_wait, run_shielded
 
 # The last byte of each address in the cluster's subnet: i for node i, 100 + i for its peer proxies, 150 + i for its
@@ -342,6 +345,10 @@ async def _network(cluster: ProcessCluster, lease: AddressLease) -> None:
         return
     for place in cluster.places:
         await network.add_node(place)
+    declared = message_format_of(cluster.driver) if cluster.spec.reads_messages else None
+    if declared and declared.protocol == "udp":
+        ports = {place.address(name).port for place in cluster.places for name in declared.ports}
+        await network.read_datagrams(declared, sorted(ports))
 
 
 async def _newcomer(cluster: ProcessCluster, lease: AddressLease, node: int) -> Node:
@@ -360,12 +367,13 @@ async def _newcomer(cluster: ProcessCluster, lease: AddressLease, node: int) -> 
     ports, slot = cluster.driver.ports, PROXY_SLOT + node
     advertised = lease.address(slot, ports["peer"])
     peers = {other: lease.address(slot, ports["peer"] + other) for other in cluster.nodes}
-    proxies = {f"to-{node}": (advertised, node)} | {f"{node}-{to}": (peers[to], to) for to in cluster.nodes}
+    proxies = {f"to-{node}": (advertised, Route(None, node, "peer"))}
+    proxies |= {f"{node}-{to}": (peers[to], Route(node, to, "peer")) for to in cluster.nodes}
     await links.add_node(
         node,
         [
-            {"name": name, "listen": listen, "upstream": str(upstream[to]), "enabled": True}
-            for name, (listen, to) in proxies.items()
+            {"name": name, "listen": listen, "upstream": str(upstream[route.target]), "enabled": True, "route": route}
+            for name, (listen, route) in proxies.items()
         ],
     )
     return replace(place, peers={other: Address.of(at) for other, at in peers.items()}, advertised=advertised)
@@ -383,6 +391,9 @@ async def _start_proxy(cluster: ProcessCluster, lease: AddressLease) -> ProxyCli
         for node in cluster.nodes:
             own, advertised = (lease.address(slot, cluster.driver.ports["peer"]) for slot in (node, PROXY_SLOT + node))
             argv += ["--map-source", split_address(own)[0], split_address(advertised)[0]]
+    declared = message_format_of(cluster.driver) if cluster.spec.reads_messages else None
+    if declared and declared.protocol != "udp":
+        argv += ["--split-messages", msgspec.json.encode(declared).decode()]
     process = cluster.processes.spawn("the proxy", argv, environment=clean_environment({}), cwd=logs, logs=logs)
     loop, client = asyncio.get_running_loop(), ProxyClient(address)
     deadline = loop.time() + PROXY_START_TIMEOUT_S
@@ -407,6 +418,7 @@ async def _links(cluster: ProcessCluster, lease: AddressLease) -> Links:
             "name": name + suffix_of(port),
             "listen": str(_peer_address(cluster.spec, cluster.driver, lease, source or target, target, port)),
             "upstream": lease.address(target, port_number(cluster.driver, port, target)),
+            "route": Route(source, target, port),
             "enabled": True,
         }
         for name, (source, target) in proxy_names(style, cluster.nodes).items()

@@ -33,6 +33,7 @@ from seatrial.former_names import link_renamed_attributes
 from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.errors import AlreadyStarted, CannotRunHere, ClusterError, DeadlineExceeded, NodeExited
 from seatrial.harness.cluster.graceful_stops import ENDLESS_S
+from seatrial.harness.cluster.message_filters import FilterFault
 from seatrial.harness.cluster.status import StatusByNode, of_group
 from seatrial.harness.faults.roles import node_with
 from seatrial.harness.faults.targets import NEED_LEADER, Role, Target, View, choose
@@ -43,6 +44,7 @@ from seatrial.lifetimes.cancellation import run_shielded
 LEADER_TIMEOUT_S = 2.0
 BEGIN_TIMEOUT_S = 300.0  # a fault may start several nodes in turn
 UNDO_TIMEOUT_S = 60.0  # longer than any wait within an undo
+MESSAGE_POLL_S = 0.02
 GIVE_UP_S = 0.25  # A node that exits this soon after a `may_exit` fault has ended is still excused.
 
 # Bounds of settings, which plans and the control API enforce.
@@ -81,6 +83,7 @@ class Effect:
     details: dict[str, Any] = field(default_factory=dict)
     bit: bool | EllipsisType | None = ...
     has_taken_effect: Callable[[], Awaitable[bool]] | None = None
+    _filter: FilterFault | None = field(default=None, init=False, repr=False, compare=False)
 
 
 @dataclass(slots=True, kw_only=True)
@@ -95,6 +98,44 @@ class Injection:
     evidence: dict[str, Any] = field(default_factory=dict)
     bit: bool | None = None
     _effect: Effect | None = field(default=None, init=False, repr=False, compare=False)
+
+    async def matched(self) -> int:
+        """Return the number of messages that a message filter has matched so far, including those that it let pass.
+
+        Raises:
+            ValueError: The fault is not a message filter.
+            ClusterError: The traffic on the filter's links cannot be read.
+        """
+        return (await self._filter_so_far()).matched
+
+    async def wait_for_messages(self, count: int = 1, timeout: float = 10.0) -> int:
+        """Wait until a message filter has matched some messages since it began.
+
+        Args:
+            count: The number of messages.
+            timeout: The time limit in seconds.
+
+        Returns:
+            The number of matched messages.
+
+        Raises:
+            DeadlineExceeded: Too few messages matched in time.
+        """
+        now = asyncio.get_running_loop().time
+        deadline = now() + timeout
+        while (current := await self._filter_so_far()).matched < count:
+            if now() >= deadline:
+                seen = dict.fromkeys(self.targets[:1], current.note or f"{current.matched} matched")
+                raise DeadlineExceeded(
+                    f"message number {count} for the filter '{self.description}'", timeout, seen
+                )
+            await asyncio.sleep(MESSAGE_POLL_S)
+        return current.matched
+
+    async def _filter_so_far(self) -> FilterFault:
+        if self._effect is None or self._effect._filter is None:
+            raise ValueError(f"the fault '{self.description}' is not a message filter")
+        return await self._effect._filter.so_far()
 
     def _begin(self, effect: Effect | None) -> None:
         self._effect = effect

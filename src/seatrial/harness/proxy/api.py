@@ -117,6 +117,8 @@ class Api:
             case "PUT", "callers":
                 found = registry.set_callers(read_json(request))
                 return answer(200, {"callers": registry.callers.as_json(), "found": found})
+            case _, "filters", number if number.isdecimal():
+                return await self._filter(request, int(number))
             case _, "reset" | "version" | "metrics" | "populate" | "events" | "segments" | "callers":
                 return METHOD_NOT_ALLOWED
             case _:
@@ -161,6 +163,20 @@ class Api:
             case _:
                 return NOT_FOUND
         return NO_CONTENT
+
+    async def _filter(self, request: Request, number: int) -> Response:
+        """Attach, read or detach a message filter. Only a server that the harness has started has them."""
+        if (messages := self._registry.messages) is None:
+            return NOT_FOUND
+        match request.method:
+            case "PUT":
+                await messages.attach(number, read_json(request))
+                return answer(200, messages.report(number))
+            case "GET":
+                return answer(200, messages.report(number))
+            case "DELETE":
+                return answer(200, messages.detach(number))
+        return METHOD_NOT_ALLOWED
 
     async def _populate(self, request: Request) -> Response:
         done: list[Proxy] = []

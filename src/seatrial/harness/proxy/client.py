@@ -98,6 +98,15 @@ class ProxyClient:
         """Return the proxy's counters (see `counters`)."""
         return dict((await self._ask("GET", _path(proxy)))["counters"])
 
+    async def has_adopted_connections(self) -> bool:
+        """Return whether a node has connected to a proxy of another node."""
+        proxies = await self._ask("GET", "/proxies")
+        return any(proxy["counters"]["connections_adopted"] for proxy in proxies.values())
+
+    async def message_filter(self, method: str, number: int, rule: object = None) -> Any:
+        """Attach (PUT), read (GET) or detach (DELETE) a message filter, and return its report."""
+        return await self._ask(method, f"/filters/{number}", rule)
+
     async def follow(self, proxies: Iterable[str]) -> None:
         """Log the traffic of these proxies from their next connection on."""
         await self._ask("PUT", "/segments", list(proxies))

@@ -15,7 +15,7 @@ import socket
 import struct
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
-from typing import Protocol, cast
+from typing import TYPE_CHECKING, Protocol, cast
 
 from seatrial.env import Rng
 from seatrial.harness.proxy.addresses import Address
@@ -26,10 +26,15 @@ from seatrial.harness.proxy.link import Link
 from seatrial.harness.proxy.mysql import MysqlSession
 from seatrial.harness.proxy.postgres import PostgresSession
 from seatrial.harness.proxy.redis import RedisSession
+from seatrial.harness.proxy.routes import Route, node_of
 from seatrial.harness.proxy.stages import End
 from seatrial.harness.proxy.toxic import Toxic
 from seatrial.harness.proxy.toxic_types import stage_of
 from seatrial.harness.proxy.traffic_log import FollowedLink, Segments
+
+if TYPE_CHECKING:
+    from seatrial.harness.proxy.messages.session import MessageSession
+    from seatrial.harness.proxy.messages.sessions import MessageSessions
 
 CONNECT_TIMEOUT_SECONDS = 30.0
 WRITE_BUFFER_BYTES = 512 * 1024
@@ -109,6 +114,8 @@ class ConnectionOwner(Protocol):
     sources: Mapping[str, str]
     counters: ProxyCounters
     counts_commits: bool
+    route: Route | None
+    messages: MessageSessions | None
 
     @property
     def upstream_address(self) -> Address: ...
@@ -139,10 +146,22 @@ class Connection:
         self.client = Endpoint(self, self.upstream, self.downstream)
         self.server = Endpoint(self, self.downstream, self.upstream)
         self._session: DatabaseSession | None = None
+        self._messages: MessageSession | None = None
         if proxy.protocol:
             self._session = PROTOCOLS[proxy.protocol](self)
-            self.client.data_received = self._session.from_client  # type: ignore[method-assign]
-            self.server.data_received = self._session.from_server  # type: ignore[method-assign]
+        elif proxy.messages:
+            self._messages = proxy.messages.open(self)
+        if reader := self._session or self._messages:
+            self.client.data_received = reader.from_client  # type: ignore[method-assign]
+            self.server.data_received = reader.from_server  # type: ignore[method-assign]
+
+    @property
+    def nodes(self) -> tuple[int, int] | None:
+        """The node that opened the connection and the one that accepted it, if both are known."""
+        if (route := self.proxy.route) is None:
+            return None
+        source = node_of(self.caller) or route.source
+        return None if source is None else (source, route.target)
 
     def _link(self, stream: str) -> Link:
         proxy = self.proxy
@@ -151,7 +170,7 @@ class Connection:
             return Link(owner=self, stream=stream, counters=counters, timers=self._loop)
 
         def passed(came_us: int, went_us: int | None, size: int) -> None:
-            proxy.segments.add(proxy.name, stream, self.caller, came_us, went_us, size)
+            proxy.segments.add(self.proxy.name, stream, self.caller, came_us, went_us, size)
 
         now_us = proxy.segments.now_us
         return FollowedLink(
@@ -176,6 +195,10 @@ class Connection:
         A toxic is omitted if it is restricted to another node, or if its `toxicity` does not select this connection.
         """
         acting = [t for t in toxics if t.acts_on(rng=self.proxy.rng, connection=self.number, caller=self.caller)]
+        if (nodes := self.nodes) and nodes[0] == nodes[1]:  # A node's connection to itself crosses no link.
+            acting = []
+        if self._messages is not None:
+            self._messages.sync()
         if self._session is not None:
             self._session.configure(acting, counts_commits=self.proxy.counts_commits)
         for link in (self.upstream, self.downstream):
@@ -203,7 +226,9 @@ class Connection:
             self.proxy.counters.connections_abandoned += 1
             self.abort("client gave up before the hold ended")
             return
-        if self._session is None:
+        if self._messages is not None:
+            self._messages.end(endpoint.outgoing, partial(self._end_source, endpoint.outgoing, how))
+        elif self._session is None:
             endpoint.outgoing.source_end(how)
         elif endpoint is self.client:
             self._session.client_ended(partial(self._end_source, self.upstream, how))

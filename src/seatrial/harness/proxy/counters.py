@@ -65,6 +65,7 @@ class ProxyCounters:
     connections_refused: int = 0
     connections_abandoned: int = 0
     connections_reset: int = 0
+    connections_adopted: int = 0  # those that its node opened to the address of another node's proxy
     callers_unknown: int = 0
     upstream: StreamCounters = field(default_factory=StreamCounters)
     downstream: StreamCounters = field(default_factory=StreamCounters)

@@ -46,6 +46,7 @@ class Link:
         self.target: asyncio.Transport | None = None
         self.source_ended = False
         self.target_full = False
+        self.filter_full = False  # whether a message filter holds too much of the source's data
         self.target_lost = False
         self.ended = False
         self.stages: list[Stage] = []  # one for each toxic
@@ -115,6 +116,7 @@ class Link:
         """Pause or resume reading from the source, depending on the available buffer space."""
         room = (
             not self.target_full
+            and not self.filter_full
             and self._pending_bytes <= PENDING_BYTES_MAX
             and all(stage.buffered <= stage.buffered_max for stage in self.stages)
         )

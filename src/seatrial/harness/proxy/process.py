@@ -76,6 +76,8 @@ def parser() -> argparse.ArgumentParser:
         metavar=("CLIENT_IP", "SOURCE_IP"),
         help="connect upstream from SOURCE_IP for clients that connect from CLIENT_IP; repeatable",
     )
+    # The format names code to run, so the harness passes it here and the API does not accept it.
+    made.add_argument("--split-messages", help=argparse.SUPPRESS)
     made.add_argument("--parent-pid", type=int, metavar="PID", help="exit when the process with this ID exits")
     made.add_argument(
         "--event-loop",
@@ -136,6 +138,8 @@ async def serve(options: argparse.Namespace) -> int:
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))  # Each connection needs two sockets.
     seed = fresh_seed() if options.seed is None else options.seed
     registry = Registry(rng=Rng(seed), events=EventLog(RealClock()), sources=dict(options.map_source))
+    if options.split_messages:
+        enable_message_filters(registry, options.split_messages)
     api = Api(registry, runtime_metrics=options.runtime_metrics)
     try:
         if options.config is not None:
@@ -157,6 +161,16 @@ async def serve(options: argparse.Namespace) -> int:
     # Run one loop iteration, so that aborted sockets are closed before the loop is.
     await asyncio.sleep(0)
     return 0
+
+
+def enable_message_filters(registry: Registry, declared: str) -> None:
+    from seatrial.harness.proxy.messages.sessions import MessageSessions  # Most servers start faster without it.
+
+    try:
+        registry.messages = MessageSessions(declared)
+    except ValueError as error:
+        raise StartError(f"messages: {error}") from None
+    registry.messages.keep_reading()
 
 
 def api_address(options: argparse.Namespace) -> str:

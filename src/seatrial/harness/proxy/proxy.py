@@ -12,8 +12,8 @@ import re
 import socket
 import time
 from collections.abc import Mapping
-from dataclasses import dataclass
-from typing import Any
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Any
 
 from seatrial.env import Rng
 from seatrial.harness.proxy.addresses import Address, bound_address, listen, parse_upstream
@@ -22,9 +22,13 @@ from seatrial.harness.proxy.connection import Connection
 from seatrial.harness.proxy.counters import ProxyCounters, ToxicCounters
 from seatrial.harness.proxy.errors import ApiError
 from seatrial.harness.proxy.events import EventLog
+from seatrial.harness.proxy.routes import Route, node_of
 from seatrial.harness.proxy.toxic import STREAMS, Toxic
 from seatrial.harness.proxy.toxic_types import update_from_json
 from seatrial.harness.proxy.traffic_log import Segments
+
+if TYPE_CHECKING:
+    from seatrial.harness.proxy.messages.sessions import MessageSessions
 
 ACCEPT_SECONDS_PER_TURN = 0.005  # A storm of connections must not delay the traffic and the control API.
 ACCEPT_PAUSE_SECONDS = 0.1
@@ -46,6 +50,9 @@ class Proxy:
     segments: Segments
     callers: Callers
     sources: Mapping[str, str]  # client IP -> the IP from which the proxy connects upstream for that client
+    route: Route | None = None
+    by_route: Mapping[Route, Proxy] = field(default_factory=dict)  # all proxies between the cluster's nodes
+    messages: MessageSessions | None = None  # set if message filters can act on its connections
 
     def __post_init__(self) -> None:
         self.enabled = False
@@ -203,7 +210,7 @@ class Proxy:
         from `Callers.holders`, and is computed once for all proxies.
         """
         changed = 0
-        for connection in list(self._connections.values()):
+        for connection in list(self._connections.values()) if self._needs_callers else ():
             caller = self.callers.identify(*connection.addresses, holders)
             if caller is None or caller == connection.caller:
                 continue
@@ -213,11 +220,41 @@ class Proxy:
             self.counters.callers[caller] += 1
             connection.caller = caller
             self.events.add("caller_found", proxy=self.name, connection=connection.number, caller=caller)
-            connection.sync(self.toxics)
+            if (owner := self._owner_for(caller)) is not self:
+                owner._adopt(connection)
+            connection.sync(owner.toxics)
         return changed
+
+    @property
+    def _needs_callers(self) -> bool:
+        is_for_clients = bool(self.by_route) and self.route is None
+        return bool(self.callers) and not is_for_clients
+
+    def _owner_for(self, caller: str | None) -> Proxy:
+        """Return the proxy of the link that a caller's connection really crosses.
+
+        Nodes may pass one node's list of peers around. All of them then connect to that node's proxies.
+        """
+        node = node_of(caller)
+        if self.route is None or None in (self.route.source, node):
+            return self
+        return self.by_route.get(self.route._replace(source=node), self)
+
+    def _adopt(self, connection: Connection) -> None:
+        previous = connection.proxy
+        assert isinstance(previous, Proxy)
+        del previous._connections[connection.number]
+        previous.counters.connections_open_now -= 1
+        self.counters.connections_open_now += 1
+        self.counters.connections_adopted += 1
+        self._accepted += 1
+        connection.proxy, connection.number = self, self._accepted
+        self._connections[connection.number] = connection
 
     def forget(self, connection: Connection) -> None:
         del self._connections[connection.number]
+        if self.messages:
+            self.messages.close(connection)
 
     def remove_toxics(self, toxics: list[Toxic]) -> None:
         self.toxics = [toxic for toxic in self.toxics if toxic not in toxics]
@@ -270,9 +307,14 @@ class Proxy:
     def _open(self, accepted: socket.socket, peer: tuple[str, int]) -> None:
         addresses = numeric(peer), numeric(accepted.getsockname()[:2])
         caller = None
-        if self.callers:
+        if self._needs_callers:
             caller = self.callers.identify(*addresses)
             self.counters.callers_unknown += caller is None
+        owner = self._owner_for(caller)
+        owner.counters.connections_adopted += owner is not self
+        owner._serve(accepted, addresses, caller)
+
+    def _serve(self, accepted: socket.socket, addresses: tuple[Address, Address], caller: str | None) -> None:
         self._accepted += 1
         connection = Connection(self, number=self._accepted, addresses=addresses, caller=caller)
         self._connections[connection.number] = connection

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
-from typing import Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from seatrial.env import Rng
 from seatrial.harness.proxy.addresses import parse_upstream, resolve_listen
@@ -18,13 +18,17 @@ from seatrial.harness.proxy.errors import ApiError, bad_request_body
 from seatrial.harness.proxy.events import EventLog
 from seatrial.harness.proxy.json_bodies import describe, fields_of, json_object, read_field
 from seatrial.harness.proxy.proxy import Proxy
+from seatrial.harness.proxy.routes import Route, read_route
 from seatrial.harness.proxy.toxic import Toxic
 from seatrial.harness.proxy.toxic_types import toxic_from_json
 from seatrial.harness.proxy.traffic_log import Segments
 
+if TYPE_CHECKING:
+    from seatrial.harness.proxy.messages.sessions import MessageSessions
+
 T = TypeVar("T")
 # `counters` only appears in responses. It is ignored if a client sends it back.
-FIELDS = ("name", "listen", "upstream", "enabled", "toxics", "counters", "protocol")
+FIELDS = ("name", "listen", "upstream", "enabled", "toxics", "counters", "protocol", "route")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -37,6 +41,7 @@ class ProxySpec:
     enabled: bool | None
     toxics: list[Toxic]
     protocol: str = ""
+    route: Route | None = None
 
 
 class Registry:
@@ -49,6 +54,8 @@ class Registry:
         self.segments = Segments(events.clock)
         self.callers = Callers()
         self.proxies: dict[str, Proxy] = {}
+        self.messages: MessageSessions | None = None
+        self._by_route: dict[Route, Proxy] = {}
 
     def get(self, name: str) -> Proxy:
         if (proxy := self.proxies.get(name)) is None:
@@ -107,10 +114,14 @@ class Registry:
         proxy = self.get(name)
         proxy.stop()
         del self.proxies[name]
+        if proxy.route:
+            self._by_route.pop(proxy.route, None)
         self.events.add("proxy_deleted", proxy=name, counters=proxy.counters.as_json())
 
     async def reset(self) -> None:
-        """Enable every proxy and remove every toxic."""
+        """Enable every proxy, remove every toxic and end every message filter."""
+        if self.messages:
+            self.messages.end_all()
         for proxy in list(self.proxies.values()):
             await self._adjust(proxy, True, [])
             proxy.remove_toxics(proxy.toxics)
@@ -147,7 +158,11 @@ class Registry:
             callers=self.callers,
             sources=self.sources,
             protocol=wanted.protocol,
+            route=wanted.route,
+            by_route=self._by_route,
         )
+        if self.messages and self.messages.covers(wanted.route):
+            proxy.messages = self.messages
         await self._adjust(proxy, wanted.enabled is not False, [])
         return proxy
 
@@ -157,6 +172,8 @@ class Registry:
         Call this without yielding to the event loop after the start, so that the first connection has the toxics.
         """
         self.proxies[proxy.name] = proxy
+        if proxy.route:
+            self._by_route[proxy.route] = proxy
         self.events.add("proxy_created", proxy=proxy.name, listen=proxy.listen, upstream=proxy.upstream)
         for toxic in toxics:
             proxy.add_toxic(toxic)
@@ -202,6 +219,7 @@ def read_proxy(body: object) -> ProxySpec:
         raise bad_request_body(f"protocol must be {' or '.join(PROTOCOLS)}, not {describe(protocol)}")
     return ProxySpec(
         protocol=protocol,
+        route=read_route(fields.get("route")),
         name=name,
         upstream=upstream,
         listen=read_field(fields, "listen", ""),

@@ -76,7 +76,7 @@ class Bypass:
         return (
             f"node {self.source} connects directly to {port} of node {self.target}; "
             f"{'declare the port and ' if name is None else ''}announce {{{advertised}}} "
-            "(in Python, node.peer), or use --env netns"
+            '(in Python, node.peer) with links = "per_destination", or use --env netns'
         )
 
 

@@ -6,6 +6,7 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 import os
 import signal
 from collections.abc import Awaitable, Callable, Mapping, Sequence
@@ -17,9 +18,11 @@ from typing import Any
 import httpx
 
 from seatrial.harness.cluster.cluster import STATUS_TIMEOUT_S, Cluster, LinkControl
-from seatrial.harness.cluster.driver import Driver
+from seatrial.harness.cluster.connectivity import Link
+from seatrial.harness.cluster.driver import Driver, message_format_of
 from seatrial.harness.cluster.driver_calls import ask, statuses_of
-from seatrial.harness.cluster.errors import ClusterError, DeadlineExceeded, NodeExited
+from seatrial.harness.cluster.errors import CannotRunHere, ClusterError, DeadlineExceeded, NodeExited
+from seatrial.harness.cluster.link_filters import filtered_on_links, rules_of
 from seatrial.harness.cluster.links import Links, Message
 from seatrial.harness.cluster.message_filters import FilterFault, NodeFilters, filtered
 from seatrial.harness.cluster.node import Node
@@ -27,7 +30,7 @@ from seatrial.harness.cluster.node_group import ExitReport
 from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.cluster.status import NodeStatus
 from seatrial.harness.drivers.toml_driver import TomlDriver
-from seatrial.harness.environments.local.bypass import has_foreign_listener
+from seatrial.harness.environments.local.bypass import Sockets, has_foreign_listener
 from seatrial.harness.environments.local.linux import disk_faults
 from seatrial.harness.environments.local.netns.client import Network
 from seatrial.harness.environments.local.node_tree import NodeTree
@@ -61,6 +64,7 @@ class ProcessCluster(Nodes, Cluster):
         self.proxies: Links | None = None  # The proxies between the nodes.
         self.network: Network | None = None
         self._filters: list[NodeFilters] = []  # filters of the active faults
+        self._filter_numbers = itertools.count(1)
         # For each node, the task that tells the proxies of its last exit.
         self._refusing: dict[int, asyncio.Task[None]] = {}
         # (node, incarnation) -> the time until which an exit is excused, and the fault that excuses it.
@@ -124,12 +128,27 @@ class ProcessCluster(Nodes, Cluster):
     def filtered(
         self, nodes: Sequence[int], requests: Sequence[Mapping[str, Any]]
     ) -> AbstractAsyncContextManager[FilterFault]:
-        """Return a context manager that makes these nodes of the built-in server drop, delay or alter messages.
+        """Return a context manager that drops, delays or alters the messages of these nodes.
 
         `requests` describe the filters to install. Each is the body of a request to the server's `--test-hooks` API.
+        For other systems, the same filters act on the links.
         """
+        if not self.driver.test_hooks and (declared := message_format_of(self.driver)):
+            if reason := self.unsupported_reason("messages"):
+                raise CannotRunHere(reason)
+            if (host := self.network or self.proxies) is None:
+                raise CannotRunHere("message filters require a cluster with links between its nodes")
+            return filtered_on_links(host, rules_of(requests, nodes, self.nodes, declared), self._filter_numbers)
         urls = {node: self.addresses(node).http or "" for node in nodes}
         return filtered(NodeFilters(self._http, urls, requests), self._filters)
+
+    async def direct_links(self) -> list[Link]:
+        """Return the links on which a node is connected to another without a proxy."""
+        try:
+            sockets = await asyncio.to_thread(Sockets, {node: family(self._pid(node)) for node in self.running()})
+        except PermissionError as error:
+            raise ClusterError(f"could not read the connections of the nodes: {error}") from error
+        return [(bypass.source, bypass.target) for bypass in sockets.bypasses() if bypass.source]
 
     def open_http(self) -> httpx.AsyncClient:
         return http_client(ANSWER_S, self.http_headers)

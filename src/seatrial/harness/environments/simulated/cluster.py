@@ -262,6 +262,13 @@ class SimulatedCluster(Cluster):
             for body in bodies:
                 attached.append((number, node, node.hooks.attach(body)["id"]))
 
+        async def read() -> FilterFault:
+            current = FilterFault()
+            for number, node, filter_number in attached:
+                current.count(number, _counters(filter_number, node))
+            return current
+
+        fault.read = read
         again = {number: partial(attach, number) for number in nodes}
         try:
             for number in nodes:
@@ -269,6 +276,7 @@ class SimulatedCluster(Cluster):
                 self._server(number).born.append(again[number])
             yield fault
         finally:
+            fault.read = None
             for number in nodes:
                 if again[number] in self._server(number).born:
                     self._server(number).born.remove(again[number])
@@ -278,14 +286,17 @@ class SimulatedCluster(Cluster):
         for number, node, filter_number in attached:
             # The node has restarted since, but the counters of the earlier incarnation are still readable.
             if self._server(number).node is not node:
-                filters = node.hooks.to_json()["filters"]
-                fault.count(number, next(one for one in filters if one["id"] == filter_number)["counters"])
+                fault.count(number, _counters(filter_number, node))
                 continue
             try:
                 detached = await self._as_node(number, partial(_detach, filter_number))
                 fault.count(number, detached["counters"])
             except ClusterError as error:
                 fault.lost.append(str(error))
+
+
+def _counters(number: int, node: Any) -> dict[str, int]:
+    return next(one["counters"] for one in node.hooks.to_json()["filters"] if one["id"] == number)
 
 
 def _detach(number: int, node: Any) -> dict[str, Any]:

@@ -162,6 +162,7 @@ def _spec(prepared: Prepared, run: RunDirectory) -> ClusterSpec:
         version=trial.version,
         options=options_of(trial, plan, prepared.driver),
         clients="clients" in needs or ("messages" in needs and trial.system != "own"),
+        reads_messages="messages" in needs,
         forwards_clients=trial.runs_in.has_engine and not any(map(_needs_client_proxy, plan.faults)),
         needs=() if trial.runs_in.has_engine else needed_at_start(needs) | tracked,
         seed=trial.seed,

@@ -7,9 +7,11 @@ from collections.abc import Iterator
 from typing import Final
 
 from seatrial.harness.cluster.cues import CueKind
-from seatrial.harness.cluster.driver import Driver, driver_lacks
+from seatrial.harness.cluster.driver import Driver, driver_lacks, message_format_of
+from seatrial.harness.cluster.link_filters import filters_lack
 from seatrial.harness.cluster.node import Address, Node
 from seatrial.harness.drivers.own_server import OwnDriver
+from seatrial.harness.faults.messages import Messages
 from seatrial.harness.faults.plan import FaultPlan, PlannedFault
 from seatrial.harness.faults.registry import by_name
 from seatrial.harness.faults.storm import Storm
@@ -59,14 +61,29 @@ def _impossible_fault(fault: PlannedFault, prepared: Prepared) -> Iterator[str]:
     driver, kind = prepared.driver, by_name(fault.kind)
     if fault.target in (Target.FOLLOWER, Target.FOLLOWERS) and _nodes_of(prepared) == 1:
         yield f"{fault.kind}:{fault.target}: a cluster of one node has no follower"
-    # A fault that acts on single messages requires test hooks, which only the built-in server has.
     if kind.needs != "messages" or driver.test_hooks or prepared.trial.runs_in.is_simulated:
+        return
+    if kind is Messages or (plugins.is_reference(fault.kind) and message_format_of(driver)):
+        yield from filter(None, [_obstacle_to_filter(fault, prepared)])
         return
     also_works_on_databases = getattr(kind, "on_sql", False)
     if not also_works_on_databases:
         yield f"{fault.kind} requires the built-in server (--system builtin)"
     elif not (driver.service and driver.service.protocol):
         yield f"{fault.kind} requires the built-in server (--system builtin) or a database"
+
+
+def _obstacle_to_filter(fault: PlannedFault, prepared: Prepared) -> str | None:
+    """Return why a message filter cannot act on the links of this system, or None."""
+    driver, environment = prepared.driver, prepared.trial.runs_in
+    has_namespaces = environment.has_namespaces or bool(driver.required_environment)
+    if reason := filters_lack(driver, has_namespaces=has_namespaces, has_engine=environment.has_engine):
+        return reason
+    if not isinstance(built := fault.build(), Messages):
+        return None
+    if fault in prepared.generated.faults:
+        return "--faults messages requires the built-in server (--system builtin); write the filter into a --plan"
+    return built.mismatch(driver, range(1, _nodes_of(prepared) + 1))
 
 
 def _nodes_of(prepared: Prepared) -> int:

@@ -18,6 +18,8 @@ from itertools import permutations, product
 from pathlib import Path
 from typing import Any, Final
 
+import msgspec
+
 from seatrial.harness.cluster.connectivity import Cuts, Link
 from seatrial.harness.cluster.errors import CannotRunHere, ClusterError
 from seatrial.harness.cluster.links import CLIENTS, SEVERING, LinkFault, Links, count
@@ -26,6 +28,8 @@ from seatrial.harness.cluster.ports import split_address
 from seatrial.harness.environments.local.netns.daemon import DESCRIPTORS_MAX, MESSAGE_BYTES
 from seatrial.harness.environments.local.nodes import clean_environment
 from seatrial.harness.environments.local.process import Processes
+from seatrial.harness.proxy.messages.filters import FilterReport, FilterRule
+from seatrial.harness.proxy.messages.format import MessageFormat
 from seatrial.lifetimes.cancellation import run_shielded
 
 NAME: Final = "the network"
@@ -170,6 +174,21 @@ class Network:
         if self.clients is not None:
             await self.clients.clean()
         await self._ask({"clean": True})
+
+    async def read_datagrams(self, declared: MessageFormat, ports: Sequence[int]) -> None:
+        """Prepare for message filters on the datagrams from or to these ports."""
+        await self._ask({"datagrams": msgspec.to_builtins(declared), "ports": ports})
+
+    async def attach_filter(self, number: int, rule: FilterRule) -> None:
+        await self._ask({"filter": number, "rule": msgspec.to_builtins(rule)})
+
+    async def read_filter(self, number: int) -> FilterReport:
+        report, _ = await self._ask({"filter": number})
+        return msgspec.convert(report["report"], FilterReport)
+
+    async def detach_filter(self, number: int) -> FilterReport:
+        report, _ = await self._ask({"filter": number, "detach": True})
+        return msgspec.convert(report["report"], FilterReport)
 
     async def _ask(self, request: dict[str, Any], descriptors: Sequence[int] = ()) -> tuple[dict[str, Any], list[int]]:
         async with self._asking:

@@ -133,6 +133,14 @@ class _Network:
                 self._relay.apply(fault, kind, attributes, [(source, target) for source, target in links])
             case {"undo": fault}:
                 return {"counted": self._relay.undo(fault)}
+            case {"datagrams": declared, "ports": ports}:
+                self._relay.read_datagrams(declared, ports)
+            case {"filter": number, "rule": rule}:
+                self._relay.attach_filter(number, rule)
+            case {"filter": number, "detach": True}:
+                return {"report": self._relay.detach_filter(number)}
+            case {"filter": number}:
+                return {"report": self._relay.datagrams.report(number)}
             case {"reclaim": directory}:
                 reclaim(directory)
             case {"clean": True}:

@@ -9,15 +9,19 @@ from __future__ import annotations
 import errno
 import heapq
 import itertools
+import math
 import socket
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from time import monotonic
-from typing import Final, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
 
 from seatrial.env import Rng
 from seatrial.harness.environments.local.netns.netlink import Netlink
 from seatrial.harness.environments.local.netns.packet_rules import HEAD_BYTES, RULES, Rule, addresses_of
+
+if TYPE_CHECKING:
+    from seatrial.harness.environments.local.netns.datagram_filters import DatagramFilters
 
 Link: TypeAlias = tuple[int, int]
 
@@ -27,6 +31,7 @@ _ALL_PROTOCOLS = 3
 _PACKET_LEVEL, _WITH_HEAD, _IGNORE_OUTGOING = 263, 15, 23
 PACKET_BYTES = 1 << 16
 BATCH = 64
+WAIT_S_MAX = 3600.0  # epoll rejects very long timeouts
 FULL = (errno.EAGAIN, errno.ENOBUFS)  # The errors of a full queue. The packet is then dropped, as in a router.
 
 
@@ -70,6 +75,7 @@ class PacketRelay:
         self._faults: dict[int, list[tuple[Link, Rule]]] = {}
         self._waiting: list[tuple[float, int, Link, bytes]] = []
         self._numbers = itertools.count()
+        self._datagrams: DatagramFilters | None = None
 
     def add_node(self, node: int, addresses: Sequence[str], namespace: int, netlink: Netlink) -> None:
         """Connect a new node's network namespace to the bridge, and assign `addresses` to the node.
@@ -118,6 +124,9 @@ class PacketRelay:
         """End all faults. Their counters are kept, so a later call to `undo` still returns them."""
         for link, rule in itertools.chain(*self._faults.values()):
             self._end(link, rule)
+        if self._datagrams:
+            self._datagrams.filters.end_all()
+            self._datagrams.forward_due(monotonic())
 
     def _end(self, link: Link, rule: Rule) -> None:
         rules = self._rules[link]
@@ -138,6 +147,10 @@ class PacketRelay:
             heapq.heapify(self._waiting)
             for *_, packet in early:
                 self._send(link[1], packet)
+            self._bypass_if_healthy(link)
+
+    def _bypass_if_healthy(self, link: Link) -> None:
+        if not self._rules[link] and not self._is_filtered(link):
             self._lead(link, mac_of(link[1]))
 
     def _lead(self, link: Link, mac: bytes) -> None:
@@ -148,6 +161,38 @@ class PacketRelay:
     def _link_of(self, packet: bytes) -> Link:
         source, target = addresses_of(packet)
         return self._nodes.get(source, 0), self._nodes.get(target, 0)
+
+    # -- message filters, which act before the faults
+
+    def read_datagrams(self, declared: object, ports: Sequence[int]) -> None:
+        from seatrial.harness.environments.local.netns.datagram_filters import DatagramFilters  # seldom needed
+
+        def forward(link: Link, packet: bytes) -> None:
+            self._pass(link, packet, self._rules[link], monotonic())
+
+        self._datagrams = DatagramFilters(declared, ports, forward)
+
+    @property
+    def datagrams(self) -> DatagramFilters:
+        if self._datagrams is None:
+            raise ValueError("the cluster was started without message filters")
+        return self._datagrams
+
+    def attach_filter(self, number: int, rule: object) -> None:
+        for link in self.datagrams.attach(number, rule):
+            self._lead(link, MAC)
+
+    def detach_filter(self, number: int) -> object:
+        """Remove a filter, deliver the datagrams that it held, and return its report."""
+        report = self.datagrams.report(number)
+        removed = self.datagrams.filters.remove(number)
+        self.datagrams.forward_due(monotonic())
+        for link in removed.rule.links:
+            self._bypass_if_healthy(link)
+        return report
+
+    def _is_filtered(self, link: Link) -> bool:
+        return self._datagrams is not None and bool(self._datagrams.filters.on([link]))
 
     # -- packets
 
@@ -161,7 +206,10 @@ class PacketRelay:
                 return
             if packet[HEAD_BYTES : HEAD_BYTES + 6] == MAC:
                 link = self._link_of(packet)
-                self._pass(link, packet, self._rules[link], now)
+                if self._is_filtered(link):
+                    self.datagrams.receive(link, packet, now)
+                else:
+                    self._pass(link, packet, self._rules[link], now)
 
     def _pass(self, link: Link, packet: bytes, rules: Sequence[Rule], now: float) -> None:
         times: Sequence[float] = (now,)
@@ -177,13 +225,15 @@ class PacketRelay:
 
     def send_due(self) -> float | None:
         """Send the packets that are due, and return the seconds until the next one, or None if none is queued."""
-        while self._waiting:
-            left = self._waiting[0][0] - monotonic()
-            if left > 0:
-                return left
+        if self._datagrams and self._datagrams.next_due <= monotonic():
+            self._datagrams.forward_due(monotonic())
+        while self._waiting and self._waiting[0][0] <= monotonic():
             *_, link, packet = heapq.heappop(self._waiting)
             self._send(link[1], packet)
-        return None
+        due = self._waiting[0][0] if self._waiting else math.inf
+        if self._datagrams:
+            due = min(due, self._datagrams.next_due)
+        return None if due == math.inf else min(max(0.0, due - monotonic()), WAIT_S_MAX)
 
     def _send(self, node: int, packet: bytes) -> None:
         if node not in self._ends:
