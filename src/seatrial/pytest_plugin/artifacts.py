@@ -7,22 +7,20 @@ INVALID only if an assertion about the system failed. Any other error, in the te
 from __future__ import annotations
 
 import errno
-import platform
 import shutil
-from collections.abc import Iterable
-from contextlib import closing
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 import pytest
 
-from seatrial.checkers.base import Anomaly, Evidence, Validity, Verdict
-from seatrial.harness.output.rundir import RecordWriter, RunDirectory
+from seatrial.checkers.base import Anomaly, Validity, Verdict
+from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.scripted.errors import CheckFailed
-from seatrial.harness.trial.judge.verdict import fault_counts, results, write_with_report
-from seatrial.history import AnyRecord, Json
+from seatrial.harness.trial.judge.verdict import fault_counts
+from seatrial.history import Json
 from seatrial.inputs.system_names import shown_name
 from seatrial.pytest_plugin.unawaited import NeverAwaited
+from seatrial.scenario.reports import describe_system, write_run
 from seatrial.text.screen import COLUMNS, ROWS, clipped, rows_of
 
 if TYPE_CHECKING:
@@ -31,7 +29,6 @@ if TYPE_CHECKING:
     from seatrial.scenario import ScenarioCluster
 
 LOG_LINES = 12
-LOG_LINES_KEPT = 10_000
 
 
 def leave_behind(
@@ -68,7 +65,7 @@ def leave_behind(
         lines.append(f"could not get the nodes' final status: {type(error).__name__}: {error}")
     try:
         run = RunDirectory(directory)
-        verdict = _write(run, executor, _verdict(cluster, wanted, judged, replay))
+        verdict = _write(run, executor, wanted, judged, replay)
         lines += [f"run directory: {run.root}", *verdict.get("report_errors", ())]
         if run.report.exists():
             page = run.report
@@ -99,45 +96,19 @@ def _nodes(cluster: ScenarioCluster, rows: int | None) -> list[str]:
     return lines
 
 
-def _write(run: RunDirectory, executor: Executor, verdict: dict[str, Json]) -> dict[str, Json]:
-    cluster = executor.cluster
-    run.root.mkdir(parents=True, exist_ok=True)
-    records = cluster.records
-    _write_records(run.history, records.history)
-    _write_records(run.faults, records.faults)
-    _write_records(run.status, records.statuses)
-    _write_records(run.messages, records.messages)
-    if executor.directory != run.root:  # If the directories are the same, the nodes' logs are already there.
-        for node in cluster.nodes:
-            logs = run.node(node)
-            logs.mkdir(parents=True, exist_ok=True)
-            (logs / "stderr.log").write_text(cluster.log_tail(node, LOG_LINES_KEPT), "utf-8", "backslashreplace")
-    return write_with_report(run, verdict)
-
-
-def _write_records(path: Path, records: Iterable[AnyRecord]) -> None:
-    with closing(RecordWriter(path)) as writer:
-        for record in records:
-            writer.write(record)
-
-
-def _verdict(cluster: ScenarioCluster, wanted: ClusterRequest, judged: Verdict, replay: str) -> dict[str, Json]:
-    """Build the contents of verdict.json (see `report.summary`).
+def _write(
+    run: RunDirectory, executor: Executor, wanted: ClusterRequest, judged: Verdict, replay: str
+) -> dict[str, Json]:
+    """Write the run directory, and return verdict.json (see `report.summary`).
 
     `judged` is the result of the test's own assertions, and is listed with the checkers' verdicts. `replay` is the
     command that reruns the test.
     """
-    records, version = cluster.records, cluster.driver.program_version
-    evidence = Evidence(history=records.history, faults=records.faults, statuses=records.statuses, nodes=cluster.nodes)
-    return results([judged, *records.verdicts], evidence) | {
-        "seed": wanted.seed,
-        "replay": replay,
-        "system": wanted.system + (f" {wanted.version}" if wanted.version else ""),
-        "nodes": wanted.nodes,
-        "environment": wanted.environment,
-        "versions": ({wanted.system: version} if version else {}) | {"python": platform.python_version()},
-        **({"program": cluster.driver.program_path} if cluster.driver.program_path else {}),
-    }
+    cluster = executor.cluster
+    about = describe_system(cluster, wanted.system, wanted.version)
+    about |= {"seed": wanted.seed, "replay": replay, "nodes": wanted.nodes, "environment": wanted.environment}
+    has_logs = executor.directory == run.root
+    return write_run(run, cluster, [judged, *cluster.records.verdicts], about, copies_logs=not has_logs)
 
 
 def _verdict_of_test(failure: str, error: BaseException | None, directory: Path) -> Verdict:

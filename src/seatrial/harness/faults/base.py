@@ -126,9 +126,7 @@ class Injection:
         while (current := await self._filter_so_far()).matched < count:
             if now() >= deadline:
                 seen = dict.fromkeys(self.targets[:1], current.note or f"{current.matched} matched")
-                raise DeadlineExceeded(
-                    f"message number {count} for the filter '{self.description}'", timeout, seen
-                )
+                raise DeadlineExceeded(f"message number {count} for the filter '{self.description}'", timeout, seen)
             await asyncio.sleep(MESSAGE_POLL_S)
         return current.matched
 

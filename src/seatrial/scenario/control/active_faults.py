@@ -55,6 +55,8 @@ class ActiveFaults:
         self._cluster = cluster
         self._numbers = 0
         self._tasks: dict[int, tuple[ActiveFault, asyncio.Task[None]]] = {}
+        self.by_id: dict[int, ActiveFault] = {}  # including those that have ended
+        self.failures: list[tuple[int, str]] = []  # the time and the error of each fault that could not be healed
 
     def active(self) -> list[ActiveFault]:
         return [fault for fault, _ in self._tasks.values()]
@@ -89,6 +91,7 @@ class ActiveFaults:
         async def live() -> None:
             try:
                 async with context as active.injection:
+                    self.by_id[active.id] = active
                     begun.set_result(None)
                     try:
                         await asyncio.wait_for(active.over.wait(), duration_s)
@@ -96,6 +99,7 @@ class ActiveFaults:
                         active.over.set()
             except Exception as error:
                 if begun.done():
+                    self.failures.append((self._cluster.records.now_ns(), f"the fault {fault} failed: {error}"))
                     raise
                 begun.set_exception(error)
             finally:

@@ -4,10 +4,18 @@
     GET    /state                      the page's data: nodes, their groups, faults and recent events
     GET    /nodes                      each node's state, addresses and the groups that it leads
     GET    /leader/GROUP               the leader of a partition (`orders/0`), `kv` or `metadata`
+    POST   /leader                     {"other_than": [1]}: wait for a leader
+    POST   /consensus                  wait until all nodes agree on the leader and the log's positions
     GET    /faults                     the active faults
     POST   /faults                     {"fault": "kill", "target": "leader:orders/0", "duration_s": 5, "settings": {}}
                                        or for single links: {"fault": "cut", "links": [[1, 2], [2, 1]]}, also latency
+    GET    /faults/ID                  one fault; a message filter also has the number of `matched` messages
+    POST   /faults/ID/wait             {"count": 2}: wait until a message filter has matched that many messages
     DELETE /faults/ID, /faults         heal one or all; responds with the evidence when everything runs again
+    POST   /traffic                    {"workloads": ["kv"], "rate": 50}: start workloads with the system's own client
+    GET    /traffic/ID, /traffic       the number of acknowledged operations; DELETE stops the workloads
+    POST   /traffic/ID/progress        {"more": 100}: wait for further acknowledged operations
+    POST   /traffic/ID/verdict         stop the workloads, check them and the nodes, and write a report
     POST   /records                    {"topic": "orders", "count": 1000, "rate": 100, "value": "order {n}"}
                                        or requests to an application: {"url": "http://127.0.0.1:8000/payments/{n}"}
     POST   /drain                      {"input": "orders", "group": "shop"}: wait until the group has committed it all
@@ -25,7 +33,8 @@ import contextlib
 from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from ipaddress import ip_address
-from typing import Any, TypeAlias
+from pathlib import Path
+from typing import Annotated, Any, TypeAlias, TypeVar
 
 import msgspec
 from starlette.applications import Starlette
@@ -38,6 +47,7 @@ from seatrial.applications.shape import Shape
 from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.cluster.node import through_client_proxies
 from seatrial.harness.cluster.status import NodeStatus
+from seatrial.harness.faults.messages import Messages
 from seatrial.harness.faults.registry import by_name
 from seatrial.harness.output.report.spacetime import draw_messages
 from seatrial.harness.output.view.frame import MESSAGES_NS, SHOWN, commit_rates, events_at, faults_at, on_links, shades
@@ -46,10 +56,13 @@ from seatrial.history import to_json
 from seatrial.inputs import plugins
 from seatrial.inputs.structs import parse_struct_json
 from seatrial.scenario import ScenarioCluster
-from seatrial.scenario.control.active_faults import ActiveFaults
+from seatrial.scenario.control.active_faults import ActiveFault, ActiveFaults
 from seatrial.scenario.control.planned_faults import PlannedFaults
+from seatrial.scenario.control.traffics import Traffics
 
 Endpoint: TypeAlias = Callable[[Request], Awaitable[Response]]
+Body = TypeVar("Body", bound=msgspec.Struct)
+Count = Annotated[int, msgspec.Meta(ge=1)]
 
 EVENTS_PAUSE_S = 0.1
 RATES_NS = 60_000_000_000
@@ -106,6 +119,38 @@ class DrainRequest(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     timeout_s: float = 60.0
 
 
+class TrafficRequest(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
+    """The body of `POST /traffic`. The fields are the arguments of `ScenarioCluster.traffic`."""
+
+    workloads: list[str] = []
+    rate: Annotated[float, msgspec.Meta(gt=0, le=1e6)] = 50.0
+    consistency: str | None = None
+
+
+class Wait(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
+    """The body of a request that waits for the cluster."""
+
+    timeout_s: Annotated[float, msgspec.Meta(gt=0, le=86_400)] = 30.0
+
+
+class ProgressWait(Wait):
+    more: Count = 1
+
+
+class MessageWait(Wait):
+    count: Count = 1
+
+
+class LeaderWait(Wait):
+    among: list[int] | None = None
+    other_than: int | list[int] | None = None
+    group: str | None = None
+
+
+class NotFound(Exception):
+    """A path has an id that does not exist."""
+
+
 class ControlApi:
     """The API's routes, with one method per route."""
 
@@ -115,20 +160,31 @@ class ControlApi:
         self._cluster = cluster
         self._token = token
         self.faults = ActiveFaults(cluster)
+        self.traffics = Traffics(cluster, Path("runs"), {})
         self.planned: PlannedFaults | None = None  # the faults of `--faults`
         self._committed: deque[tuple[int, int]] = deque(maxlen=1000)  # (time, total commit index) per sample
         self._application: dict[str, Any] | None = None  # the last verdict, for the page
         self._waits: set[asyncio.Timeout] = set()  # one for each request that waits for an application
+        waits = {
+            "/leader": self.wait_for_leader,
+            "/consensus": self.wait_for_consensus,
+            "/faults/{number:int}/wait": self.wait_for_messages,
+            "/traffic/{number:int}/progress": self.wait_for_progress,
+            "/traffic/{number:int}/verdict": self.traffic_verdict,
+            "/records": self.records,
+            "/drain": self.drain,
+            "/verdict": self.verdict,
+        }
         routes = [
             *PAGE,
             Route("/state", self._guarded(self.state)),
             Route("/nodes", self._guarded(self.nodes)),
             Route("/leader/{group:path}", self._guarded(self.leader)),
             Route("/faults", self._guarded(self.all_faults), methods=["GET", "POST", "DELETE"]),
-            Route("/faults/{number:int}", self._guarded(self.one_fault), methods=["DELETE"]),
-            Route("/records", self._guarded(self._interruptible(self.records)), methods=["POST"]),
-            Route("/drain", self._guarded(self._interruptible(self.drain)), methods=["POST"]),
-            Route("/verdict", self._guarded(self._interruptible(self.verdict)), methods=["POST"]),
+            Route("/faults/{number:int}", self._guarded(self.one_fault), methods=["GET", "DELETE"]),
+            Route("/traffic", self._guarded(self._interruptible(self.all_traffic)), methods=["GET", "POST", "DELETE"]),
+            Route("/traffic/{number:int}", self._guarded(self.one_traffic), methods=["GET", "DELETE"]),
+            *(Route(path, self._guarded(self._interruptible(wait)), methods=["POST"]) for path, wait in waits.items()),
             Route("/events", self._guarded(self.events)),
         ]
         self.app = Starlette(routes=routes)
@@ -141,6 +197,8 @@ class ControlApi:
             try:
                 with plugins.restricted(self._user_faults, "start `seatrial up` with --allow-fault FILE.py:NAME"):
                     return await endpoint(request)
+            except NotFound as error:
+                return refused(404, str(error))
             except ValueError as error:
                 return refused(400, str(error))
             except (ClusterError, TimeoutError) as error:
@@ -165,19 +223,21 @@ class ControlApi:
         return interruptible
 
     async def stop(self) -> None:
-        """Stop the feeds, and fail the `/drain` and `/verdict` requests that are still waiting."""
+        """Stop the feeds and workloads, and fail the requests that are still waiting."""
         while self._waits:
             self._waits.pop().reschedule(0)
         await self._cluster.applications.cancel()
+        await self.traffics.stop_all()
 
     async def _nodes(self) -> list[tuple[dict[str, Any], Sequence[NodeStatus]]]:
         """Query every node, and return a (JSON description, Raft group statuses) pair for each.
 
         The cluster records every status that it queries. That list is cleared here, because it would grow with each
-        poll.
+        poll, unless the verdict on a traffic needs it.
         """
         statuses = await self._cluster.statuses()
-        self._cluster.records.statuses.clear()
+        if not self.traffics.by_id:
+            self._cluster.records.statuses.clear()
         return [
             (
                 describe(self._cluster, node)
@@ -271,9 +331,73 @@ class ControlApi:
         return JsonResponse([fault.to_json() for fault in self.faults.active()])
 
     async def one_fault(self, request: Request) -> Response:
+        if request.method != "DELETE":
+            return await self._describe_fault(self._fault_of(request))
         number = request.path_params["number"]
         ended = await self.faults.end(number)
         return refused(404, f"fault {number} is not active") if ended is None else JsonResponse(ended.to_json())
+
+    def _fault_of(self, request: Request) -> ActiveFault:
+        if (number := request.path_params["number"]) not in self.faults.by_id:
+            raise NotFound(f"there is no fault {number}")
+        return self.faults.by_id[number]
+
+    async def _describe_fault(self, fault: ActiveFault) -> Response:
+        described = fault.to_json()
+        if fault.fault == Messages.name and fault.injection is not None:
+            described["matched"] = await fault.injection.matched()
+        return JsonResponse(described)
+
+    async def wait_for_messages(self, request: Request) -> Response:
+        fault, body = self._fault_of(request), await _optional_body(request, MessageWait)
+        assert fault.injection is not None
+        await fault.injection.wait_for_messages(body.count, body.timeout_s)
+        return await self._describe_fault(fault)
+
+    async def wait_for_leader(self, request: Request) -> Response:
+        body = await _optional_body(request, LeaderWait)
+        wait = self._cluster.wait_for_leader
+        leader = await wait(body.timeout_s, among=body.among, other_than=body.other_than, group=body.group)
+        return JsonResponse({"node": leader, "followers": [node for node in self._cluster.nodes if node != leader]})
+
+    async def wait_for_consensus(self, request: Request) -> Response:
+        await self._cluster.wait_for_consensus((await _optional_body(request, Wait)).timeout_s)
+        return JsonResponse({})
+
+    async def all_traffic(self, request: Request) -> Response:
+        if request.method == "POST":
+            body = await _optional_body(request, TrafficRequest)
+            number = await self.traffics.start(body.workloads, body.rate, body.consistency)
+            return JsonResponse(self.traffics.describe(number), 201)
+        if request.method == "DELETE":
+            await self.traffics.stop_all()
+        return JsonResponse([self.traffics.describe(number) for number in self.traffics.by_id])
+
+    def _traffic_id(self, request: Request) -> int:
+        if (number := int(request.path_params["number"])) not in self.traffics.by_id:
+            raise NotFound(f"there is no traffic {number}")
+        return number
+
+    async def one_traffic(self, request: Request) -> Response:
+        number = self._traffic_id(request)
+        if request.method == "DELETE":
+            await self.traffics.stop(number)
+        return JsonResponse(self.traffics.describe(number))
+
+    async def wait_for_progress(self, request: Request) -> Response:
+        number, body = self._traffic_id(request), await _optional_body(request, ProgressWait)
+        await self.traffics.progress(number, body.more, body.timeout_s)
+        return JsonResponse(self.traffics.describe(number))
+
+    async def traffic_verdict(self, request: Request) -> Response:
+        number, body = self._traffic_id(request), await _optional_body(request, Wait)
+        await self.faults.until_expired()
+        async with self._without_planned_faults():
+            began_ns = self.traffics.by_id[number].began_ns
+            doubts = [text for time_ns, text in self.faults.failures if time_ns >= began_ns]
+            doubts += [self.planned.error] if self.planned else []
+            verdict = await self.traffics.verdict(number, body.timeout_s, doubts)
+        return JsonResponse(verdict)
 
     async def records(self, request: Request) -> Response:
         body = parse_struct_json(await request.body(), FeedRequest)
@@ -322,12 +446,12 @@ class ControlApi:
         return JsonResponse(described)
 
     @contextlib.asynccontextmanager
-    async def _without_planned_faults(self, shape: Shape) -> AsyncIterator[Sequence[str]]:
+    async def _without_planned_faults(self, shape: Shape | None = None) -> AsyncIterator[Sequence[str]]:
         """Wait until the application has met the faults of `--faults`, and suspend them. Yield their kinds."""
         if self.planned is None:
             yield ()
             return
-        if (since_ns := self._cluster.applications.requests.endless_since_ns) is not None:
+        if shape and (since_ns := self._cluster.applications.requests.endless_since_ns) is not None:
             await self.planned.until_each_took_effect(since_ns, shape.ignore)
         try:
             await self.planned.stop()
@@ -350,6 +474,10 @@ class ControlApi:
                 await asyncio.sleep(EVENTS_PAUSE_S)
 
         return StreamingResponse(lines(), media_type="application/x-ndjson")
+
+
+async def _optional_body(request: Request, kind: type[Body]) -> Body:
+    return parse_struct_json(await request.body() or b"{}", kind)
 
 
 def _require_local(request: Request, what: str) -> None:

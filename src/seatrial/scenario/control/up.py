@@ -9,6 +9,7 @@ import asyncio
 import json as json_library
 import os
 import secrets
+import shlex
 import signal
 import socket
 import sys
@@ -40,6 +41,8 @@ from seatrial.lifetimes import cancellation
 from seatrial.scenario import ScenarioCluster, local
 from seatrial.scenario.control.api import ControlApi, describe
 from seatrial.scenario.control.planned_faults import PlannedFaults
+from seatrial.scenario.control.traffics import Traffics
+from seatrial.scenario.reports import describe_system
 from seatrial.text.terminal import printable
 
 LEADER_TIMEOUT_S = 60.0
@@ -130,7 +133,7 @@ async def _live(options: UpOptions, stopped: asyncio.Event) -> int:
         # Disk images are excluded, because their files would be invisible in --directory and lost with this process.
         needs=needed_at_start([need for need in NEEDS if need != "images" and machine_lacks(need) is None]),
         well_known=True,
-        seed=seed if options.faults else 0,
+        seed=seed if options.faults else options.seed or 0,
     ) as cluster:
         if cluster.driver.tells_leader:
             await cluster.wait_for_leader(LEADER_TIMEOUT_S)
@@ -143,6 +146,7 @@ async def _live(options: UpOptions, stopped: asyncio.Event) -> int:
                 timeout=TOPIC_TIMEOUT_S,
             )
         control = ControlApi(cluster, options.token, options.user_faults)
+        control.traffics = _traffics(options, cluster)
         planned = control.planned = PlannedFaults(cluster, trial, of_programs) if trial or of_programs else None
         rates = asyncio.create_task(control.keep_rates())
         async with served(control.app, listening), AsyncExitStack() as stack:
@@ -155,16 +159,18 @@ async def _live(options: UpOptions, stopped: asyncio.Event) -> int:
                 names = [*(trial.faults if trial else ()), *map(":".join, of_programs)]
                 print(f"faults={','.join(names)}  --seed {seed}", file=sys.stderr, flush=True)
                 planned.start()
-            while not (stopped.is_set() or cluster.crashes() or (command and command.returncode is not None)):
+            while not (
+                stopped.is_set() or _ends_by_crash(cluster, control) or (command and command.returncode is not None)
+            ):
                 await asyncio.sleep(WATCH_INTERVAL_S)
             status = await _stop_command(command)
-            crashes = cluster.crashes()
             rates.cancel()
             await control.stop()
             if planned:
                 await planned.stop(for_good=True)
                 print(printable("\n".join(planned.describe())), file=sys.stderr, flush=True)
             await control.faults.end_all()
+            crashes = cluster.crashes()  # A fault decides at its end whether it explains an exit.
             _print_exits(cluster)
         if not crashes:
             with suppress(DeadlineExceeded):  # Closing the cluster kills the slow nodes.
@@ -172,6 +178,25 @@ async def _live(options: UpOptions, stopped: asyncio.Event) -> int:
     for crash in crashes:
         print_error(str(crash))
     return EXIT_STATUS[verdict_of_exits(crashes).validity.name] if crashes else status
+
+
+def _ends_by_crash(cluster: ScenarioCluster, control: ControlApi) -> bool:
+    """Return whether a node has exited without a fault that allows it, and no verdict of a test can report that."""
+    if control.traffics.by_id:
+        return False
+    return any(not cluster.may_exit[crash.node or 0] for crash in cluster.crashes())
+
+
+def _traffics(options: UpOptions, cluster: ScenarioCluster) -> Traffics:
+    environment = cluster.driver.required_environment or options.environment
+    words = ["seatrial", "up", "--system", options.system, "--nodes", str(len(cluster.nodes)), "--env", environment]
+    words += ["--seed", str(cluster.seed), *(f"--option={name}={value}" for name, value in options.options.items())]
+    words += ["--system-version", options.version] if options.version else []
+    words += ["--faults", ",".join(options.faults)] if options.faults else []
+    replay = shlex.join([*words, "--", *options.command] if options.command else words)
+    about = describe_system(cluster, options.system, options.version)
+    about |= {"seed": cluster.seed, "replay": replay, "nodes": len(cluster.nodes), "environment": environment}
+    return Traffics(cluster, (options.directory or Path()) / "runs", about)
 
 
 def _split_faults(options: UpOptions) -> tuple[list[str], list[tuple[str, str]]]:

@@ -30,6 +30,8 @@ import (
 
 const timeout = 2 * time.Second
 
+var optimisticWrites = flag.Bool("optimistic-writes", false, "a deliberate bug: acknowledge a write that is not committed after 200 ms")
+
 // addresses holds the address at which this node reaches each node, including itself.
 type addresses map[raft.ServerID]raft.ServerAddress
 
@@ -206,10 +208,24 @@ func (s *server) put(w http.ResponseWriter, r *http.Request) {
 	}
 	entry, _ := json.Marshal(asked)
 	applied := s.node.Apply(entry, timeout)
+	if *optimisticWrites && isSlow(applied) {
+		return
+	}
 	if err := applied.Error(); err != nil {
 		refuse(w, err)
 	} else if applied.Response() != true {
 		w.WriteHeader(http.StatusPreconditionFailed)
+	}
+}
+
+func isSlow(future raft.Future) bool {
+	done := make(chan error, 1)
+	go func() { done <- future.Error() }()
+	select {
+	case <-done:
+		return false
+	case <-time.After(200 * time.Millisecond):
+		return true
 	}
 }
 

@@ -57,7 +57,9 @@ def test_streams_that_are_split_at_any_byte_arrive_unchanged(new_wire, declared,
     changes = [wire.heal, wire.heal, lambda: wire.attach("drop", "absent"), lambda: wire.attach("hold", "*:reply")]
     for _ in range(3):
         pipelined = zip(*(exchange(declared, rng) for _ in range(rng.randint(1, 3))), strict=True)
-        for send, sent, batch in zip((wire.from_client, wire.from_server), (requests, responses), pipelined, strict=True):
+        for send, sent, batch in zip(
+            (wire.from_client, wire.from_server), (requests, responses), pipelined, strict=True
+        ):
             sent += batch
             for chunk in chunks(b"".join(data for _, data in batch), rng):
                 if not is_steady and rng.randrange(4) == 0:

@@ -116,7 +116,7 @@ class Direction:
             raise Unreadable("the traffic is not valid HTTP/2 (the frames of a header block are out of order)")
         if self._parsed_bytes > HEADER_BYTES_MAX:
             raise Unreadable(f"an HTTP/2 header block exceeds the limit of {HEADER_BYTES_MAX >> 20} MiB")
-        self._block.append(cast(HeadersFrame | ContinuationFrame, frame))
+        self._block.append(frame)
         if "END_HEADERS" in frame.flags:
             block, self._block = self._block, []
             headers = self._decoder.decode(b"".join(part.data for part in block), raw=True)

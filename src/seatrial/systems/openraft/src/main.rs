@@ -12,6 +12,7 @@ use std::collections::BTreeSet;
 use std::error::Error;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
@@ -55,6 +56,9 @@ struct Options {
     /// A deliberate bug: a leader serves reads without confirming that it still leads.
     #[arg(long, default_value_t = false, action = clap::ArgAction::Set)]
     unconfirmed_reads: bool,
+    /// A deliberate bug: a leader acknowledges a write that is not committed after 200 ms.
+    #[arg(long, default_value_t = false, action = clap::ArgAction::Set)]
+    optimistic_writes: bool,
 }
 
 fn parse_peer(text: &str) -> Result<(u64, String), Box<dyn Error + Send + Sync>> {
@@ -68,6 +72,7 @@ struct Server {
     log: Log,
     machine: Machine,
     unconfirmed_reads: bool,
+    optimistic_writes: bool,
 }
 
 type Reply<T> = (StatusCode, Json<Result<T, String>>);
@@ -86,7 +91,11 @@ async fn write(State(server): State<Server>, Json(command): Json<Command>) -> Re
         return not_leader();
     }
     // Any later error leaves the outcome unknown, because another leader may still commit the entry.
-    reply(server.raft.client_write(command).await.map(|response| response.data))
+    let writing = async { server.raft.client_write(command).await.map(|response| response.data) };
+    if server.optimistic_writes {
+        return reply(tokio::time::timeout(Duration::from_millis(200), writing).await.unwrap_or(Ok(true)));
+    }
+    reply(writing.await)
 }
 
 async fn read(State(server): State<Server>, Json(key): Json<String>) -> Reply<Option<String>> {
@@ -154,6 +163,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     if !options.join && !raft.is_initialized().await? {
         raft.initialize(members).await?;
     }
+    let Options { unconfirmed_reads, optimistic_writes, .. } = options;
     let clients = Router::new()
         .route("/write", post(write))
         .route("/read", post(read))
@@ -162,7 +172,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
         .route("/transfer/{successor}", post(transfer))
         .route("/remove/{node}", post(remove))
         .route("/add/{node}", post(add))
-        .with_state(Server { raft: raft.clone(), log, machine, unconfirmed_reads: options.unconfirmed_reads });
+        .with_state(Server { raft: raft.clone(), log, machine, unconfirmed_reads, optimistic_writes });
     // After an I/O error, openraft stops. The process then exits, so that it can be restarted.
     let waiting = raft.wait(None);
     tokio::select! {

@@ -1,0 +1,1 @@
+../src/seatrial/systems/hashicorp_messages.py

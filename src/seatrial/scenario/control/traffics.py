@@ -1,0 +1,148 @@
+"""Runs and checks the workloads that are started through the control API, as `cluster.traffic` does for pytest."""
+
+from __future__ import annotations
+
+import asyncio
+import contextvars
+import itertools
+import tempfile
+import time
+from collections.abc import Mapping, Sequence
+from contextlib import AsyncExitStack
+from pathlib import Path
+from typing import Any
+
+from seatrial.checkers.base import Validity, Verdict
+from seatrial.harness.cluster.errors import ClusterError
+from seatrial.harness.output.rundir import RunDirectory
+from seatrial.harness.scripted.errors import CheckFailed
+from seatrial.harness.trial.settings.resolver import default_workloads
+from seatrial.harness.workloads import registry
+from seatrial.harness.workloads.base import SetupFailed
+from seatrial.history import Json
+from seatrial.inputs import plugins
+from seatrial.inputs.suggestions import unknown_name_message
+from seatrial.scenario import ScenarioCluster
+from seatrial.scenario.reports import write_run
+from seatrial.scenario.traffic import Traffic
+
+
+class Traffics:
+    """The traffics of one cluster by id.
+
+    Each verdict gets a run directory below `directory`. `about` holds the fields of verdict.json that describe the
+    cluster.
+    """
+
+    def __init__(self, cluster: ScenarioCluster, directory: Path, about: Mapping[str, Json]) -> None:
+        self.by_id: dict[int, Traffic] = {}
+        self._cluster = cluster
+        self._directory = directory.absolute()
+        self._about = about
+        self._numbers = itertools.count(1)
+        self._blocks: dict[int, AsyncExitStack] = {}
+        self._client_errors: dict[int, str] = {}
+        self._judging = asyncio.Lock()
+
+    async def start(self, workloads: Sequence[str], rate: float, consistency: str | None) -> int:
+        """Start workloads, by default the system's own, and return their id. Raises ValueError or ClusterError."""
+        driver = self._cluster.driver
+        known = {*registry.names(), *driver.clients, *driver.default_workloads, *driver.search_workloads}
+        for name in workloads:
+            if name not in known:
+                raise ValueError(unknown_name_message("workload", name, sorted(known)))
+        names = dict.fromkeys(workloads or default_workloads(self._cluster.system, driver))
+        block = AsyncExitStack()
+
+        async def enter() -> Traffic:
+            return await block.enter_async_context(self._cluster.traffic(*names, rate=rate, consistency=consistency))
+
+        try:
+            # The system's own files may name code, which the context of a request would not load.
+            traffic = await asyncio.create_task(enter(), context=contextvars.Context())
+        except SetupFailed as error:
+            raise ClusterError(str(error)) from error
+        number = next(self._numbers)
+        self.by_id[number], self._blocks[number] = traffic, block
+        return number
+
+    def describe(self, number: int) -> dict[str, Any]:
+        traffic = self.by_id[number]
+        described = {"id": number, "running": traffic.ended_ns is None, "acknowledged": traffic.acknowledged}
+        return described | ({"failure": self._client_errors[number]} if number in self._client_errors else {})
+
+    async def progress(self, number: int, more: int, timeout_s: float) -> None:
+        """Wait until further operations are acknowledged. Raises ClusterError."""
+        if self.by_id[number].ended_ns is not None:
+            raise ClusterError(f"traffic {number} has been stopped")
+        try:
+            await self.by_id[number].progress(more, timeout_s)
+        except ClusterError:
+            raise
+        except Exception as error:
+            raise ClusterError(_describe_failure(error)) from error
+
+    async def stop(self, number: int) -> None:
+        """Stop the workloads. If one of their clients has failed, their verdict cannot be VALID."""
+        try:
+            await self._blocks[number].aclose()
+        except Exception as error:
+            self._client_errors[number] = _describe_failure(error)
+
+    async def stop_all(self) -> None:
+        await asyncio.gather(*map(self.stop, self.by_id))
+
+    async def verdict(self, number: int, timeout_s: float, doubts: Sequence[str]) -> dict[str, Any]:
+        """Stop and check a traffic, write its report, and return verdict.json with a summary and warnings.
+
+        `doubts` are failures of the harness during the test.
+        """
+        async with self._judging:
+            await self.stop(number)
+            verdicts = await self._judge(self.by_id[number], timeout_s)
+            verdicts += map(_unknown, filter(None, [*doubts, self._client_errors.get(number)]))
+            await self._cluster.sample_statuses()
+            failed = [verdict for verdict in verdicts if verdict.validity is not Validity.VALID]
+            added = {"summary": str(CheckFailed(failed)), "warnings": self._take_warnings(self.by_id[number])}
+            try:
+                return self._write(verdicts) | added
+            except OSError as error:
+                raise ClusterError(f"cannot write the report: {error}\n{added['summary']}".strip()) from error
+
+    async def _judge(self, traffic: Traffic, timeout_s: float) -> list[Verdict]:
+        records = self._cluster.records
+        earlier, records.verdicts = records.verdicts, []  # Those belong to other tests.
+        try:
+            await traffic.assert_valid(timeout_s)
+        except CheckFailed as failure:
+            records.verdicts += [verdict for verdict in failure.verdicts if verdict not in records.verdicts]
+        except Exception as error:
+            records.verdicts.append(_unknown(f"the check did not finish: {plugins.where(error)}"))
+            self._cluster.node_checks.add_to_failed_test()
+        finally:
+            verdicts, records.verdicts = records.verdicts, earlier + records.verdicts
+        return verdicts
+
+    def _take_warnings(self, traffic: Traffic) -> list[str]:
+        checks = self._cluster.node_checks
+        warnings = [problem.describe() for problem in (*checks.dead_threads, *checks.edition_warnings.values())]
+        warnings += [omission.text for omission in checks.omissions()]
+        checks.edition_warnings.clear()
+        if all(other.ended_ns is not None for other in self.by_id.values()):
+            checks.live_records.clear()
+        during = [event for event in self._cluster.records.faults if event.time_ns >= traffic.began_ns]
+        return warnings + [f"the fault '{event.description}' had no effect" for event in during if event.bit is False]
+
+    def _write(self, verdicts: Sequence[Verdict]) -> dict[str, Any]:
+        self._directory.mkdir(parents=True, exist_ok=True)
+        run = RunDirectory(Path(tempfile.mkdtemp(prefix=time.strftime("%Y%m%d-%H%M%S-up-"), dir=self._directory)))
+        about = {**self._about, "run_directory": str(run.root), "report": str(run.report)}
+        return write_run(run, self._cluster, verdicts, about, copies_logs=True)
+
+
+def _describe_failure(error: Exception) -> str:
+    return f"a workload failed: {plugins.where(error)}"
+
+
+def _unknown(reason: str) -> Verdict:
+    return Verdict(checker="test", validity=Validity.UNKNOWN, reason=reason)

@@ -1,0 +1,59 @@
+"""Writes the run directory and the HTML report of a test, for pytest and for the control API."""
+
+from __future__ import annotations
+
+import platform
+from collections.abc import Iterable, Mapping, Sequence
+from contextlib import closing
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from seatrial.checkers.base import Evidence, Verdict
+from seatrial.harness.output.rundir import RecordWriter, RunDirectory
+from seatrial.harness.trial.judge.verdict import results, write_with_report
+from seatrial.history import AnyRecord, Json
+
+if TYPE_CHECKING:
+    from seatrial.scenario.cluster import ScenarioCluster
+
+LOG_LINES_KEPT = 10_000
+
+
+def describe_system(cluster: ScenarioCluster, system: str, version: str | None) -> dict[str, Json]:
+    """Return the fields of verdict.json that identify the system. `version` is the one that the user asked for."""
+    driver = cluster.driver
+    found = {system: driver.program_version} if driver.program_version else {}
+    return {
+        "system": f"{system} {version}" if version else system,
+        "versions": {**found, "python": platform.python_version()},
+        **({"program": driver.program_path} if driver.program_path else {}),
+    }
+
+
+def write_run(
+    run: RunDirectory,
+    cluster: ScenarioCluster,
+    verdicts: Sequence[Verdict],
+    about: Mapping[str, Json],
+    *,
+    copies_logs: bool,
+) -> dict[str, Json]:
+    """Write the records, verdict.json and the report, and return verdict.json. `about` holds its further fields."""
+    run.root.mkdir(parents=True, exist_ok=True)
+    records = cluster.records
+    _write_records(run.history, records.history)
+    _write_records(run.faults, records.faults)
+    _write_records(run.status, records.statuses)
+    _write_records(run.messages, records.messages)
+    for node in cluster.nodes if copies_logs else ():
+        logs = run.node(node)
+        logs.mkdir(parents=True, exist_ok=True)
+        (logs / "stderr.log").write_text(cluster.log_tail(node, LOG_LINES_KEPT), "utf-8", "backslashreplace")
+    evidence = Evidence(history=records.history, faults=records.faults, statuses=records.statuses, nodes=cluster.nodes)
+    return write_with_report(run, {**results(verdicts, evidence), **about})
+
+
+def _write_records(path: Path, records: Iterable[AnyRecord]) -> None:
+    with closing(RecordWriter(path)) as writer:
+        for record in records:
+            writer.write(record)
