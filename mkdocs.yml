@@ -69,6 +69,8 @@ nav:
       - guides/explore.md
       - guides/machine-faults.md
       - guides/failpoints.md
+      - guides/message-filters.md
+      - guides/go-and-rust-tests.md
       - guides/assertions.md
   - Test an application:
       - guides/database-application.md

@@ -266,6 +266,7 @@ def workloads_page() -> Iterator[str]:
     yield table(("Alias", "Checker"), [(f"`{alias}`", f"`{model}`") for alias, model in MODEL_ALIASES.items()])
 
 
+OF_FILTERS = {"messages": "system `builtin`, or [described messages](../guides/message-filters.md)"}
 OF_SQL = {
     "request-error": "system `builtin`, or a SQL database",
     "drop-response": "system `builtin`, a SQL database or Redis",
@@ -309,7 +310,7 @@ def faults_page() -> Iterator[str]:
                 f"`{e.name}`",
                 e.summary,
                 settings(faults.by_name(e.name)),
-                OF_SQL.get(e.name) or on_processes(e.needs),
+                {**OF_SQL, **OF_FILTERS}.get(e.name) or on_processes(e.needs),
                 simulated(e.needs),
             )
             for e in faults.entries()
@@ -330,6 +331,7 @@ def faults_page() -> Iterator[str]:
     yield "## Targets"
     yield descriptions("Target", {target: TARGETS[target] for target in Target} | ROLES)
     yield "## Rules of the `messages` fault"
+    yield "The built-in server has these rules in addition to [those for all systems](../guides/message-filters.md)."
     kinds = [name.removeprefix("replay-") for name in RULES if name.startswith("replay-")][1:]
     yield f"To restrict a rule to one message type, replace `messages` in its name with one of {codes(kinds)}."
     restricted = {name.replace("messages", kind) for name in RULES if name.endswith("-messages") for kind in kinds}

@@ -16,11 +16,11 @@ ENVIRONMENT = os.environ | {"PATH": f"{Path(sys.executable).parent}:{os.environ[
 COMMANDS = re.findall(r"^\$ (.*)$", PAGE, flags=re.MULTILINE)
 
 
-def run(command, directory):
+def run(command, directory, status=0):
     """Run a command of the page. It must succeed, or be INVALID if it switches the bug on."""
     command = command.replace("seatrial up", "seatrial up --control 127.0.0.1:0")
     done = subprocess.run(command, shell=True, cwd=directory, env=ENVIRONMENT, capture_output=True, text=True)
-    assert done.returncode == ("unconfirmed_reads=true" in command), f"{command}\n{done.stdout}{done.stderr}"
+    assert done.returncode == (status or "unconfirmed_reads=true" in command), f"{command}\n{done.stdout}{done.stderr}"
     return done.stdout
 
 
@@ -31,11 +31,35 @@ def test_the_page_shows_the_system_file_as_it_is():
 
 @pytest.mark.slow
 @pytest.mark.external
-def test_a_scenario_runs_in_go_test():
+def test_a_scenario_runs_in_go_test(tmp_path):
     if shutil.which("go") is None:
         pytest.skip("this example requires Go")
     (command,) = [command for command in COMMANDS if "go test" in command and "cargo" not in command]
-    assert "PASS" in run(command, ROOT / "examples/scenario-go")
+    directory = shutil.copytree(ROOT / "examples/scenario-go", tmp_path / "go")
+    assert "PASS" in run(command, directory)
+    planted = command.replace(" -- ", " --option optimistic-writes=true -- ")
+    assert "lost-write" in run(f"{planted} -run Uncommitted", directory, status=1)
+
+
+@pytest.mark.parametrize(("language", "file"), [("go", "scenario-go/raft_test.go"), ("rust", "openraft/tests/raft.rs")])
+def test_the_guide_shows_the_tests_as_they_are(language, file):
+    (block,) = re.findall(rf"(?s)```{language}\n(.*?)```", (ROOT / "docs/guides/go-and-rust-tests.md").read_text())
+    assert block in (ROOT / "examples" / file).read_text()
+
+
+@pytest.mark.slow
+@pytest.mark.external
+def test_the_guide_to_message_filters_works(tmp_path):
+    if shutil.which("go") is None:
+        pytest.skip("this example requires Go")
+    page = (ROOT / "docs/guides/message-filters.md").read_text()
+    (tmp_path / "appends.toml").write_text(re.search(r"(?s)```toml\n(.*?)```", page)[1])
+    test = re.search(r"(?s)```python\n(.*?)```", page)[1]
+    (tmp_path / "test_async.py").write_text(test)
+    (tmp_path / "test_plain.py").write_text(re.sub("async |await ", "", test))
+    plan, tests = re.findall(r"(?m)^\$ (.*)$", page)
+    assert "took effect: messages 1/1" in run(plan, tmp_path)
+    assert run(tests, tmp_path).count("'held'") == 2
 
 
 @pytest.mark.slow
@@ -52,3 +76,5 @@ def test_the_tutorial_works_from_the_build_to_the_debugger(tmp_path):
             assert '$1 = "kv.' in run(f"{command} -- -batch {shlex.join(steps)}", directory)
         elif "hashicorp-raft" not in command:
             run(command, directory)
+    planted = "seatrial up --system store.toml --option optimistic_writes=true -- cargo test --test raft uncommitted"
+    assert "lost-write" in run(planted, directory, status=101)

@@ -474,7 +474,10 @@ def up(
     faults: Annotated[
         str | None, Option(help="Comma-separated names from `seatrial list faults`, to inject until the end.")
     ] = None,
-    seed: Annotated[int | None, Option(help="The seed of those faults. Default: a new seed, which is printed.")] = None,
+    seed: Annotated[
+        int | None,
+        Option(help="The seed of faults and workloads. With --faults, the default is a new seed, which is printed."),
+    ] = None,
     app: App = None,
     topic: Annotated[
         list[str] | None, Option(help="A topic to create, as NAME or NAME:PARTITIONS; repeatable.")

@@ -19,6 +19,7 @@ from queue import SimpleQueue
 from threading import Event, Thread
 from typing import Any
 
+from seatrial.harness.faults.base import Injection
 from seatrial.harness.scripted.errors import CheckFailed
 from seatrial.lifetimes.cancellation import Runner
 
@@ -153,7 +154,9 @@ class _Entered:
 
     def __enter__(self) -> Any:
         entered = self.call(self.context.__aenter__())
-        return WithoutAwait(entered, self.call) if type(entered).__module__.startswith(OURS) else entered
+        is_ours = type(entered).__module__.startswith(OURS)
+        is_filter = isinstance(entered, Injection) and entered._is_filter
+        return WithoutAwait(entered, self.call) if is_ours or is_filter else entered
 
     def __exit__(self, *raised: Any) -> Any:
         __tracebackhide__ = True

@@ -130,6 +130,10 @@ class Injection:
             await asyncio.sleep(MESSAGE_POLL_S)
         return current.matched
 
+    @property
+    def _is_filter(self) -> bool:
+        return self._effect is not None and self._effect._filter is not None
+
     async def _filter_so_far(self) -> FilterFault:
         if self._effect is None or self._effect._filter is None:
             raise ValueError(f"the fault '{self.description}' is not a message filter")

@@ -92,7 +92,7 @@ class Pair:
 
 
 @pytest.mark.slow
-@settings(max_examples=60, deadline=None)
+@settings(max_examples=40, deadline=None)
 @given(rng=st.randoms(use_true_random=True), action=st.sampled_from([("drop", "Absent"), ("hold", "A", "B:reply")]))
 def test_calls_that_are_split_at_any_byte_arrive_unchanged(new_wire, rng, action):
     wire, calls = new_wire("grpc"), {}

@@ -46,6 +46,8 @@ def _obstacles_to_written_plan(prepared: Prepared) -> Iterator[str]:
     """Generated episodes are exempt, because their random rules need not all fire. So is the replay of a recording."""
     if prepared.trial.recording is not None:
         return
+    if message_format_of(prepared.driver) and any(one.kind == Messages.name for one in prepared.generated.faults):
+        yield "--faults messages requires the built-in server (--system builtin); write the filter into a --plan"
     for fault in FaultPlan.from_data(prepared.trial.plan).faults:
         if fault.episode_name or fault.purpose:
             continue
@@ -81,8 +83,6 @@ def _obstacle_to_filter(fault: PlannedFault, prepared: Prepared) -> str | None:
         return reason
     if not isinstance(built := fault.build(), Messages):
         return None
-    if fault in prepared.generated.faults:
-        return "--faults messages requires the built-in server (--system builtin); write the filter into a --plan"
     return built.mismatch(driver, range(1, _nodes_of(prepared) + 1))
 
 
