@@ -231,10 +231,16 @@ def _verify(
         before = before.including(_with_counts(subject.run))
     known = listing.excused_beside(subject.signature, _signatures_of(subject.run))
     draw = similar_trials(subject.trial, listing.requested_faults or subject.kinds)
-    check = partial(verify, subject.trial, counts=partial(_is_unexcused, subject, known), draw=draw)
+    check = partial(
+        verify,
+        subject.trial,
+        counts=partial(_is_unexcused, subject, known),
+        anomalies=[subject.signature.anomaly],
+        draw=draw,
+    )
     if before.is_too_vague:
         first_run = check(before, benches.bench(Budget(math.inf, runs_max=1)))
-        if first_run.answer is Answer.STILL_FAILS:
+        if first_run.failure or first_run.obstacle:
             return first_run
         bench = benches.bench(Budget(math.inf), _for_seconds(MEASURING_SHARE * seconds))
         before = _measure_old_program(subject, known, before, bench)

@@ -1,7 +1,7 @@
 """A trial that the host has spoiled runs again, and no other does."""
 
 import pytest
-from tests.harness.search.simulated import SimulatedPool, search_in
+from tests.harness.search.simulated import SimulatedPool, accepted_loss, loses_after_kill, search_in
 
 from seatrial.checkers.problems import Doubt, DoubtKind
 from seatrial.harness.output.report.summary import RunSummary
@@ -34,3 +34,21 @@ def test_a_spoiled_trial_counts_once_and_is_always_mentioned(spoiled, times, run
     assert (result.validity, result.trials, [job.seed for job in pool.started].count(1)) == (validity, 3, runs)
     assert spoiled.summary.reason in str(result.to_data())
     assert [str(path) for path in tmp_path.rglob("seed-*")] == [group.run_directory for group in result.unknown]
+
+
+STUCK = doubting(DoubtKind.INCOMPLETE, "the replicas did not converge")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "pool",
+    [
+        {"spoils": lambda job, run: STUCK if job.place else run},
+        {"rule": loses_after_kill, "spoils": lambda job, run: STUCK if job.place and not run.summary.problems else run},
+        {"rule": loses_after_kill, "hangs": lambda job: job.place not in ("", "retry-1")},
+    ],
+    ids=["a stored script", "a repeat", "a repeat that hangs"],
+)
+def test_other_runs_without_a_verdict_are_no_pass_either(pool, tmp_path):
+    file = accepted_loss(tmp_path / "first")
+    assert search_in(tmp_path / "out", SimulatedPool(**pool), runs=2, limit_s=60, findings=file).validity == "UNKNOWN"

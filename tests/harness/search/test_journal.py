@@ -6,19 +6,14 @@ from tests.harness.search.simulated import BASE, SimulatedPool, accepted_loss, b
 
 from seatrial.checkers.problems import Signature
 from seatrial.harness.environments.exact.coverage import Coverage, ProgramCoverage
-from seatrial.harness.search.campaign import Campaign
-from seatrial.harness.search.finding_set import FindingSet
+from seatrial.harness.search import resuming
 from seatrial.harness.search.journal import JOURNAL, Began, Journal, JournalWriter
 from seatrial.harness.search.stored_findings import encode_findings
 from seatrial.harness.trial.settings.model import BadTrial
 
 
 def replayed(root):
-    journal = Journal.open(root / JOURNAL)
-    campaign = Campaign(kinds=journal.began.kinds, findings=FindingSet(journal.began.stored))
-    for record in journal.records():
-        campaign.apply(record)
-    return campaign
+    return resuming.replayed(Journal.open(root / JOURNAL))
 
 
 @pytest.mark.slow

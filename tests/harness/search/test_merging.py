@@ -53,3 +53,19 @@ def test_one_searchs_acceptance_does_not_hide_anothers_finding(merged, tmp_path)
 def test_a_directory_without_a_journal_is_rejected(merged):
     status, error = merged("missing")
     assert status == 64 and "missing has no journal.jsonl" in error
+
+
+def test_a_search_without_a_verdict_is_not_made_up_for_by_another(merged, tmp_path):
+    search_in(tmp_path / "a", SimulatedPool(), runs=1)
+    search_in(tmp_path / "b", SimulatedPool(hangs=lambda job: True), runs=1, limit_s=5)
+    status, result = merged("a", "b")
+    assert status == 2 and result["reason"].startswith("b: no trial ended in time")
+
+
+def test_equal_trials_count_once_and_the_result_resumes_with_new_seeds(merged, tmp_path):
+    search_in(tmp_path / "a", SimulatedPool(), runs=2)
+    search_in(tmp_path / "b", SimulatedPool(), runs=3)
+    assert merged("a", "b")[1]["trials"] == 3
+    pool = SimulatedPool()
+    assert search_in(tmp_path / "next", pool, runs=1, resume=tmp_path / "all").trials == 4
+    assert [job.seed for job in pool.started] == [3]

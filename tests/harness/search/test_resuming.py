@@ -1,5 +1,7 @@
 """A search that is killed and resumed loses no finding, and counts no result twice."""
 
+import tomllib
+
 import pytest
 from tests.harness.search.simulated import SimulatedPool, accepted_loss, begun, loses_after_kill, search_in
 
@@ -76,3 +78,25 @@ def test_earlier_trials_do_not_earn_a_pass_for_todays_build(tmp_path):
     search_in(tmp_path / "first", SimulatedPool(), runs=2)
     pool = SimulatedPool(hangs=lambda job: True)
     assert search_in(tmp_path / "next", pool, runs=1, limit_s=5, resume=tmp_path / "first").validity == "UNKNOWN"
+
+
+@pytest.mark.slow
+def test_an_acceptance_that_is_deleted_from_the_given_file_does_not_return(tmp_path):
+    file = accepted_loss(tmp_path / "first")
+    assert search_in(tmp_path / "night", SimulatedPool(loses_after_kill), runs=1, findings=file).validity == "VALID"
+    file.write_text("")
+    result = search_in(
+        tmp_path / "next", SimulatedPool(loses_after_kill), runs=1, findings=file, resume=tmp_path / "night"
+    )
+    assert result.validity == "INVALID"
+
+
+@pytest.mark.slow
+def test_an_edit_during_the_search_stays_beside_the_new_findings(tmp_path):
+    file = accepted_loss(tmp_path / "first")
+    pool = SimulatedPool(lambda *run: loses_after_kill(*run) or crashes_by_seed(*run))
+    search = begun(tmp_path / "next", pool, runs=1, resume=file.parent)
+    file.write_text(file.read_text().replace('"known"', '"edited"') + "# a comment")
+    search.conclude(search.run())
+    assert [entry["accepted"] for entry in tomllib.loads(file.read_text())["finding"]] == ["edited", ""]
+    assert "# a comment" in file.read_text()

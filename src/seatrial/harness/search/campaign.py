@@ -97,6 +97,7 @@ class Campaign:
     trials: int = 0
     spoiled: list[str] = field(default_factory=list)  # the reasons of the trials that had to run again
     cut_by_limit: int = 0
+    cut_repeats: int = 0
     passed: int = 0
     cut_short: int = 0  # the trials that a problem ended before their last check
     contrast: Contrast = field(default_factory=Contrast)
@@ -140,7 +141,7 @@ class Campaign:
         if failure and not entry.reproduction.has_baseline:
             entry = structs.replace(entry, reproduction=entry.reproduction.including(failure.summary))
         verified = Verified(entry.title, verification.answer, verification.describe())
-        obstacle = verification.reason if verification.unchecked and not verification.passes else ""
+        obstacle = verification.reason if verification.unfinished > verification.passes + verification.weak else ""
         self.record(Retried(entry=entry, verified=verified, obstacle=obstacle))
 
     def amend(self, finding: Finding, **facts: Any) -> None:
@@ -171,6 +172,7 @@ class Campaign:
                 self.retried.append(record)
             case Ended():
                 self.cut_by_limit += record.cut
+                self.cut_repeats += record.cut_repeats
 
     def _apply_study(self, study: Studied) -> None:
         for finding in self.findings:
@@ -336,6 +338,8 @@ class Campaign:
                 yield f"{', '.join(only_there)} took effect only in such trials"
         if self.cut_by_limit:
             yield f"{plural(self.cut_by_limit, 'run')} that --time-limit ended"
+        if self.cut_repeats:
+            yield f"{self.cut_repeats} of them would have shown whether a failure needs its accepted faults"
         if self.spoiled:
             yield f"the first run of {plural(len(self.spoiled), 'trial')} that had to run again: {self.spoiled[0]:.200}"
         if self.effective[Preempt.name] and self.totals.coverage.programs:

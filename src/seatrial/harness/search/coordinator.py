@@ -41,7 +41,7 @@ from seatrial.harness.trial.runners.dispatch import complete_run
 from seatrial.harness.trial.runners.finished import Finished
 from seatrial.harness.trial.runners.repeat import TRIES, Job, Repeats, abandoned
 from seatrial.harness.trial.settings.model import Trial
-from seatrial.harness.trial.shrinking.attempts import Attempt
+from seatrial.harness.trial.shrinking.attempts import Attempt, is_unfinished
 
 SAVE_EVERY_S: Final = 10.0
 RETRYING_SHARE: Final = 0.5  # of the time limit, for all stored findings together
@@ -77,10 +77,11 @@ class Coordinator:
             why_not_exact=space.why_not_exact,
             earlier=[journal.began.id for journal in earlier.journals],
             stored=earlier.stored,
+            given=earlier.given,
         )
         findings = FindingSet(earlier.stored)
         self.campaign = Campaign(kinds=began.kinds, required=began.required, findings=findings, totals=earlier.totals)
-        self.reports = Reports(self.campaign, began, root, earlier.directory, len(earlier.memory.rounds))
+        self.reports = Reports(self.campaign, began, root, len(earlier.memory.rounds))
         self._space = space
         self._repeats = repeats
         self._earlier = earlier
@@ -122,6 +123,7 @@ class Coordinator:
         self.reports.save(ended.problem)  # The findings are safe before they are examined, which can take long.
         self._complete_kept_runs()
         result = self.reports.save(ended.problem)
+        self._earlier.store(self.campaign.to_store(self._space.base))
         self.campaign.record(Saved())
         return result
 
@@ -145,12 +147,13 @@ class Coordinator:
         queue = self._queue
         for task in queue.running:
             seconds = self._limit.spent_s - task.began_s
-            if task.purpose is Purpose.SEARCH and seconds > max(STUCK_S, STUCK_FACTOR * queue.longest_s):
+            if task.purpose is not Purpose.BATCH and seconds > max(STUCK_S, STUCK_FACTOR * queue.longest_s):
                 reason = f"the trial was still running after {seconds:.0f} s, when --time-limit ended it"
                 self.campaign.add(task.job.trial, abandoned(task.job, self._root, reason))
         for directory in {*self._root.glob("seed-*"), *self._root.glob("retry-*/seed-*")} - self.campaign.directories:
             remove_run(directory)
-        return Ended(cut=len(queue.running) + len(queue.waiting))
+        cut = [task.purpose for task in (*queue.running, *queue.waiting)]
+        return Ended(cut=len(cut), cut_repeats=cut.count(Purpose.REPEAT))
 
     def _complete_kept_runs(self) -> None:
         """Write their reports and bundles. Most failed runs are soon replaced by smaller ones, and never get these."""
@@ -224,7 +227,11 @@ class Coordinator:
             raise CannotSearch(f"none of the first trials could be completed{remedy}")
 
     def _add_repeat(self, job: Job, run: Finished) -> None:
-        self._add_attempt(job.trial, run)
+        """A repeat without a verdict has not cleared its failure, so its doubts count as those of a trial do."""
+        if is_unfinished(run.summary):
+            self._add_unless_spoiled(job, run)
+        else:
+            self._add_attempt(job.trial, run)
 
     def _add_attempt(self, trial: Trial, run: Finished) -> Attempt:
         attempt = self.campaign.add_attempt(trial, run)

@@ -99,12 +99,10 @@ class FollowUp:
             entry.reproduction,
             self._benches.bench(budget, has_time),
             counts=lambda problem: entry.describes(problem) or is_alike(problem),
+            anomalies=[signature.anomaly for signature in (entry.signature, *entry.also)],
             draw=draw,
         )
-        if entry.reproduction.failed and not entry.reproduction.has_baseline:
-            verification.obstacle = NO_BASELINE
-        elif entry.measured_in not in ("", trial.environment):
-            verification.obstacle = f"it failed with --env {entry.measured_in}, but ran with --env {trial.environment}"
+        verification.obstacle = verification.obstacle or _why_not_comparable(entry, trial)
         self._campaign.add_verification(entry, verification)
 
     def _is_alike(self, signature: Signature, other: Problem) -> bool:
@@ -200,6 +198,14 @@ def without_accepted_faults(attempt: Attempt, failures: Sequence[Failure], findi
         if trial := without_kinds(Script.of(attempt.trial, attempt.events), kinds):
             repeats += [structs.replace(trial, seed=trial.seed + step) for step in range(RUNS_WITHOUT_ACCEPTED_FAULTS)]
     return repeats
+
+
+def _why_not_comparable(entry: StoredFinding, trial: Trial) -> str:
+    if entry.reproduction.failed and not entry.reproduction.has_baseline:
+        return NO_BASELINE
+    if entry.measured_in not in ("", trial.environment):
+        return f"it failed with --env {entry.measured_in}, but ran with --env {trial.environment}"
+    return ""
 
 
 def _budget(share: float, seconds: float, runs_min: int) -> Budget:

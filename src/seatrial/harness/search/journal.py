@@ -44,6 +44,7 @@ class Began(msgspec.Struct, frozen=True, kw_only=True, tag="began"):
     why_not_exact: str = ""
     earlier: Sequence[str] = ()
     stored: Sequence[StoredFinding] = ()
+    given: int = 0  # The first so many of them are those of `--findings`.
 
 
 class Ran(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, tag="ran"):
@@ -75,7 +76,7 @@ class Studied(msgspec.Struct, frozen=True, kw_only=True, tag="studied"):
 
 
 class Retried(msgspec.Struct, frozen=True, kw_only=True, tag="retried"):
-    """The script of a stored finding has been run. `obstacle` says why none of its runs could be checked, if so."""
+    """The script of a stored finding has been run. `obstacle` says why most of its runs had no verdict, if so."""
 
     entry: StoredFinding
     verified: Verified
@@ -87,6 +88,7 @@ class Ended(msgspec.Struct, frozen=True, kw_only=True, tag="ended"):
 
     problem: str = ""
     cut: int = 0
+    cut_repeats: int = 0
 
 
 class Saved(msgspec.Struct, frozen=True, tag="saved"):

@@ -14,8 +14,9 @@ from seatrial.harness.search.campaign import Campaign
 from seatrial.harness.search.directory import run_in
 from seatrial.harness.search.finding_set import FindingSet
 from seatrial.harness.search.journal import JOURNAL, Ended, Journal, Ran, Record, Studied, journals_in
+from seatrial.harness.search.memory import MEMORY, Memory
 from seatrial.harness.search.reports import UNFINISHED, Reports
-from seatrial.harness.search.resuming import copy_journals, latest_of, totals_of
+from seatrial.harness.search.resuming import copy_journals, counted_once, latest_of, replayed, totals_of
 from seatrial.harness.search.stored_findings import joined
 from seatrial.harness.trial.judge.verdict import relocate
 from seatrial.harness.trial.settings.model import BadTrial
@@ -30,14 +31,20 @@ def journals_to_merge(directories: Sequence[Path]) -> list[Journal]:
         if journal is None:
             raise BadTrial(f"{directory} has no {JOURNAL}; give the --out of a search by release 0.7.0 or later")
         by_id[journal.began.id] = journal
-    systems = sorted({shown_name(journal.began.driver) for journal in by_id.values()})
+    systems = sorted({_system_of(journal) for journal in by_id.values()})
     if len(systems) > 1:
-        raise BadTrial(f"the searches tested different systems: {', '.join(systems)}")
+        raise BadTrial(f"the searches tested different systems: {'; '.join(systems)}")
     return latest_of([*by_id.values()])
 
 
+def _system_of(journal: Journal) -> str:
+    base = journal.began.base
+    options = [f"{key}={value}" for key, value in sorted(base.options.items())]
+    return " ".join(filter(None, [shown_name(journal.began.driver), base.version, *options]))
+
+
 def merge(journals: Sequence[Journal], root: Path) -> tuple[Reports, str]:
-    """Copy the runs that are kept to `root`. Return the reports, and why a search ended early if one did."""
+    """Copy the runs that are kept to `root`. Return the reports, and why any search had no verdict."""
     beginnings = [journal.began for journal in journals]
     continued = {earlier for began in beginnings for earlier in began.earlier}
     nearby = journals_in(*(journal.path.parent for journal in journals))
@@ -50,17 +57,25 @@ def merge(journals: Sequence[Journal], root: Path) -> tuple[Reports, str]:
     )
     _require_same_acceptance(journals)
     sources: dict[Path, Path] = {}
-    problems = []
+    counted: set[bytes] = set()
+    first_seed = last_seed = min(began.base.seed for began in beginnings)
     for journal in journals:
-        problem = UNFINISHED
         for record in _moved(journal, root, sources):
+            if isinstance(record, Ran) and not record.is_attempt:
+                last_seed = max(last_seed, record.trial.seed)
+                record = counted_once(record, counted)
             campaign.apply(record)
-            problem = record.problem if isinstance(record, Ended) else problem
-        problems += [f"{journal.path.parent}: {problem}"] if problem else []
+    Memory(system=beginnings[0].driver, seed=first_seed, drawn=last_seed + 1 - first_seed).save(root / MEMORY)
     for directory in {example.directory for example in campaign.examples}:
         _copy_run(sources[directory], RunDirectory(directory))
     copy_journals([*earlier, *journals], root)
-    return Reports(campaign, beginnings[0], root), "; ".join(problems)
+    return Reports(campaign, beginnings[0], root), "; ".join(filter(None, map(_shortcoming_of, journals)))
+
+
+def _shortcoming_of(journal: Journal) -> str:
+    problem = next((record.problem for record in journal.records() if isinstance(record, Ended)), UNFINISHED)
+    reason = problem or replayed(journal).shortcoming()
+    return reason and f"{journal.path.parent}: {reason}"
 
 
 def _require_same_acceptance(journals: Sequence[Journal]) -> None:

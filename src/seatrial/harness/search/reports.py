@@ -24,12 +24,11 @@ UNFINISHED: Final = "the search has not finished"
 
 @dataclass(frozen=True, slots=True)
 class Reports:
-    """The files of a search in `root`. A `resumed` directory gets its findings too."""
+    """The files of a search in `root`."""
 
     campaign: Campaign
     began: Began
     root: Path
-    resumed: Path | None = None
     kept_rounds: int = 0
 
     @property
@@ -55,8 +54,7 @@ class Reports:
         if self.campaign.totals.coverage.programs:
             self.campaign.totals.coverage.save(self.root)
         if entries := self.campaign.to_store(self.began.base):
-            for directory in filter(None, (self.resumed, self.root)):
-                write_whole(directory / FINDINGS, encode_findings(entries))
+            write_whole(self.root / FINDINGS, encode_findings(entries))
             result = structs.replace(result, findings_file=str(self.root / FINDINGS))
         self.write(result.to_data())
         return result

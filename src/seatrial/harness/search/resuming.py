@@ -8,23 +8,36 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 import msgspec
+from msgspec import structs
 
+from seatrial.harness.output.rundir import write_whole
 from seatrial.harness.search.campaign import Campaign
 from seatrial.harness.search.directory import FINDINGS, Listing
 from seatrial.harness.search.finding_set import FindingSet
+from seatrial.harness.search.findings import doubts_of
 from seatrial.harness.search.journal import OTHERS, Journal, Ran, Saved, journals_in, place_of_copy
 from seatrial.harness.search.memory import MEMORY, Memory, load_memory
-from seatrial.harness.search.stored_findings import StoredFinding, joined, load_findings
+from seatrial.harness.search.stored_findings import StoredFinding, appended, encode_findings, joined, load_findings
 from seatrial.harness.search.totals import Totals
 from seatrial.harness.trial.settings.model import Trial
+from seatrial.inputs.files import text_of
+from seatrial.text.surrogates import encode_json
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Earlier:
-    """The state from which a search begins. It also updates `directory` and `memory_file`, if there are any."""
+    """The state from which a search begins. It also updates `directory` and `memory_file`, if there are any.
+
+    Attributes:
+        given: The number of the `stored` entries that are from `--findings`. They come first.
+        saved: The entries that the directory's findings.toml had at the start, when it contained `saved_text`.
+    """
 
     memory: Memory
     stored: Sequence[StoredFinding] = ()
+    given: int = 0
+    saved: Sequence[StoredFinding] = ()
+    saved_text: str = ""
     journals: Sequence[Journal] = ()
     totals: Totals = field(default_factory=Totals)
     directory: Path | None = None
@@ -35,22 +48,54 @@ class Earlier:
         """Read `--findings`, and the directory or the file of `--resume`. Raises BadTrial."""
         given = [] if findings is None else load_findings(findings, base)
         if resume is None:
-            return cls(memory=Memory(system=system), stored=given)
+            return cls(memory=Memory(system=system), stored=given, given=len(given))
         if not resume.is_dir():
-            return cls(memory=load_memory(resume, system), stored=given, memory_file=resume)
+            return cls(memory=load_memory(resume, system), stored=given, given=len(given), memory_file=resume)
         memory, journals = load_memory(resume / MEMORY, system), journals_in(resume)
         listing = Listing.of(resume) if memory.seed is msgspec.UNSET else None
         if listing is not None and listing.seed is not None:
             memory.seed = listing.seed
         saved = load_findings(resume / FINDINGS, base) if (resume / FINDINGS).exists() else []
+        resumed = joined(saved, *map(_unsaved_findings, latest_of(journals)))
         return cls(
             memory=memory,
-            stored=joined(given, saved, *map(_unsaved_findings, latest_of(journals))),
+            stored=resumed if findings is None else joined(given, _without_copied_reasons(resumed, journals)),
+            given=len(given),
+            saved=saved,
+            saved_text=_text_of(resume / FINDINGS),
             journals=journals,
             totals=totals_of(journals),
             directory=resume,
             memory_file=resume / MEMORY,
         )
+
+    def store(self, entries: Sequence[StoredFinding]) -> None:
+        """Update the directory's findings. If its file has been edited meanwhile, only add to it. Raises OSError."""
+        if self.directory is None or not entries:
+            return
+        text = _text_of(self.directory / FINDINGS)
+        new = joined(self.saved, entries)[len(self.saved) :]
+        is_edited = text not in ("", self.saved_text)
+        write_whole(self.directory / FINDINGS, appended(text, new) if is_edited else encode_findings(entries))
+
+
+def _text_of(path: Path) -> str:
+    return text_of(path.read_bytes()) if path.exists() else ""
+
+
+def _without_copied_reasons(entries: Sequence[StoredFinding], journals: Sequence[Journal]) -> list[StoredFinding]:
+    """Withdraw the acceptances that an earlier `--findings` has left in a directory. Today's file decides on those."""
+    copied = {entry.identity for journal in journals for entry in journal.began.stored[: journal.began.given]}
+    return [structs.replace(entry, accepted="") if entry.identity in copied else entry for entry in entries]
+
+
+def replayed(journal: Journal) -> Campaign:
+    """Return the state of one search at the end of its journal."""
+    began = journal.began
+    campaign = Campaign(kinds=began.kinds, required=began.required, findings=FindingSet(began.stored))
+    for record in journal.records():
+        campaign.apply(record)
+    return campaign
 
 
 def latest_of(journals: Sequence[Journal]) -> list[Journal]:
@@ -59,23 +104,31 @@ def latest_of(journals: Sequence[Journal]) -> list[Journal]:
     return [journal for journal in journals if journal.began.id not in continued]
 
 
+def counted_once(ran: Ran, counted: set[bytes]) -> Ran:
+    """Searches with the same seeds run the same trials. Only the problems and doubts of such a copy are new."""
+    if ran.is_attempt:
+        return ran
+    key = encode_json([ran.trial, ran.summary.faults])
+    is_copy = key in counted and not doubts_of(ran.summary)
+    counted.add(key)
+    return structs.replace(ran, is_attempt=is_copy)
+
+
 def totals_of(journals: Sequence[Journal]) -> Totals:
     totals = Totals()
+    counted: set[bytes] = set()
     for journal in journals:
         for record in journal.records():
             if isinstance(record, Ran):
-                totals.add(record)
+                totals.add(counted_once(record, counted))
     return totals
 
 
 def _unsaved_findings(journal: Journal) -> list[StoredFinding]:
     """Return the entries of a search that was killed. Those of any other are in a file that the user may edit."""
-    campaign = Campaign(kinds=journal.began.kinds, findings=FindingSet(journal.began.stored))
-    for record in journal.records():
-        if isinstance(record, Saved):
-            return []
-        campaign.apply(record)
-    return campaign.to_store(journal.began.base)
+    if any(isinstance(record, Saved) for record in journal.records()):
+        return []
+    return replayed(journal).to_store(journal.began.base)
 
 
 def copy_journals(journals: Sequence[Journal], root: Path) -> None:

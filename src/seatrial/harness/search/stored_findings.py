@@ -239,3 +239,9 @@ def joined(*files: Sequence[StoredFinding]) -> list[StoredFinding]:
 def encode_findings(findings: Sequence[StoredFinding]) -> str:
     data = with_encodable_texts(msgspec.to_builtins(_File(finding=list(findings))))
     return (HEADER + msgspec.toml.encode(data)).decode()
+
+
+def appended(text: str, findings: Sequence[StoredFinding]) -> str:
+    """Return the text of a file with further entries. Its comments stay."""
+    _, start, entries = encode_findings(findings).partition("\n[[finding]]")
+    return text + start + entries

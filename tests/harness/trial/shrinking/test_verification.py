@@ -7,8 +7,8 @@ from msgspec import structs
 from tests.harness.trial.shrinking.pretend import LOST, attempt, bench_of, injections_of, planned, storming
 
 from seatrial.checkers.counts import Count, CountKind
-from seatrial.checkers.problems import Doubt, DoubtKind, Signature
-from seatrial.harness.output.report.summary import FaultCounts
+from seatrial.checkers.problems import Doubt, DoubtKind, Omission, OmissionKind, Problem, Signature
+from seatrial.harness.output.report.summary import FaultCounts, RunSummary
 from seatrial.harness.trial.shrinking.attempts import Bench
 from seatrial.harness.trial.shrinking.reproduction import Reproduction
 from seatrial.harness.trial.shrinking.script import Fidelity, Script
@@ -141,3 +141,18 @@ def test_only_a_drawn_trial_counts_with_a_fault_that_had_no_effect(kills):
         0,
         kills > 0,
     ) and doubt.text in verification.describe()
+
+
+@pytest.mark.parametrize(("anomaly", "answer"), [("request-hangs", "cannot tell"), ("lost-write", "fixed")])
+def test_a_finding_that_recurs_as_a_warning_is_not_fixed(anomaly, answer):
+    bench = passing_with(lambda _: {"edition_warnings": (Problem(signature=Signature("request-hangs"), message="m"),)})
+    assert verify(SCRIPT, Reproduction(4, 4), bench, anomalies=[anomaly]).answer == answer
+
+
+@pytest.mark.parametrize("kind", [OmissionKind.ASSUMPTION, OmissionKind.FIELD])
+@pytest.mark.parametrize(("was_omitted", "period", "answer"), [(0, 1, "cannot tell"), (1, 1, "fixed"), (0, 2, "fixed")])
+def test_a_check_that_only_the_failing_runs_made_is_missed(kind, was_omitted, period, answer):
+    omitted, counts = (Omission("node 3 gave errors", kind, "show"),), (Count(CountKind.ANSWER_FIELDS, "id", 1),)
+    before = Reproduction(4, 4).including(RunSummary(established=counts, not_tested=omitted * was_omitted))
+    bench = passing_with(lambda seed: {"established": counts, "not_tested": () if seed % period else omitted})
+    assert verify(SCRIPT, before, bench).answer == answer

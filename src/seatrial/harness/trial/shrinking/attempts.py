@@ -8,12 +8,18 @@ from itertools import islice
 from pathlib import Path
 from typing import NamedTuple
 
-from seatrial.checkers.problems import Problem, Signature
+from seatrial.checkers.problems import DoubtKind, Problem, Signature
 from seatrial.fault_traits import Trait
 from seatrial.harness.faults.storm import Storm
 from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.history import FaultEvent
+
+
+def is_unfinished(run: RunSummary) -> bool:
+    """Return whether a run lacks a verdict for another reason than its problems, or than having tested too little."""
+    kinds = {doubt.kind for doubt in run.doubts if doubt.caused_by is None}
+    return bool(kinds - {DoubtKind.CONDITION, DoubtKind.FAULT_WITHOUT_EFFECT})
 
 
 class Size(NamedTuple):

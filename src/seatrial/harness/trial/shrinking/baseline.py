@@ -13,7 +13,7 @@ import msgspec
 
 from seatrial.checkers.access import is_read_name
 from seatrial.checkers.counts import Count, CountKind, total
-from seatrial.checkers.problems import Harm
+from seatrial.checkers.problems import Harm, OmissionKind
 from seatrial.harness.output.report.summary import RunSummary
 
 # The least that every failing run established, by kind and subject.
@@ -58,6 +58,17 @@ def baseline_of(failure: RunSummary, earlier: Baseline | None = None) -> Baselin
         if count and one.kind in NOUNS:
             baseline.setdefault(one.kind, {})[one.subject] = count
     return baseline
+
+
+def omissions_of(run: RunSummary, baseline: Baseline) -> dict[str, str]:
+    """Return the texts of the omissions that depend on the build and not on the seed, by their subjects.
+
+    If the failing runs ended before they compared any answer, it is unknown which fields they would have omitted.
+    """
+    kinds = {OmissionKind.ASSUMPTION}
+    if CountKind.ANSWER_FIELDS in baseline:
+        kinds.add(OmissionKind.FIELD)
+    return {one.subject: one.text for one in run.not_tested if one.subject and one.kind in kinds}
 
 
 def shortfalls_of_run(established: Sequence[Count], baseline: Baseline) -> list[Shortfall]:

@@ -19,7 +19,7 @@ from seatrial.harness.output.rundir import RunDirectory, write_whole, writing
 from seatrial.harness.trial.settings.model import BadTrial, Trial
 from seatrial.harness.trial.settings.planned import with_plan
 from seatrial.harness.trial.shrinking.attempts import Bench
-from seatrial.harness.trial.shrinking.baseline import Baseline, baseline_of
+from seatrial.harness.trial.shrinking.baseline import Baseline, baseline_of, omissions_of
 from seatrial.inputs.structs import parse_struct_json
 from seatrial.text.surrogates import encode_json
 
@@ -39,12 +39,14 @@ Count = Annotated[int, msgspec.Meta(ge=0, le=1_000_000)]
 class Reproduction(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """The number of runs with new seeds in which a script has failed alike, and the number of all such runs.
 
-    `established` is the least that every failing run established. Releases before 0.7.0 did not store it.
+    `established` is the least that every failing run established, and `omitted` has the subjects of their omissions.
+    Releases before 0.7.0 stored neither.
     """
 
     failed: Count = 0
     runs: Count = 0
     established: Baseline | msgspec.UnsetType = msgspec.UNSET
+    omitted: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
 
     def __post_init__(self) -> None:
         if self.failed > self.runs:
@@ -64,7 +66,13 @@ class Reproduction(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     def including(self, failure: RunSummary) -> Reproduction:
         """Return the same rate, with a baseline that this failing run meets too."""
-        return structs.replace(self, established=baseline_of(failure, self.baseline if self.has_baseline else None))
+        baseline = baseline_of(failure, self.baseline if self.has_baseline else None)
+        omitted = {*self.omissions, *omissions_of(failure, baseline)}
+        return structs.replace(self, established=baseline, omitted=tuple(sorted(omitted)))
+
+    @property
+    def omissions(self) -> tuple[str, ...]:
+        return () if self.omitted is msgspec.UNSET else self.omitted
 
     @property
     def passes_needed(self) -> int | None:

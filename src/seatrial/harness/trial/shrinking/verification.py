@@ -6,7 +6,7 @@ as the failing runs did.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from itertools import count
@@ -23,8 +23,8 @@ from seatrial.harness.faults.storm import Aim, Step
 from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.trial.settings.planned import with_plan
-from seatrial.harness.trial.shrinking.attempts import Attempt, Bench
-from seatrial.harness.trial.shrinking.baseline import Shortfall, shortfalls_of_all, shortfalls_of_run
+from seatrial.harness.trial.shrinking.attempts import Attempt, Bench, is_unfinished
+from seatrial.harness.trial.shrinking.baseline import Shortfall, omissions_of, shortfalls_of_all, shortfalls_of_run
 from seatrial.harness.trial.shrinking.reproduction import Reproduction, in_one_run, portable, repeats_of, with_new_seeds
 from seatrial.harness.trial.shrinking.script import making_room, with_steps_changed
 from seatrial.text.wording import plural
@@ -71,9 +71,10 @@ class Verification:
         inconclusive: The runs that had neither a pass nor a problem that counts.
         undecided: Those of them without a verdict. `reason` is that of the last.
         undecided_scripts: Those without a verdict that were no variations.
-        unchecked: Those that ended before they could be checked.
+        unfinished: Those of the latter that did not merely test too little.
         weak: Those that tested too little. `weakness` says what the last one lacked.
         established: The sums over the runs that have passed.
+        omitted: The omissions that every pass has had, and no failing run.
         obstacle: The reason why no number of passes shows a fix, if there is one.
         others: The problems that were seen, but do not count.
         failure: The run that had `problem`, which ended the verification.
@@ -86,11 +87,12 @@ class Verification:
     inconclusive: int = 0
     undecided: int = 0
     undecided_scripts: int = 0
-    unchecked: int = 0
+    unfinished: int = 0
     reason: str = ""
     weak: int = 0
     weakness: str = ""
     established: Sequence[Count] = ()
+    omitted: dict[str, str] = field(default_factory=dict)
     obstacle: str = ""
     others: set[Signature] = field(default_factory=set)
     failure: Attempt | None = None
@@ -119,8 +121,14 @@ class Verification:
             self.weak, self.weakness = self.weak + 1, _listed(shortfalls)
             return
         else:
-            self.passes += 1
+            self._add_pass(run)
         self.established = added_up([*self.established, *run.established])
+
+    def _add_pass(self, run: RunSummary) -> None:
+        omitted = omissions_of(run, self.before.baseline)
+        candidates = self.omitted.keys() if self.passes else omitted.keys() - self.before.omissions
+        self.omitted = {subject: text for subject, text in omitted.items() if subject in candidates}
+        self.passes += 1
 
     def _add_inconclusive(self, run: RunSummary, *, is_variation: bool) -> None:
         self.inconclusive += 1
@@ -133,7 +141,7 @@ class Verification:
             return
         self.undecided += 1
         self.undecided_scripts += not is_variation
-        self.unchecked += not run.was_checked
+        self.unfinished += is_unfinished(run) and not is_variation
         self.reason = run.reason or run.validity
 
     def describe(self) -> str:
@@ -170,6 +178,8 @@ class Verification:
             return f"{needed} passes and {self.variations_needed} variations are needed{advice}"
         if shortfalls := shortfalls_of_all(self.established, self.before.baseline):
             return f"all passing runs together had {_listed(shortfalls)}"
+        if self.omitted:
+            return f"unlike the failing runs, each passing run says: {next(iter(self.omitted.values()))}"
         return ""
 
     def _has_many_undecided(self) -> bool:
@@ -194,6 +204,7 @@ def verify(
     bench: Bench,
     *,
     counts: Callable[[Problem], bool] = lambda _: True,
+    anomalies: Collection[str] = (),
     draw: Callable[[int], Trial] | None = None,
     on_progress: Callable[[Verification], None] = lambda _: None,
 ) -> Verification:
@@ -203,6 +214,7 @@ def verify(
 
     Args:
         counts: Returns whether a problem does that. The runs with other problems are inconclusive.
+        anomalies: The finding's own. Without the edition of their check, they recur only as warnings.
         draw: Returns the trial of a search with this number and the same settings.
         on_progress: Is called after each run that has not ended the wait.
     """
@@ -214,6 +226,9 @@ def verify(
         if signatures := [problem.signature for problem in attempt.problems if counts(problem)]:
             evidence.problem = attempt.problem(min(signatures, key=lambda signature: (signature.rank, signature)))
             evidence.failure, evidence.is_failure_a_variation = attempt, is_variation
+            break
+        if warnings := [one for one in attempt.summary.edition_warnings if one.signature.anomaly in anomalies]:
+            evidence.obstacle = f"it has recurred as a warning: {warnings[0].describe()}"
             break
         is_drawn = is_variation and draw is not None and effort.is_drawn(variation)
         evidence.add(_as_in_a_search(attempt.summary) if is_drawn else attempt.summary, is_variation=is_variation)
