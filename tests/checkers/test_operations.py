@@ -2,6 +2,7 @@
 
 import msgspec
 import pytest
+from tests.harness.trial.judge.records import fault, history
 
 from seatrial.checkers.answers.log import (
     Change,
@@ -32,12 +33,12 @@ REFUSED, DISCONNECTED = Failure.REFUSED, Failure.DISCONNECTED
 KILL = FaultEvent(time_ns=50, type="inject", id=0, fault="kill", description="")
 
 
-def reading(key, time, values):
+def reading(key, time, values, read="get"):
     replies = (
         Reply((node,), failure=value, error="no") if isinstance(value, Failure) else Reply((node,), value)
         for node, value in enumerate(values, 1)
     )
-    return Reading(Question("get", key), time, tuple(replies))
+    return Reading(Question(read, key), time, tuple(replies))
 
 
 def survey(*values, at=100, lasting=PATIENCE, unused=(None, None), purpose=Purpose.CHECK):
@@ -50,10 +51,10 @@ def confirmed(*values, **how):
     return [*survey(*values, **how), *survey(*values, at=200, **how), Controlled(("n2",))]
 
 
-def checker_of(log, first=(OLD, OLD), survives=("kill",), **fields):
+def checker_of(log, first=(OLD, OLD), survives=("kill",), declared=DECLARED, **fields):
     log = [Change("put", "n2"), *survey(*first, at=0, purpose=Purpose.CALIBRATION), *log]
     return Operations(
-        OperationsRecord(declared=DECLARED, log=log, survives=survives, expects_replication=True, **fields)
+        OperationsRecord(declared=declared, log=log, survives=survives, expects_replication=True, **fields)
     )
 
 
@@ -92,7 +93,7 @@ def test_a_lasting_mismatch_is_an_anomaly(log, anomaly):
         ([*survey(NEW, NEW)[:-1], Change("compact", "n3"), *survey(NEW, NEW, at=200)], "not decided"),
         (survey(OLD, REFUSED, unused=(None, REFUSED)), "get where node 2 gave no answer"),
         (survey(OLD, Failure.TIMED_OUT), "get where node 2 gave no answer"),
-        (confirmed(DISCONNECTED, DISCONNECTED, unused=(DISCONNECTED, DISCONNECTED)), "never answered"),
+        (confirmed(DISCONNECTED, DISCONNECTED, unused=(DISCONNECTED, DISCONNECTED)), "nodes 1, 2 gave no answer"),
         ([Change("put", "n2"), *confirmed(NEW, NEW)], "get survive a restart"),
         ([Change("compact", "n3"), *confirmed(NEW, NEW)], "get survive a restart"),
         (survey(OLD, OLD), "the operation put, which the load of this seed left out"),
@@ -120,6 +121,45 @@ def test_a_changed_answer_that_a_whole_check_cannot_decide_is_no_pass(survives, 
 def test_a_change_with_an_unknown_outcome_may_arrive_at_any_time():
     log = [Change("put", "n2", is_acknowledged=False), *survey(OLD, OLD, at=20), *confirmed(NEW, NEW)]
     assert not judged(log)[0]
+
+
+def test_an_object_that_comes_and_goes_is_named():
+    readings = [reading("n2", 100 + step, (OLD, value)) for step, value in enumerate((None, OLD, None, OLD))]
+    assert "came and went" in judged([Survey(Purpose.CHECK, 100, PATIENCE), *readings, Surveyed()])[1]
+    assert "came and went" not in judged([Survey(Purpose.CHECK, 100, PATIENCE), *readings[:2], Surveyed()])[1]
+
+
+WITH_LIST = (*DECLARED, Declaration(name="list", reads=True, has_key=False))
+
+
+@pytest.mark.parametrize(("at_first", "anomalies"), [(OLD, ["unreadable-object"]), (REFUSED, [])])
+def test_a_read_without_a_key_must_keep_working_if_it_worked_from_the_start(at_first, anomalies):
+    log = [Survey(Purpose.UNTOUCHED, 0), reading("n1", 0, [at_first], "list"), Surveyed(), Change("put", "n2")]
+    failures = [reading("n1", time, [REFUSED], "list") for time in (100, 110)]
+    found, omissions = judged([*log, Survey(Purpose.CHECK, 100, PATIENCE), *failures, Surveyed()], declared=WITH_LIST)
+    assert found == anomalies
+    assert "list survive a restart, because it names no key" in omissions
+
+
+def test_a_node_that_refuses_one_read_for_every_key_fails_only_under_the_edition():
+    log = [*survey(OLD, REFUSED, unused=(None, REFUSED))[:-1], reading("n1", 110, (OLD, OLD), "list"), Surveyed()]
+    assert judged(log, declared=WITH_LIST)[0] == ["unreplicated-change"]
+
+
+def test_a_field_that_is_always_empty_is_not_counted():
+    answer = {"size": 1, "next": None}
+    checker, evidence = checker_of(survey(answer, answer), first=(answer, answer)), Evidence(history=History())
+    fields = [one for one in checker.account(evidence, checker.check(evidence)) if one.kind == "answer-fields"]
+    assert [one.subject for one in fields if one.count] == ["size of get"]
+
+
+@pytest.mark.parametrize("last", ["ok", "fail"])
+def test_a_change_that_is_no_longer_accepted_after_a_fault_is_named(last):
+    outcomes = {1: "ok", 5: "fail", 6: "fail", 7: last}
+    ops = history(*((second, "do:put", "operations.n2", 1, outcome, 1) for second, outcome in outcomes.items()))
+    checker, evidence = checker_of([]), Evidence(history=ops, faults=fault("kill", 0))
+    subjects = [one.subject for one in checker.account(evidence, checker.check(evidence))]
+    assert ("do:put after a fault" in subjects) == (last == "fail")
 
 
 def test_the_node_that_serves_an_object_may_change():

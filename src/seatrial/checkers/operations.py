@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property
@@ -12,7 +13,14 @@ from seatrial.checkers.access import DECLARED_CHANGE
 from seatrial.checkers.answers.anomalies import anomalies_of, summary_of
 from seatrial.checkers.answers.comparison import Comparison
 from seatrial.checkers.answers.log import Declaration, Entry, Repetition
-from seatrial.checkers.answers.rules import ANSWER_CHANGED, DIFFERENT_ANSWERS, UNREADABLE, UNREPLICATED_CHANGE, Mismatch
+from seatrial.checkers.answers.rules import (
+    ANSWER_CHANGED,
+    DIFFERENT_ANSWERS,
+    UNREADABLE,
+    UNREPLICATED_CHANGE,
+    UNSTABLE_ANSWER,
+    Mismatch,
+)
 from seatrial.checkers.answers.tally import speakers
 from seatrial.checkers.base import Anomaly, Evidence, Verdict
 from seatrial.checkers.counts import Count, CountKind
@@ -22,6 +30,7 @@ from seatrial.fault_traits import Trait
 from seatrial.history import OpType
 
 ENDLESS_S: Final = 600.0  # A request without a response for this long never ends. Only virtual time affords the wait.
+FAILURES_MIN: Final = 3  # Fewer rejections in a row are usual for a change that needs another one first.
 ENDING: Final = Check(
     "that every request ends", given_by("a declared operation ends"), [REQUEST_HANGS], edition=Edition.BASE
 )
@@ -34,7 +43,7 @@ AGREEMENT: Final = Check(
 REPLICATION: Final = Check(
     "that each change reaches every replica",
     given_by("the fields that a change sets are replicated"),
-    [UNREPLICATED_CHANGE],
+    [UNREPLICATED_CHANGE, UNSTABLE_ANSWER],
     edition=Edition.V0_7,
     switch="add these fields to `ignore` in the declaration of the read",
 )
@@ -130,9 +139,9 @@ class Operations:
         """Return the signs of damage that a whole check has left undecided. One that was cut short says so itself."""
         if not self._comparison.is_at_rest:
             return []
-        allowed = (
-            {UNREPLICATED_CHANGE, ANSWER_CHANGED} if self._survival(evidence).objection() else {UNREPLICATED_CHANGE}
-        )
+        allowed = set(REPLICATION.anomalies)
+        if self._survival(evidence).objection():
+            allowed.add(ANSWER_CHANGED)
         return [_not_decided(one) for one in self._comparison.undecided() if one.signature.anomaly not in allowed]
 
     def _hang(self, repetition: Repetition) -> Anomaly:
@@ -170,8 +179,14 @@ class Operations:
                     "before and afterwards without a change in between"
                 )
                 yield Omission(text, OmissionKind.RESTART, read)
+        for read in (one.name for one in self.record.declared if one.reads and not one.has_key):
+            text = f"not tested: that the answers to {read} survive a restart, because it names no key"
+            yield Omission(text, OmissionKind.RESTART, read)
 
     def _undecided(self) -> Iterator[Omission]:
+        for signature, mismatch in self._comparison.relapses.items():
+            text = f"not decided: {summary_of(mismatch)}, which came and went while the cluster was quiet"
+            yield Omission(text, OmissionKind.CHECK, f"intermittent {signature.anomaly} of {signature.error}")
         for signature, mismatch in {one.signature: one for one in self._comparison.undecided()}.items():
             yield Omission(_not_decided(mismatch), OmissionKind.CHECK, f"{signature.anomaly} of {signature.error}")
         for operation in dict.fromkeys(one.operation for one in self.record.repetitions if one.has_ended is None):
@@ -189,13 +204,22 @@ class Operations:
                 yield Omission(text, OmissionKind.CHECK, f"{REQUEST_HANGS} of {operation}")
 
     def _untried(self, evidence: Evidence) -> Iterator[Omission]:
-        """Yield the declared changes of which the load has no acknowledged request."""
+        """Yield the declared changes of which the load has no acknowledged request, at all or since the first fault."""
         changes = {DECLARED_CHANGE + one.name: one.name for one in self.record.declared if not one.reads}
         outcomes = {(op.f, op.type) for op in evidence.history} if changes else set()
         for f, name in changes.items():
             if (f, OpType.OK) not in outcomes:
                 why = "was never accepted" if (f, OpType.INVOKE) in outcomes else "the load of this seed left out"
                 yield Omission(f"not tested: the operation {name}, which {why}", OmissionKind.OPERATION, f)
+        healed_ns = next((event.time_ns for event in evidence.faults if event.type == "heal"), None)
+        if healed_ns is None or not changes:
+            return
+        later = Counter((op.f, op.type) for op in evidence.history.since(healed_ns))
+        for f, name in changes.items():
+            always_fails = later[f, OpType.INVOKE] >= FAILURES_MIN and not later[f, OpType.OK]
+            if always_fails and (f, OpType.OK) in outcomes:
+                text = f"not tested: the operation {name} after a fault, because it was accepted only before the first"
+                yield Omission(text, OmissionKind.OPERATION, f"{f} after a fault")
 
 
 def _not_decided(mismatch: Mismatch) -> str:

@@ -13,8 +13,9 @@ from seatrial.checkers.answers.rules import (
     ANSWER_CHANGED,
     UNREADABLE,
     UNREPLICATED_CHANGE,
+    UNSTABLE_ANSWER,
     Mismatch,
-    refusal_of_new_objects,
+    refusal_by_one_node,
 )
 from seatrial.checkers.answers.tally import speakers
 from seatrial.checkers.base import Anomaly
@@ -25,7 +26,7 @@ LISTED_MAX: Final = 3  # for each signature
 
 def anomalies_of(comparison: Comparison, origin_ns: int) -> Iterator[Anomaly]:
     """Yield the first finding for each signature and set of fields. `origin_ns` is the log's start in the history."""
-    implied = {refusal_of_new_objects(one.error) for one in comparison.found if one.anomaly == UNREADABLE}
+    implied = {refusal_by_one_node(one.error) for one in comparison.found if one.anomaly == UNREADABLE}
     for signature, findings in comparison.found.items():
         if signature in implied:
             continue
@@ -60,8 +61,8 @@ def _anomaly(finding: Finding, origin_ns: int) -> Anomaly:
     }
     if name in (ANSWER_CHANGED, UNREADABLE):  # Any fault since the earlier answer may have caused it.
         detail |= {"first_ns": max(0, origin_ns + expected.time_ns), "last_ns": time_ns}
-    if _was_a_mere_difference(mismatch):
-        detail["former_signature"] = {"error": mismatch.question.read}
+    if mismatch.former_error not in ("", mismatch.signature.error):
+        detail["former_signature"] = {"error": mismatch.former_error}
     accepted = ", ".join(change.operation for change in finding.changes if change.is_acknowledged)
     return Anomaly(
         name=name,
@@ -73,14 +74,6 @@ def _anomaly(finding: Finding, origin_ns: int) -> Anomaly:
     )
 
 
-def _was_a_mere_difference(mismatch: Mismatch) -> bool:
-    """Return whether release 0.6 gave this missing object the signature of a wrong value."""
-    if EXISTENCE not in mismatch.differences or mismatch.actual is None:
-        return False
-    has_differing_field = not mismatch.actual.fields.keys().isdisjoint(mismatch.differences)  # such as a status of 404
-    return mismatch.signature.anomaly != ANSWER_CHANGED or has_differing_field
-
-
 def _circumstances(finding: Finding) -> str:
     mismatch = finding.mismatch
     name, expected, actual = mismatch.signature.anomaly, mismatch.expected, mismatch.actual
@@ -89,9 +82,11 @@ def _circumstances(finding: Finding) -> str:
     if actual is None and name == UNREPLICATED_CHANGE:
         return f"{answered}, which counts as a difference in the field {HTTP_STATUS}"
     if actual is None:
-        return f"{quiet}the read still failed, although the answer since the last change had been {expected.text}"
+        return f"{quiet}the read still failed, although its last answer had been {expected.text}"
     if name == ANSWER_CHANGED:
         although = "no change that resets it was sent" if mismatch.is_counter else "no change was sent in between"
         return f"the answer was {expected.text}, and later {actual.text}, although {although}"
     both = f"{answered} and {speakers([actual.node])} {actual.text}"
+    if name == UNSTABLE_ANSWER:
+        return f"{both}; this field keeps changing, although it is constant in a new object with the same changes"
     return f"{both}; such a difference also arose before any fault" if name == UNREPLICATED_CHANGE else both

@@ -13,8 +13,8 @@ from dataclasses import dataclass, field, replace
 from typing import Final, NamedTuple
 
 from seatrial.checkers.answers import rules
-from seatrial.checkers.answers.fields import Answer
-from seatrial.checkers.answers.habits import EXISTENCE, Habits
+from seatrial.checkers.answers.fields import ELEMENTS, Answer, field_of
+from seatrial.checkers.answers.habits import EXISTENCE, HTTP_STATUS, Habits
 from seatrial.checkers.answers.log import (
     UNUSED_KEY,
     Change,
@@ -30,7 +30,7 @@ from seatrial.checkers.answers.log import (
     Surveyed,
 )
 from seatrial.checkers.answers.objects import Objects
-from seatrial.checkers.answers.rules import UNREPLICATED_CHANGE, Mismatch, Replies
+from seatrial.checkers.answers.rules import UNREADABLE, UNREPLICATED_CHANGE, UNSTABLE_ANSWER, Mismatch, Replies
 from seatrial.checkers.answers.tally import Tally
 from seatrial.checkers.problems import Signature
 
@@ -60,6 +60,8 @@ class _OpenSurvey:
         since_ns: For each question, the time from which each of its mismatches has been seen without a break.
         changes: How often each path has changed, by question and node.
         served_ns: The time of each node's last answer to any question.
+        served_reads: The nodes that have answered each read for any key.
+        cleared_ns: For each question, when each of its mismatches disappeared.
     """
 
     entry: Survey
@@ -68,6 +70,8 @@ class _OpenSurvey:
     since_ns: dict[Question, dict[Signature, int]] = field(default_factory=dict)
     changes: Counter[tuple[Question, int | None, str]] = field(default_factory=Counter)
     served_ns: dict[int | None, int] = field(default_factory=dict)
+    served_reads: dict[str, set[int | None]] = field(default_factory=dict)
+    cleared_ns: dict[Question, dict[Signature, int]] = field(default_factory=dict)
     has_met_change: bool = False
 
     def lasted_ns(self, question: Question, signature: Signature) -> int:
@@ -81,6 +85,7 @@ class Comparison:
     Attributes:
         expects_replication: Whether `unreplicated-change` fails the run. Only then is it worth waiting for.
         found: The findings by signature, at most one for each question.
+        relapses: A mismatch for each signature that disappeared during a check, and came back.
     """
 
     def __init__(self, declared: Iterable[Declaration], *, expects_replication: bool = False) -> None:
@@ -90,9 +95,11 @@ class Comparison:
         self.objects = Objects()
         self.tally = Tally()
         self.found: dict[Signature, dict[Question, Finding]] = {}
+        self.relapses: dict[Signature, Mismatch] = {}
         self._position = 0
         self._survey = _OpenSurvey(Survey(Purpose.BASELINE, 0), 0)
         self._remembered: dict[Question, Replies] = {}
+        self._keyless_answers: dict[Question, Replies] = {}
         self._suspects: dict[Question, dict[Signature, _Suspect]] = {}
         self._unconfirmed: dict[Question, list[Mismatch]] = {}
 
@@ -125,7 +132,8 @@ class Comparison:
         for question, replies in survey.latest.items():
             has_time = replies.time_ns - survey.entry.time_ns < survey.entry.patience_ns
             is_disputed = any(self._needs_time(question, signature) for signature in survey.since_ns[question])
-            if is_disputed or (replies.late and has_time):
+            has_just_cleared = replies.time_ns in survey.cleared_ns.get(question, {}).values()  # It may be luck.
+            if is_disputed or has_just_cleared or (replies.late and has_time):
                 pending.append(question)
         return pending
 
@@ -165,7 +173,10 @@ class Comparison:
 
     def _needs_time(self, question: Question, signature: Signature) -> bool:
         survey = self._survey
-        if signature in self.found or signature in self._suspects.get(question, ()):
+        # Most restless fields are clocks, which the experiment shows sooner. Any other mismatch gets its time first.
+        waits_as_suspect = signature.anomaly == UNSTABLE_ANSWER
+        is_suspect = signature in self._suspects.get(question, ())
+        if signature in self.found or is_suspect != waits_as_suspect:
             return False
         awaits_replication = self.expects_replication and survey.entry.purpose is Purpose.CHECK
         if signature.anomaly == UNREPLICATED_CHANGE and not awaits_replication:
@@ -187,6 +198,7 @@ class Comparison:
         for reply in reading.replies:
             if reply.failure is None:
                 survey.served_ns |= dict.fromkeys(reply.nodes, reading.time_ns)
+                survey.served_reads.setdefault(question.read, set()).update(reply.nodes)
         habits = self.habits[question.read]
         if question.key == UNUSED_KEY and replies.answers:
             habits.missing = habits.missing or replies.answers[0]
@@ -198,9 +210,14 @@ class Comparison:
             is_catching_up = bool(mismatch.differences) and moving.issuperset(mismatch.differences)
             is_new = is_catching_up or mismatch.signature not in before
             since_ns[mismatch.signature] = reading.time_ns if is_new else before[mismatch.signature]
+            if mismatch.signature in survey.cleared_ns.get(question, ()):
+                self.relapses.setdefault(mismatch.signature, mismatch)
+        if survey.entry.purpose is Purpose.CHECK:
+            for signature in before.keys() - since_ns.keys():
+                survey.cleared_ns.setdefault(question, {}).setdefault(signature, reading.time_ns)
 
     def _count_changes(self, older: Replies, newer: Replies) -> set[str]:
-        """Return the paths that have changed on any node. One that keeps changing is unstable."""
+        """Return the paths that have changed on any node, except those that do so all the time."""
         habits = self.habits[newer.question.read]
         changed: set[str] = set()
         for before, after in _of_same_nodes(older, newer):
@@ -208,8 +225,8 @@ class Comparison:
                 changed.add(path)
                 self._survey.changes[newer.question, after.node, path] += 1
                 if self._survey.changes[newer.question, after.node, path] > CHANGES_MAX:
-                    habits.unstable.add(path)
-        return changed
+                    habits.note_constant_change(path, may_be_damage=self._survey.entry.purpose is Purpose.CHECK)
+        return changed - habits.restless
 
     def _mismatches(self, replies: Replies, *, over_time: bool = True) -> list[Mismatch]:
         """Return a mismatch for each signature. Only a check compares the replies with earlier ones."""
@@ -218,7 +235,7 @@ class Comparison:
         found = list(rules.between_nodes(replies, habits))
         if self._survey.entry.purpose is Purpose.CHECK:
             earlier = self.earlier(question)
-            found += rules.failed_reads(replies, earlier, habits)
+            found += rules.failed_reads(replies, earlier or self._keyless_answers.get(question), habits)
             found += rules.fallen_counters(replies, self._floors(question))
             if earlier is not None and over_time:
                 found += rules.over_time(replies, earlier, habits)
@@ -253,6 +270,8 @@ class Comparison:
         survey = self._survey
         for read, habits in self.habits.items():
             habits.learn_node_names(one.answers for question, one in survey.latest.items() if question.read == read)
+            if survey.entry.purpose is Purpose.CHECK and habits.restless:
+                habits.restless &= self._still_restless(habits)
         conclude = {
             Purpose.UNTOUCHED: self._learn_from_untouched,
             Purpose.CALIBRATION: self._learn_from_calibration,
@@ -265,11 +284,28 @@ class Comparison:
             conclude(replies, self.habits[replies.question.read])
         survey.latest = {}
 
+    def _still_restless(self, habits: Habits) -> set[str]:
+        """Return the paths at which the nodes differ, or have been found to. Any other was only catching up."""
+        mismatches = [finding.mismatch for findings in self.found.values() for finding in findings.values()]
+        for question, replies in self._survey.latest.items():
+            if question.read == habits.declared.name:
+                mismatches += rules.between_nodes(replies, habits)
+        return {path for mismatch in mismatches for path in mismatch.differences}
+
     def _remember(self, replies: Replies) -> None:
-        if replies.answers and self.declared[replies.question.read].has_key:
-            self._remembered[replies.question] = replies
+        """Keep the replies. A read without a key may change its answer, but must work if it did from the start."""
+        question = replies.question
+        if not replies.answers:
+            if self._survey.entry.purpose is Purpose.CALIBRATION:
+                self._keyless_answers.pop(question, None)
+        elif self.declared[question.read].has_key:
+            self._remembered[question] = replies
+        elif question in self._keyless_answers:
+            self._keyless_answers[question] = replies
 
     def _learn_from_untouched(self, replies: Replies, habits: Habits) -> None:
+        if replies.answers and not habits.declared.has_key:
+            self._keyless_answers[replies.question] = replies
         for other in replies.answers[1:]:
             habits.unstable.update(habits.varying(replies.answers[0], other))
 
@@ -304,7 +340,10 @@ class Comparison:
                 habits.expiring.add(self.objects.operations(key))
             elif self.objects.is_settled(key):
                 habits.drifting |= changed
+            for before, after in _of_same_nodes(earlier, replies):
+                habits.unstable |= habits.restless.intersection(habits.varying(before, after))
             habits.unstable.update(self._names_of_new_server(replies))
+            habits.regrouped.update(self._regrouped_lists(replies, habits))
         self._remember(replies)
 
     def _names_of_new_server(self, copy: Replies) -> Iterator[str]:
@@ -314,16 +353,31 @@ class Comparison:
         """
         of_read = (one for one in self.suspects() if one.question.read == copy.question.read)
         changed = [one for one in of_read if EXISTENCE not in one.differences and not one.is_counter]
-        if len(changed) < 2 or len(copy.answers) != 1:
+        objects = len({one.question for one in changed})
+        if objects < 2 or len(copy.answers) != 1:
             return
-        first = changed[0]
-        if first.actual is None or first.actual.node == first.expected.node:
-            return
-        for path, text in first.differences.items():
-            values = first.actual.fields.get(path, ())
-            is_current = len(values) == 1 and copy.answers[0].fields.get(path) == values
-            if is_current and all(one.differences.get(path) == text for one in changed):
-                yield path
+        occurrences = Counter(difference for one in changed for difference in one.differences.items())
+        for mismatch in changed:
+            if mismatch.actual is None or mismatch.actual.node == mismatch.expected.node:
+                continue
+            for path, text in mismatch.differences.items():
+                values = mismatch.actual.fields.get(path, ())
+                is_current = len(values) == 1 and copy.answers[0].fields.get(path) == values
+                if is_current and occurrences[path, text] == objects:
+                    yield path
+
+    def _regrouped_lists(self, copy: Replies, habits: Habits) -> Iterator[str]:
+        """Yield the lists in which a value, such as a leader's flag, has moved to where a new object has it."""
+        for suspect in self.suspects():
+            if suspect.actual is None or suspect.question.read != copy.question.read:
+                continue
+            if not (copy.answers and self.objects.have_same_changes(suspect.question.key, copy.question.key)):
+                continue
+            unlike_copy = habits.compare(suspect.actual, copy.answers[0])
+            differing_fields = set(map(field_of, unlike_copy))
+            for path in suspect.differences:
+                if path.endswith(ELEMENTS) and field_of(path) not in differing_fields:
+                    yield path
 
     def _check(self, replies: Replies, habits: Habits) -> None:
         question, survey = replies.question, self._survey
@@ -344,7 +398,7 @@ class Comparison:
             elif mismatch.may_be_expiry:
                 suspects[signature] = _Suspect(finding, is_repeated=False)
             elif signature not in self.found or lasted_ns >= survey.entry.patience_ns:
-                self.found.setdefault(signature, {}).setdefault(question, finding)
+                self._report(finding, habits)
         self._suspects.pop(question, None)
         if suspects := {signature: one for signature, one in suspects.items() if signature not in self.found}:
             self._suspects[question] = suspects
@@ -355,6 +409,17 @@ class Comparison:
         self.tally.add(replies, habits, earlier, floors)
         if earlier is None or not (suspects or unconfirmed):
             self._remember(replies)
+
+    def _report(self, finding: Finding, habits: Habits) -> None:
+        """Add a finding. A node that refuses one read for every key may have become a standby, which is no damage."""
+        mismatch = finding.mismatch
+        read = mismatch.question.read
+        serving = self._survey.served_reads.get(read, set())
+        if mismatch.signature.anomaly == UNREADABLE and serving and serving.isdisjoint(mismatch.errors):
+            if habits.is_declared_ignored(HTTP_STATUS):
+                return
+            mismatch = replace(mismatch, signature=rules.refusal_by_one_node(read))
+        self.found.setdefault(mismatch.signature, {}).setdefault(mismatch.question, finding._replace(mismatch=mismatch))
 
     def _can_refute(self, replies: Replies, mismatch: Mismatch) -> bool:
         """Return whether these replies would show an earlier mismatch, if it still existed."""

@@ -7,6 +7,7 @@ its elements are compared whole.
 from __future__ import annotations
 
 import json
+import re
 from collections import Counter
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
@@ -19,6 +20,7 @@ Fields: TypeAlias = Mapping[str, list[str]]  # path -> the JSON text of each val
 WHOLE: Final = "."
 ELEMENTS: Final = "[]"  # After a list's path, this names the way in which its values are grouped into elements.
 SHOWN_FIELDS_MAX: Final = 4
+_NUMBERED_STEP: Final = re.compile(r"(?<![^.])[^.\d]*\d[^.]*")
 
 
 @dataclass
@@ -106,6 +108,16 @@ def is_within(path: str, paths: Collection[str]) -> bool:
     while path and path not in paths:
         path = path.rpartition(".")[0]
     return bool(path)
+
+
+def without_ids(path: str) -> str:
+    """Replace each step that has a digit by `*`. It is usually an id, which another run would not repeat."""
+    return _NUMBERED_STEP.sub("*", path)
+
+
+def field_of(path: str) -> str:
+    """Return the part of a path that identifies a bug: all of it up to the first list or id."""
+    return without_ids(path.removesuffix(ELEMENTS)).partition(".*")[0] or "*"
 
 
 def differences(one: Answer, other: Answer, is_ignored: Callable[[str], bool]) -> dict[str, str]:

@@ -29,7 +29,9 @@ class Habits:
         unstable: The paths that differ between requests, that differed before any change, or that name the node.
         divergent: The paths at which the nodes differed after a change, before any fault.
         local: Those of them that differed between nodes that all had the object.
+        restless: The paths on which nodes had agreed, and which then kept changing during a check.
         drifting: The paths that changed with time alone.
+        regrouped: The lists in which values move between the elements with the state of the cluster.
         expiring: The sets of operations after which an object disappeared with time alone.
         appears_late: Whether an object has appeared with time alone.
     """
@@ -41,7 +43,9 @@ class Habits:
         self.unstable: set[str] = set()
         self.divergent: set[str] = set()
         self.local: set[str] = set()
+        self.restless: set[str] = set()
         self.drifting: set[str] = set()
+        self.regrouped: set[str] = set()
         self.expiring: set[frozenset[str]] = set()
         self.appears_late = False
         self._unordered: set[str] = set()
@@ -59,7 +63,8 @@ class Habits:
         return is_within(path, self.unstable) or self.is_declared_ignored(path)
 
     def is_ignored_over_time(self, path: str) -> bool:
-        return self.is_ignored(path) or is_within(path, self.local) or is_within(path, self.drifting)
+        changeable = (self.local, self.drifting, self.regrouped)
+        return self.is_ignored(path) or any(is_within(path, paths) for paths in changeable if paths)
 
     def may_expire(self, operations: frozenset[str]) -> bool:
         """Return whether an object has expired after some of these operations."""
@@ -101,6 +106,12 @@ class Habits:
         found = self.compare(one, other)
         return () if EXISTENCE in found else found
 
+    def note_constant_change(self, path: str, *, may_be_damage: bool) -> None:
+        if may_be_damage and path in self._shared and not is_within(path, self.drifting):
+            self.restless.add(path)
+        else:
+            self.unstable.add(path)
+
     def learn_node_names(self, objects: Iterable[Sequence[Answer]]) -> None:
         """Find the paths at which each node has a value of its own, which is the same for several objects."""
         seen: defaultdict[str, list[dict[int | None, str]]] = defaultdict(list)
@@ -124,6 +135,7 @@ class Habits:
             "unstable": ("{} of {}, which differed without a fault", self.unstable),
             "local": (survival + "differed between nodes without one", self.local - self.unstable),
             "drifting": (survival + "changed without one", self.drifting),
+            "regrouped": (survival + "changed in the same way for a new object", self.regrouped),
             "unordered": ("the order of {} of {}, which varied", self._unordered - self.unstable),
         }
         for reason, (text, paths) in reasons.items():

@@ -55,6 +55,10 @@ class Objects:
     def changes(self, key: str) -> list[Change]:
         return self._of(key).sent
 
+    def have_same_changes(self, key: str, other: str) -> bool:
+        ours, theirs = ([(change.operation, change.value) for change in self.changes(one)] for one in (key, other))
+        return ours == theirs
+
     def keyless_changes(self, key: str) -> list[Change]:
         """Return the last request of each operation without a key that this object has met."""
         return [change for position, change in self._last_keyless.values() if position >= self._of(key).created_at]

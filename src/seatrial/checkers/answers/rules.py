@@ -5,12 +5,13 @@ A rule yields a mismatch. That is not yet an anomaly, because a node may be catc
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from itertools import combinations
 from typing import Final
 
-from seatrial.checkers.answers.fields import Answer, is_within
+from seatrial.checkers.answers.fields import Answer, field_of, is_within
 from seatrial.checkers.answers.habits import EXISTENCE, HTTP_STATUS, Habits
 from seatrial.checkers.answers.log import Failure, Peak, Question, Reading, Reply
 from seatrial.checkers.problems import Signature
@@ -19,6 +20,8 @@ DIFFERENT_ANSWERS: Final = "different-answers"
 UNREPLICATED_CHANGE: Final = "unreplicated-change"
 ANSWER_CHANGED: Final = "answer-changed"
 UNREADABLE: Final = "unreadable-object"
+UNSTABLE_ANSWER: Final = "unstable-answer"
+FIELDS_MAX: Final = 8  # If more fields differ at once, they share one signature.
 
 
 class Replies:
@@ -61,6 +64,7 @@ class Mismatch:
         actual: The answer that contradicts it, or None if that is an error.
         differences: Text such as "4 and 1" for each path at which the two differ.
         errors: The errors that contradict it, by node.
+        former_error: The error in the signature that release 0.6 gave it, which named no field.
         may_be_lag: Whether it must last for a survey's patience to count.
         may_be_expiry: Whether it counts only if a copy of the object does not change in the same way by itself.
         is_counter: Whether `expected` is the peak of a declared counter.
@@ -72,6 +76,7 @@ class Mismatch:
     actual: Answer | None = None
     differences: Mapping[str, str] = field(default_factory=dict)
     errors: Mapping[int | None, Reply] = field(default_factory=dict)
+    former_error: str = ""
     may_be_lag: bool = True
     may_be_expiry: bool = False
     is_counter: bool = False
@@ -85,14 +90,42 @@ def between_nodes(replies: Replies, habits: Habits) -> Iterator[Mismatch]:
     """Yield the differences between nodes. Those of a sort that occurred before any fault have their own name."""
     for one, other in combinations(replies.answers, 2):
         found = habits.compare(one, other)
-        usual = {path: text for path, text in found.items() if is_within(path, habits.divergent)}
-        if EXISTENCE in found:  # It explains the other paths.
-            usual = found if EXISTENCE in usual else {}
-        unusual = {path: text for path, text in found.items() if path not in usual}
-        for name, paths in ((DIFFERENT_ANSWERS, unusual), (UNREPLICATED_CHANGE, usual)):
-            if paths:
-                signature = _signature(name, replies, is_gone=EXISTENCE in paths)
-                yield Mismatch(signature=signature, replies=replies, expected=one, actual=other, differences=paths)
+        by_anomaly: defaultdict[str, dict[str, str]] = defaultdict(dict)
+        for path, text in found.items():
+            by_anomaly[_anomaly_at(EXISTENCE if EXISTENCE in found else path, habits)][path] = text
+        for name, paths in by_anomaly.items():
+            whole = Mismatch(
+                signature=_signature(name, replies, is_gone=EXISTENCE in paths),
+                replies=replies,
+                expected=one,
+                actual=other,
+                differences=paths,
+                former_error=replies.question.read,
+                may_be_expiry=name == UNSTABLE_ANSWER,
+            )
+            yield from _by_field(whole)
+
+
+def _anomaly_at(path: str, habits: Habits) -> str:
+    if path in habits.restless:
+        return UNSTABLE_ANSWER
+    return UNREPLICATED_CHANGE if is_within(path, habits.divergent) else DIFFERENT_ANSWERS
+
+
+def _by_field(mismatch: Mismatch) -> list[Mismatch]:
+    """Give each field its own signature, so that accepting a harmless difference hides no other."""
+    if EXISTENCE in mismatch.differences:  # It explains the other paths.
+        return [mismatch]
+    by_field: dict[str, dict[str, str]] = {}
+    for path, text in mismatch.differences.items():
+        by_field.setdefault(field_of(path), {})[path] = text
+    if len(by_field) > FIELDS_MAX:
+        by_field = {"*": dict(mismatch.differences)}
+    anomaly, read = mismatch.signature.anomaly, mismatch.question.read
+    return [
+        replace(mismatch, signature=Signature(anomaly, f"{read}: {name}"), differences=paths)
+        for name, paths in by_field.items()
+    ]
 
 
 def over_time(replies: Replies, earlier: Replies, habits: Habits) -> Iterator[Mismatch]:
@@ -101,14 +134,18 @@ def over_time(replies: Replies, earlier: Replies, habits: Habits) -> Iterator[Mi
     disputed = {path for other in others for path in habits.compare(expected, other)}
     if EXISTENCE in disputed or not replies.answers:
         return
-    first, *rest = (habits.compare(expected, answer, habits.is_ignored_over_time) for answer in replies.answers)
+
+    def is_ignored(path: str) -> bool:
+        return path in habits.restless or habits.is_ignored_over_time(path)
+
+    first, *rest = (habits.compare(expected, answer, is_ignored) for answer in replies.answers)
     paths = set(first).intersection(*rest) - disputed
     if not paths:
         return
     actual = replies.answers[0]
-    is_gone = not habits.exists(actual) if EXISTENCE in paths else _lacks(actual, expected, paths)
-    yield Mismatch(
-        signature=_signature(ANSWER_CHANGED, replies, is_gone=is_gone),
+    whole = Mismatch(
+        signature=_signature(ANSWER_CHANGED, replies, is_gone=not habits.exists(actual)),
+        former_error=_signature(ANSWER_CHANGED, replies, is_gone=paths.isdisjoint(actual.fields)).error,
         replies=replies,
         expected=expected,
         actual=actual,
@@ -116,10 +153,7 @@ def over_time(replies: Replies, earlier: Replies, habits: Habits) -> Iterator[Mi
         may_be_lag=False,  # The question is asked again after the experiment, which takes as long as the run so far.
         may_be_expiry=True,
     )
-
-
-def _lacks(actual: Answer, expected: Answer, paths: set[str]) -> bool:
-    return paths <= expected.fields.keys() and paths.isdisjoint(actual.fields)
+    yield from _by_field(whole)
 
 
 def fallen_counters(replies: Replies, peaks: Sequence[Peak]) -> Iterator[Mismatch]:
@@ -129,8 +163,11 @@ def fallen_counters(replies: Replies, peaks: Sequence[Peak]) -> Iterator[Mismatc
             value = answer.counter(peak.path)
             if value is not None and value >= peak.value:
                 continue
-            yield Mismatch(
-                signature=_signature(ANSWER_CHANGED, replies, is_gone=peak.path not in answer.fields),
+            is_gone = peak.path not in answer.fields
+            signature = _signature(ANSWER_CHANGED, replies, is_gone=is_gone)
+            fallen = Mismatch(
+                signature=signature,
+                former_error=signature.error,
                 replies=replies,
                 expected=Answer({peak.path: peak.value}, peak.key, None, peak.time_ns),
                 actual=answer,
@@ -138,6 +175,7 @@ def fallen_counters(replies: Replies, peaks: Sequence[Peak]) -> Iterator[Mismatc
                 may_be_expiry=True,
                 is_counter=True,
             )
+            yield from [fallen] if is_gone else _by_field(fallen)
 
 
 def failed_reads(replies: Replies, earlier: Replies | None, habits: Habits) -> Iterator[Mismatch]:
@@ -149,7 +187,7 @@ def failed_reads(replies: Replies, earlier: Replies | None, habits: Habits) -> I
         if earlier is not None and not earlier.failures:
             signature, expected = _signature(UNREADABLE, replies), earlier.answers[0]
         elif habits.is_served_by_all and not habits.is_declared_ignored(HTTP_STATUS):
-            signature, expected = refusal_of_new_objects(replies.question.read), replies.answers[0]
+            signature, expected = refusal_by_one_node(replies.question.read), replies.answers[0]
         else:
             return
         yield Mismatch(signature=signature, replies=replies, expected=expected, errors=replies.errors)
@@ -160,12 +198,12 @@ def failed_reads(replies: Replies, earlier: Replies | None, habits: Habits) -> I
             replies=replies,
             expected=earlier.answers[0],
             errors=replies.errors,
-            may_be_expiry=True,
+            may_be_expiry=habits.declared.has_key,
         )
 
 
-def refusal_of_new_objects(read: str) -> Signature:
-    """Return the signature of a node that has never answered a read of an object, while others do."""
+def refusal_by_one_node(read: str) -> Signature:
+    """Return the signature of a node that refuses a read which others answer, although that proves no damage."""
     return Signature(UNREPLICATED_CHANGE, f"{read} fails")
 
 

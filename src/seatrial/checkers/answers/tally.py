@@ -2,21 +2,20 @@
 
 from __future__ import annotations
 
-import re
 from bisect import bisect_left
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from itertools import accumulate
 from typing import Final, NamedTuple
 
+from seatrial.checkers.answers.fields import without_ids
 from seatrial.checkers.answers.habits import Habits, not_compared
 from seatrial.checkers.answers.log import Failure, Peak, Question
 from seatrial.checkers.answers.rules import Replies
 from seatrial.checkers.counts import Count, CountKind
 from seatrial.checkers.problems import Omission
 
-# A step of a path that has a digit is usually an id, which another run would not repeat.
-NUMBERED_STEP: Final = re.compile(r"(?<![^.])[^.\d]*\d[^.]*")
+EMPTY: Final = frozenset({"null", '""', "[]", "{}"})  # A field that is always empty has not been tested.
 
 
 class Span(NamedTuple):
@@ -61,7 +60,8 @@ class Tally:
             return
         if has_several:
             self._between_nodes.add(question)
-        self._values[question.read].update({path: len(values) for path, values in answer.fields.items()})
+        for path, values in answer.fields.items():
+            self._values[question.read][path] += sum(value not in EMPTY for value in values)
 
     def _add_failures(self, replies: Replies, habits: Habits) -> None:
         read = replies.question.read
@@ -91,9 +91,10 @@ class Tally:
         yield Count(CountKind.ANSWERS_COMPARED, read, sum(one.read == read for one in self._between_nodes))
         for path, count in self._values[read].items():
             if not habits.is_ignored_over_time(path):
-                yield Count(CountKind.ANSWER_FIELDS, f"{NUMBERED_STEP.sub('*', path)} of {read}", count)
+                yield Count(CountKind.ANSWER_FIELDS, f"{without_ids(path)} of {read}", count)
         subject = f"{read}: unanswered"
-        if read in self._last_error and read not in self._answered:
+        was_answered = read in self._answered or habits.missing is not None
+        if read in self._last_error and not was_answered:
             yield not_compared(f"{read}, which was never answered (last error: {self._last_error[read]})", subject)
         elif errors := self._errors[read]:
             nodes, error = speakers(list(errors)), next(reversed(errors.values()))

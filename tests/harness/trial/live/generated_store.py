@@ -37,6 +37,7 @@ HABITS = (
     "uptime",
     "node-names",
     "local-times",  # Each node notes when it applied a change. Under the edition, the store ignores that field.
+    "leader-flags",
     "shuffled",
     "declared-expiry",
     "undeclared-expiry",
@@ -52,12 +53,14 @@ HABITS = (
     "resets",
     "null-if-missing",
 )
-OF_ALL_NODES = ("forgets", "unreadable", "mixes-up", "loses-item", "resets-counter", "export-hangs")
-OF_ONE_NODE = ("one-forgets", "one-unreadable", "one-mixes-up", "one-loses-item")
+OF_ALL_NODES = ("garbles", "forgets", "unreadable", "mixes-up", "loses-item", "resets-counter", "export-hangs")
+OF_ONE_NODE = ("one-garbles", "one-forgets", "one-unreadable", "one-mixes-up", "one-loses-item")
 WITHOUT_A_FAULT = ("keeps-dropped", "local-add", "random-id")
+NEED_THE_EDITION = (*WITHOUT_A_FAULT, "garbles", "one-garbles")
 ACCEPTED = {
-    "shouts": Signature("answer-changed", "label"),
-    "one-shouts": Signature("different-answers", "label"),
+    "shouts": Signature("answer-changed", "label: label"),
+    "one-shouts": Signature("different-answers", "label: label"),
+    "renames": Signature("answer-changed", "describe: title"),
     "ping-hangs": Signature("request-hangs", "ping"),
 }
 TIMEOUT_S = 8
@@ -155,6 +158,8 @@ class Store:
             items = shelf["items"]
             if damage == "unreadable":
                 shelf["is_corrupt"] = True
+            elif damage == "garbles":
+                shelf["is_garbled"] = True
             elif damage == "mixes-up":
                 items[0]["weight"], items[1]["weight"] = items[1]["weight"], items[0]["weight"]
             elif damage == "loses-item":
@@ -233,6 +238,8 @@ class Store:
         await asyncio.sleep(3 if "slow-answers" in self.habits and self._slow_reads >= 0 else 0.001)
         self._require_service(node)
         shelf = self._shelf(node, key)
+        if shelf and shelf.get("is_garbled"):
+            shelf["items"][0]["weight"] = self._rng.random()
         may_lag = "lagging" in self.habits and "leader-only" not in self.habits
         if may_lag and node == 2 and now() < self._restarted_at + 4:
             shelf = None
@@ -242,9 +249,9 @@ class Store:
             return None if "null-if-missing" in self.habits else {"http_status": 404, "error": f"no shelf {key}"}
         if shelf.get("is_corrupt"):
             raise RuntimeError("checksum mismatch")
-        return self._with_habits(
-            {"http_status": 200, **_content(shelf), "items": [dict(item) for item in shelf["items"]]}, node, shelf
-        )
+        title = "SHELF" if self.case.accepted == "renames" and key in self._shouted else "shelf"
+        items = [dict(item) for item in shelf["items"]]
+        return self._with_habits({"http_status": 200, "title": title, **_content(shelf), "items": items}, node, shelf)
 
     def _with_habits(self, answer, node, shelf):
         if "shuffled" in self.habits:
@@ -255,6 +262,7 @@ class Store:
             "coarse-clock": int(now()),
             "uptime": int(now() - max(0, self._restarted_at + node)),
             "node-names": f"http://node-{node}/",
+            "leader-flags": [{"id": one, "leads": one == 1 + self._restarts % len(self.nodes)} for one in self.nodes],
             "local-times": shelf["applied"],
         }
         return answer | {name: value for name, value in extras.items() if name in self.habits}
@@ -280,7 +288,7 @@ class Store:
 
 
 def _content(shelf):
-    return shelf and {name: value for name, value in shelf.items() if name not in ("applied", "until")}
+    return shelf and {name: value for name, value in shelf.items() if name not in ("applied", "until", "is_garbled")}
 
 
 def _method(function):

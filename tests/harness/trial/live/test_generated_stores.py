@@ -8,7 +8,7 @@ from dataclasses import replace
 from enum import Enum
 
 import pytest
-from tests.harness.trial.live.generated_store import ACCEPTED, WITHOUT_A_FAULT, Case, result_of
+from tests.harness.trial.live.generated_store import ACCEPTED, NEED_THE_EDITION, Case, result_of
 
 from seatrial.assumptions import Edition
 from seatrial.checkers.counts import CountKind, total
@@ -36,7 +36,7 @@ def outcome_of(case):
         return Outcome.FOUND if has_served_damage else Outcome.FALSE
     if not has_served_damage:
         return Outcome.FALSE if any(doubt.subject == "operations" for doubt in result.doubts) else Outcome.SOUND
-    if result.warnings and case.damage in WITHOUT_A_FAULT:
+    if result.warnings and case.damage in NEED_THE_EDITION:
         return Outcome.WARNED
     if any(doubt.kind is DoubtKind.INCOMPLETE for doubt in result.doubts):
         return Outcome.UNKNOWN
@@ -70,6 +70,7 @@ def omissions_in(case):
     return "\n".join(omission.text for omission in result_of(case)[0].not_tested)
 
 
+ITEMS = Signature("answer-changed", "describe: items")
 GONE = Signature("answer-changed", "describe is gone")
 
 
@@ -83,7 +84,11 @@ GONE = Signature("answer-changed", "describe is gone")
         (Case("forgets", ("trimming",), nodes=1, deadline=(0, 4)), {GONE}),
         (Case("unreadable", nodes=1), {Signature("unreadable-object", "describe")}),
         (Case("one-unreadable"), {Signature("unreadable-object", "describe")}),
-        (Case("mixes-up", ("shuffled", "timestamps"), nodes=1), {Signature("answer-changed", "describe")}),
+        (Case("mixes-up", ("shuffled", "timestamps"), nodes=1), {ITEMS}),
+        (Case("loses-item", accepted="renames", nodes=1), {ITEMS, ACCEPTED["renames"]}),
+        (Case("one-garbles", nodes=2), {Signature("unstable-answer", "describe: items")}),
+        (Case("mixes-up", ("leader-flags",), nodes=2), {ITEMS}),
+        (Case(habits=("uptime",), nodes=2), set()),
         (Case("export-hangs", nodes=1, deadline=(1, 5)), {Signature("request-hangs", "export")}),
         (Case(habits=("compaction", "node-names")), set()),
         (Case(habits=("leader-only", "node-names")), set()),

@@ -190,7 +190,7 @@ def test_a_lost_table_and_a_fallen_counter_are_different_problems():
 
     faults = (lose_tables, lambda store: store.forget_counters(1, 2, 3))
     errors = [Store(grows=["next"]).after(fault)[0].anomalies[0].detail["error"] for fault in faults]
-    assert errors == ["describe is gone", "describe"]
+    assert errors == ["describe is gone", "describe: next"]
 
 
 def test_a_counter_may_be_low_while_all_nodes_recover():
