@@ -295,6 +295,11 @@ def test_only_its_own_methods_change_the_record_of_a_live_run():
     nowhere(lines_with(CHANGE_OF_THE_RECORD))
 
 
+def test_the_live_run_only_records():
+    live = [path for path in MODULES if is_within(name_of(path), "harness.trial.live")]
+    nowhere(f"{path}: let a checker decide" for path in live if re.search(r"\b(Anomaly|Verdict)\(", path.read_text()))
+
+
 def test_code_asks_for_the_kind_of_a_stop_or_doubt_and_not_for_its_text():
     assert all(map(BRANCH_ON_A_SENTENCE.search, ['"lost" in stop.text', 'doubt.text.startswith("no")']))
     nowhere(lines_with(BRANCH_ON_A_SENTENCE))

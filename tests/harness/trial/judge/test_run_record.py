@@ -4,12 +4,14 @@ import pytest
 from tests.harness.trial.judge.records import BOTH, history, load
 
 from seatrial.checkers.base import Anomaly, Evidence, Validity, Verdict
+from seatrial.checkers.recovery_audit import AuditRecord, StaleRead
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.judge.checking import Checks, judge
 from seatrial.harness.trial.judge.conditions import Claims
 from seatrial.harness.trial.judge.run_record import EnvironmentRecord, Observations, RunRecord
 from seatrial.history import MalformedRecord
 
+STALE = StaleRead(key="a", written=2, writer=1, read=None, reader=3)
 LOST = Verdict(checker="audit", validity=Validity.INVALID, anomalies=(Anomaly(name="lost-write", message="gone"),))
 
 
@@ -19,6 +21,7 @@ LOST = Verdict(checker="audit", validity=Validity.INVALID, anomalies=(Anomaly(na
         (Observations(claims=Claims(kinds={"kill": ""}, recovery=True)), Validity.VALID),
         (Observations(claims=Claims(kinds={"cut": ""}, unserved="kv", bypasses=["direct"])), Validity.UNKNOWN),
         (Observations(unfinished=["cut short"], host_warning="nearly full"), Validity.UNKNOWN),
+        (Observations(claims=Claims(audit_record=AuditRecord(stale_reads=[STALE]))), Validity.INVALID),
         (Observations(claims=Claims(audit=LOST, outage="no write")), Validity.INVALID),
         (Observations(environment=EnvironmentRecord(verdicts=[LOST])), Validity.INVALID),
     ],

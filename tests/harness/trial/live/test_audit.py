@@ -8,6 +8,7 @@ import pytest
 
 from seatrial.api import Client, Failed
 from seatrial.checkers.base import Validity
+from seatrial.checkers.recovery_audit import verdict_of_audit
 from seatrial.env import RealClock, Rng
 from seatrial.harness.cluster.node import Node
 from seatrial.harness.trial.live.audit import Audit, audit_recovery
@@ -78,7 +79,8 @@ def audited(store=None, *, consistency="linearizable", hides_nodes=False, keys=4
         vars(store).update(later, written=[], read=[], healed_at=now())
         if act is not None and (result := await act(workload)) is not None:
             return result
-        verdict = await audit_recovery([workload], NODES, rng=Rng(1), timeout=TIMEOUT, advice="wait", shards=shards)
+        record = await audit_recovery([workload], NODES, rng=Rng(1), timeout=TIMEOUT, advice="wait", shards=shards)
+        verdict = verdict_of_audit(record)
         return replace(verdict, stats={**verdict.stats, "seconds": now() - store.healed_at})
 
     return simulate(main, seed=1).value
@@ -197,4 +199,4 @@ def test_the_workloads_are_audited_until_one_fails(accepts, keys):
     def twice(workload):
         return audit_recovery([workload, workload], NODES, rng=Rng(1), timeout=TIMEOUT, advice="wait", shards=1)
 
-    assert audited(act=twice, accepts=lambda node, key: accepts).stats["keys"] == keys
+    assert audited(act=twice, accepts=lambda node, key: accepts).keys == keys

@@ -70,7 +70,7 @@ async def test_a_retry_that_was_applied_twice_counts_without_the_final_audit():
         await bench.live.before_episode(KILL)
         bench.heal()
         await bench.live.after_episode()
-        assert [anomaly.name for anomaly in bench.collected.observed.audit.anomalies] == ["retry-applied-twice"]
+        assert [anomaly.name for anomaly in bench.collected.observed.audit_verdict.anomalies] == ["retry-applied-twice"]
 
 
 def omitted(bench):

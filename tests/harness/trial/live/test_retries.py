@@ -5,6 +5,7 @@ import asyncio
 import httpx
 import pytest
 
+from seatrial.checkers.recovery_audit import AuditRecord, verdict_of_audit
 from seatrial.env import Rng
 from seatrial.harness.cluster.node import Node
 from seatrial.harness.trial.live.retries import RetryCheck
@@ -12,6 +13,10 @@ from seatrial.harness.workloads.detect_protocol import Dialect
 from seatrial.harness.workloads.kv_register import KvWorkload
 
 NODES = [Node(id=node, http=f"http://127.0.0.{node}:1", sessions=True) for node in (1, 2)]
+
+
+def anomalies_of(check):
+    return verdict_of_audit(AuditRecord(retries=check.observed)).anomalies
 
 
 class Store:
@@ -50,8 +55,8 @@ def test_only_a_retry_that_is_applied_again_is_an_anomaly(after_failover, expect
         return check
 
     check = asyncio.run(retried())
-    assert check.checked == 1
-    assert [anomaly.name for anomaly in check.anomalies] == expected
+    assert len(check.observed) == 1
+    assert [anomaly.name for anomaly in anomalies_of(check)] == expected
 
 
 def test_a_session_that_is_forgotten_only_in_a_later_episode_is_noticed():
@@ -69,5 +74,5 @@ def test_a_session_that_is_forgotten_only_in_a_later_episode_is_noticed():
         await check.retry("the second")
         return check
 
-    (anomaly,) = asyncio.run(two_episodes()).anomalies
+    (anomaly,) = anomalies_of(asyncio.run(two_episodes()))
     assert anomaly.message.startswith("after the second")

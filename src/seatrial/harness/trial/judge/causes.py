@@ -15,6 +15,7 @@ from seatrial.checkers.availability import Availability
 from seatrial.checkers.catch_up import CatchUp
 from seatrial.checkers.problems import NO_RECOVERY, PROCESS_CRASHED, Doubt, DoubtKind, Harm, Signature
 from seatrial.checkers.raft_invariants import RaftInvariants
+from seatrial.checkers.recovery_audit import AUDIT
 from seatrial.checkers.replica_equality import ReplicaEquality
 from seatrial.checkers.stops import Stop, StopKind
 from seatrial.harness.trial.judge import conditions
@@ -39,7 +40,7 @@ NEED_A_WORKING_CLUSTER: Final = frozenset(
         conditions.name_of(conditions.system_recovered),
         conditions.name_of(conditions.writes_were_applied),
         conditions.NOTHING_ACKNOWLEDGED,
-        conditions.AUDIT,
+        AUDIT,
         Availability().name,
         CatchUp.name,
         RaftInvariants.name,

@@ -244,8 +244,8 @@ def _verdicts_of_observations(record: RunRecord) -> Iterator[Verdict]:
         yield verdict_of_exits(record.crashes, record.observed.environment.crash_sites)
     yield from record.observed.environment.verdicts
     claims = record.observed.claims
-    if claims is not None and claims.audit is not None:
-        yield claims.audit
+    if claims is not None and (audit := claims.audit_verdict):
+        yield audit
 
 
 def _unproven_stores(checkers: Sequence[Checker], verdicts: Sequence[Verdict]) -> dict[str, str]:

@@ -16,6 +16,7 @@ from seatrial.checkers.linear.mutex import LOCK_OPERATIONS
 from seatrial.checkers.majority import MajorityRecord
 from seatrial.checkers.operations import OperationsRecord
 from seatrial.checkers.problems import Doubt, DoubtKind, Omission, OmissionKind
+from seatrial.checkers.recovery_audit import READ_ONLY_NODES, AuditRecord, verdict_of_audit
 from seatrial.checkers.stops import Stop
 from seatrial.harness.cluster.links import NO_TRAFFIC
 from seatrial.harness.faults.base import node_names
@@ -35,11 +36,9 @@ from seatrial.history import FaultEvent, Json, Op, OpType, Standstill, StatusSam
 from seatrial.text.wording import plural
 
 ASSUMPTIONS: Final = "assumptions"
-AUDIT: Final = "recovery-audit"
 NOTHING_ACKNOWLEDGED: Final = "nothing-acknowledged"
 # With this many kinds of faults, as with `--faults all`, the user has not chosen them for this system.
 MANY_KINDS: Final = 12
-READ_ONLY_NODES: Final = "read_only_nodes"  # a key of the audit's statistics
 # At a high rate, one turn of the event loop can take almost this long. The harness is then busy, not stalled.
 BUSY_NS_MAX: Final = 1_000_000_000
 APPLY_NS_MAX: Final = 1_000_000_000  # A write may be acknowledged this long before it is applied.
@@ -61,7 +60,8 @@ class Claims:
         bypasses: The traffic between nodes that was seen outside the proxies.
         unserved: A workload whose writes succeeded while all nodes were paused, if there is one.
         omitted: The obligations of a generated plan that the run did not meet.
-        audit: The verdict of the audit of the recovery, which covers the workloads named in `audited`.
+        audit_record: The observations of the audit of the recovery, which covers the workloads named in `audited`.
+        audit: The verdict that releases before 0.7.0 stored instead.
         disclaimed: Why the system need not have kept its data through the faults of this run, or "".
         outage: A sentence on the writes that the healed cluster never accepted again, if there were such.
         operations: The observations of the system's declared operations, if any were checked.
@@ -75,12 +75,17 @@ class Claims:
     bypasses: Sequence[str] = ()
     unserved: str = ""
     omitted: Sequence[str] = ()
+    audit_record: AuditRecord | None = None
     audit: Verdict | None = None
     audited: Sequence[str] = ()
     outage: str = ""
     operations: OperationsRecord | None = None
     majority: MajorityRecord | None = None
     disclaimed: str = ""
+
+    @property
+    def audit_verdict(self) -> Verdict | None:
+        return verdict_of_audit(self.audit_record) if self.audit_record else self.audit
 
 
 def faults_took_effect(claims: Claims, evidence: Evidence) -> Iterator[str]:
@@ -289,7 +294,8 @@ def _omissions(claims: Claims, evidence: Evidence) -> Iterator[Omission]:
     yield from omissions_of_plan(claims.plan, evidence)
     for objection in filter(None, dict.fromkeys(map(objection_to, evidence.faults))):
         yield Omission(f"not tested: {objection}", OmissionKind.ASSUMPTION)
-    if claims.audit and (read_only := claims.audit.stats.get(READ_ONLY_NODES)):
+    audit = claims.audit_verdict
+    if audit and (read_only := audit.stats.get(READ_ONLY_NODES)):
         text = f"not tested: writes through {node_names(read_only)}, which accepted none before the faults"
         yield Omission(text, OmissionKind.CHECK, "read-only-nodes")
     if claims.omitted:

@@ -14,11 +14,9 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable, Sequence
 from typing import Final
 
-from seatrial.checkers.base import Anomaly, Verdict
-from seatrial.checkers.findings import Findings
+from seatrial.checkers.recovery_audit import AuditRecord, StaleRead
 from seatrial.env import Rng
 from seatrial.harness.faults.base import node_names
-from seatrial.harness.trial.judge.conditions import AUDIT, READ_ONLY_NODES
 from seatrial.harness.trial.live.retries import RetryCheck
 from seatrial.harness.workloads.base import Client, Completion, Endpoint, Request, Workload
 from seatrial.harness.workloads.kv_register import KvWorkload
@@ -56,10 +54,8 @@ async def audit_recovery(
     advice: str,
     shards: int,
     retries: RetryCheck | None = None,
-) -> Verdict | None:
-    """Audit a sample of the keys in use, after the final reads. Return None if no workload can be audited.
-
-    A refusal is UNKNOWN, and an acknowledged value that does not become visible is INVALID. Raises BadExtension.
+) -> AuditRecord:
+    """Audit a sample of the keys in use, after the final reads. Raises BadExtension.
 
     Args:
         timeout: The seconds for which requests are repeated while none of them succeeds.
@@ -68,39 +64,30 @@ async def audit_recovery(
         retries: The retries between the episodes, whose results are added.
     """
     audits = [Audit(one, endpoints, rng.child(one.name), timeout, advice) for one in auditable(workloads)]
-    if not audits:
-        return None
     size = min(max(KEYS_MIN, KEYS_PER_SHARD * shards), KEYS_MAX)
     for audit in audits:
         await audit.check_keys_in_use(size)
-        if audit.anomalies or audit.refusals:
+        if audit.stale_reads or audit.refusals:
             break
-    found = Findings(AUDIT, [anomaly for audit in audits for anomaly in audit.anomalies])
-    doubt = "; ".join(text for audit in audits for text in audit.refusals)
-    stats: dict[str, Json] = {
-        "keys": sum(audit.keys for audit in audits),
-        "requests": sum(audit.requests for audit in audits),
-    }
-    if read_only := {node for audit in audits for node in audit.read_only if node is not None}:
-        stats[READ_ONLY_NODES] = sorted(read_only)
-    if retries is not None:
-        found.extend(retries.anomalies)
-        stats["retries"] = retries.checked
-    return found.verdict(stats, doubt=doubt)
-
-
-def verdict_of_retries(retries: RetryCheck) -> Verdict:
-    """Return the audit's verdict so far, which stands if the run ends before `audit_recovery`."""
-    return Findings(AUDIT, retries.anomalies).verdict({"retries": retries.checked})
+    read_only = {node for audit in audits for node in audit.read_only if node is not None}
+    return AuditRecord(
+        keys=sum(audit.keys for audit in audits),
+        requests=sum(audit.requests for audit in audits),
+        stale_reads=[read for audit in audits for read in audit.stale_reads],
+        refusals=[text for audit in audits for text in audit.refusals],
+        read_only_nodes=sorted(read_only),
+        retries=None if retries is None else tuple(retries.observed),
+        advice=advice,
+    )
 
 
 class Audit:
-    """One audit of one workload. Its results are `anomalies`, and a sentence in `refusals` for each failed step."""
+    """One audit of one workload. Its results are `stale_reads`, and a sentence in `refusals` for each failure."""
 
     def __init__(
         self, workload: KvWorkload, endpoints: Sequence[Endpoint], rng: Rng, timeout: float, advice: str
     ) -> None:
-        self.anomalies: list[Anomaly] = []
+        self.stale_reads: list[StaleRead] = []
         self.refusals: list[str] = []
         self.read_only: set[int | None] = set()
         self.keys = 0
@@ -126,7 +113,7 @@ class Audit:
             await self._write_once(keys)
             if not self.refusals:
                 await self._read_everywhere(keys)
-            if not (self.refusals or self.anomalies):
+            if not (self.refusals or self.stale_reads):
                 await self._write_everywhere(self._keys_for_every_node(keys))
         finally:
             await self._close()
@@ -212,8 +199,8 @@ class Audit:
         if stale and is_late and may_rewrite:
             await self._check_again(_keys_of(stale))
         else:
-            first = {read.key: self._anomaly(read, outcome) for read, outcome in reversed(stale.items())}
-            self.anomalies += first.values()
+            first = {read.key: self._stale_read(read, outcome) for read, outcome in reversed(stale.items())}
+            self.stale_reads += first.values()
 
     async def _check_again(self, keys: Sequence[str]) -> None:
         for key in keys:
@@ -310,17 +297,11 @@ class Audit:
             f"(last error: {error}): see the system's logs, and {self._advice}"
         )
 
-    def _anomaly(self, read: Request, outcome: Completion) -> Anomaly:
+    def _stale_read(self, read: Request, outcome: Completion) -> StaleRead:
         writer, value = next(iter(self._accepted[read.key].items()))
-        seen = "no value" if outcome.value is None else repr(outcome.value)
-        when = f"{self._timeout:g} s later ({self._advice})" if self._workload.needs_quiet else "afterwards"
-        return Anomaly(
-            name="invisible-write",
-            message=f"while no fault was active, {_named([writer])} acknowledged the value {value} for key {read.key}, "
-            f"but {_named([read.node])} returned {seen} {when}",
-            key=read.key,
-            node=read.node,
-            detail={"written": value, "written_through": writer, "read": outcome.value},
+        waited_s = self._timeout if self._workload.needs_quiet else 0
+        return StaleRead(
+            key=read.key, written=value, writer=writer, read=outcome.value, reader=read.node, waited_s=waited_s
         )
 
 

@@ -14,8 +14,8 @@ from functools import partial
 from typing import Final
 
 from seatrial.assumptions import Check, Edition, given_by
+from seatrial.checkers.recovery_audit import AuditRecord
 from seatrial.harness.cluster.driver_edition import edition_of
-from seatrial.harness.trial.live.audit import verdict_of_retries
 from seatrial.harness.trial.live.context import (
     Nothing,
     Obstacle,
@@ -205,8 +205,8 @@ class LiveChecks:
         try:
             return await self.retries.retry(self.run.last_fault())
         finally:
-            if self.retries.anomalies:
-                self.run.collected.note_audit(verdict_of_retries(self.retries))
+            if self.retries.was_any_applied_again:
+                self.run.collected.note_audit(AuditRecord(retries=tuple(self.retries.observed)))
 
     async def _audit(self) -> None:
         self.run.announce("checking the recovery")

@@ -11,9 +11,9 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING
 
-from seatrial.checkers.base import Verdict
 from seatrial.checkers.majority import MajorityRecord
 from seatrial.checkers.operations import OperationsRecord
+from seatrial.checkers.recovery_audit import AuditRecord
 from seatrial.checkers.stops import Stop, StopKind
 from seatrial.harness.cluster.errors import NodeExited
 from seatrial.harness.trial.judge.conditions import Claims
@@ -157,9 +157,9 @@ class Collected:
     def note_outage(self, outage: str) -> None:
         self.observed = replace(self._claims, outage=outage)
 
-    def note_audit(self, verdict: Verdict, *, audited: Sequence[str] = ()) -> None:
-        """Record the audit's verdict so far. `audited` names the workloads whose keys it has overwritten."""
-        self.observed = replace(self._claims, audit=verdict, audited=audited or self._claims.audited)
+    def note_audit(self, record: AuditRecord, *, audited: Sequence[str] = ()) -> None:
+        """Record the audit's observations so far. `audited` names the workloads whose keys it has overwritten."""
+        self.observed = replace(self._claims, audit_record=record, audited=audited or self._claims.audited)
 
     def note_operations(self, record: OperationsRecord) -> None:
         self.observed = replace(self._claims, operations=record)

@@ -10,7 +10,7 @@ import asyncio
 from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
 
-from seatrial.checkers.base import Anomaly
+from seatrial.checkers.recovery_audit import LateRetry
 from seatrial.env import Rng
 from seatrial.harness.workloads.base import Completion, Endpoint, Request
 from seatrial.harness.workloads.kv_register import KvWorkload
@@ -29,7 +29,7 @@ class _Prepared(NamedTuple):
 
 
 class RetryCheck:
-    """The retries of one run. `checked` counts those whose effect was observed.
+    """The retries of one run. `observed` holds those whose effect was seen.
 
     `is_due` is whether `prepare` has been called since the last retry.
     """
@@ -38,8 +38,7 @@ class RetryCheck:
         self, workload: KvWorkload, endpoints: Sequence[Endpoint], rng: Rng, now_ns: Callable[[], int]
     ) -> None:
         self._now_ns = now_ns
-        self.anomalies: list[Anomaly] = []
-        self.checked = 0
+        self.observed: list[LateRetry] = []
         self.is_due = False
         self._workload = workload
         self._endpoints = endpoints
@@ -47,6 +46,10 @@ class RetryCheck:
         self._now = asyncio.get_running_loop().time
         self._pending: _Prepared | None = None
         self._earlier: _Prepared | None = None  # It has been retried before.
+
+    @property
+    def was_any_applied_again(self) -> bool:
+        return any(retry.was_applied_again for retry in self.observed)
 
     async def prepare(self) -> None:
         registers = self._workload.registers
@@ -73,7 +76,7 @@ class RetryCheck:
             raise
         if self._earlier is None or self._now() - self._earlier.began > SESSION_S:
             self._earlier = pending
-        elif not self.anomalies:
+        elif not self.was_any_applied_again:
             await self._retry(self._earlier, after)
         return obstacle
 
@@ -88,15 +91,16 @@ class RetryCheck:
         await self._succeeds(first)
         if not (seen := await self._succeeds(read)):
             return UNREAD
-        self.checked += 1
-        if seen.value == first.value:
-            message = (
-                f"after {after}, a write of {first.value} to key {first.key} was sent again with the same session and "
-                f"sequence number; it was applied a second time, and replaced the later value {second.value}"
+        self.observed.append(
+            LateRetry(
+                key=first.key,
+                first=first.value,
+                second=second.value,
+                read=seen.value,
+                after=after,
+                time_ns=self._now_ns(),
             )
-            self.anomalies.append(
-                Anomaly(name="retry-applied-twice", message=message, key=first.key, time_ns=self._now_ns())
-            )
+        )
         return ""
 
     async def _succeeds(self, request: Request) -> Completion | None:

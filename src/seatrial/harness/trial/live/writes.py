@@ -6,7 +6,6 @@ import asyncio
 from copy import copy
 from typing import Final
 
-from seatrial.checkers.base import Validity
 from seatrial.checkers.stops import StopKind
 from seatrial.env import Rng
 from seatrial.harness.trial.live.audit import Audit, audit_recovery, auditable, linearizable
@@ -146,7 +145,7 @@ class Writes:
     async def audit(self, shards: int, retries: RetryCheck | None) -> None:
         """Write fresh values after the final reads, and read them from every node."""
         run = self._run
-        verdict = await audit_recovery(
+        record = await audit_recovery(
             run.workloads,
             run.endpoints,
             rng=run.rng.child("audit"),
@@ -155,10 +154,9 @@ class Writes:
             shards=shards,
             retries=retries,
         )
-        assert verdict is not None
-        run.collected.note_audit(verdict, audited=tuple(run.collected.recovery.audited))
-        if verdict.validity is Validity.UNKNOWN and run.seconds_since_heal():
-            run.note_outage(f"after {run.last_fault()}, {verdict.reason}")  # The audit has met refusals.
+        run.collected.note_audit(record, audited=tuple(run.collected.recovery.audited))
+        if record.refusals and run.seconds_since_heal():
+            run.note_outage(f"after {run.last_fault()}, {record.refusals[0]}")
 
 
 async def look_for_outage(run: RunContext) -> None:
