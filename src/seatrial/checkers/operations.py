@@ -97,16 +97,17 @@ class Operations:
         return checks
 
     def _ending(self) -> Check:
-        """Return the check of hangs. It needs an assumption if the run could not tell them from slow requests."""
+        """Return the check of hangs. It needs the edition if the run could not tell them from slow requests."""
         waits_s = [one.waited_s for one in self.record.repetitions if one.has_ended is False]
-        if not waits_s or max(waits_s) >= ENDLESS_S:
+        if not waits_s:
             return ENDING
         assumption = Assumption(
             statement="an operation of a healthy cluster ends within the convergence timeout",
             otherwise="allows_slow_operations is set",
             declared=not self.record.allows_slow_operations,
         )
-        return replace(ENDING, assumes=assumption, edition=Edition.V0_7, switch="set allows_slow_operations = true")
+        edition = Edition.BASE if max(waits_s) >= ENDLESS_S else Edition.V0_7
+        return replace(ENDING, assumes=assumption, edition=edition, switch="set allows_slow_operations = true")
 
     def _reads_of_objects(self) -> list[str]:
         return [one.name for one in self.record.declared if one.reads and one.has_key]

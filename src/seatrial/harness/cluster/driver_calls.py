@@ -23,6 +23,7 @@ from seatrial.text.surrogates import encodable
 DIGEST_ATTEMPTS = 3
 # The cluster's HTTP client. A driver keeps none of its own, because it can outlive the cluster and its event loop.
 _http: ContextVar[httpx.AsyncClient] = ContextVar("http")
+TIMEOUT_STATUSES = (408, 504)  # With these, a server ends a request that it could not complete in time.
 
 
 async def ask(http: httpx.AsyncClient, method: Callable[..., Any], *arguments: Any) -> Any:
@@ -57,7 +58,8 @@ async def fetch(method: str, url: str, body: object = None) -> httpx.Response:
 
 def _successful(response: httpx.Response, url: str) -> httpx.Response:
     if not response.is_success:
-        raise NoAnswer(f"HTTP status {response.status_code} from {url}")
+        cause = TimeoutError() if response.status_code in TIMEOUT_STATUSES else None
+        raise NoAnswer(f"HTTP status {response.status_code} from {url}") from cause
     return response
 
 

@@ -9,6 +9,7 @@ import json
 from collections.abc import Awaitable, Callable, Iterator
 from typing import Any, Final
 
+from seatrial.harness.cluster.driver_calls import TIMEOUT_STATUSES
 from seatrial.harness.drivers.toml_client import KEY_PLACEHOLDERS, VALUE_PLACEHOLDERS, unknown_placeholders
 from seatrial.harness.drivers.toml_schema import ClientTable, OperationTable, SystemFile
 from seatrial.harness.workloads import program
@@ -70,6 +71,8 @@ def _http_sender(template: RequestTemplate, table: ClientTable, *, reads: bool) 
         message = f"HTTP {' '.join(text.split()):.200}"
         if table.refused and matches(table.refused, text):
             raise Failed(message)
+        if status in TIMEOUT_STATUSES and not reads:  # A read that keeps failing is an unreadable object.
+            raise TimeoutError(message)
         if status in ANSWERS and (reads or status not in REJECTIONS):
             return _answer_of(response)
         _, is_definite = read_error(response)

@@ -32,6 +32,8 @@ ADDED_FIRST_S = 7.0
 RETRY_S = 0.2
 TRANSFER_S = 5.0
 UNANSWERED = "unanswered"  # In the evidence, this maps each operation that has timed out to its node.
+REFUSED = "refused_operations"  # This maps each operation that has failed in another way to its last error.
+ACCEPTED = "accepted_operations"  # This maps each operation to the number of times that it succeeded.
 
 
 def has_timed_out(error: BaseException | None) -> bool:
@@ -105,8 +107,11 @@ class Maintenance(Fault):
                 except (NoAnswer, asyncio.CancelledError) as error:
                     if isinstance(error, asyncio.CancelledError) or has_timed_out(error):
                         effect.details.setdefault(UNANSWERED, {})[operation] = node
+                    else:
+                        effect.details.setdefault(REFUSED, {})[operation] = f"{error!s:.120}"
                     raise
                 effect.counted[operation] += 1
+                effect.details[ACCEPTED] = dict(effect.counted)
 
         async with _repeated(maintain, self.every_ms, effect):
             yield effect

@@ -73,3 +73,11 @@ def test_terms_that_are_no_longer_reported_are_not_counted(reported, counts):
     )
     subjects = ("term", "term across a restart")
     assert [total(result.established, CountKind.STATUS_FIELDS, subject) for subject in subjects] == counts
+
+
+def test_maintenance_that_was_only_refused_is_an_omission():
+    faults = fault("maintenance", 0, refused_operations={"backup": "HTTP 500", "report": "HTTP 503"})
+    faults += fault("maintenance", 1, accepted_operations={"report": 2})
+    result = judge(RunRecord(Evidence(history=history(), faults=faults)), Checks())
+    assert [omission.subject for omission in result.not_tested] == ["maintenance:backup"]
+    assert total(result.established, CountKind.ACKNOWLEDGED, "maintenance:report") == 2

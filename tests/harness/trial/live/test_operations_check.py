@@ -4,6 +4,7 @@ import asyncio
 from copy import deepcopy
 from itertools import count
 
+import httpx
 import pytest
 
 from seatrial.api import Client, Driver, Evidence, Failed, Node, operation
@@ -13,6 +14,7 @@ from seatrial.checkers.operations import Operations
 from seatrial.checkers.problems import OmissionKind
 from seatrial.env import RealClock, Rng
 from seatrial.harness.cluster.driver import NoAnswer
+from seatrial.harness.cluster.driver_calls import ask, fetch
 from seatrial.harness.trial.live.collected import Collected
 from seatrial.harness.trial.live.operations_check import OperationsCheck
 from seatrial.harness.workloads.lean_http import LeanHttp
@@ -240,6 +242,7 @@ def test_maintenance_that_timed_out_must_end_in_the_healthy_cluster(seconds, nam
     [
         (400, True, Edition.V0_7, False, False),
         (10**6, True, Edition.BASE, False, True),
+        (10**6, True, Edition.BASE, True, False),
         (40, False, Edition.BASE, False, False),
         (40, False, Edition.V0_7, False, True),
         (40, False, Edition.V0_7, True, False),
@@ -273,3 +276,18 @@ def test_a_refusal_does_not_show_that_the_request_which_timed_out_has_ended(is_l
         assert [entry.subject for entry in account] == ["request-hangs of backup"] * is_locked
 
     simulate(run, seed=1)
+
+
+@pytest.mark.parametrize(("status", "names"), [(200, []), (500, []), (504, ["request-hangs"])])
+def test_queued_backups_do_not_hang_unless_the_server_ends_them_with_its_own_timeout(status, names):
+    queue = []
+
+    async def respond(request):
+        queue.append(max([now(), *queue]) + 250)  # It keeps working on a backup that its client has abandoned.
+        await asyncio.sleep(queue[-1] - now())
+        return httpx.Response(status)
+
+    store, http = Store(), httpx.AsyncClient(transport=httpx.MockTransport(respond), trust_env=False)
+    store.has_engine, store.maintain = True, lambda *_: ask(http, fetch, "POST", "http://127.0.0.1/backup")
+    heal = FaultEvent(time_ns=0, type="heal", id=0, fault="", description="", evidence={"unanswered": {"backup": 2}})
+    assert names_in(store.after(lambda store: None, [heal], Edition.V0_7)[0]) == names

@@ -46,7 +46,7 @@ from seatrial.harness.trial.judge.cross_check import (
     find_contradictions,
     find_failed_undos,
 )
-from seatrial.harness.trial.judge.established import established_by
+from seatrial.harness.trial.judge.established import account_of_maintenance, established_by
 from seatrial.harness.trial.judge.result import Result, identity_of_crash, problem_of, signature_of
 from seatrial.harness.trial.judge.rounds import account_of_rounds, unreported_stops
 from seatrial.harness.trial.judge.run_record import Observations, RunRecord, StatusTraits
@@ -137,6 +137,7 @@ def judge(record: RunRecord, checks: Checks) -> Result:
     result = result.with_warnings(problem_of(anomaly, evidence.history) for anomaly in warnings)
     result = with_causes(result, stops, [verdict.checker for verdict in history_verdicts])
     accounts: list[Count | Omission] = [*result.not_tested, *skipped, *established_by(evidence)]
+    accounts += account_of_maintenance(evidence.faults)
     accounts += account_of_rounds(observed.rounds)
     for checker, verdict in zip(cluster_checkers, cluster_verdicts, strict=True):
         accounts += account_of(checker, evidence, verdict)

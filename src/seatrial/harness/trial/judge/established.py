@@ -3,19 +3,21 @@
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections import defaultdict
-from collections.abc import Iterator
+from collections import Counter, defaultdict
+from collections.abc import Iterator, Sequence
 from itertools import pairwise
 
 from seatrial.checkers.access import access_of
 from seatrial.checkers.base import Evidence
 from seatrial.checkers.counts import Count, CountKind, counted
 from seatrial.checkers.durability import reads_and_writes
+from seatrial.checkers.problems import Omission, OmissionKind
 from seatrial.checkers.txn.ops import READ, Identity, identity, value_of
 from seatrial.fault_traits import Trait
+from seatrial.harness.faults.operations import ACCEPTED, REFUSED
 from seatrial.harness.trial.judge.fault_effects import cues_in
 from seatrial.harness.trial.judge.reached import successions
-from seatrial.history import Json, Op, OpType
+from seatrial.history import FaultEvent, Json, Op, OpType
 
 
 def established_by(evidence: Evidence) -> Iterator[Count]:
@@ -26,6 +28,22 @@ def established_by(evidence: Evidence) -> Iterator[Count]:
     yield from counted(CountKind.CUES, cues_in(evidence.faults))
     yield Count(CountKind.READ_AFTER_CRASH, "", _writes_read_after_a_crash(evidence))
     yield Count(CountKind.FAILOVERS, "", _failovers_between_writes(evidence))
+
+
+def account_of_maintenance(faults: Sequence[FaultEvent]) -> Iterator[Count | Omission]:
+    """Yield how often each maintenance operation succeeded, and an omission for each that was only refused."""
+    accepted: Counter[str] = Counter()
+    errors: dict[str, str] = {}
+    for event in faults:
+        accepted.update((event.evidence or {}).get(ACCEPTED, {}))
+        errors.update((event.evidence or {}).get(REFUSED, {}))
+    for operation in dict.fromkeys([*accepted, *errors]):
+        subject = f"maintenance:{operation}"
+        if accepted[operation]:
+            yield Count(CountKind.ACKNOWLEDGED, subject, accepted[operation])
+        else:
+            text = f"not tested: the operation {operation}, which was never accepted (last error: {errors[operation]})"
+            yield Omission(text, OmissionKind.OPERATION, subject)
 
 
 def _acknowledged(evidence: Evidence) -> Iterator[tuple[Op, Op]]:

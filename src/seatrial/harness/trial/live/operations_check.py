@@ -177,9 +177,7 @@ class OperationsCheck:
             return
         self.is_awaiting_request = True
         try:
-            ending, waited_s = await self._ends_in_time(ends), self._timeout
-            if ending is Ending.TIMED_OUT and self._cluster.has_engine:
-                ending, waited_s = await self._ends_at_all(ends)
+            ending, waited_s = await self._await_end(ends)
         finally:
             self.is_awaiting_request = False
         now_ns = self._collected.recorder.now_ns()
@@ -194,25 +192,24 @@ class OperationsCheck:
             )
         )
 
-    async def _ends_in_time(self, ends: Attempt) -> Ending:
-        """Repeat a request while it times out. A client library or a server may give up sooner than this check."""
+    async def _await_end(self, ends: Attempt) -> tuple[Ending, float]:
+        """Repeat a request while it times out. Return its last outcome, and the time that it was given.
+
+        In virtual time, even the first attempt is long, because a server may queue it behind those that were abandoned.
+        """
+        timeout = max(self._timeout, ENDLESS_S + 1) if self._cluster.has_engine else self._timeout
         now = asyncio.get_running_loop().time
         deadline = now() + self._timeout
-        attempts = 0
+        attempts, given_s = 0, self._timeout
         while attempts < ATTEMPTS_MIN or now() < deadline:
-            if (ending := await ends(self._timeout)) is not Ending.TIMED_OUT:
-                return ending
+            began = now()
+            if (ending := await ends(timeout)) is not Ending.TIMED_OUT:
+                return ending, given_s
+            if now() - began >= ENDLESS_S:  # A client library or a server may have given up much sooner.
+                given_s = max(given_s, ENDLESS_S)
             attempts += 1
             await asyncio.sleep(PAUSE_S)
-        return Ending.TIMED_OUT
-
-    async def _ends_at_all(self, ends: Attempt) -> tuple[Ending, float]:
-        """Make one attempt with enough time for any slow request. Return its outcome, and how long it had."""
-        now = asyncio.get_running_loop().time
-        began = now()
-        ending = await ends(ENDLESS_S + 1)
-        was_given_up_early = now() - began < ENDLESS_S  # by the client library or by the server
-        return ending, self._timeout if was_given_up_early else max(ENDLESS_S, self._timeout)
+        return Ending.TIMED_OUT, given_s
 
     async def _maintenance_ends(self, operation: str, node: int, timeout: float) -> Ending:
         try:
