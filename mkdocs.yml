@@ -34,10 +34,19 @@ validation:
 
 nav:
   - Home: index.md
-  - Get started:
+  - Tutorial:
+      - tutorial/1-install.md
+      - tutorial/2-find-a-bug.md
+      - tutorial/3-read-the-finding.md
+      - tutorial/4-debug-it.md
+      - tutorial/5-verify-the-fix.md
+      - tutorial/6-keep-it-fixed.md
+  - Find bugs in your system:
       - start/install.md
+      - guides/hosts.md
       - guides/your-own-system.md
       - guides/search-and-ci.md
+      - guides/no-findings.md
       - start/report.md
       - start/verify.md
       - start/ci.md

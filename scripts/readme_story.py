@@ -1,7 +1,8 @@
-"""Run the commands of the README, which find, fix and verify a bug, on a copy of the example Raft.
+"""Run the commands of the README or of the tutorial, which find, fix and verify a bug, in an empty directory.
 
-The exit status is 0 if each command ended as the README says, or if this host cannot run them. With --write, the
-README's output and its picture are replaced by those of this run; that requires Chromium.
+The exit status is 0 if each command ended as its page says, or if this host cannot run them. With --write, each `text`
+block is replaced by the output of the command before it, and the report's picture is taken again with Chromium. A
+comment `<!-- excerpt: PATTERN -->` before a block selects a part of that output.
 """
 
 from __future__ import annotations
@@ -14,41 +15,58 @@ import subprocess
 import sys
 from pathlib import Path
 
-from seatrial.harness.cluster.driver import Driver
+from seatrial.harness.environments.registry import EXACT
 from seatrial.harness.search.directory import Listing
-from seatrial.harness.search.trials import exact_obstacle
-from seatrial.harness.trial.settings.model import Trial
 
 ROOT = Path(__file__).resolve().parents[1]
-README = ROOT / "README.md"
+STORIES = {"README": [ROOT / "README.md"], "tutorial": sorted((ROOT / "docs/tutorial").glob("*.md"))}
 PICTURE = ROOT / "docs/report.png"
 PLACE = ROOT / "runs/demo"
-STEP = re.compile(r"```sh\n(?P<commands>.*?)```\n\n```text\n.*?```", flags=re.DOTALL)
-FIRST_FINDING = re.compile(r".*?^seen .*?\n(?=\S)", flags=re.DOTALL | re.MULTILINE)
+BLOCK = re.compile(
+    r"(?P<comment><!-- excerpt: (?P<pattern>[^\n]*) -->\n|)```(?P<language>sh|text)\n(?P<body>.*?)```", flags=re.DOTALL
+)
 TIMEOUT_S = 1800
 
 
 def run_command(line: str) -> str:
-    """Run one line of the README, and return its output. Exits unless its status is the one that its comment states."""
+    """Run one line of a page, and return its output. Exits unless its status is the one that its comment states."""
     print(f"\n$ {line}", flush=True)
     program, *arguments = shlex.split(line, comments=True)
     launcher = [sys.executable, "-m", program] if program == "seatrial" else [program]
     done = subprocess.run(
         [*launcher, *arguments], cwd=PLACE, stdout=subprocess.PIPE, text=True, timeout=TIMEOUT_S, check=False
     )
-    print(done.stdout, end="", flush=True)
-    expected = 1 if line.endswith("# INVALID") else 0
+    expected = 1 if line.endswith("# exits with 1") else 0
     if done.returncode != expected:
-        sys.exit(f"the exit status was {done.returncode}, and the README expects {expected}")
+        sys.exit(f"{done.stdout}the exit status was {done.returncode}, and the page expects {expected}")
     return done.stdout
 
 
-def with_new_output(step: re.Match[str]) -> str:
-    """Run a block of commands, and return it with the output of its last one, up to the end of the first finding."""
-    *_, output = (run_command(line) for line in step["commands"].splitlines() if not line.startswith("uv "))
-    if first := FIRST_FINDING.match(output):
-        output = f"{first[0]}[...]\n"
-    return f"```sh\n{step['commands']}```\n\n```text\n{output}```"
+def excerpt(output: str, pattern: str) -> str:
+    """Return the first match of the pattern, with marks where output was omitted. Exits if there is no match."""
+    match = re.search(pattern, output, flags=re.DOTALL | re.MULTILINE)
+    if match is None:
+        sys.exit(f"the page expects output that matches {pattern}")
+    before = "[...]\n" if match.start() > 0 else ""
+    after = "[...]\n" if match.end() < len(output) else ""
+    return before + match[0] + after
+
+
+def follow(pages: list[Path]) -> dict[Path, str]:
+    """Run the commands of the pages in order, and return the text of each page with today's output."""
+    output = ""
+
+    def updated(block: re.Match[str]) -> str:
+        nonlocal output
+        if block["language"] == "text":
+            return f"{block['comment']}```text\n{excerpt(output, block['pattern'] or '.+')}```"
+        for line in block["body"].splitlines():
+            if not line.startswith("uv "):
+                output = run_command(line)
+        print(output, end="", flush=True)
+        return block[0]
+
+    return {page: BLOCK.sub(updated, page.read_text()) for page in pages}
 
 
 def take_picture(search: Path) -> None:
@@ -61,17 +79,19 @@ def take_picture(search: Path) -> None:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("story", nargs="?", choices=STORIES, default="README")
     parser.add_argument("--write", action="store_true")
-    writes = parser.parse_args().write
-    if reason := exact_obstacle(Trial(), Driver(), has_named_faults=False):
-        print(f"This host cannot run the README's search: {reason}")
+    arguments = parser.parse_args()
+    if reason := EXACT.unavailable():
+        print(f"This host cannot run the {arguments.story}'s search: {reason}")
         return
     shutil.rmtree(PLACE, ignore_errors=True)
-    shutil.copytree(ROOT / "examples/raft", PLACE / "examples/raft")
-    print(f"\nThe commands of the README, in {PLACE}:")
-    readme = STEP.sub(with_new_output, README.read_text())
-    if writes:
-        README.write_text(readme)
+    PLACE.mkdir(parents=True)
+    print(f"\nThe commands of the {arguments.story}, in {PLACE}:")
+    texts = follow(STORIES[arguments.story])
+    if arguments.write:
+        for page, text in texts.items():
+            page.write_text(text)
         take_picture(PLACE / "found")
 
 

@@ -35,8 +35,9 @@ from seatrial.harness.drivers.compose.project import parser
 from seatrial.harness.environments.registry import ENVIRONMENTS
 
 ROOT = Path(__file__).resolve().parents[2]
-# `make demo` runs the commands of the README.
-PAGES = sorted([*(ROOT / "docs").rglob("*.md"), *(ROOT / "src").rglob("*.md")])
+# scripts/readme_story.py runs the commands of the README and of the tutorial, whose pages share one directory.
+TUTORIAL = set((ROOT / "docs/tutorial").glob("*.md"))
+PAGES = sorted({*(ROOT / "docs").rglob("*.md"), *(ROOT / "src").rglob("*.md")} - TUTORIAL)
 LATEST_RELEASE = "ae385a67"
 Page = Path | zipfile.Path
 # The exit statuses that each comment allows. The last two occur in earlier releases, whose pages cannot change.

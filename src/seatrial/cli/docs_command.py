@@ -48,7 +48,7 @@ SOURCE_PAGES: Final = {
     "server/simulation": "simtest/README.md",
     "server/transport": "server/transport/README.md",
 }
-PARTS: Final = (".", "start", "concepts", "guides", "reference", "project", "server")
+PARTS: Final = (".", "tutorial", "start", "concepts", "guides", "reference", "project", "server")
 
 
 def _pages() -> dict[str, Path]:
