@@ -74,6 +74,7 @@ def take_picture(search: Path) -> None:
     assert listing is not None
     report = listing.reported[0].run_in(search).root / "report.html"
     options = ["--headless", "--no-sandbox", "--hide-scrollbars", "--window-size=1200,1000"]
+    options += ["--disable-background-networking", "--disable-component-update", "--no-first-run"]
     subprocess.run(["chromium", *options, f"--screenshot={PICTURE}", report.as_uri()], timeout=120, check=True)
 
 

@@ -25,6 +25,7 @@ FORMER_PAGES: Final = {
     "reading-from-followers": "server/follower-reads",
     "reference": "reference/cli reference/pytest-plugin reference/systems reference/workloads reference/outcomes "
     "reference/faults reference/histories reference/files",
+    "search": "guides/search-and-ci",
     "server-design": "server/design",
     "simulator": "server/simulation",
     "testing-with-pytest": "guides/pytest",
