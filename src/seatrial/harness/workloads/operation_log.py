@@ -7,7 +7,7 @@ from collections.abc import Iterable
 
 from seatrial.checkers.answers.comparison import Comparison
 from seatrial.checkers.answers.fields import Answer
-from seatrial.checkers.answers.log import PREFIX, Change, Entry, Peak
+from seatrial.checkers.answers.log import PREFIX, UNUSED_KEY, Change, Entry, Peak
 from seatrial.harness.workloads.base import Completion, Request
 from seatrial.harness.workloads.operations import Operation
 from seatrial.history import OpType
@@ -19,13 +19,14 @@ class OperationLog:
     Attributes:
         comparison: The conclusions from the entries so far. They only decide which requests are sent next.
         timed_out: The last request that got no response, for each operation and node.
-        outcomes: For each operation, a completion of it: a successful one, if there was any.
+        outcomes: For each operation, a completion to show: if possible, the first successful one on a key in use.
     """
 
     def __init__(self, operations: Iterable[Operation]) -> None:
         self._declared = {one.f: one.declaration for one in operations}
         self._counters = list(dict.fromkeys(path for one in self._declared.values() for path in one.grows))
         self._began_s: float | None = None
+        self._ranks: dict[str, tuple[bool, bool]] = {}  # of the outcomes
         self.entries: list[Entry] = []
         self.comparison = Comparison(self._declared.values())
         self.timed_out: dict[tuple[str, int | None], Request] = {}
@@ -47,8 +48,9 @@ class OperationLog:
         is_ok = completion.type is OpType.OK
         if completion.timed_out:
             self.timed_out[declared.name, request.node] = request
-        if is_ok or request.f not in self.outcomes:
-            self.outcomes[request.f] = completion
+        rank = is_ok, key != UNUSED_KEY
+        if request.f not in self.outcomes or rank > self._ranks[request.f]:
+            self.outcomes[request.f], self._ranks[request.f] = completion, rank
         if not declared.reads and completion.type is not OpType.FAIL:
             self.add(Change(declared.name, key, request.value, is_acknowledged=is_ok))
         if is_ok and declared.has_key:

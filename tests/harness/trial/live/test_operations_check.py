@@ -291,3 +291,9 @@ def test_queued_backups_do_not_hang_unless_the_server_ends_them_with_its_own_tim
     store.has_engine, store.maintain = True, lambda *_: ask(http, fetch, "POST", "http://127.0.0.1/backup")
     heal = FaultEvent(time_ns=0, type="heal", id=0, fault="", description="", evidence={"unanswered": {"backup": 2}})
     assert names_in(store.after(lambda store: None, [heal], Edition.V0_7)[0]) == names
+
+
+def test_the_example_of_a_read_shows_an_object_that_exists():
+    workload = Store().workload
+    simulate(lambda _: workload.setup(NODES, timeout=5), seed=1)
+    assert workload.log.outcomes["ask:describe"].value["next"] == 1
