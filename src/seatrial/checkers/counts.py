@@ -14,6 +14,7 @@ from seatrial.text.wording import plural
 class CountKind(StrEnum):
     """The things that are counted. The comment on each names its subjects."""
 
+    REQUESTED = "requested"  # operations that were sent, by `Op.f`
     ACKNOWLEDGED = "acknowledged"  # operations that succeeded, by `Op.f`
     FAULTS = "faults"  # faults that took effect, by kind
     CUES = "cues"  # events that triggered a fault, by kind
@@ -21,6 +22,7 @@ class CountKind(StrEnum):
     READ_AFTER_CRASH = "read-after-crash"  # acknowledged writes that a read returned after a crash
     FAILOVERS = "failovers"  # changes of leader with acknowledged writes before and after
     STATUS_FIELDS = "status-fields"  # values in the nodes' statuses that were compared, by field
+    LAST_STATUSES = "last-statuses"  # nodes whose last status still had a field, by field
     ANSWER_FIELDS = "answer-fields"  # values in the answers to declared reads that were compared, by read and field
     ANSWERS_COMPARED = "answers-compared"  # objects that were compared between nodes, by declared read
     ANSWERS_RECALLED = "answers-recalled"  # objects that were compared across a restart, by declared read

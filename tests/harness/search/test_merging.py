@@ -51,8 +51,8 @@ def test_one_searchs_acceptance_does_not_hide_anothers_finding(merged, tmp_path)
 
 
 def test_a_directory_without_a_journal_is_rejected(merged):
-    status, error = merged("missing")
-    assert status == 64 and "missing has no journal.jsonl" in error
+    status, error = merged(".")
+    assert status == 64 and "has no journal.jsonl" in error
 
 
 def test_a_search_without_a_verdict_is_not_made_up_for_by_another(merged, tmp_path):

@@ -27,9 +27,11 @@ def journals_to_merge(directories: Sequence[Path]) -> list[Journal]:
     """Return the journal of each search once, unless another of them continues it. Raises BadTrial."""
     by_id = {}
     for directory in directories:
+        if not directory.is_dir():
+            raise BadTrial(f"{directory} is not a directory")
         journal = Journal.open(directory / JOURNAL)
         if journal is None:
-            raise BadTrial(f"{directory} has no {JOURNAL}; give the --out of a search by release 0.7.0 or later")
+            raise BadTrial(f"{directory} has no {JOURNAL}; the results of merges and of 0.6.0 cannot be merged")
         by_id[journal.began.id] = journal
     systems = sorted({_system_of(journal) for journal in by_id.values()})
     if len(systems) > 1:

@@ -81,3 +81,9 @@ def test_maintenance_that_was_only_refused_is_an_omission():
     result = judge(RunRecord(Evidence(history=history(), faults=faults)), Checks())
     assert [omission.subject for omission in result.not_tested] == ["maintenance:backup"]
     assert total(result.established, CountKind.ACKNOWLEDGED, "maintenance:report") == 2
+
+
+def test_a_node_that_has_stopped_reporting_its_term_is_not_among_the_last_statuses():
+    said = [(1, "leader", 2), (2, "follower", 2), (1, None, None), (2, "follower", None)]
+    statuses = [StatusSample(time_ns=0, node=node, group="g", role=role, term=term) for node, role, term in said]
+    assert total(established_by(Evidence(history=history(), statuses=statuses)), CountKind.LAST_STATUSES, "term") == 1

@@ -156,3 +156,12 @@ def test_a_check_that_only_the_failing_runs_made_is_missed(kind, was_omitted, pe
     before = Reproduction(4, 4).including(RunSummary(established=counts, not_tested=omitted * was_omitted))
     bench = passing_with(lambda seed: {"established": counts, "not_tested": () if seed % period else omitted})
     assert verify(SCRIPT, before, bench).answer == answer
+
+
+@pytest.mark.parametrize(
+    ("acknowledged", "sent", "answer"), [(8, 32, "cannot tell"), (20, 32, "fixed"), (30, 300, "fixed"), (8, 8, "fixed")]
+)
+def test_repeating_a_short_script_does_not_make_up_for_refused_requests(acknowledged, sent, answer):
+    before = Reproduction(4, 4, {CountKind.ACKNOWLEDGED: {"write": 8}, CountKind.REQUESTED: {"write": 8}})
+    counts = Count(CountKind.ACKNOWLEDGED, "write", acknowledged), Count(CountKind.REQUESTED, "write", sent)
+    assert verify(SCRIPT, before, passing_with(lambda _: {"established": counts})).answer == answer

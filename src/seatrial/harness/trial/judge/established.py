@@ -23,11 +23,21 @@ from seatrial.history import FaultEvent, Json, Op, OpType
 def established_by(evidence: Evidence) -> Iterator[Count]:
     """Yield the counts that follow from the history and the faults."""
     yield from counted(CountKind.ACKNOWLEDGED, (op.f for op in evidence.history if op.type is OpType.OK))
+    yield from counted(CountKind.REQUESTED, (op.f for op in evidence.history if op.type is OpType.INVOKE))
+    yield from _last_statuses(evidence)
     effective = [event for event in evidence.faults if event.type == "heal" and event.bit]
     yield from counted(CountKind.FAULTS, (event.fault for event in effective))
     yield from counted(CountKind.CUES, cues_in(evidence.faults))
     yield Count(CountKind.READ_AFTER_CRASH, "", _writes_read_after_a_crash(evidence))
     yield Count(CountKind.FAILOVERS, "", _failovers_between_writes(evidence))
+
+
+def _last_statuses(evidence: Evidence) -> Iterator[Count]:
+    """A digest is not counted, because only some queries ask for one."""
+    last = {(sample.node, sample.group): sample for sample in evidence.statuses if sample.role is not None}
+    for name in ("term", "commit_index", "last_applied"):
+        nodes = {sample.node for sample in last.values() if getattr(sample, name) is not None}
+        yield Count(CountKind.LAST_STATUSES, name, len(nodes))
 
 
 def account_of_maintenance(faults: Sequence[FaultEvent]) -> Iterator[Count | Omission]:

@@ -20,11 +20,15 @@ from seatrial.harness.output.report.summary import RunSummary
 Baseline = dict[CountKind, dict[str, Annotated[int, msgspec.Meta(ge=1)]]]
 
 SHARE_MIN: Final = 0.5  # of the acknowledged operations of each kind, apart from chance
+LUCKY_REQUESTS: Final = (
+    2  # A few requests may all succeed by chance, so their share is taken as if so many more failed.
+)
 # The kinds that are compared. Failovers and reads after crashes are not, because the bug itself may have caused them.
 NOUNS: Final = {
     CountKind.ACKNOWLEDGED: "acknowledged `{}` operation{s}",
     CountKind.CUES: "fault{s} on the cue `{}`",
     CountKind.STATUS_FIELDS: "comparison{s} of the status field `{}`",
+    CountKind.LAST_STATUSES: "node{s} whose last status had `{}`",
     CountKind.FAULTS: "`{}` fault{s} that took effect",
     CountKind.CHECKS: "completed `{}` check{s}",
     CountKind.ANSWER_FIELDS: "comparison{s} of the answer field `{}`",
@@ -55,7 +59,7 @@ def baseline_of(failure: RunSummary, earlier: Baseline | None = None) -> Baselin
             count = 1
         if earlier is not None:
             count = min(count, earlier.get(one.kind, {}).get(one.subject, 0))
-        if count and one.kind in NOUNS:
+        if count and one.kind in (*NOUNS, CountKind.REQUESTED):
             baseline.setdefault(one.kind, {})[one.subject] = count
     return baseline
 
@@ -81,9 +85,25 @@ def shortfalls_of_all(established: Sequence[Count], baseline: Baseline) -> list[
     return [one for one in _compared(established, baseline) if one.now < _needed_in_all(one.before)]
 
 
+def refusals_in(established: Sequence[Count], baseline: Baseline, scripts: int) -> Iterator[str]:
+    """Describe each kind of operation of which so many executions of a script had both a low number and a low share.
+
+    A short script has too few operations to judge a single run. The share alone would reject a right fix too, because
+    clients quickly repeat the requests that a deposed leader now refuses.
+    """
+    for name, requested_before in baseline.get(CountKind.REQUESTED, {}).items():
+        before = baseline.get(CountKind.ACKNOWLEDGED, {}).get(name, 0)
+        now, requested = (total(established, kind, name) for kind in (CountKind.ACKNOWLEDGED, CountKind.REQUESTED))
+        at_earlier_share = requested * before / (requested_before + LUCKY_REQUESTS)
+        if now < SHARE_MIN * min(at_earlier_share, scripts * before):
+            yield f"only {now} of {requested} `{name}` operations succeeded ({before} of {requested_before} before)"
+
+
 def _needed_in_run(before: Count) -> float:
     if before.kind is CountKind.ACKNOWLEDGED:
         return SHARE_MIN * before.count - math.sqrt(before.count)  # The root is the deviation of a random count.
+    if before.kind is CountKind.LAST_STATUSES:
+        return before.count
     return 1 if before.kind in IN_EACH_RUN else 0
 
 

@@ -24,7 +24,13 @@ from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.trial.settings.planned import with_plan
 from seatrial.harness.trial.shrinking.attempts import Attempt, Bench, is_unfinished
-from seatrial.harness.trial.shrinking.baseline import Shortfall, omissions_of, shortfalls_of_all, shortfalls_of_run
+from seatrial.harness.trial.shrinking.baseline import (
+    Shortfall,
+    omissions_of,
+    refusals_in,
+    shortfalls_of_all,
+    shortfalls_of_run,
+)
 from seatrial.harness.trial.shrinking.reproduction import Reproduction, in_one_run, portable, repeats_of, with_new_seeds
 from seatrial.harness.trial.shrinking.script import making_room, with_steps_changed
 from seatrial.text.wording import plural
@@ -73,7 +79,8 @@ class Verification:
         undecided_scripts: Those without a verdict that were no variations.
         unfinished: Those of the latter that did not merely test too little.
         weak: Those that tested too little. `weakness` says what the last one lacked.
-        established: The sums over the runs that have passed.
+        established: The sums over the runs that have passed. `of_passes` omits the variations.
+        repeats: The number of times that each run executes the script.
         omitted: The omissions that every pass has had, and no failing run.
         obstacle: The reason why no number of passes shows a fix, if there is one.
         others: The problems that were seen, but do not count.
@@ -92,6 +99,8 @@ class Verification:
     weak: int = 0
     weakness: str = ""
     established: Sequence[Count] = ()
+    of_passes: Sequence[Count] = ()
+    repeats: int = 1
     omitted: dict[str, str] = field(default_factory=dict)
     obstacle: str = ""
     others: set[Signature] = field(default_factory=set)
@@ -128,6 +137,7 @@ class Verification:
         omitted = omissions_of(run, self.before.baseline)
         candidates = self.omitted.keys() if self.passes else omitted.keys() - self.before.omissions
         self.omitted = {subject: text for subject, text in omitted.items() if subject in candidates}
+        self.of_passes = added_up([*self.of_passes, *run.established])
         self.passes += 1
 
     def _add_inconclusive(self, run: RunSummary, *, is_variation: bool) -> None:
@@ -176,6 +186,11 @@ class Verification:
         if self.passes < needed or self.variations < self.variations_needed:
             advice = "" if self.inconclusive > self.passes else ", so use a longer --budget"
             return f"{needed} passes and {self.variations_needed} variations are needed{advice}"
+        return self._missing_evidence()
+
+    def _missing_evidence(self) -> str:
+        if refusal := next(refusals_in(self.of_passes, self.before.baseline, self.passes * self.repeats), ""):
+            return refusal
         if shortfalls := shortfalls_of_all(self.established, self.before.baseline):
             return f"all passing runs together had {_listed(shortfalls)}"
         if self.omitted:
@@ -219,7 +234,7 @@ def verify(
         on_progress: Is called after each run that has not ended the wait.
     """
     effort = _effort_for(trial)
-    evidence = Verification(before=before, variations_needed=effort.variations)
+    evidence = Verification(before=before, variations_needed=effort.variations, repeats=repeats_of(trial))
     for attempt in bench.attempts(_trials(trial, evidence, draw)):
         variation = attempt.trial.seed - trial.seed - VARIED_SEEDS
         is_variation = variation >= 0
