@@ -197,3 +197,11 @@ def test_a_pass_says_what_it_established_and_lists_each_omission_once():
     )
     assert text.count("not tested: failover") == text.count("not compared: served_by") == 1
     assert "checked  12 writes read back after a crash" in text
+
+
+def test_many_omissions_fit_the_screen_and_an_undecided_check_comes_first():
+    left_out = [{"text": f"not tested: operation {number}", "kind": "operation"} for number in range(40)]
+    text = printed(
+        {"validity": "VALID", "checkers": [], "not_tested": [*left_out, {"text": "stuck?", "kind": "check"}]}
+    )
+    assert len(text.splitlines()) <= 24 and "stuck?" in text and "36 more omissions" in text

@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Final
 
 from seatrial.checkers import verdict_text
+from seatrial.checkers.problems import OmissionKind
 from seatrial.checkers.stops import StopKind
 from seatrial.harness.environments.registry import SIMULATED
 from seatrial.harness.output.report.summary import (
@@ -39,6 +40,7 @@ STYLES: Final = {
 GLYPHS: Final = {"VALID": "✓", "INVALID": "✗", "UNKNOWN": "?", "UNFINISHED": "…", MEASURED: "-", NOT_CHECKED: "-"}
 REPLAY_COLUMNS_MAX: Final = 3 * COLUMNS - LABEL_COLUMNS
 CONDITIONS: Final = "assumptions"  # the checker of the conditions for VALID
+OMISSION_ROWS_MAX: Final = 6
 _GAP: Final = Paragraph("", "", keep=0, rank=4)
 
 
@@ -168,7 +170,12 @@ def _account(summary: RunSummary, verbose: bool) -> list[Paragraph]:
     """Say what a run left out and how much it established. A failure needs the room for other things."""
     if summary.validity != "VALID" and not verbose:
         return []
-    parts = [Paragraph("note", omission.text, keep=1, rank=5) for omission in summary.not_tested]
+    # The operations that a seed leaves out are many, and say least about the system.
+    omissions = sorted(summary.not_tested, key=lambda omission: omission.kind is OmissionKind.OPERATION)
+    parts = [Paragraph("note", omission.text, keep=1, rank=5) for omission in omissions]
+    if len(parts) > OMISSION_ROWS_MAX and not verbose:
+        shown = OMISSION_ROWS_MAX - 1
+        parts[shown:] = [Paragraph("note", f"{len(parts) - shown} more omissions; --verbose and the report list all")]
     if summary.main_counts:
         parts.append(Paragraph("checked", summary.main_counts, keep=2, rank=6))
     return parts
