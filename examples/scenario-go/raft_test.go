@@ -31,6 +31,7 @@ func TestANodeWhoseVotesAreDroppedDoesNotLead(t *testing.T) {
 
 	c.inject("kill", leader, object{})
 	c.waitForMessages(muted, 2) // It campaigns twice without a rival.
+	c.waitForMessages(rival, 1)
 	c.heal(rival)
 	if successor, _ := c.leader(); successor != followers[1] {
 		t.Fatalf("node %d leads without votes", successor)

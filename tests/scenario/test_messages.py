@@ -4,6 +4,7 @@ import asyncio
 import shutil
 import sys
 from collections import Counter
+from contextlib import AsyncExitStack
 from pathlib import Path
 
 import pytest
@@ -33,20 +34,21 @@ def system(directory, mode="http", lines=HTTP):
     return str(directory / "beats.toml")
 
 
+async def heard_by(cluster, node):
+    async with cluster.open_http() as http:
+        return Counter((await http.get(cluster.http_url(node), timeout=30)).json())
+
+
 async def arrivals(cluster, node, *awaited):
     """Return what a node receives until five of each awaited message have arrived."""
-    async with cluster.open_http() as http:
 
-        async def heard():
-            return Counter((await http.get(cluster.http_url(node), timeout=30)).json())
+    async def have_arrived():
+        new = await heard_by(cluster, node) - before
+        return all(new[one] >= 5 for one in awaited)
 
-        async def have_arrived():
-            new = await heard() - before
-            return all(new[one] >= 5 for one in awaited)
-
-        before = await heard()
-        await eventually(have_arrived, 30)
-        return await heard() - before
+    before = await heard_by(cluster, node)
+    await eventually(have_arrived, 30)
+    return await heard_by(cluster, node) - before
 
 
 @pytest.mark.slow
@@ -75,6 +77,15 @@ def test_filters_and_partitions_act_on_exactly_their_links(tmp_path, mode, lines
             async with cluster.inject("messages", 3, rule="drop", types=["pnig"]) as fault:
                 await arrivals(cluster, 3, "2/ping")
             assert fault.bit is False and "ping" in fault.evidence["note"]
+            (warning,) = cluster.node_checks.take_unmatched_filters()
+            assert "pnig" in warning and "ping" in warning
+            async with AsyncExitStack() as later:
+                async with cluster.cut(2, 3):
+                    await arrivals(cluster, 3, "1/ping")
+                    await later.enter_async_context(cluster.messages("drop", at=3, peers=2, types="ping"))
+                    before = await heard_by(cluster, 3)
+                await arrivals(cluster, 3, "2/pong")
+                assert (await heard_by(cluster, 3))["2/ping"] == before["2/ping"]
             async with cluster.isolate(1):
                 assert (await arrivals(cluster, 3, "2/ping"))["1/ping"] <= 1
             async with cluster.isolate(2):
@@ -125,6 +136,7 @@ def test_a_filter_acts_once_on_the_link_between_two_targets(tmp_path):
     [
         ({"rule": "dorp"}, "drop"),
         ({"rule": "duplicate"}, "TCP never duplicates"),
+        ({"rule": "lose"}, "needs a `probability`"),
         ({"rule": "delay"}, "needs a positive `delay_ms`"),
         ({"rule": "drop", "delay_ms": 5}, "applies to the rules delay and reorder"),
         ({"rule": "drop", "peers": (9,)}, "there is no node 9"),

@@ -32,6 +32,7 @@ async fn a_node_whose_votes_are_dropped_does_not_lead() {
 
     cluster.inject("kill", leader, json!({})).await;
     cluster.wait_for_messages(&muted, 2).await; // It campaigns twice without a rival.
+    cluster.wait_for_messages(&rival, 1).await;
     cluster.heal(&rival).await;
     assert_eq!(cluster.leader().await.0, followers[1]);
 

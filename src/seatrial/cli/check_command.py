@@ -64,6 +64,10 @@ def check_command(
         return _check_run(run, json, allow_code, consistency, report, time_limit_s, memory_limit_bytes, verbose)
     model = model or "kv"
     warnings: Sequence[str] = ()
+    if run is None and (path / "verdict.json").is_file():  # the directory of a test
+        warnings = [
+            "only the history is checked here; the test's verdict, which covers its nodes too, is in verdict.json"
+        ]
     events, stored = 0, None
     try:
         known, named = by_model(model), model_named(model)
@@ -78,7 +82,7 @@ def check_command(
                 else judge_suspects(path, model, consistency=consistency, initial=start, durability=durability)
             )
             stored = quick[0] if quick else load(path, named.operations, needs_invocations=named.needs_invocations)
-            warnings = stored.warnings
+            warnings = [*warnings, *stored.warnings]
             events = stored.whole.events if stored.whole else len(stored.ops)
             parts, level = _as_in_run(run, stored, known, allow_code) if run else ([stored], None)
             check = partial(judge, model=model, consistency=consistency or level, initial=start, durability=durability)

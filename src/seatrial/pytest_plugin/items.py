@@ -123,6 +123,8 @@ def _run_test(item: pytest.Function, running: Running) -> None:
         _report_warning(item, printable_line(problem.describe()))
     for omission in checks.omissions():
         _report_warning(item, printable_line(omission.text))
+    for text in checks.take_unmatched_filters():
+        _report_warning(item, printable_line(text))
     checks.edition_warnings.clear()
     checks.live_records.clear()
 

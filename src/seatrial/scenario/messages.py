@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
 from itertools import groupby
 from typing import Any, Literal
 
@@ -13,6 +13,7 @@ from seatrial.harness.cluster.connectivity import Link
 from seatrial.harness.cluster.message_filters import FilterFault
 from seatrial.harness.faults.base import Injection
 from seatrial.harness.faults.messages import Messages, effect_of, evidence_of
+from seatrial.history import FaultEvent
 
 Direction = Literal["in", "out", "both"]
 Requests = Sequence[Mapping[str, Any]]
@@ -64,6 +65,16 @@ def _combined(faults: Sequence[FilterFault]) -> FilterFault:
     if faults and not total.matched:
         total.note = faults[0].note
     return total
+
+
+def unmatched_filters(events: Iterable[FaultEvent]) -> list[str]:
+    """Return a warning for each filter on a system's links that has ended without a match."""
+    evidence = [(event.description, event.evidence or {}) for event in events]
+    return [no_match(text, str(found.get("note"))) for text, found in evidence if found.get("matched") == 0]
+
+
+def no_match(description: str, note: str) -> str:
+    return f"the filter '{description}' had no effect: {note}"
 
 
 def at_nodes(

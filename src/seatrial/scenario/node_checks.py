@@ -26,6 +26,7 @@ from seatrial.harness.trial.live.checks import LiveChecks
 from seatrial.harness.trial.live.collected import Collected
 from seatrial.harness.trial.live.live_record import judge_live
 from seatrial.scenario.checking import demand_valid
+from seatrial.scenario.messages import unmatched_filters
 from seatrial.scenario.recording_cluster import RecordedCluster
 
 # A test may ask a node for an orderly exit, or send it a signal.
@@ -52,11 +53,18 @@ class NodeChecks:
         self.have_failed = False
         self._cluster = cluster
         self._inner = inner
+        self._seen_fault_count = 0
         self._seen_exit_count = 0  # the number of exits that the test has been shown
 
     def omissions(self) -> list[Omission]:
         """Return the live checks that were due, but could not be made."""
         return [omission for record in self.live_records for omission in omitted_checks(record.rounds)]
+
+    def take_unmatched_filters(self) -> list[str]:
+        """Return a warning for each message filter that has ended without a match since the last call."""
+        events = self._cluster.records.faults[self._seen_fault_count :]
+        self._seen_fault_count += len(events)
+        return unmatched_filters(events)
 
     def note_exits_seen(self) -> None:
         self._seen_exit_count = len(self._inner.unexpected_exits)

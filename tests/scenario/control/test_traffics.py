@@ -73,3 +73,4 @@ def test_each_traffic_gets_its_own_verdict_and_report(tmp_path):
         make_exit(control, "DELETE")
         verdict = control.post(f"{crashed}/verdict").json()
         assert verdict["validity"] == "INVALID" and "exited" in verdict["summary"]
+    assert "only the history" in warm.run([*warm.SEATRIAL, "check", verdict["run_directory"]]).stderr

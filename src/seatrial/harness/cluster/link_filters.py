@@ -68,7 +68,7 @@ def filters_lack(driver: Driver, *, has_namespaces: bool, has_engine: bool) -> s
         return (
             f"{shown_name(driver.name)} does not support message faults: the fault messages requires the built-in "
             'server (--system builtin) with the option test_hooks=true, or a line such as messages = "http" in the '
-            "system file (see `seatrial docs message-filters`)"
+            "system file, or the attribute message_format in a driver (see `seatrial docs message-filters`)"
         )
     is_udp = declared.protocol == "udp"
     if has_engine:
@@ -92,6 +92,8 @@ def rules_of(
         request = parse_struct(dict(body), _Request)
         if unknown := {*nodes, *request.from_, *request.to}.difference(members):
             raise ValueError(f"there is no node {min(unknown)}; the cluster has {sorted(members)}")
+        if len(nodes) == 1 and {*request.from_, *request.to} == set(nodes):
+            raise ValueError(f"`peers` must name other nodes than the target, node {min(nodes)}")
         links = links_by_rule.setdefault(_rule_of(request, declared), set())
         links.update(link for link in permutations(members, 2) if request.covers(link, nodes))
     return [replace(rule, links=frozenset(links)) for rule, links in links_by_rule.items()]
@@ -111,7 +113,7 @@ def _rule_of(request: _Request, declared: MessageFormat) -> FilterRule:
         )
     is_delay = action in ("delay", "reorder")
     if is_delay and not request.value > 0:
-        raise ValueError(f"the rule {request.rule} needs a positive `delay_ms`")
+        raise ValueError(f"the rule {action} needs a positive `delay_ms`")
     return FilterRule(
         action=cast(Action, "drop" if action == "lose" else action),
         types=request.messages or (() if kind in ("", "messages") else (kind,)),

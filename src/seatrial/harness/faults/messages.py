@@ -93,6 +93,8 @@ class Messages(Fault):
         action = self.rule.partition("-")[0]
         if self.delay_ms and action not in ("delay", "reorder"):
             raise ValueError(f"`delay_ms` applies to the rules delay and reorder, not to {self.rule}")
+        if self.rule == "lose" and not (self.value or self.probability):
+            raise ValueError("the rule lose needs a `probability`")
         if not math.isfinite(self.value):
             raise ValueError(f"`value` must be a finite number, not {self.value}")
         rule = f"{self.rule}-messages" if self.rule in ACTIONS else self.rule

@@ -149,11 +149,10 @@ class Connection:
         self._messages: MessageSession | None = None
         if proxy.protocol:
             self._session = PROTOCOLS[proxy.protocol](self)
+            self.client.data_received = self._session.from_client  # type: ignore[method-assign]
+            self.server.data_received = self._session.from_server  # type: ignore[method-assign]
         elif proxy.messages:
-            self._messages = proxy.messages.open(self)
-        if reader := self._session or self._messages:
-            self.client.data_received = reader.from_client  # type: ignore[method-assign]
-            self.server.data_received = reader.from_server  # type: ignore[method-assign]
+            self._messages = self.upstream.outlet = self.downstream.outlet = proxy.messages.open(self)
 
     @property
     def nodes(self) -> tuple[int, int] | None:
@@ -197,8 +196,6 @@ class Connection:
         acting = [t for t in toxics if t.acts_on(rng=self.proxy.rng, connection=self.number, caller=self.caller)]
         if (nodes := self.nodes) and nodes[0] == nodes[1]:  # A node's connection to itself crosses no link.
             acting = []
-        if self._messages is not None:
-            self._messages.sync()
         if self._session is not None:
             self._session.configure(acting, counts_commits=self.proxy.counts_commits)
         for link in (self.upstream, self.downstream):
@@ -206,6 +203,8 @@ class Connection:
                 return
             make = partial(stage_of, rng=self.proxy.rng, connection=self.number, host=link)
             link.sync([t for t in acting if t.stream == link.stream], make)
+        if self._messages is not None:
+            self._messages.sync()
 
     def updated(self, toxic: Toxic) -> None:
         (self.upstream if toxic.stream == "upstream" else self.downstream).updated(toxic)
@@ -226,9 +225,7 @@ class Connection:
             self.proxy.counters.connections_abandoned += 1
             self.abort("client gave up before the hold ended")
             return
-        if self._messages is not None:
-            self._messages.end(endpoint.outgoing, partial(self._end_source, endpoint.outgoing, how))
-        elif self._session is None:
+        if self._session is None:
             endpoint.outgoing.source_end(how)
         elif endpoint is self.client:
             self._session.client_ended(partial(self._end_source, self.upstream, how))

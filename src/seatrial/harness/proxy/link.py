@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Protocol
 
 from seatrial.harness.proxy.counters import StreamCounters
@@ -31,6 +32,14 @@ class Owner(Protocol):
     def connect_if_allowed(self) -> None: ...
 
 
+class Outlet(Protocol):
+    """The reader of messages, which takes over the delivery of what has passed the toxics."""
+
+    def receive(self, link: Link, data: bytes, /) -> None: ...
+
+    def end(self, link: Link, then: Callable[[], None], /) -> None: ...
+
+
 class Link:
     """One direction of a proxied connection. It passes data through the toxics and writes it to the target socket.
 
@@ -46,6 +55,7 @@ class Link:
         self.target: asyncio.Transport | None = None
         self.source_ended = False
         self.target_full = False
+        self.outlet: Outlet | None = None
         self.filter_full = False  # whether a message filter holds too much of the source's data
         self.target_lost = False
         self.ended = False
@@ -82,7 +92,10 @@ class Link:
         """Write data that has passed all stages to the target."""
         if self.target is not None:
             self.counters.bytes_sent += len(data)
-            self.target.write(data)
+            if self.outlet is None:
+                self.target.write(data)
+            else:
+                self.outlet.receive(self, data)
         elif self.target_lost:
             self.counters.bytes_dropped += len(data)
         else:
@@ -93,8 +106,15 @@ class Link:
         if self.target is None and not self.target_lost and how is not End.RST:
             self._pending_end = how
             return
-        self.ended = True
-        self.owner.link_ended(self, how)
+        if self.outlet is None or how is End.CLOSE:
+            self._finish(how)
+        else:
+            self.outlet.end(self, partial(self._finish, how))
+
+    def _finish(self, how: End) -> None:
+        if not self._cancelled:
+            self.ended = True
+            self.owner.link_ended(self, how)
 
     def target_connected(self, target: asyncio.Transport) -> None:
         self.target = target

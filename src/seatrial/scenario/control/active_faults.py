@@ -11,12 +11,15 @@ import asyncio
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from dataclasses import dataclass, field
-from typing import Any, cast
+from typing import Any, NamedTuple, cast
 
 from seatrial.harness.cluster.connectivity import Link
+from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.faults.base import Injection
+from seatrial.harness.faults.messages import Messages
 from seatrial.harness.faults.plan import build_fault
 from seatrial.scenario import ScenarioCluster
+from seatrial.scenario.messages import no_match
 
 BEGIN_TIMEOUT_S = 60.0
 EXPIRY_TIMEOUT_S = 60.0
@@ -46,6 +49,13 @@ class ActiveFault:
             if self.over.is_set():
                 described |= {"bit": self.injection.bit, "evidence": self.injection.evidence}
         return described
+
+
+class Remarks(NamedTuple):
+    """Additions to a verdict. A doubt prevents VALID, and a warning does not."""
+
+    doubts: list[str]
+    warnings: list[str]
 
 
 class ActiveFaults:
@@ -78,6 +88,8 @@ class ActiveFaults:
         if target == []:
             raise ValueError(f"{fault} requires at least one node or link")
         built = build_fault(fault, settings)
+        if isinstance(built, Messages) and (mismatch := built.mismatch(self._cluster.driver, self._cluster.nodes)):
+            raise ValueError(mismatch)
         links = [link for link in target if isinstance(link, tuple)] if isinstance(target, list) else []
         context: AbstractAsyncContextManager[Injection] = (
             _on_links(self._cluster, fault, links, settings)
@@ -117,6 +129,17 @@ class ActiveFaults:
         active.over.set()
         await asyncio.shield(task)
         return active
+
+    async def review(self, since_ns: int) -> Remarks:
+        """Return what a verdict must say about the active faults, and about those that have failed since a time."""
+        remarks = Remarks([text for time_ns, text in self.failures if time_ns >= since_ns], [])
+        for injection in filter(None, [fault.injection for fault in self.active()]):
+            try:
+                if injection._is_filter and (note := (await injection._filter_so_far()).note):
+                    remarks.warnings.append(no_match(injection.description, note))
+            except ClusterError as error:
+                remarks.doubts.append(f"the filter '{injection.description}' failed: {error}")
+        return remarks
 
     async def until_expired(self) -> None:
         """Wait for the end of the faults that have a duration. A verdict reports those that are still active then."""

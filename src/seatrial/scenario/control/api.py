@@ -393,10 +393,10 @@ class ControlApi:
         number, body = self._traffic_id(request), await _optional_body(request, Wait)
         await self.faults.until_expired()
         async with self._without_planned_faults():
-            began_ns = self.traffics.by_id[number].began_ns
-            doubts = [text for time_ns, text in self.faults.failures if time_ns >= began_ns]
-            doubts += [self.planned.error] if self.planned else []
-            verdict = await self.traffics.verdict(number, body.timeout_s, doubts)
+            remarks = await self.faults.review(self.traffics.by_id[number].began_ns)
+            if self.planned and self.planned.error:
+                remarks.doubts.append(self.planned.error)
+            verdict = await self.traffics.verdict(number, body.timeout_s, remarks)
         return JsonResponse(verdict)
 
     async def records(self, request: Request) -> Response:

@@ -23,6 +23,8 @@ from seatrial.history import Json
 from seatrial.inputs import plugins
 from seatrial.inputs.suggestions import unknown_name_message
 from seatrial.scenario import ScenarioCluster
+from seatrial.scenario.control.active_faults import Remarks
+from seatrial.scenario.messages import unmatched_filters
 from seatrial.scenario.reports import write_run
 from seatrial.scenario.traffic import Traffic
 
@@ -92,18 +94,16 @@ class Traffics:
     async def stop_all(self) -> None:
         await asyncio.gather(*map(self.stop, self.by_id))
 
-    async def verdict(self, number: int, timeout_s: float, doubts: Sequence[str]) -> dict[str, Any]:
-        """Stop and check a traffic, write its report, and return verdict.json with a summary and warnings.
-
-        `doubts` are failures of the harness during the test.
-        """
+    async def verdict(self, number: int, timeout_s: float, remarks: Remarks) -> dict[str, Any]:
+        """Stop and check a traffic, write its report, and return verdict.json with a summary and warnings."""
         async with self._judging:
             await self.stop(number)
             verdicts = await self._judge(self.by_id[number], timeout_s)
-            verdicts += map(_unknown, filter(None, [*doubts, self._client_errors.get(number)]))
+            verdicts += map(_unknown, filter(None, [*remarks.doubts, self._client_errors.get(number)]))
             await self._cluster.sample_statuses()
             failed = [verdict for verdict in verdicts if verdict.validity is not Validity.VALID]
-            added = {"summary": str(CheckFailed(failed)), "warnings": self._take_warnings(self.by_id[number])}
+            warnings = [*self._take_warnings(self.by_id[number]), *remarks.warnings, *self._unhealed()]
+            added = {"summary": str(CheckFailed(failed)), "warnings": warnings}
             try:
                 return self._write(verdicts) | added
             except OSError as error:
@@ -117,7 +117,8 @@ class Traffics:
         except CheckFailed as failure:
             records.verdicts += [verdict for verdict in failure.verdicts if verdict not in records.verdicts]
         except Exception as error:
-            records.verdicts.append(_unknown(f"the check did not finish: {plugins.where(error)}"))
+            cause = str(error) if isinstance(error, ClusterError) else plugins.where(error)
+            records.verdicts.append(_unknown("; ".join([f"the check did not finish: {cause}", *self._unhealed()])))
             self._cluster.node_checks.add_to_failed_test()
         finally:
             verdicts, records.verdicts = records.verdicts, earlier + records.verdicts
@@ -131,7 +132,15 @@ class Traffics:
         if all(other.ended_ns is not None for other in self.by_id.values()):
             checks.live_records.clear()
         during = [event for event in self._cluster.records.faults if event.time_ns >= traffic.began_ns]
-        return warnings + [f"the fault '{event.description}' had no effect" for event in during if event.bit is False]
+        for event in during:
+            if event.bit is False:
+                warnings += unmatched_filters([event]) or [f"the fault '{event.description}' had no effect"]
+        return warnings
+
+    def _unhealed(self) -> list[str]:
+        latest = {event.id: event for event in self._cluster.records.faults}
+        active = [event.description for event in latest.values() if event.type == "inject"]
+        return [f"the fault '{description}' is still active, so heal it first" for description in active]
 
     def _write(self, verdicts: Sequence[Verdict]) -> dict[str, Any]:
         self._directory.mkdir(parents=True, exist_ok=True)

@@ -172,6 +172,8 @@ async def _live(options: UpOptions, stopped: asyncio.Event) -> int:
             await control.faults.end_all()
             crashes = cluster.crashes()  # A fault decides at its end whether it explains an exit.
             _print_exits(cluster)
+            for text in cluster.node_checks.take_unmatched_filters():
+                print(printable(f"warning: {text}"), file=sys.stderr, flush=True)
         if not crashes:
             with suppress(DeadlineExceeded):  # Closing the cluster kills the slow nodes.
                 await cluster.terminate_all()

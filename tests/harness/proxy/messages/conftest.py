@@ -5,12 +5,14 @@ from types import SimpleNamespace
 
 import pytest
 
+from seatrial.env import Rng
 from seatrial.harness.proxy.counters import StreamCounters
 from seatrial.harness.proxy.link import Link
 from seatrial.harness.proxy.messages.filters import Filter, FilterRule, Filters
 from seatrial.harness.proxy.messages.format import MessageFormat, checked
 from seatrial.harness.proxy.messages.reading import Functions
 from seatrial.harness.proxy.messages.session import MessageSession
+from seatrial.harness.proxy.toxic_types import stage_of, toxic_from_json
 
 
 class Wire:
@@ -24,7 +26,8 @@ class Wire:
         self.filters = Filters()
         declared = checked(MessageFormat(protocol, **settings), Path(__file__).parent)
         self.session = MessageSession(self, declared, Functions(declared), self.filters)
-        self.from_client, self.from_server = self.session.from_client, self.session.from_server
+        self.upstream.outlet = self.downstream.outlet = self.session
+        self.from_client, self.from_server = self.upstream.from_source, self.downstream.from_source
 
     def _link(self, stream, received):
         link = Link(owner=self, stream=stream, counters=StreamCounters(), timers=self)
@@ -33,6 +36,16 @@ class Wire:
 
     def link_ended(self, link, how):
         self.ends.append(how.name)
+        if how.name == "CLOSE":
+            link.cancel()
+
+    def connect_if_allowed(self):
+        pass
+
+    def cut(self, is_cut):
+        toxics = [toxic_from_json({"type": "hold", "stream": "upstream"})] if is_cut else []
+        self.upstream.sync(toxics, lambda toxic: stage_of(toxic, rng=Rng(1), connection=1, host=self.upstream))
+        self.session.sync()
 
     def time(self):
         return self.now

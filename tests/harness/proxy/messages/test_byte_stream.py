@@ -90,7 +90,7 @@ def test_a_stream_changes_only_as_its_format_allows(new_wire, action, allows, du
     wire = new_wire(**LINES, allows=allows)
     attached = wire.attach(action, "a*", after=1)
     wire.from_client(b"a1\na2\nb3\n")
-    wire.session.end(wire.upstream, lambda: wire.upstream.source_ended or wire.upstream.source_end(End.FIN))
+    wire.upstream.source_end(End.FIN)
     assert wire.at_server.decode().split() == during.split()
     assert wire.ends == ([] if action == "hold" else ends)
     wire.heal()
@@ -136,6 +136,27 @@ def test_a_message_that_began_before_the_filter_passes(new_wire):
     wire.attach("drop", "a")
     wire.from_client(b"\na 2\n")
     assert wire.at_server == b"a 1\n"
+
+
+def test_a_filter_sees_what_a_partition_has_held(new_wire):
+    wire = new_wire(**LINES)
+    wire.cut(True)
+    wire.from_client(b"append\nvote\nappend\n")
+    wire.attach("drop", "vote")
+    wire.cut(False)
+    assert (wire.at_server, wire.ends) == (b"append\n", ["CLOSE"])
+
+
+def test_a_partition_stops_what_a_filter_has_held(new_wire):
+    wire = new_wire(**LINES)
+    wire.attach("hold")
+    wire.from_client(b"first\n")
+    wire.cut(True)
+    wire.from_client(b"second\n")
+    wire.heal()
+    assert wire.at_server == b""
+    wire.cut(False)
+    assert wire.at_server == b"first\nsecond\n"
 
 
 def client_hello():

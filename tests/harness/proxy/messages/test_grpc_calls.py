@@ -147,6 +147,13 @@ def test_only_a_declared_stream_continues_after_a_dropped_message(new_wire, meth
     assert (pair.status(stream), pair.server.data[stream]) == (status, framed(b"MsgApp", *rest))
 
 
+def test_an_error_in_the_users_function_fails_the_filter_and_not_the_call(new_wire):
+    pair = Pair(wire := new_wire("grpc", name="formats.py:first_word"))
+    attached = wire.attach("count")
+    assert pair.status(pair.call("Vote", framed(b"Msg\xff"))) == "0"
+    assert "UnicodeDecodeError" in attached.error
+
+
 def test_a_call_that_is_cancelled_while_held_never_arrives(new_wire):
     pair = Pair(wire := new_wire("grpc"))
     wire.attach("hold")

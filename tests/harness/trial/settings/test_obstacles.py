@@ -39,6 +39,7 @@ def storm(cue, kind="kill", **more):
         (fault(when={"log": "a", "on": "follower"}), "--system plain.toml", "does not report its leader"),
         (fault(target="follower"), "--nodes 1", "has no follower"),
         (fault("bridge"), "--nodes 2", "bridge needs at least 3 nodes"),
+        (fault("messages") | {"settings": {"rule": "count"}}, "", "cannot be part of a plan"),
         (fault("messages"), "--system plain.toml", "requires the built-in server"),
     ],
 )

@@ -186,11 +186,10 @@ class GrpcReader:
 
     def _on_message(self, call: _Call, sender: Side, size: int) -> None:
         half = call.halves[sender]
-        body = _body_of(half.incomplete.data[:size]) if self._functions.reads_bodies else b""
         if sender is Side.CLIENT:
-            message_type = call.request_type = self._functions.name(call.path, body) or call.path
+            message_type = call.request_type = self._name(call.path, half, size) or call.path
         else:
-            message_type = self._functions.name(call.path + REPLY, body) or call.request_type + REPLY
+            message_type = self._name(call.path + REPLY, half, size) or call.request_type + REPLY
         fate = Fate()
         if not half.incomplete.forwarded:
             fate = self._channel.fate_of(sender, message_type, may_duplicate="duplicate" in call.allows)
@@ -199,6 +198,15 @@ class GrpcReader:
             half.finish_with(partial(self._fail, call))
         elif unsent := half.incomplete.take(size) * fate.copies:
             half.lane.add(fate, len(unsent), partial(half.ready.extend, unsent))
+
+    def _name(self, default: str, half: _Half, size: int) -> str | None:
+        if not self._functions.reads_bodies:
+            return None
+        try:
+            return self._functions.name(default, _body_of(half.incomplete.data[:size]))
+        except Unreadable as error:
+            self._channel.note_unnamed(error)
+            return None
 
     def _on_reset(self, sender: Side, received: Received) -> None:
         if (call := self._calls.get(received.frame.stream_id)) is None:

@@ -44,6 +44,9 @@ class Channel(Protocol):
 
     def fate_of(self, sender: Side, message_type: str, *, may_duplicate: bool) -> Fate: ...
 
+    def note_unnamed(self, error: Unreadable) -> None:
+        """Make the present filters fail, although the reader can continue."""
+
     def forward(self, sender: Side, data: bytes) -> None: ...
 
     def disconnect(self, sender: Side) -> None:

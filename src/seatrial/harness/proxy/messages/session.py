@@ -3,6 +3,8 @@
 Without a filter on its link, a connection's bytes are forwarded at once and read later, from a backlog. A filter can
 therefore begin at any moment without disturbing the connection.
 
+Filters act after the toxics, so they also see what a partition has held. What they release during a partition waits.
+
 Invariant: traffic that cannot be read is an error of every filter on its link. It does not affect a link without one.
 """
 
@@ -12,6 +14,7 @@ import re
 from collections import deque
 from collections.abc import Callable
 from functools import partial
+from itertools import filterfalse
 from typing import Final, NamedTuple, Protocol
 
 from seatrial.harness.proxy.link import Link as Pipe
@@ -26,6 +29,7 @@ from seatrial.harness.proxy.stages import End
 BACKLOG_BYTES_MAX: Final = 16 << 20
 CHUNK_BYTES: Final = 100  # the approximate memory of a chunk without its data
 TLS_HELLO: Final = re.compile(rb"(?s).?\x16\x03[\x01-\x03]..\x01\x00..\x03")  # Some systems send one byte before it.
+CUTS: Final = ("hold", "timeout")  # types of toxics
 HTTP2_START: Final = b"PRI "
 
 
@@ -47,12 +51,10 @@ class Wire(Protocol):
 
 
 class MessageSession:
-    """The state of one connection. It is the `Channel` of its reader."""
+    """The state of one connection. It is the `Outlet` of its directions, and the `Channel` of its reader."""
 
     def __init__(self, wire: Wire, declared: MessageFormat, functions: Functions, filters: Filters) -> None:
         self.timers = wire.upstream.timers
-        self.from_client = partial(self.receive, Side.CLIENT)
-        self.from_server = partial(self.receive, Side.SERVER)
         self.backlog: deque[tuple[Side, bytes]] = deque()
         self._backlog_bytes = 0
         self._wire = wire
@@ -63,13 +65,15 @@ class MessageSession:
         self._opening: list[_Chunk] = []  # the first bytes, until they show the protocol
         self._is_filtering = False
         self._error = ""
+        self._behind_cut: dict[Pipe, list[Callable[[], None]]] = {}
 
     @property
     def links(self) -> tuple[Link, ...]:
         nodes = self._wire.nodes
         return () if nodes is None else (nodes, (nodes[1], nodes[0]))
 
-    def receive(self, sender: Side, data: bytes) -> None:
+    def receive(self, pipe: Pipe, data: bytes) -> None:
+        sender = self._sender(pipe)
         if self._is_filtering:
             self._read(_Chunk(sender, data, is_forwarded=False))
             return
@@ -89,13 +93,16 @@ class MessageSession:
     def end(self, pipe: Pipe, then: Callable[[], None]) -> None:
         """Call `then` once everything in this direction has been forwarded."""
         if self._is_filtering and self._reader is not None:
-            self._reader.end(Side.CLIENT if pipe is self._wire.upstream else Side.SERVER, then)
+            self._reader.end(self._sender(pipe), partial(self._unless_cut, pipe, then))
             return
         self._forward_opening()
-        then()
+        self._unless_cut(pipe, then)
 
     def sync(self) -> None:
-        """Adapt to a change of the filters, or of the connection's nodes."""
+        """Adapt to a change of the filters, the toxics or the connection's nodes."""
+        for pipe in list(filterfalse(_is_cut, self._behind_cut)):
+            for step in self._behind_cut.pop(pipe):
+                step()
         if self._is_filtering and self._reader is not None:
             self._reader.resume()
         if not self._filters.on(self.links):
@@ -158,13 +165,22 @@ class MessageSession:
         link = links[0] if sender is Side.CLIENT else links[1]
         return self._filters.fate_of(link, message_type, self.timers.time(), may_duplicate=may_duplicate)
 
+    def note_unnamed(self, error: Unreadable) -> None:
+        self._filters.note_unreadable(self.links, str(error))
+
     def forward(self, sender: Side, data: bytes) -> None:
-        if not (pipe := self._pipe(sender)).source_ended:
-            pipe.from_source(data)
+        pipe = self._pipe(sender)
+        self._unless_cut(pipe, partial(_write, pipe, data))
 
     def disconnect(self, sender: Side) -> None:
-        if not (pipe := self._pipe(sender)).source_ended:
-            pipe.source_end(End.CLOSE)
+        pipe = self._pipe(sender)
+        self._unless_cut(pipe, partial(pipe.end, End.CLOSE))
+
+    def _unless_cut(self, pipe: Pipe, step: Callable[[], None]) -> None:
+        if pipe in self._behind_cut or _is_cut(pipe):
+            self._behind_cut.setdefault(pipe, []).append(step)
+        else:
+            step()
 
     def throttle(self, sender: Side, *, is_full: bool) -> None:
         pipe = self._pipe(sender)
@@ -173,3 +189,15 @@ class MessageSession:
 
     def _pipe(self, sender: Side) -> Pipe:
         return self._wire.upstream if sender is Side.CLIENT else self._wire.downstream
+
+    def _sender(self, pipe: Pipe) -> Side:
+        return Side.CLIENT if pipe is self._wire.upstream else Side.SERVER
+
+
+def _is_cut(pipe: Pipe) -> bool:
+    return bool(pipe.stages) and any(stage.toxic.type_name in CUTS for stage in pipe.stages)
+
+
+def _write(pipe: Pipe, data: bytes) -> None:
+    if pipe.target is not None and not pipe.ended:
+        pipe.target.write(data)

@@ -63,6 +63,8 @@ def _impossible_fault(fault: PlannedFault, prepared: Prepared) -> Iterator[str]:
     driver, kind = prepared.driver, by_name(fault.kind)
     if fault.target in (Target.FOLLOWER, Target.FOLLOWERS) and _nodes_of(prepared) == 1:
         yield f"{fault.kind}:{fault.target}: a cluster of one node has no follower"
+    if isinstance(built := fault.build(), Messages) and built.only_counts:
+        yield "messages: the rule count affects nothing, so it cannot be part of a plan; use it in a test"
     if kind.needs != "messages" or driver.test_hooks or prepared.trial.runs_in.is_simulated:
         return
     if kind is Messages or (plugins.is_reference(fault.kind) and message_format_of(driver)):

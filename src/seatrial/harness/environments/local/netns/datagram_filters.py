@@ -60,11 +60,13 @@ class DatagramFilters:
             self._forward(link, packet)
             return
         identifier, fragment = struct.unpack_from("!HH", packet, IP + 4)
-        key = (link, identifier)
-        if fragment & FRAGMENT_OFFSET and key not in self._fragments:  # Its datagram began before the filter.
+        key, offset = (link, identifier), 8 * (fragment & FRAGMENT_OFFSET)
+        if offset and key not in self._fragments:  # Its datagram began before the filter.
             self._forward(link, packet)
             return
-        packets = [*self._fragments.pop(key), packet] if fragment & FRAGMENT_OFFSET else [packet]
+        if offset and offset != sum(len(_payload_of(earlier)) for earlier in self._fragments[key]):
+            return  # A packet fault has repeated this fragment, or lost the one before it.
+        packets = [*self._fragments.pop(key), packet] if offset else [packet]
         if not fragment & MORE_FRAGMENTS:
             self._filter(_Waiting(self._fate_of(link, packets, now), link, packets), now)
             return

@@ -18,7 +18,15 @@ from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
 
 from seatrial.env import Rng
 from seatrial.harness.environments.local.netns.netlink import Netlink
-from seatrial.harness.environments.local.netns.packet_rules import HEAD_BYTES, RULES, Rule, addresses_of
+from seatrial.harness.environments.local.netns.packet_rules import (
+    HEAD_BYTES,
+    RULES,
+    BlackHole,
+    Hold,
+    Reset,
+    Rule,
+    addresses_of,
+)
 
 if TYPE_CHECKING:
     from seatrial.harness.environments.local.netns.datagram_filters import DatagramFilters
@@ -146,7 +154,7 @@ class PacketRelay:
             self._waiting = [entry for entry in self._waiting if entry[2] != link]
             heapq.heapify(self._waiting)
             for *_, packet in early:
-                self._send(link[1], packet)
+                self._deliver(link, packet)
             self._bypass_if_healthy(link)
 
     def _bypass_if_healthy(self, link: Link) -> None:
@@ -162,15 +170,25 @@ class PacketRelay:
         source, target = addresses_of(packet)
         return self._nodes.get(source, 0), self._nodes.get(target, 0)
 
-    # -- message filters, which act before the faults
+    # -- message filters, which act after the faults
 
     def read_datagrams(self, declared: object, ports: Sequence[int]) -> None:
         from seatrial.harness.environments.local.netns.datagram_filters import DatagramFilters  # seldom needed
 
-        def forward(link: Link, packet: bytes) -> None:
-            self._pass(link, packet, self._rules[link], monotonic())
+        self._datagrams = DatagramFilters(declared, ports, self._send_unless_cut)
 
-        self._datagrams = DatagramFilters(declared, ports, forward)
+    def _deliver(self, link: Link, packet: bytes) -> None:
+        if self._is_filtered(link):
+            self.datagrams.receive(link, packet, monotonic())
+        else:
+            self._send(link[1], packet)
+
+    def _send_unless_cut(self, link: Link, packet: bytes) -> None:
+        """Send a packet that has passed the filters. The link may have been cut while they held it."""
+        if cuts := [rule for rule in self._rules[link] if isinstance(rule, Hold | BlackHole | Reset)]:
+            self._pass(link, packet, cuts, monotonic())
+        else:
+            self._send(link[1], packet)
 
     @property
     def datagrams(self) -> DatagramFilters:
@@ -206,10 +224,7 @@ class PacketRelay:
                 return
             if packet[HEAD_BYTES : HEAD_BYTES + 6] == MAC:
                 link = self._link_of(packet)
-                if self._is_filtered(link):
-                    self.datagrams.receive(link, packet, now)
-                else:
-                    self._pass(link, packet, self._rules[link], now)
+                self._pass(link, packet, self._rules[link], now)
 
     def _pass(self, link: Link, packet: bytes, rules: Sequence[Rule], now: float) -> None:
         times: Sequence[float] = (now,)
@@ -219,7 +234,7 @@ class PacketRelay:
             times = [later for at in times for later in rule.times(packet, at)]
         for at in times:
             if at <= now:
-                self._send(link[1], packet)
+                self._deliver(link, packet)
             else:
                 heapq.heappush(self._waiting, (at, next(self._numbers), link, packet))
 
@@ -229,7 +244,7 @@ class PacketRelay:
             self._datagrams.forward_due(monotonic())
         while self._waiting and self._waiting[0][0] <= monotonic():
             *_, link, packet = heapq.heappop(self._waiting)
-            self._send(link[1], packet)
+            self._deliver(link, packet)
         due = self._waiting[0][0] if self._waiting else math.inf
         if self._datagrams:
             due = min(due, self._datagrams.next_due)
