@@ -10,6 +10,9 @@ from pathlib import Path
 import pytest
 from tests import warm
 
+from seatrial.harness.search.trials import Space
+from seatrial.harness.trial.settings.sizing import omitted_minorities
+
 REQUESTS = {
     *("GET /version", "GET /readyz", "GET /sizes/KEY", "PUT /sizes/KEY 1..8"),
     *("GET /api/v1/kv/KEY", "GET /api/v1/kv/KEY timeout_ms", "PUT /api/v1/kv/KEY timeout_ms", "PUT /api/v1/kv/KEY"),
@@ -43,3 +46,17 @@ def test_nothing_new_is_sent_or_called(command, more, tmp_path):
     assert done.returncode == 0, done.stdout + done.stderr
     received = set((tmp_path / "received").read_text().splitlines())
     assert received == REQUESTS | {f"called {hook}" for hook in HOOKS} | more
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("line", ["", 'edition = "0.7"'])
+def test_a_search_waits_out_a_silent_minority_only_under_the_edition(line, tmp_path):
+    (file := tmp_path / "s.toml").write_text(
+        f'name = "s"\ncommand = ["true"]\nports.peer = 7000\nmajority_serves = true\n{line}'
+    )
+    space = Space.of(
+        {"system": str(file), "faults": ("pause", "isolate"), "nodes": 3, "environment": "local", "seed": 1}
+    )
+    purposes = {fault["purpose"] for seed in range(1, 9) for fault in space.trial(seed).plan}
+    assert ("minority" in purposes) is bool(line)
+    assert len(omitted_minorities(space.trial(1), space.driver)) == (0 if line else 1)

@@ -11,7 +11,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import Final, NamedTuple
 
-from seatrial.assumptions import Assumption, Check, Edition
+from seatrial.assumptions import Assumption, Check, Edition, given_by
 from seatrial.checkers.access import access_of
 from seatrial.checkers.base import Anomaly, Evidence, Verdict, stalled_ns
 from seatrial.checkers.findings import Findings
@@ -22,6 +22,14 @@ from seatrial.history import FaultEvent, Op, OpType
 WRITES_MIN: Final = 5  # Fewer attempts may all have gone to the node that is down.
 FAILOVERS: Final = 6
 ATTEMPTED_SHARE: Final = 0.75  # of the limit, for which clients must have kept trying
+SWITCH: Final = "set majority_serves = false"
+# A long silence can make a sound node give up, so these outages are themselves new requests to a system.
+ANY_MINORITY: Final = Check(
+    "that a majority keeps serving while any minority is stopped, paused or isolated",
+    given_by("a node may be away for longer than the convergence timeout"),
+    edition=Edition.V0_7,
+    switch=SWITCH,
+)
 
 
 def limit_of(timeout: float, failover_s: float | None) -> float:
@@ -80,9 +88,7 @@ class MajorityServes:
             declared=False if self.record.declared is False else None,
             observed=lambda: bool(reported) or not stalls,
         )
-        return [
-            Check("that a majority keeps serving", assumption, edition=edition, switch="set majority_serves = false")
-        ]
+        return [Check("that a majority keeps serving", assumption, edition=edition, switch=SWITCH)]
 
     def check(self, evidence: Evidence) -> Verdict:
         _, reported = self._reported(list(self._stalls(evidence)), evidence)

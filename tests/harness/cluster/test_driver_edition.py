@@ -67,7 +67,7 @@ def test_a_drivers_own_edition_declares_nothing(members, system):
     [
         ([HOOK], True),
         (["async def after_start(self, node): await super().after_start(node)"], True),
-        ([HOOK, CALLS_HOOK], False),
+        ([HOOK, CALLS_HOOK], True),
         ([HOOK, CALLS_HOOK, "def name(self): ..."], False),
         ([HOOK, CALLS_HOOK, 'edition = "0.7"'], True),
         (["async def after_start(self, nodes): ..."], False),

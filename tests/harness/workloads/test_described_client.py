@@ -97,6 +97,11 @@ def test_a_write_fails_definitely_only_if_it_is_refused(status, body, outcome):
             (200, body, {"missing": "404"}, ("ok", None))
             for body in ('{"code": 404}', '{"error": {"httpStatus": "404"}}', "404 not found", "ERR 404")
         ),
+        *(
+            (200, body, {"missing": "404"}, ("ok", None))
+            for body in ('{"error": "not found (404)"}', '{"result": 404}', '{"errors": ["404"]}', '{"code": 40401}')
+        ),
+        (200, '{"error": "entry 404 timed out", "at": 1404}', {"missing": "404"}, ("fail", None)),
         (200, '{"code": 404}', {}, ("fail", None)),
         (200, '{"code": 404}', {"missing": "^404"}, ("fail", None)),
         (200, '{"code": 503, "index": 404}', {"missing": "404"}, ("fail", None)),

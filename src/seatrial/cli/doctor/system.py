@@ -28,7 +28,7 @@ from seatrial.cli.doctor.behavior import observe, try_operations
 from seatrial.env import RealClock, Rng
 from seatrial.harness.cluster.driver import NoAnswer
 from seatrial.harness.cluster.driver_calls import ask
-from seatrial.harness.cluster.driver_edition import edition_of, why_after_start_is_no_hook
+from seatrial.harness.cluster.driver_edition import edition_of, takes_one_node
 from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.drivers.registry import BUILT_IN, DRIVERS
@@ -282,8 +282,8 @@ async def _report_behavior(cluster: ProcessCluster, prepared: Prepared, report: 
 def _edition_to_add(prepared: Prepared, report: Report) -> list[str]:
     """Return the line of the newest edition, if the user's file or driver lacks it, and report what it changes."""
     driver, newest = prepared.driver, Edition.newest()
-    if reason := why_after_start_is_no_hook(driver):
-        report.add("note", f"not called: {reason}")
+    if not takes_one_node(driver.after_start):
+        report.add("note", "`after_start` is not called as a hook, because it does not take one node")
     can_declare = isinstance(driver, TomlDriver) or plugins.is_reference(prepared.trial.system)
     if not can_declare or edition_of(driver) is newest:
         return []

@@ -16,7 +16,7 @@ from typing import Any, Final, Literal
 
 import msgspec
 
-from seatrial.harness.cluster.driver_edition import why_after_start_is_no_hook
+from seatrial.harness.cluster.driver_edition import takes_one_node
 from seatrial.harness.cluster.node import Address, Node
 from seatrial.harness.proxy.messages.format import MessageFormat
 from seatrial.inputs import plugins
@@ -282,7 +282,7 @@ class Driver:
 
     def implements(self, method: str) -> bool:
         """Return whether the driver provides an optional method, such as "digest"."""
-        if method == "after_start" and why_after_start_is_no_hook(self):
+        if method == "after_start" and not takes_one_node(self.after_start):
             return False
         return getattr(type(self), method) is not getattr(Driver, method)
 
@@ -396,8 +396,7 @@ class Driver:
     async def after_start(self, node: Node) -> None:
         """Prepare a node after each of its starts, for example by unsealing it. It is retried until it raises nothing.
 
-        The node counts as ready only then. Before `form` has succeeded, `ready` alone decides. If the driver calls
-        this method itself, the harness calls it only from edition 0.7 on.
+        The node counts as ready only then. Before `form` has succeeded, `ready` alone decides.
         """
 
     async def form(self, nodes: Sequence[Node]) -> None:

@@ -13,15 +13,9 @@ from functools import cache, cached_property
 from types import CodeType
 from typing import Any, Final, TypeVar
 
-from seatrial.assumptions import Check, Edition, given_by
+from seatrial.assumptions import Edition
 
 T = TypeVar("T")
-SHARED_HOOK: Final = Check(
-    "`after_start` as a hook, which the driver also calls itself",
-    given_by("the method may be called after each start"),
-    edition=Edition.V0_7,
-    switch="rename the method",
-)
 _EDITION_FORMAT: Final = re.compile(r"0\.\d+(\.\d+)?")
 
 
@@ -44,14 +38,7 @@ def declared_by(driver: object, name: str, kind: type[T]) -> T | None:
     return value if isinstance(value, kind) else None
 
 
-def why_after_start_is_no_hook(driver: Any) -> str:
-    """Return why the harness must not call a driver's `after_start`, or "" if it may."""
-    if not _takes_one_node(driver.after_start):
-        return "`after_start` as a hook, because it does not take one node"
-    return SHARED_HOOK.obstacle(edition_of(driver)) if uses_itself(driver, "after_start") else ""
-
-
-def _takes_one_node(method: Any) -> bool:
+def takes_one_node(method: Any) -> bool:
     try:
         (name,) = inspect.signature(method).bind(None).arguments
     except (TypeError, ValueError):

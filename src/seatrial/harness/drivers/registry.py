@@ -15,7 +15,7 @@ from typing import Any
 
 from seatrial.assumptions import Edition
 from seatrial.harness.cluster.driver import LOG_EVENTS, Driver, LinkStyle, message_format_of
-from seatrial.harness.cluster.driver_edition import edition_of, require_known_edition
+from seatrial.harness.cluster.driver_edition import edition_of, require_known_edition, uses_itself
 from seatrial.harness.cluster.errors import CannotRunHere
 from seatrial.harness.drivers import companions, older_build, programs
 from seatrial.harness.drivers.compose.driver import ComposeDriver
@@ -192,7 +192,7 @@ def _without_own_names(driver: Driver) -> Driver:
     # Of `status` and `leader`, only the more derived one counts.
     hidden = next(({"status", "leader"} - {n} for b in bases for n in ("status", "leader") if n in vars(b)), set())
     own = {name for each in (driver, *bases) for name in vars(each) if name in vars(Driver) and name[0] != "_"}
-    hidden |= set() if driver.implements("after_start") else {"after_start"}
+    hidden |= {"after_start"} if uses_itself(driver, "after_start") else set()
     members = {name: getattr(driver, name) for name in own - hidden - {"name", "group"}}
     wrapper: Driver = type(type(driver).__name__, (Driver,), members)(driver.version)
     require_known_edition(driver)

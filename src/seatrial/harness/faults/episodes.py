@@ -72,6 +72,7 @@ class Setting:
         has_operations: Whether a workload sends the system's declared operations.
         has_user_workload: Whether the user has written a workload, whose requests may also be such operations.
         majority_wait_us: The time in which a majority must serve without a node, or 0 if that is not expected.
+        tests_any_minority: Whether that is also tested with pauses and cuts, and for each node.
     """
 
     nodes: int
@@ -86,6 +87,7 @@ class Setting:
     has_operations: bool = False
     has_user_workload: bool = False
     majority_wait_us: int = 30 * SECOND_US
+    tests_any_minority: bool = True
 
     @property
     def failover_us(self) -> int:

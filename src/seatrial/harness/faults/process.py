@@ -43,6 +43,9 @@ class Kill(Fault):
         """End one node's process."""
         return await cluster.kill(node)
 
+    async def _end_all(self, cluster: Cluster, nodes: tuple[int, ...]) -> Sequence[ExitReport]:
+        return await finish_all(self.end(cluster, node) for node in nodes)
+
     def proves(self, report: ExitReport) -> bool:
         """Return whether this exit report shows that the fault took effect."""
         return report.exit_status == -signal.SIGKILL
@@ -62,7 +65,7 @@ class Kill(Fault):
         ended: list[ExitReport] = []
         effect = Effect()
         try:
-            ended += await finish_all(self.end(cluster, node) for node in nodes)
+            ended += await self._end_all(cluster, nodes)
             yield effect
         finally:
             try:
@@ -113,7 +116,7 @@ class Terminate(Kill):
     """Stop nodes gracefully with SIGTERM, and restart them afterwards.
 
     A node that has not exited after `grace_ms` is killed, as a service manager would do. Under the engine, a system
-    that has not promised prompt stops gets 600 s in place of the default, which tells a slow stop from an endless one.
+    without an edition may get 600 s in place of the default, which tells a slow stop from an endless one.
     """
 
     storm_weight: ClassVar[int] = 1
@@ -122,22 +125,38 @@ class Terminate(Kill):
     kills_only: ClassVar[bool] = False
 
     async def end(self, cluster: Cluster, node: int) -> ExitReport:
-        grace_s = ENDLESS_S if self._waits_for_slow_stop(cluster) else self.grace_ms / 1000
+        return await self._stop(cluster, node, self.grace_ms / 1000)
+
+    async def _end_all(self, cluster: Cluster, nodes: tuple[int, ...]) -> Sequence[ExitReport]:
+        if len(nodes) != 1 or not self._waits_for_slow_stop(cluster):
+            return await super()._end_all(cluster, nodes)
+        cluster.is_awaiting_stop = True
         try:
-            return replace(await cluster.terminate(node, grace_s), grace_s=grace_s)
+            reports = await finish_all([self._stop(cluster, nodes[0], ENDLESS_S)])
+        finally:
+            cluster.is_awaiting_stop = False
+        cluster.has_stopped_gracefully = not reports[0].forced  # One endless stop in a row is evidence enough.
+        return reports
+
+    async def _stop(self, cluster: Cluster, node: int, grace_s: float) -> ExitReport:
+        try:
+            report = await cluster.terminate(node, grace_s)
         except DeadlineExceeded:  # Otherwise the node could exit after the fault has ended, and would stay down.
-            cluster.has_endless_stop |= grace_s >= ENDLESS_S
-            report = await cluster.kill(node)
-            return replace(report, forced=report.processes, grace_s=grace_s)
+            killed = await cluster.kill(node)
+            report = replace(killed, forced=killed.processes)
+        cluster.has_stopped_gracefully |= not report.forced
+        return replace(report, grace_s=grace_s)
 
     def _waits_for_slow_stop(self, cluster: Cluster) -> bool:
         """Return whether a longer wait is cheap, and is the only way to judge this stop."""
         if not cluster.has_engine or self.grace_ms != PROMPT_S * 1000:
             return False
-        if cluster.has_endless_stop or len(cluster.running()) < len(cluster.nodes):
+        if not cluster.has_stopped_gracefully:  # The system may ignore the signal.
+            return False
+        if len(cluster.connected_majority() or ()) < len(cluster.nodes):
             return False
         check = prompt_stops(is_promised=cluster.driver.stops_promptly is not False)
-        return bool(check.obstacle(edition_of(cluster.driver)))
+        return check.assumes.holds and not check.applies_in(edition_of(cluster.driver))
 
     def proves(self, report: ExitReport) -> bool:
         return True

@@ -37,6 +37,10 @@ _DECODERS: Final[Mapping[str, Callable[[str], bytes]]] = {
 }
 STATUS_DIGITS: Final = 3
 _STATUS_FIELD: Final = re.compile(r"code|status|err|message|msg|reason|^(rc|ret|http)$", re.IGNORECASE)
+_COUNTER: Final = re.compile(
+    r"(index|entry|term|epoch|revision|version|seq|offset|commit|applied|time|stamp|took|ms|id)\W{1,4}\d[\w.:-]*",
+    re.IGNORECASE,
+)
 _STATUS_TEXT: Final = re.compile(r"(?:\W|error|err|e|http|status|code)*(?P<status>\d{3}\b.*)", re.IGNORECASE)
 _NO_ERROR: Final[tuple[object, ...]] = (None, False, "", [], {})
 
@@ -78,7 +82,7 @@ class DescribedClient(Client):
 
     async def read(self, key: str) -> object:
         response = await send(self, self.read_request, self.headers, {"key": key})
-        if self._describes(self.missing or "^404 ", response, key):
+        if self._is_missing(response, key):
             return None
         self._require_success(response, key=key)
         # The value is the whole body, unless `self.value` gives its path in a JSON body.
@@ -107,6 +111,16 @@ class DescribedClient(Client):
         if has_failed or not self._describes(pattern, response):
             raise PlainError(message)
 
+    def _is_missing(self, response: Any, key: str) -> bool:
+        """Return whether a read found no key. A successful response without a value may say so in any words."""
+        if self._describes(self.missing or "^404 ", response, key):
+            return True
+        if not (self.missing and 200 <= response.status_code < 300) or self._has_value(_body_of(response), key):
+            return False
+        words = _COUNTER.sub("", text_of(response).replace(key, ""))
+        starts = (match.start() for match in re.compile(self.missing).finditer(words, STATUS_DIGITS))
+        return bool(re.search(self.missing, text_of(response))) and any(not words[at - 1].isdigit() for at in starts)
+
     def _describes(self, pattern: str, response: Any, read_key: str | None = None) -> bool:
         """Return whether a pattern fits a response, or a status that its body reports, as in `200 {"code": 404}`."""
         text = text_of(response)
@@ -114,10 +128,7 @@ class DescribedClient(Client):
             return True
         if not re.search(pattern, text):
             return False
-        try:
-            body = response.json()
-        except ValueError:
-            body = response.content.decode(errors="replace")
+        body = _body_of(response)
         if read_key is not None and self._has_value(body, read_key):
             return False
         is_bare_number = str(body).strip().isdigit()  # A write may be answered with its value or its index.
@@ -160,6 +171,13 @@ def _field(answer: object, path: str) -> object:
     with suppress(LookupError):
         return value_at(answer, path)
     return None
+
+
+def _body_of(response: Any) -> object:
+    try:
+        return response.json()
+    except ValueError:
+        return response.content.decode(errors="replace")
 
 
 def _statuses_in(body: object) -> Iterator[str]:

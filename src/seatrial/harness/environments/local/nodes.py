@@ -15,7 +15,7 @@ import ssl
 from abc import abstractmethod
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from functools import cache
 from pathlib import Path
 from typing import Literal, NamedTuple, TypeVar
@@ -40,6 +40,7 @@ from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.drivers.toml_driver import TomlDriver
 from seatrial.harness.drivers.unprivileged import NOBODY, as_nobody
 from seatrial.harness.environments.containers.container import create_command, stop_signal
+from seatrial.harness.environments.local.after_start import AfterStart, Preparation
 from seatrial.harness.environments.local.free_space import lack_of_space
 from seatrial.harness.environments.local.machine_faults import LocalMachines
 from seatrial.harness.environments.local.node_tree import NodeTree, spawn_tree
@@ -54,7 +55,6 @@ EXIT_POLL_S = 0.05
 READY_POLL_S = 0.02  # for three nodes; polling takes CPU time from the starting nodes
 READY_TIMEOUT_S = 1.0
 PEER_PORT_S = 5.0  # the wait for the port `peer` of a ready node that listens on its other ports
-AFTER_START_RETRY_S = 0.2
 ANSWER_S = 120.0  # A generous limit, because callers set their own timeouts.
 SIGNAL_POLL_S = 0.001
 SIGNAL_TIMEOUT_S = 5.0
@@ -101,10 +101,14 @@ class _Node:
     starting: bool = False
     overdue: str | None = None  # The error message, if this incarnation did not become ready in time.
     after_start: asyncio.Future[None] | None = None  # It repeats the driver's `after_start` for this incarnation.
-    unprepared: str = ""  # Why that call has not succeeded yet.
+    preparation: Preparation = field(default_factory=Preparation)
     incarnation: int = 0
     assertion_file: Path = Path()
     stop_signal: signal.Signals = signal.SIGTERM
+
+    @property
+    def unprepared(self) -> str:
+        return self.preparation.obstacle
 
 
 class Nodes(NodeGroup):
@@ -124,6 +128,8 @@ class Nodes(NodeGroup):
         self.assertion_files: list[Path] = []  # One for each start of a process.
         self.is_formed = not driver.implements("form")
         self._awaits_ports = isinstance(driver, TomlDriver) and driver.may_listen_after_ready and "peer" in driver.ports
+        builds = [build for build in (driver, driver.older_build) if build and build.implements("after_start")]
+        self._hooks = {id(build): AfterStart(build, lambda: self.is_formed) for build in builds}
         self._after_starts: set[asyncio.Future[None]] = set()
         self.processes = Processes(self._process_ended, needs_reaper=self.needs_reaper)
         self.spawn_tree: Callable[..., NodeTree] = spawn_tree  # An exploration replaces it with a fork server.
@@ -161,6 +167,8 @@ class Nodes(NodeGroup):
             assertion_files.discard_if_empty(this.assertion_file)
             if this.after_start is not None:
                 this.after_start.cancel()
+            for hook in self._hooks.values():
+                hook.called_by_driver.discard(this.place.id)
             self._went_down(this.place.id)
         if process.end_requested:
             return
@@ -335,22 +343,17 @@ class Nodes(NodeGroup):
 
     def _begin_after_start(self, this: _Node, timeout: float) -> None:
         """Repeat the driver's `after_start` in the background, since it may have to wait for a fault to end."""
-        driver = self._build_of(this.place.id)
+        hook = self._hooks.get(id(self._build_of(this.place.id)))
+        this.preparation = Preparation("the step after its start has not finished" if hook else "")
+        if hook is None:
+            return
 
-        async def repeat() -> None:
-            while this.unprepared:
-                try:
-                    await one_try(ask(self._http, driver.after_start, this.place), "after_start", timeout)
-                    this.unprepared = ""
-                except NoAnswer as error:
-                    this.unprepared = f"the step after its start fails: {error}"
-                    await asyncio.sleep(AFTER_START_RETRY_S)
+        def call() -> Awaitable[None]:
+            return one_try(ask(self._http, hook.method, this.place), "after_start", timeout)
 
-        this.unprepared = "the step after its start has not finished" if driver.implements("after_start") else ""
-        if this.unprepared:
-            this.after_start = asyncio.ensure_future(repeat())
-            self._after_starts.add(this.after_start)
-            this.after_start.add_done_callback(self._after_starts.discard)
+        this.after_start = asyncio.ensure_future(hook.repeat(call, this.place.id, this.preparation, timeout))
+        self._after_starts.add(this.after_start)
+        this.after_start.add_done_callback(self._after_starts.discard)
 
     def unprepared_nodes(self) -> dict[int, str]:
         """Return the running nodes for which the driver's `after_start` has not succeeded, each with the reason."""
@@ -414,6 +417,7 @@ class Nodes(NodeGroup):
         if missing := process.watch_critical(self.driver.critical_processes):
             names = ", ".join(sorted({member.name for member in process.members()}))
             raise NoAnswer(f"the critical process {missing[0]!r} is not running; the node's processes are: {names}")
+        this.preparation.has_passed_ready = True
         if this.unprepared and self.is_formed:
             raise NotReady(this.unprepared)
 

@@ -36,7 +36,8 @@ def stuck_stops(faults: Sequence[FaultEvent], edition: Edition, *, stops_promptl
             observed=partial(_was_only_fault, stop, grace_s, faults) if has_stopped else lambda: False,
         )
         check = Check("why a node had to be killed after SIGTERM", assumption, edition=Edition.BASE)
-        if assumption.holds and grace_s < ENDLESS_S:
+        may_be_slow = grace_s < ENDLESS_S or not stops_promptly
+        if assumption.holds and may_be_slow:
             check = prompt_stops(is_promised=stops_promptly)
         if objection := check.objection():
             found.omissions.append(Omission(NOT_TESTED + objection, OmissionKind.ASSUMPTION, check.summary))

@@ -284,7 +284,13 @@ async def _until(
     faults = asyncio.ensure_future(nemesis)
     calm = asyncio.ensure_future(stop_faults.wait())
     clock = asyncio.ensure_future(
-        _time_is_up(trial, faults, stop_faults, collected, lambda: operations.is_awaiting_request)
+        _time_is_up(
+            trial,
+            faults,
+            stop_faults,
+            collected,
+            lambda: operations.is_awaiting_request or live.cluster.is_awaiting_stop,
+        )
     )
     pending: set[asyncio.Future[Any]] = {faults, calm}
     loaded = set(live.load)

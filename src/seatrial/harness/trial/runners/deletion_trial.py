@@ -22,9 +22,10 @@ from seatrial.harness.trial.live.phases import CouldNotRun
 from seatrial.harness.trial.settings.deletions import allow_deletions
 from seatrial.harness.trial.settings.prepared import Prepared
 from seatrial.harness.workloads.kv_register import KvWorkload
+from seatrial.history import Json
 
 DURATION_S: Final = 0.01  # The workloads try the deletion before the trial's time begins.
-Run = Callable[[Prepared, RunDirectory, Console], object]
+Run = Callable[[Prepared, RunDirectory, Console], dict[str, Json]]
 
 
 def with_deletions_decided(prepared: Prepared, run: Run) -> Prepared:
@@ -59,7 +60,7 @@ def _deletes_keys(prepared: Prepared, run: Run) -> bool:
     ):
         Path(directory).chmod(0o711)  # A node may run as another user.
         try:
-            run(probe, RunDirectory(Path(directory, "run")), console)
+            verdict = run(probe, RunDirectory(Path(directory, "run")), console)
         except CouldNotRun:
             return False
-    return True
+    return not verdict["problems"]

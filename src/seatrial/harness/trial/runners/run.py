@@ -60,7 +60,12 @@ from seatrial.harness.trial.live.probes import Probes
 from seatrial.harness.trial.runners.slow_start import STARTING, announcing_start
 from seatrial.harness.trial.settings.deletions import omitted_deletions
 from seatrial.harness.trial.settings.prepared import Prepared, options_of
-from seatrial.harness.trial.settings.sizing import convergence_timeout, omitted_obligations, with_generated
+from seatrial.harness.trial.settings.sizing import (
+    convergence_timeout,
+    omitted_minorities,
+    omitted_obligations,
+    with_generated,
+)
 from seatrial.harness.workloads.base import Endpoint, Workload
 from seatrial.harness.workloads.operations_workload import OperationsWorkload
 from seatrial.harness.workloads.recorder import Recorder
@@ -211,7 +216,10 @@ def conclude(
     observed = Observations(
         edition=edition_of(driver),
         stops_promptly=driver.stops_promptly is not False,
-        omissions=omitted_deletions(prepared.workloads, trial, driver, evidence.history),
+        omissions=[
+            *omitted_deletions(prepared.workloads, trial, driver, evidence.history),
+            *omitted_minorities(trial, driver),
+        ],
         nodes=tuple(cluster.nodes),
         events=collected.recorder.events,
         faults_ns=collected.faults_ns,

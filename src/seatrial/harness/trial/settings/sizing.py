@@ -8,10 +8,11 @@ from collections.abc import Iterable, Sequence
 
 from msgspec.structs import replace
 
-from seatrial.checkers.majority import limit_of
+from seatrial.checkers.majority import ANY_MINORITY, limit_of
+from seatrial.checkers.problems import Omission, OmissionKind
 from seatrial.env import Rng
 from seatrial.harness.cluster.driver import TOTAL_CRASHES, Driver
-from seatrial.harness.cluster.driver_edition import declared_by
+from seatrial.harness.cluster.driver_edition import declared_by, edition_of
 from seatrial.harness.drivers import registry as systems
 from seatrial.harness.drivers.toml_driver import TomlDriver
 from seatrial.harness.environments.local.projects import ProjectDriver
@@ -155,8 +156,18 @@ def setting_of(trial: Trial, driver: Driver) -> Setting:
         has_large_values=(trial.value_size or 0) >= LARGE_VALUE_BYTES,
         has_operations="operations" in trial.workloads,
         has_user_workload=any(map(plugins.is_reference, trial.workloads)),
+        tests_any_minority=not ANY_MINORITY.obstacle(edition_of(driver)),
         majority_wait_us=round(majority_wait_s * SECOND_US) if _majority_may_serve(driver) else 0,
     )
+
+
+def omitted_minorities(trial: Trial, driver: Driver) -> list[Omission]:
+    """Return an omission for a trial of a search, if only its edition keeps the search from testing every minority."""
+    obstacle = ANY_MINORITY.obstacle(edition_of(driver))
+    is_searched = trial.load_shape == "bursts" and trial.nodes >= 3
+    if not (obstacle and is_searched and _majority_may_serve(driver)):
+        return []
+    return [Omission(f"not tested: {obstacle}", OmissionKind.ASSUMPTION, ANY_MINORITY.summary)]
 
 
 def _majority_may_serve(driver: Driver) -> bool:
