@@ -116,7 +116,7 @@ class Terminate(Kill):
     """Stop nodes gracefully with SIGTERM, and restart them afterwards.
 
     A node that has not exited after `grace_ms` is killed, as a service manager would do. Under the engine, a system
-    without an edition may get 600 s in place of the default, which tells a slow stop from an endless one.
+    without an edition may get 600 s in place of 30 s or more, to tell a slow stop from an endless one.
     """
 
     storm_weight: ClassVar[int] = 1
@@ -135,7 +135,7 @@ class Terminate(Kill):
             reports = await finish_all([self._stop(cluster, nodes[0], ENDLESS_S)])
         finally:
             cluster.is_awaiting_stop = False
-        cluster.has_stopped_gracefully = not reports[0].forced  # One endless stop in a row is evidence enough.
+        cluster.has_endless_stop = bool(reports[0].forced)
         return reports
 
     async def _stop(self, cluster: Cluster, node: int, grace_s: float) -> ExitReport:
@@ -149,7 +149,9 @@ class Terminate(Kill):
 
     def _waits_for_slow_stop(self, cluster: Cluster) -> bool:
         """Return whether a longer wait is cheap, and is the only way to judge this stop."""
-        if not cluster.has_engine or self.grace_ms != PROMPT_S * 1000:
+        if not cluster.has_engine or not PROMPT_S <= self.grace_ms / 1000 < ENDLESS_S:
+            return False
+        if cluster.has_endless_stop:  # One is evidence enough.
             return False
         if not cluster.has_stopped_gracefully:  # The system may ignore the signal.
             return False
