@@ -50,3 +50,13 @@ def test_an_interrupt_leaves_the_evidence_so_far(subject, tmp_path):
 
     results, was_interrupted = _verify_all([subject] * 2, Benches(RuleRunner(interrupts), tmp_path), Listing(), 3600)
     assert was_interrupted and [(one.answer, one.passes) for one in results] == [("cannot tell", 3), ("cannot tell", 0)]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("problem", "answer", "new"), [(CRASH, "fixed", [CRASH]), (Signature("G1a"), "still fails", [])]
+)
+def test_another_harm_in_a_drawn_trial_is_a_problem_of_its_own(problem, answer, new, subject, tmp_path):
+    runner = RuleRunner(lambda trial, kinds: [problem] * ("pause" in kinds))
+    (result,), _ = _verify_all([subject], Benches(runner, tmp_path), Listing(requested_faults=("pause",)), 3600)
+    assert (result.answer, [*result.discoveries]) == (answer, new)

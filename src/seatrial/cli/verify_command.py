@@ -15,7 +15,7 @@ from typing import Any, Final
 
 import msgspec
 
-from seatrial.checkers.problems import Problem, Signature
+from seatrial.checkers.problems import OF_STATUSES, Problem, Signature
 from seatrial.cli.tested_build import Build, build_of, with_old_program
 from seatrial.env import RealClock
 from seatrial.exit_status import EXIT_STATUS, INTERRUPTED, error_object, print_error
@@ -85,6 +85,15 @@ class _Outcome(msgspec.Struct, frozen=True, kw_only=True):
     report: str
 
 
+class _NewProblem(msgspec.Struct, frozen=True):
+    """Another bug that a drawn trial has met. It fails the command, but says nothing about the finding."""
+
+    title: str
+    message: str
+    replay: str
+    report: str
+
+
 class _Progress:
     """Prints the progress on one finding, and keeps its evidence for the case of an interrupt."""
 
@@ -126,14 +135,17 @@ def verify_command(
             verifications, was_interrupted = _verify_all(subjects, benches, listing, budget_s)
             places = [root / f"failure-{number + 1}" for number in range(len(subjects))]
             outcomes = list(map(_outcome_of, subjects, verifications, places))
+            new = _new_problems(verifications, root)
         finally:
             benches.remove_runs()
     with suppress(OSError):  # It holds a run that still fails.
         root.rmdir()
     answer = min((outcome.answer for outcome in outcomes), key=list(Answer).index)
+    answer = Answer.STILL_FAILS if new else answer
     error = error_object(INTERRUPTED) if was_interrupted else {}
     result = {**error, "validity": VALIDITIES[answer], "answer": answer, "tested": build, "findings": outcomes}
-    print(json_library.dumps(msgspec.to_builtins(result)) if json else _format(answer, outcomes, build))
+    result["new_problems"] = new
+    print(json_library.dumps(msgspec.to_builtins(result)) if json else _format(answer, outcomes, new, build))
     return EXIT_STATUS[VALIDITIES[answer]]
 
 
@@ -235,6 +247,7 @@ def _verify(
         verify,
         subject.trial,
         counts=partial(_is_unexcused, subject, known),
+        is_related=partial(_is_related, subject.signature),
         anomalies=[subject.signature.anomaly],
         draw=draw,
     )
@@ -245,6 +258,12 @@ def _verify(
         bench = benches.bench(Budget(math.inf), _for_seconds(MEASURING_SHARE * seconds))
         before = _measure_old_program(subject, known, before, bench)
     return check(before, benches.bench(Budget(math.inf), is_in_time), on_progress=on_progress)
+
+
+def _is_related(signature: Signature, problem: Problem) -> bool:
+    """Return whether both do the same harm, and show in the same place: in the statuses, or to the clients."""
+    is_seen_alike = (signature.anomaly in OF_STATUSES) == (problem.signature.anomaly in OF_STATUSES)
+    return is_seen_alike and signature.recurs_as(problem)
 
 
 def _is_unexcused(subject: _Subject, known: Collection[Signature], problem: Problem) -> bool:
@@ -319,11 +338,25 @@ def _outcome_of(subject: _Subject, verification: Verification, place: Path) -> _
     )
 
 
-def _format(answer: Answer, outcomes: Sequence[_Outcome], build: Build) -> str:
+def _new_problems(verifications: Sequence[Verification], root: Path) -> list[_NewProblem]:
+    """Keep a run of each discovery in `root`."""
+    runs = {signature: run for one in verifications for signature, run in one.discoveries.items()}
+    problems = []
+    for number, (signature, run) in enumerate(runs.items(), start=1):
+        kept = keep_run(run, root / f"new-{number}")
+        replay = shlex.join(["seatrial", "run", str(kept.trial)])
+        problems.append(_NewProblem(signature.describe(), run.problem(signature).message, replay, str(kept.report)))
+    return problems
+
+
+def _format(answer: Answer, outcomes: Sequence[_Outcome], new: Sequence[_NewProblem], build: Build) -> str:
     lines = []
     for outcome in outcomes:
         lines += [f"{outcome.answer}: {printable(outcome.title)}", format_row("", outcome.evidence)]
         lines += unwrapped_rows(replay=outcome.replay, report=outcome.report)
+    for problem in new:
+        lines += [f"new problem: {printable(problem.title)}", format_row("", problem.message)]
+        lines += unwrapped_rows(replay=problem.replay, report=problem.report)
     lines += [format_row("note", fallback) for fallback in {outcome.fallback for outcome in outcomes} if fallback]
     lines += unwrapped_rows(tested=build.describe())
     return "\n".join([*lines, "", answer.upper()] if len(outcomes) > 1 else lines)

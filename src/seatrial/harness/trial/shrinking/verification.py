@@ -84,6 +84,7 @@ class Verification:
         omitted: The omissions that every pass has had, and no failing run.
         obstacle: The reason why no number of passes shows a fix, if there is one.
         others: The problems that were seen, but do not count.
+        discoveries: The first drawn trial with each problem that is neither known nor related to the finding.
         failure: The run that had `problem`, which ended the verification.
     """
 
@@ -104,6 +105,7 @@ class Verification:
     omitted: dict[str, str] = field(default_factory=dict)
     obstacle: str = ""
     others: set[Signature] = field(default_factory=set)
+    discoveries: dict[Signature, Attempt] = field(default_factory=dict)
     failure: Attempt | None = None
     problem: Problem | None = None
     is_failure_a_variation: bool = False
@@ -219,6 +221,7 @@ def verify(
     bench: Bench,
     *,
     counts: Callable[[Problem], bool] = lambda _: True,
+    is_related: Callable[[Problem], bool] = lambda _: True,
     anomalies: Collection[str] = (),
     draw: Callable[[int], Trial] | None = None,
     on_progress: Callable[[Verification], None] = lambda _: None,
@@ -229,6 +232,7 @@ def verify(
 
     Args:
         counts: Returns whether a problem does that. The runs with other problems are inconclusive.
+        is_related: Returns whether it may be the same bug. If not, and a drawn trial has it, it is a discovery.
         anomalies: The finding's own. Without the edition of their check, they recur only as warnings.
         draw: Returns the trial of a search with this number and the same settings.
         on_progress: Is called after each run that has not ended the wait.
@@ -238,14 +242,17 @@ def verify(
     for attempt in bench.attempts(_trials(trial, evidence, draw)):
         variation = attempt.trial.seed - trial.seed - VARIED_SEEDS
         is_variation = variation >= 0
-        if signatures := [problem.signature for problem in attempt.problems if counts(problem)]:
-            evidence.problem = attempt.problem(min(signatures, key=lambda signature: (signature.rank, signature)))
+        is_drawn = is_variation and draw is not None and effort.is_drawn(variation)
+        problems = sorted(filter(counts, attempt.problems), key=lambda one: (one.signature.rank, one.signature))
+        if problems and is_drawn and not any(map(is_related, problems)):
+            evidence.discoveries.setdefault(problems[0].signature, attempt)
+        elif problems:
+            evidence.problem = problems[0]
             evidence.failure, evidence.is_failure_a_variation = attempt, is_variation
             break
         if warnings := [one for one in attempt.summary.edition_warnings if one.signature.anomaly in anomalies]:
             evidence.obstacle = f"it has recurred as a warning: {warnings[0].describe()}"
             break
-        is_drawn = is_variation and draw is not None and effort.is_drawn(variation)
         evidence.add(_as_in_a_search(attempt.summary) if is_drawn else attempt.summary, is_variation=is_variation)
         if evidence.is_hopeless:
             break
