@@ -27,7 +27,7 @@ RUNTIMES = {  # the commands that build and run the program, and its shapes
         [],
         [sys.executable, "-IS", SOURCES / "crash.py"],
         "plain lines wrapped lines_wrapped deep implicit in_handler noted group nested_group wrapped_group pool "
-        "lines_wrapped_in_thread group_in_thread wrapped_group_in_thread",
+        "through_helper last_words lines_wrapped_in_thread group_in_thread wrapped_group_in_thread",
     ),
     "node": (
         [],
@@ -38,9 +38,13 @@ RUNTIMES = {  # the commands that build and run the program, and its shapes
     "java": (
         ["javac", "-d", ".", SOURCES / "Crash.java"],
         ["java", "Crash"],
-        "plain lines deep lines_promise suppressed wrapped_in_thread lines_in_thread",
+        "plain lines deep quoted printed lines_promise suppressed wrapped_in_thread lines_in_thread",
     ),
-    "go": (["go", "build", SOURCES / "crash.go"], ["./crash"], "plain lines repeated deep wrapped timer"),
+    "go": (
+        ["go", "build", SOURCES / "crash.go"],
+        ["./crash"],
+        "plain lines repeated deep wrapped timer logged printed",
+    ),
     "rust": (["rustc", SOURCES / "crash.rs"], ["./crash"], RUST),
     "rust-traced": (["rustc", "-g", SOURCES / "crash.rs"], ["env", "RUST_BACKTRACE=1", "./crash"], RUST),
     "c++": (["c++", "-o", "crash", SOURCES / "crash.cpp"], ["./crash"], "plain lines"),
@@ -63,7 +67,7 @@ def problem_after(command, directory):
 def is_right(signature, runtime, shape, bug):
     if "the log has gap" not in signature.error:
         return False
-    if runtime == "c++":
+    if runtime == "c++" or (shape, bug) == ("in_handler", "vote"):  # A `raise` in a handler may be a wrapper.
         return signature.error.endswith(bug)
     if runtime == "rust":
         return signature.place == {"vote": "crash.rs:4", "index": "crash.rs:5"}[bug]
@@ -95,3 +99,11 @@ def test_only_an_entry_of_release_0_6_matches_by_the_outermost_error(shape, anom
     for is_new in (False, True):
         cause = Cause(harm=problem.signature.harm, is_root_cause=is_new, **stored)
         assert StoredFinding(title="", cause=cause, trial={}).describes(problem) != is_new
+
+
+@pytest.mark.parametrize("where", ["", "_in_thread"])
+def test_two_functions_that_wrap_the_same_error_stay_apart(where, tmp_path):
+    commands = ([*RUNTIMES["python"][1], shape + where, "vote"] for shape in ("wrapped", "implicit"))
+    first, second = (problem_after(command, tmp_path).signature for command in commands)
+    assert (first.place, second.place) == ("vote", "vote")
+    assert first != second

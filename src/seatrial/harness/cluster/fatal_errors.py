@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from enum import IntEnum
 from itertools import islice
 from typing import Final, NamedTuple
@@ -20,15 +21,16 @@ from seatrial.harness.cluster.stack_traces import (
     frame_of_message,
     line_of_message,
 )
-from seatrial.harness.cluster.traces.panics import cpp_traces, go_traces, rust_traces
+from seatrial.harness.cluster.traces.panics import cpp_traces, go_traces, recovered_go_traces, rust_traces
 from seatrial.harness.cluster.traces.python import python_traces
 from seatrial.harness.cluster.traces.thrown import thrown_traces
 from seatrial.harness.cluster.traces.trace import Trace
 
 EARLIER_ERRORS_MAX: Final = 30
 LEVEL_WITHIN_CHARACTERS: Final = 120
+LAST_WORDS_MAX: Final = 20  # lines between an uncaught error and the exit
 TRACE_LINE_MAX: Final = 1000
-PARSERS: Final = (python_traces, rust_traces, go_traces, cpp_traces, thrown_traces)
+PARSERS: Final = (python_traces, rust_traces, go_traces, recovered_go_traces, cpp_traces, thrown_traces)
 
 
 class Severity(IntEnum):
@@ -40,8 +42,9 @@ class Severity(IntEnum):
 
 
 _NOTES: Final = ("TRACE", "DEBUG", "DBG", "INFO", "INF", "NOTICE", "I")
+_WARNINGS: Final = ("WARNING", "WARN", "WRN", "W")
 _LEVELS: Final = {
-    **dict.fromkeys((*_NOTES, "WARNING", "WARN", "WRN", "W"), Severity.MINOR),
+    **dict.fromkeys((*_NOTES, *_WARNINGS), Severity.MINOR),
     **dict.fromkeys(("ERROR", "ERR", "SEVERE", "E"), Severity.ERROR),
     **dict.fromkeys(("FATAL", "FTL", "CRITICAL", "PANIC", "F"), Severity.FATAL),
 }
@@ -71,6 +74,7 @@ class LoggedError(NamedTuple):
         first_line: The number of the line that introduces it.
         line: The number of the line of its message, if that is known.
         is_last: Whether no other error follows it.
+        wrapper: See `Trace.wrapper`.
     """
 
     message: str
@@ -79,6 +83,7 @@ class LoggedError(NamedTuple):
     first_line: int = 0
     line: int | None = None
     is_last: bool = True
+    wrapper: Frame | None = None
 
 
 def fatal_error_in(log: str) -> LoggedError:
@@ -102,7 +107,7 @@ def root_cause_in(log: str) -> LoggedError:
     trace = _trace_of(error, log)
     if trace is None:
         return error
-    return error._replace(message=trace.headline[:LINE_MAX], frame=trace.frame or error.frame)
+    return error._replace(message=trace.headline[:LINE_MAX], frame=trace.frame or error.frame, wrapper=trace.wrapper)
 
 
 def _trace_of(error: LoggedError, log: str) -> Trace | None:
@@ -114,19 +119,38 @@ def _trace_of(error: LoggedError, log: str) -> Trace | None:
             return trace
     if error.severity is Severity.MINOR:
         return None
-    return next((trace for trace in traces if error.line in trace.lines), None)
+    if own := next((trace for trace in traces if error.line in trace.lines), None):
+        return own
+    # The last error may be a further line of an uncaught one, or the program's comment on it, or be unrelated.
+    recent = [trace for trace in traces if _may_explain_exit(trace, lines)]
+    if error.frame or not recent:
+        return None
+    return replace(recent[-1], headline=f"{error.message}, after {recent[-1].headline}")
+
+
+def _may_explain_exit(trace: Trace, lines: Sequence[str]) -> bool:
+    later_lines = len(lines) - trace.lines.stop
+    if trace.ends_process:
+        return later_lines <= LAST_WORDS_MAX
+    is_warning = _level_of(lines[max(0, trace.lines.start - 1)]) in _WARNINGS
+    return trace.may_end_process and later_lines <= 2 and not is_warning
 
 
 def with_root_cause(log: str, excerpt: str) -> str:
     """Return an excerpt of a log, extended to the whole stack trace if it has only a part without the root cause."""
     trace = _trace_of(fatal_error_in(log), log)
-    if trace is None or root_cause_in(excerpt)[:2] == root_cause_in(log)[:2]:
+    if trace is None or _has_same_cause(excerpt, log):
         return excerpt
     first = log.count("\n", 0, max(0, log.rfind(excerpt)))
     if trace.lines.stop <= first:
         return excerpt
     end = first + len(excerpt.splitlines())
     return "\n".join(log.splitlines()[min(first, trace.lines.start) : max(end, trace.lines.stop)])
+
+
+def _has_same_cause(excerpt: str, log: str) -> bool:
+    part, whole = root_cause_in(excerpt), root_cause_in(log)
+    return (part.message, part.frame, part.wrapper) == (whole.message, whole.frame, whole.wrapper)
 
 
 def cause_of_exit(log: str) -> str:

@@ -8,7 +8,7 @@ import pytest
 
 from seatrial.harness.cluster.node import Address, Node
 from seatrial.harness.output.rundir import RunDirectory
-from seatrial.harness.trial.judge.dead_threads import dead_threads
+from seatrial.harness.trial.judge.dead_threads import dead_threads, excused_threads
 from seatrial.harness.trial.live.hang_ups import try_hang_ups
 
 SERVER = """
@@ -26,13 +26,15 @@ if sys.argv[1] == "hung up before":
 print(server.getsockname()[1], flush=True)
 while sys.argv[1] == "dies on a timer":
     run(apply); threading.Event().wait(0.02)
+while sys.argv[1] == "dies at each connection":
+    held = server.accept(); run(apply)
 while True:
     run(serve, server.accept()[0])
 """
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("habit", ["hung up before", "never hung up", "dies on a timer"])
+@pytest.mark.parametrize("habit", ["hung up before", "never hung up", "dies on a timer", "dies at each connection"])
 def test_a_thread_that_dies_in_the_background_remains_the_only_problem(habit, tmp_path):
     run = RunDirectory(tmp_path)
     run.node(1).mkdir(parents=True)
@@ -43,7 +45,8 @@ def test_a_thread_that_dies_in_the_background_remains_the_only_problem(habit, tm
         try:
             node = Node(id=1, ports={"http": Address("127.0.0.1", int(server.stdout.readline()))})
             assert len(dead_threads(run, [1], [])) == (2 if habit == "hung up before" else 1)
-            asyncio.run(try_hang_ups([node], run))
+            asyncio.run(try_hang_ups([node], [], run))
         finally:
             server.kill()
     assert [problem.signature.place for problem in dead_threads(run, [1], [])] == ["apply"]
+    assert len(excused_threads(run, [1])) == (habit == "hung up before")

@@ -8,6 +8,7 @@ from dataclasses import replace
 from itertools import pairwise
 from typing import Final
 
+from seatrial.harness.cluster.logs import COMPLAINT
 from seatrial.harness.cluster.stack_traces import GO_FRAME, RUST_FRAME, RUST_PANIC, Frame, frame_of
 from seatrial.harness.cluster.traces.trace import MESSAGE_LINES_MAX, Trace, end_of_message, own_frame
 
@@ -31,16 +32,42 @@ def go_traces(lines: Sequence[str]) -> Iterator[Trace]:
             continue
         end = next((number for number in range(goroutine, section.stop) if not lines[number]), section.stop)
         frames = _frames_in(lines[goroutine:end], GO_FRAME)
-        first_panic = max((depth for depth, frame in enumerate(frames) if frame.function == "panic"), default=0)
         error = _RECOVERED.sub("", lines[section.start])
         yield Trace(
             lines=range(section.start, end),
             error_line=section.start,
             headline=error,
             errors=(error,),
-            frame=own_frame(frames[first_panic:]) or own_frame(frames),
+            frame=_below_first_panic(frames) or own_frame(frames),
             ends_process=True,
         )
+
+
+def recovered_go_traces(lines: Sequence[str]) -> Iterator[Trace]:
+    """Yield each stack that a deferred function has printed with `debug.Stack`, after it has recovered a panic."""
+    for goroutine, (heading, innermost) in enumerate(pairwise(lines)):
+        if not (innermost == "runtime/debug.Stack()" and _GOROUTINE.search(heading)):
+            continue
+        end = goroutine + 1
+        while end + 1 < len(lines) and lines[end + 1].startswith("\t"):
+            end += 2
+        if frame := _below_first_panic(_frames_in(lines[goroutine:end], GO_FRAME)):
+            has_message = goroutine > 0 and bool(COMPLAINT.search(lines[goroutine - 1]))
+            first = goroutine - has_message
+            error = lines[first] if has_message else "a recovered panic"
+            yield Trace(
+                lines=range(first, end),
+                error_line=first,
+                headline=error,
+                errors=(error,),
+                frame=frame,
+                ends_process=True,
+            )
+
+
+def _below_first_panic(frames: Sequence[Frame]) -> Frame | None:
+    panics = [depth for depth, frame in enumerate(frames) if frame.function == "panic"]
+    return own_frame(frames[panics[-1] :]) if panics else None
 
 
 def rust_traces(lines: Sequence[str]) -> Iterator[Trace]:

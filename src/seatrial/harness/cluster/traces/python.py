@@ -16,7 +16,7 @@ FIRST_MEMBER: Final = "-+---------------- 1 ----------------"
 TOP_LEVEL: Final = ("<module>", "_run_module_as_main")
 COMPREHENSIONS: Final = ("<listcomp>", "<dictcomp>", "<setcomp>")  # Python 3.12 prints no frames for these.
 _MARGIN: Final = re.compile(r"((?:  ){1,12})(?:\|(?: |$)|\+ (?=Exception Group)|\+(?=-))")
-_RAISE: Final = re.compile(r"\s+(?:.*[:;] *)?raise\b")
+_RAISE: Final = re.compile(r"\s+(?:.*[:;] *)?(?:raise|assert)\b")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -28,12 +28,9 @@ class _Raised:
     errors: tuple[str, ...]
     root: str
     frame: Frame | None
-    raised_in: str  # the function whose `raise` statement has raised it, if one has
-    caught_in: str  # the function of its outermost frame
-
-    @property
-    def is_top_level(self) -> bool:
-        return self.caught_in in TOP_LEVEL
+    own_place: Frame | None
+    is_deliberate: bool  # whether a `raise` or `assert` statement has raised it
+    is_top_level: bool
 
     def caused_by(self, cause: _Raised) -> _Raised:
         return replace(self.mentioning(cause), root=cause.root, frame=cause.frame or self.frame)
@@ -59,6 +56,7 @@ def python_traces(lines: Sequence[str]) -> Iterator[Trace]:
             headline=headline_of(raised.errors[0], raised.root),
             errors=raised.errors,
             frame=raised.frame,
+            wrapper=raised.own_place,
             ends_process=raised.is_top_level,
         )
 
@@ -84,8 +82,8 @@ class _Log:
             later = None if link is None else self._exception_at(link + 2)
             if link is None or later is None:
                 break
-            # Unless the handler itself has raised the later exception, that is a bug of its own.
-            is_wrapper = self.texts[link] == DIRECT_CAUSE or later.raised_in == raised.caught_in
+            # An exception that a handler has not meant to raise is a bug of its own.
+            is_wrapper = self.texts[link] == DIRECT_CAUSE or later.is_deliberate
             raised = later.caused_by(raised) if is_wrapper else later.mentioning(raised)
         return raised
 
@@ -104,8 +102,9 @@ class _Log:
             errors=(error,),
             root=error,
             frame=_place_among(frames),
-            raised_in=frames[-1].function if any(map(_RAISE.match, innermost_source)) else "",
-            caught_in=frames[0].function if frames else "",
+            own_place=_place_among(frames),
+            is_deliberate=any(map(_RAISE.match, innermost_source)),
+            is_top_level=bool(frames) and frames[0].function in TOP_LEVEL,
         )
         return self._with_first_member(raised)
 

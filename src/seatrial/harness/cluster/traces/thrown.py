@@ -55,10 +55,7 @@ def _errors_in(lines: Sequence[str]) -> Iterator[_Thrown]:
     for is_stack, group in groupby(range(len(lines)), key=lambda number: bool(_STACK_LINE.match(lines[number]))):
         numbers = list(group)
         if not is_stack:
-            candidates = reversed(numbers[-MESSAGE_LINES_MAX:])
-            heading = next((number for number in candidates if _ERROR.search(lines[number])), None)
-            if _RUST_FUNCTION.match(lines[numbers[-1]]):
-                heading = None
+            heading = _heading_among(numbers[-MESSAGE_LINES_MAX:], lines)
         elif heading is not None:
             stack = [lines[number] for number in numbers]
             shared = _SHARED_FRAMES.match(stack[-1])
@@ -71,6 +68,15 @@ def _errors_in(lines: Sequence[str]) -> Iterator[_Thrown]:
                 shared=int(shared[1]) if shared else 0,
                 is_java=any(map(JAVA_FRAME.match, stack)),
             )
+
+
+def _heading_among(numbers: Sequence[int], lines: Sequence[str]) -> int | None:
+    """Return the first line of the error above a stack. A further line of its message may look like an error too."""
+    if _RUST_FUNCTION.match(lines[numbers[-1]]):
+        return None
+    if lines[numbers[0]].lstrip().startswith((JAVA_CAUSE, NODE_CAUSE)):
+        return numbers[0]
+    return next((number for number in reversed(numbers) if _ERROR.search(lines[number])), None)
 
 
 def _frame_in(line: str) -> Frame | None:
@@ -103,6 +109,8 @@ def _trace_of(nested: Sequence[_Thrown], lines: Sequence[str]) -> Trace:
         headline=root.error if outermost.is_java else headline_of(outermost.error, root.error),
         errors=tuple(thrown.error for thrown in chain),
         frame=frame,
+        may_end_process=any(one.function.endswith(".main") for one in outermost.frames[-1:]),
+        wrapper=own_frame(outermost.frames),
         ends_process=exit_line is not None or outermost.error.startswith('Exception in thread "main" '),
     )
 

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from seatrial.harness.cluster.stack_traces import Frame
+from seatrial.harness.cluster.stack_traces import Frame, error_template
 
 MESSAGE_LINES_MAX: Final = 60
 # A line that begins like this is not a further line of a message.
@@ -27,7 +27,9 @@ class Trace:
         headline: One line that describes it, and includes its root cause.
         errors: The first line of each error that it mentions, the outermost first.
         frame: The program's innermost frame in the root cause, or else in the nearest error that has one.
+        wrapper: The program's innermost frame in the outermost error, if that has wrapped the cause.
         ends_process: Whether the runtime prints it when it ends the process.
+        may_end_process: Whether programs often print it before they exit, as for an error that `main` has caught.
     """
 
     lines: range
@@ -35,7 +37,9 @@ class Trace:
     headline: str
     errors: tuple[str, ...]
     frame: Frame | None = None
+    wrapper: Frame | None = None
     ends_process: bool = False
+    may_end_process: bool = False
 
 
 def own_frame(frames: Iterable[Frame]) -> Frame | None:
@@ -46,6 +50,14 @@ def own_frame(frames: Iterable[Frame]) -> Frame | None:
 def headline_of(error: str, root: str) -> str:
     """Describe an error and its root cause. Two bugs may share either of them."""
     return error if root in error else f"{error}, caused by {root}"
+
+
+def error_of_signature(headline: str, frame: Frame | None, wrapper: Frame | None) -> str:
+    """Return the words of an error, and the function that wrapped it. Two bugs may fail in the same helper."""
+    words = error_template(headline)
+    if frame is None or wrapper is None or wrapper.function in ("", frame.function):
+        return words
+    return f"{words} via {wrapper.function}"
 
 
 def end_of_message(lines: Sequence[str], first: int) -> int:

@@ -14,7 +14,7 @@ from typing import Final
 
 import msgspec
 
-from seatrial.checkers.problems import THREAD_DIED, Problem, Signature
+from seatrial.checkers.problems import THREAD_DIED, Omission, OmissionKind, Problem, Signature
 from seatrial.fault_traits import Trait
 from seatrial.harness.cluster.errors import NodeExited
 from seatrial.harness.cluster.logs import LINE_MAX
@@ -23,6 +23,7 @@ from seatrial.harness.cluster.stack_traces import (
     Frame,
     error_template,
 )
+from seatrial.harness.cluster.traces.trace import error_of_signature
 from seatrial.harness.faults.registry import FAULTS
 from seatrial.harness.output.report.incident import LogSize
 from seatrial.harness.output.rundir import RunDirectory
@@ -48,9 +49,10 @@ _IO_ERROR: Final = re.compile(
 
 
 class HangUps(msgspec.Struct, frozen=True):
-    """The size of a log before the harness hung up on one port, afterwards, and after a pause."""
+    """The size of a log before the harness opened connections, before and after it closed them, and after a pause."""
 
     name: str
+    opened: int
     before: int
     after: int
     later: int
@@ -63,8 +65,8 @@ class _Log:
         self.node = node
         path = run.node(node) / name
         tests = [test for test in _hang_ups_of(run, node) if test.name == name]
-        self.deaths = [death for death in deaths_in(path) if not tests or death.offset < tests[0].before]
-        later = list(deaths_in(path, tests[0].before)) if tests else []
+        self.deaths = [death for death in deaths_in(path) if not tests or death.offset < tests[0].opened]
+        later = list(deaths_in(path, tests[0].opened)) if tests else []
         self.of_hang_ups = {identity for test in tests for identity in _caused_by(test, later)}
         self.whole = [death for death in (*self.deaths, *later) if not death.is_mixed]
         self._sizes = _sizes_of(run, node, name) if self.deaths else []
@@ -95,6 +97,17 @@ def dead_threads(
     return list(found.values())
 
 
+def excused_threads(run: RunDirectory, nodes: Sequence[int]) -> list[Omission]:
+    """Return a note on each error that is ignored, because hanging up was seen to cause it."""
+    notes = {}
+    for log in (_Log(run, node, name) for node in nodes if run.hang_ups(node).exists() for name in LOGS):
+        for death in (death for death in log.deaths if _identity_of(death) in log.of_hang_ups):
+            place = f" at {death.frame.location}" if death.frame else ""
+            text = f"not reported: a thread ends with {death.headline[:LINE_MAX]}{place} whenever a client hangs up"
+            notes[place] = Omission(text, OmissionKind.CHECK, f"dead threads{place}")
+    return list(notes.values())
+
+
 class _WholeTracebacks:
     """The types and the lines in the tracebacks that were printed without interruption."""
 
@@ -118,16 +131,17 @@ def _hang_ups_of(run: RunDirectory, node: int) -> list[HangUps]:
 
 
 def _caused_by(test: HangUps, deaths: Sequence[Death]) -> set[tuple[str, Frame | None]]:
-    """Return the errors that have followed each hang-up, and did not occur in the pause."""
+    """Return the errors that have followed each hang-up, and occurred neither before the first nor in the pause."""
     during = [death for death in deaths if test.before <= death.offset < test.after]
     mixed = sum(death.is_mixed for death in during)
     counts = Counter(_identity_of(death) for death in during if not death.is_mixed)
-    in_pause = {_identity_of(death) for death in deaths if test.after <= death.offset < test.later}
-    return {identity for identity, count in counts.items() if count + mixed >= HANG_UPS} - in_pause
+    quiet_times = range(test.opened, test.before), range(test.after, test.later)
+    unprovoked = {_identity_of(death) for death in deaths if any(death.offset in time for time in quiet_times)}
+    return {identity for identity, count in counts.items() if count + mixed >= HANG_UPS} - unprovoked
 
 
 def _problem(death: Death, node: int, time_ns: int | None) -> Problem:
-    signature = _signature(death.headline, death.frame)
+    signature = _signature(death.headline, death.frame, death.wrapper)
     former = _signature(*death.former) if death.former else None
     return Problem(
         signature=signature,
@@ -139,8 +153,8 @@ def _problem(death: Death, node: int, time_ns: int | None) -> Problem:
     )
 
 
-def _signature(error: str, frame: Frame | None) -> Signature:
-    return Signature(THREAD_DIED, error_template(error), frame.place if frame else "")
+def _signature(error: str, frame: Frame | None, wrapper: Frame | None = None) -> Signature:
+    return Signature(THREAD_DIED, error_of_signature(error, frame, wrapper), frame.place if frame else "")
 
 
 def _is_due_to_fault(death: Death, problem: Problem, faults: Sequence[FaultEvent]) -> bool:

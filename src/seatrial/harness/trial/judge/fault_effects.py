@@ -36,6 +36,7 @@ class PlanPart:
     fault: int
     rule: int | None = None
     is_step: bool = False
+    is_generated: bool = False
 
 
 def parts_of(plan: FaultPlan) -> list[PlanPart]:
@@ -43,11 +44,15 @@ def parts_of(plan: FaultPlan) -> list[PlanPart]:
     parts = []
     for number, planned in enumerate(plan.faults):
         fault = planned.build()
-        whole = PlanPart(name=f"the {fault.name} at {planned.at_us / 1e6:g} s", kind=fault.name, fault=number)
+        whole = PlanPart(
+            name=f"the {fault.name} at {planned.at_us / 1e6:g} s",
+            kind=fault.name,
+            fault=number,
+            is_generated=bool(planned.purpose),
+        )
         parts.append(whole)
         if isinstance(fault, Storm):
-            is_generated = bool(planned.purpose)
-            parts += [part for part in _parts_of_storm(fault, whole) if part.is_step or not is_generated]
+            parts += [part for part in _parts_of_storm(fault, whole) if part.is_step or not part.is_generated]
     return parts
 
 
@@ -82,7 +87,9 @@ def omissions_of_plan(parts: Sequence[PlanPart], evidence: Evidence) -> Iterator
     ]
     if missed:
         yield Omission(f"not injected: {', '.join(_abridged(missed))}", OmissionKind.FAULT, "plan")
-    for kind in _crashes_before_any_write(evidence) if parts else ():
+    if all(part.is_generated for part in parts):
+        return
+    for kind in _crashes_before_any_write(evidence):
         text = f"not tested: whether data survives {kind}, which came before the first acknowledged write"
         yield Omission(f"{text} (plan it later)", OmissionKind.FAULT, f"{kind} with data")
 

@@ -16,7 +16,8 @@ from seatrial.checkers.counts import Count
 from seatrial.checkers.problems import Doubt, DoubtKind, Omission, Problem, Signature
 from seatrial.harness.cluster.errors import NodeExited
 from seatrial.harness.cluster.fatal_errors import LoggedError, fatal_error_in, root_cause_in
-from seatrial.harness.cluster.stack_traces import CrashSite, error_template
+from seatrial.harness.cluster.stack_traces import CrashSite
+from seatrial.harness.cluster.traces.trace import error_of_signature
 from seatrial.history import History, Json, OpType
 from seatrial.text.terminal import without_colors
 
@@ -140,7 +141,7 @@ def identity_of_crash(crash: NodeExited, site: CrashSite | None = None) -> dict[
 
 
 def _identity_of(error: LoggedError) -> dict[str, Json]:
-    identity, frame = {"error": error_template(error.message)}, error.frame
+    identity, frame = {"error": error_of_signature(error.message, error.frame, error.wrapper)}, error.frame
     return identity | {"place": frame.place, "location": frame.location} if frame else identity
 
 

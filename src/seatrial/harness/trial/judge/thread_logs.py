@@ -49,6 +49,7 @@ class Death:
         offset: Its position in the log.
         errors: The first line of the error, and those of its causes.
         frame: The place of its root cause.
+        wrapper: The place of the error itself.
         former: The error and the place that release 0.6 reported.
         stack: All frames in a traceback of Python.
         is_mixed: Whether its traceback may be mixed with another, so that only its type is certain.
@@ -58,6 +59,7 @@ class Death:
     headline: str
     errors: Sequence[str]
     frame: Frame | None = None
+    wrapper: Frame | None = None
     former: tuple[str, Frame | None] | None = None
     stack: Sequence[Frame] = ()
     is_main: bool = False
@@ -171,6 +173,7 @@ def _parse_java(offset: int, header: re.Match[str], lines: Sequence[str]) -> Dea
         headline=headline_of(errors[0], errors[-1]),
         errors=errors,
         frame=frame,
+        wrapper=nearest_frame,
         former=(errors[0], nearest_frame),
         is_main=header["thread"] == "main",
     )
@@ -189,6 +192,7 @@ def _parse_python(offset: int, lines: Sequence[str]) -> Death | None:
         errors=trace.errors,
         frame=trace.frame,
         stack=[frame_of(found) for found in map(PYTHON_FRAME.match, lines[: trace.lines.stop]) if found],
+        wrapper=trace.wrapper,
         former=_former_of_python(lines, trace),
     )
 

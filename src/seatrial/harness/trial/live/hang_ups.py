@@ -6,50 +6,96 @@ Invariant: this runs after all other checks, and only if a thread has died, so i
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+import logging
+from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, closing
+from dataclasses import replace
+from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import Final, TypeAlias
 
 import msgspec
 
-from seatrial.harness.cluster.driver import NoAnswer, accepts
+from seatrial.checkers.access import is_read_name
+from seatrial.env import Rng
 from seatrial.harness.cluster.node import Address, Node
 from seatrial.harness.output.rundir import RunDirectory, write_whole, writing
 from seatrial.harness.trial.judge.dead_threads import HANG_UPS, HangUps, dead_threads
 from seatrial.harness.trial.judge.thread_logs import LOGS, deaths_in
+from seatrial.harness.workloads.base import Workload
 
 POLL_S: Final = 0.05
+HOLD_S: Final = 0.5
 DEATH_WITHIN_S: Final = 1.0
+OPEN_WITHIN_S: Final = 5.0
+
+logger = logging.getLogger(__name__)
+
+# Opens a connection, which closes at the end of its block.
+Opener: TypeAlias = Callable[[], AbstractAsyncContextManager[None]]
 
 
-async def try_hang_ups(nodes: Sequence[Node], run: RunDirectory) -> None:
+async def try_hang_ups(nodes: Sequence[Node], workloads: Sequence[Workload], run: RunDirectory) -> None:
     """Open and close connections to each node with a dead thread, and record what it logs. Raises CannotRecord."""
-    await asyncio.gather(*(_try_node(node, run) for node in nodes if dead_threads(run, [node.id], ())))
+    await asyncio.gather(*(_try_node(node, workloads, run) for node in nodes))
 
 
-async def _try_node(node: Node, run: RunDirectory) -> None:
-    logs = [run.node(node.id) / name for name in LOGS]
-    loop = asyncio.get_running_loop()
+async def _try_node(node: Node, workloads: Sequence[Workload], run: RunDirectory) -> None:
+    openers: list[Opener] = [partial(_unused_connection, address) for address in node.ports.values()]
+    openers += [partial(_connection_after_read, workload, node) for workload in workloads]
     records: list[HangUps] = []
-    for address in node.ports.values():
-        began_at, before = loop.time(), _sizes(logs)
-        has_ended_threads = await _hang_up_repeatedly(address, logs)
-        after = _sizes(logs)
-        if has_ended_threads:  # Threads that die on a timer keep dying during an equally long pause.
-            await asyncio.sleep(loop.time() - began_at)
-        records += map(HangUps, LOGS, before, after, _sizes(logs))
-    with writing(run.hang_ups(node.id)):
-        write_whole(run.hang_ups(node.id), msgspec.json.encode(records).decode() + "\n")
+    for opener in openers:
+        if not dead_threads(run, [node.id], ()):
+            break
+        records += await _try(opener, [run.node(node.id) / name for name in LOGS])
+        with writing(run.hang_ups(node.id)):
+            write_whole(run.hang_ups(node.id), msgspec.json.encode(records).decode() + "\n")
 
 
-async def _hang_up_repeatedly(address: Address, logs: Sequence[Path]) -> bool:
-    """Return whether the death of a thread has followed each time."""
-    for _ in range(HANG_UPS):
+@asynccontextmanager
+async def _unused_connection(address: Address) -> AsyncIterator[None]:
+    _, writer = await asyncio.open_connection(*address)
+    with closing(writer):
+        yield
+
+
+@asynccontextmanager
+async def _connection_after_read(workload: Workload, node: Node) -> AsyncIterator[None]:
+    reads = [request for request in workload.final([node]) if is_read_name(request.f)]
+    client = workload.client([node], 0, Rng(0))
+    try:
+        for read in reads[:1]:
+            await client.perform(replace(read, node=node.id))
+        yield
+    finally:
+        await asyncio.wait_for(client.close(), OPEN_WITHIN_S)
+
+
+async def _try(opener: Opener, logs: Sequence[Path]) -> list[HangUps]:
+    """Hold some connections open, close them one at a time, and then pause for as long as that took."""
+    loop = asyncio.get_running_loop()
+    await asyncio.sleep(HOLD_S)  # The threads of earlier connections end meanwhile.
+    opened = before = after = _sizes(logs)
+    try:
+        async with AsyncExitStack() as stack:
+            connections = [await stack.enter_async_context(AsyncExitStack()) for _ in range(HANG_UPS)]
+            async with asyncio.timeout(OPEN_WITHIN_S):
+                for connection in connections:
+                    await connection.enter_async_context(opener())
+            await asyncio.sleep(HOLD_S)
+            began_at, held = loop.time(), _sizes(logs)
+            if await _each_ends_a_thread(connections, logs):
+                before, after = held, _sizes(logs)
+                await asyncio.sleep(loop.time() - began_at)
+    except Exception as error:  # It may come from a user's client. The dead threads then remain problems.
+        logger.warning("the test of closed connections failed: %r", error)
+    return list(map(HangUps, LOGS, opened, before, after, _sizes(logs)))
+
+
+async def _each_ends_a_thread(connections: Sequence[AsyncExitStack], logs: Sequence[Path]) -> bool:
+    for connection in connections:
         sizes = _sizes(logs)
-        try:
-            await asyncio.wait_for(accepts(address), DEATH_WITHIN_S)
-        except (NoAnswer, TimeoutError):
-            return False
+        await connection.aclose()
         if not await _death_follows(logs, sizes):
             return False
     return True

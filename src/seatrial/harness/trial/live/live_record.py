@@ -6,7 +6,7 @@ from dataclasses import replace
 
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.judge.checking import Checks, judge
-from seatrial.harness.trial.judge.dead_threads import dead_threads
+from seatrial.harness.trial.judge.dead_threads import dead_threads, excused_threads
 from seatrial.harness.trial.judge.result import Result
 from seatrial.harness.trial.judge.run_record import RunRecord, store_crashes
 from seatrial.harness.trial.judge.sanitizers import with_sanitizers
@@ -30,7 +30,12 @@ def _with_logs(record: RunRecord, run: RunDirectory) -> RunRecord:
     observed = record.observed
     environment = with_sanitizers(observed.environment, run, observed.nodes)
     deaths = dead_threads(run, observed.nodes, record.evidence.faults, record.exits or ())
-    return replace(record, observed=replace(observed, environment=environment, dead_threads=deaths))
+    return replace(
+        record,
+        observed=replace(
+            observed, environment=environment, dead_threads=deaths, excused_threads=excused_threads(run, observed.nodes)
+        ),
+    )
 
 
 def _store(record: RunRecord, run: RunDirectory) -> None:

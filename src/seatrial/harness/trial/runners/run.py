@@ -122,7 +122,7 @@ async def on_processes(
             probes=Probes(cluster, prepared.plan),
         )
         collected = await loop_watchdog.watched(under_way)
-        await try_hang_ups([node for node in cluster.places if node.id in cluster.running()], run)
+        await try_hang_ups([node for node in endpoints if node.id in cluster.running()], prepared.workloads, run)
     return collected, cluster
 
 

@@ -22,6 +22,11 @@ public class Crash {
         Runnable bug = words[1].equals("vote") ? Crash::vote : Crash::index;
         if (words[0].startsWith("lines")) message += "\nan entry has an error\n\n  and more".repeat(4);
         switch (words[0]) {
+            case "quoted": message += "\nParseError: at offset 3"; wrap(bug, 1); break;
+            case "printed":
+                try { bug.run(); } catch (Exception error) { error.printStackTrace(); }
+                System.err.println("FATAL cannot recover");
+                System.exit(1);
             case "deep": wrap(bug, 30); break;
             case "lines_promise": CompletableFuture.runAsync(bug).join(); break;
             case "suppressed": try (AutoCloseable log = Crash::close) { bug.run(); } break;

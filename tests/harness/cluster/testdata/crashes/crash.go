@@ -2,7 +2,9 @@
 package main
 
 import (
+	"log"
 	"os"
+	"runtime/debug"
 	"strings"
 	"time"
 )
@@ -31,6 +33,10 @@ func main() {
 		repeat(bug, 20)
 	case "wrapped":
 		defer func() { recover(); panic("cannot start") }()
+	case "logged":
+		defer func() { log.Fatalf("panic: %v\n%s", recover(), debug.Stack()) }()
+	case "printed":
+		defer func() { debug.PrintStack(); log.Fatalf("fatal error: %v", recover()) }()
 	case "timer":
 		time.AfterFunc(0, bug)
 		time.Sleep(time.Hour)

@@ -1,6 +1,7 @@
 """Ends with one of two bugs, in one of several ways. Usage: crash.py SHAPE vote|index"""
 
 import asyncio
+import atexit
 import sys
 import threading
 from concurrent.futures import ProcessPoolExecutor
@@ -50,6 +51,22 @@ def in_handler():
         int("")
     except ValueError:
         bug()
+
+
+def fail():
+    raise RuntimeError("cannot start\nerror: the state is corrupt")
+
+
+def through_helper():
+    try:
+        bug()
+    except Exception:
+        fail()
+
+
+def last_words():
+    atexit.register(print, "ERROR unclean shutdown", file=sys.stderr)
+    bug()
 
 
 def noted():
