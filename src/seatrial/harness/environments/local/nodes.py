@@ -45,6 +45,7 @@ from seatrial.harness.environments.local.free_space import lack_of_space
 from seatrial.harness.environments.local.machine_faults import LocalMachines
 from seatrial.harness.environments.local.node_tree import NodeTree, spawn_tree
 from seatrial.harness.environments.local.process import NodeProcess, Processes
+from seatrial.harness.environments.local.subreaper import list_proc
 from seatrial.harness.output import assertion_files
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.inputs import plugins
@@ -250,6 +251,11 @@ class Nodes(NodeGroup):
             return NodeState(node=node, state="down", pid=process.pid, incarnation=this.incarnation, exit=how)
         state: Literal["running", "paused"] = "paused" if process.paused else "running"
         return NodeState(node=node, state=state, pid=process.pid, incarnation=this.incarnation)
+
+    def thread_count(self, node: int) -> int:
+        """Return the number of threads in all processes of a node."""
+        process = self._node(node).process
+        return sum(len(list_proc(f"{member.pid}/task")) for member in process.members()) if process else 0
 
     def overdue_nodes(self) -> dict[int, str]:
         return {node: this.overdue for node, this in self._nodes.items() if this.overdue}

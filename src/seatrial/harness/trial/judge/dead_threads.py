@@ -56,6 +56,7 @@ class HangUps(msgspec.Struct, frozen=True):
     before: int
     after: int
     later: int
+    lost_threads: int = 0  # by how much the number of the node's threads fell meanwhile
 
 
 class _Log:
@@ -132,6 +133,8 @@ def _hang_ups_of(run: RunDirectory, node: int) -> list[HangUps]:
 
 def _caused_by(test: HangUps, deaths: Sequence[Death]) -> set[tuple[str, Frame | None]]:
     """Return the errors that have followed each hang-up, and occurred neither before the first nor in the pause."""
+    if test.lost_threads > HANG_UPS // 2:  # They belong to a pool that does not replace them.
+        return set()
     during = [death for death in deaths if test.before <= death.offset < test.after]
     mixed = sum(death.is_mixed for death in during)
     counts = Counter(_identity_of(death) for death in during if not death.is_mixed)

@@ -67,6 +67,8 @@ def _has_hung_requests(spin: Anomaly, evidence: Evidence) -> bool:
     for response, request in evidence.history.answered():
         if request is None or response.node != spin.node or response.time_ns < began_ns:
             continue
+        if access_of(request) is None:  # A declared operation may be slow. If it hangs, its own check finds that.
+            continue
         has_hung = response.type is not OpType.OK and response.time_ns - request.time_ns >= HANG_NS
         has_last_hung[access_of(request)] = has_hung
         may_have_started_it = has_hung and 0 <= began_ns - request.time_ns <= ONSET_NS

@@ -35,19 +35,23 @@ logger = logging.getLogger(__name__)
 Opener: TypeAlias = Callable[[], AbstractAsyncContextManager[None]]
 
 
-async def try_hang_ups(nodes: Sequence[Node], workloads: Sequence[Workload], run: RunDirectory) -> None:
+async def try_hang_ups(
+    nodes: Sequence[Node], workloads: Sequence[Workload], run: RunDirectory, thread_count: Callable[[int], int]
+) -> None:
     """Open and close connections to each node with a dead thread, and record what it logs. Raises CannotRecord."""
-    await asyncio.gather(*(_try_node(node, workloads, run) for node in nodes))
+    await asyncio.gather(*(_try_node(node, workloads, run, thread_count) for node in nodes))
 
 
-async def _try_node(node: Node, workloads: Sequence[Workload], run: RunDirectory) -> None:
+async def _try_node(
+    node: Node, workloads: Sequence[Workload], run: RunDirectory, thread_count: Callable[[int], int]
+) -> None:
     openers: list[Opener] = [partial(_unused_connection, address) for address in node.ports.values()]
     openers += [partial(_connection_after_read, workload, node) for workload in workloads]
     records: list[HangUps] = []
     for opener in openers:
         if not dead_threads(run, [node.id], ()):
             break
-        records += await _try(opener, [run.node(node.id) / name for name in LOGS])
+        records += await _try(opener, [run.node(node.id) / name for name in LOGS], partial(thread_count, node.id))
         with writing(run.hang_ups(node.id)):
             write_whole(run.hang_ups(node.id), msgspec.json.encode(records).decode() + "\n")
 
@@ -71,11 +75,12 @@ async def _connection_after_read(workload: Workload, node: Node) -> AsyncIterato
         await asyncio.wait_for(client.close(), OPEN_WITHIN_S)
 
 
-async def _try(opener: Opener, logs: Sequence[Path]) -> list[HangUps]:
+async def _try(opener: Opener, logs: Sequence[Path], thread_count: Callable[[], int]) -> list[HangUps]:
     """Hold some connections open, close them one at a time, and then pause for as long as that took."""
     loop = asyncio.get_running_loop()
     await asyncio.sleep(HOLD_S)  # The threads of earlier connections end meanwhile.
     opened = before = after = _sizes(logs)
+    threads = thread_count()
     try:
         async with AsyncExitStack() as stack:
             connections = [await stack.enter_async_context(AsyncExitStack()) for _ in range(HANG_UPS)]
@@ -89,7 +94,8 @@ async def _try(opener: Opener, logs: Sequence[Path]) -> list[HangUps]:
                 await asyncio.sleep(loop.time() - began_at)
     except Exception as error:  # It may come from a user's client. The dead threads then remain problems.
         logger.warning("the test of closed connections failed: %r", error)
-    return list(map(HangUps, LOGS, opened, before, after, _sizes(logs)))
+    record = partial(HangUps, lost_threads=threads - thread_count())
+    return list(map(record, LOGS, opened, before, after, _sizes(logs)))
 
 
 async def _each_ends_a_thread(connections: Sequence[AsyncExitStack], logs: Sequence[Path]) -> bool:

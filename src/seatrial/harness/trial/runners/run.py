@@ -122,7 +122,8 @@ async def on_processes(
             probes=Probes(cluster, prepared.plan),
         )
         collected = await loop_watchdog.watched(under_way)
-        await try_hang_ups([node for node in endpoints if node.id in cluster.running()], prepared.workloads, run)
+        running = [node for node in endpoints if node.id in cluster.running()]
+        await try_hang_ups(running, prepared.workloads, run, cluster.thread_count)
     return collected, cluster
 
 
