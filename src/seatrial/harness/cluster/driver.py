@@ -215,6 +215,8 @@ class Driver:
     rolls_back: bool = False
     # True if a thread may spin while it waits for work. Its loop is then reported only if the node stops serving.
     busy_polling: bool = False
+    # True if a connection's thread may die of parsing the empty input with which a fault ends its connection.
+    threads_die_at_eof: bool = False
     # False if each term has at most one leader, as in Raft. True if it may have several, as in Paxos or openraft. With
     # None, and unless `status_is_atomic` is set, two leaders of one term are reported only if they commit concurrently.
     leaders_share_terms: bool | None = None

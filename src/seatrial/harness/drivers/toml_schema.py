@@ -166,6 +166,7 @@ class SystemFile(Table, frozen=True):
     sessions_span_nodes: Flag = False
     rolls_back: Flag = False
     busy_polling: Flag = False
+    threads_die_at_eof: Flag = False
     leaders_share_terms: Annotated[bool | None, Meta(description="true or false")] = None
     allows_slow_operations: Flag = False
     majority_serves: Annotated[bool | None, Meta(description="true or false")] = None

@@ -1,14 +1,16 @@
 """Threads of real runtimes die of a bug, or of a connection's error. Only the first is reported."""
 
+import json
 import shutil
 import subprocess
 import sys
 
 import pytest
 
+from seatrial.assumptions import Edition
 from seatrial.harness.cluster.errors import NodeExited
 from seatrial.harness.output.rundir import RunDirectory
-from seatrial.harness.trial.judge.dead_threads import dead_threads
+from seatrial.harness.trial.judge.dead_threads import dead_threads, under_edition
 from seatrial.history import FaultEvent
 
 PYTHON = """
@@ -132,3 +134,19 @@ def test_the_main_thread_of_java_counts_if_its_process_lives_on(tmp_path):
     assert dead_threads(run, [1], [], [NodeExited("node 1", 1, log)]) == []
     stop = FaultEvent(time_ns=9, signalled_ns=1, type="inject", id=0, fault="terminate", description="", targets=(1,))
     assert dead_threads(run, [1], [stop]) == []
+
+
+def test_short_input_needs_the_edition_if_each_time_a_peer_was_killed(tmp_path):
+    def counts(error="not enough values to unpack", *, seconds=(5,), killed=2, edition=Edition.BASE, may_die=False):
+        log = f"thread 'peer' panicked at '{error}', src/peer.rs:7:9\n"
+        run = RunDirectory(tmp_path)
+        sizes = [{"time_ns": s * 10**9, "size": n * len(log)} for n, s in enumerate(seconds, 1)]
+        run.log_sizes.write_text("".join(json.dumps(one | {"node": 1, "name": "stderr.log"}) + "\n" for one in sizes))
+        kill = {"id": 0, "fault": "kill", "description": "", "targets": (killed,)}
+        faults = [FaultEvent(time_ns=0, type="inject", **kill), FaultEvent(time_ns=6 * 10**9, type="heal", **kill)]
+        assert len(found_in(log * len(seconds), tmp_path, faults)) == 1
+        return tuple(map(len, under_edition(dead_threads(run, [1], faults), faults, edition, may_die_at_eof=may_die)))
+
+    assert counts() == (0, 1)
+    assert counts(edition=Edition.V0_7, may_die=True) == (0, 0)
+    assert counts(edition=Edition.V0_7) == counts(seconds=(5, 9)) == counts(killed=1) == counts("a gap") == (1, 0)

@@ -93,6 +93,8 @@ def test_a_planned_fault_needs_an_outcome_although_its_kind_took_effect():
 def test_a_crash_before_the_first_write_does_not_test_durability():
     operations = [*load(range(3), write="fail"), *load(range(3, 20))]
     assert "whether data survives kill" in judged(operations, plan=plan_with("kill")[:2]).reason
+    skip = replace(fault("kill", 2)[0], type="skip", reason="too late")
+    assert_unknown(judged(operations, [*BOTH, skip], plan=plan_with("kill")), "the kill at 13 s was not injected")
     assert not judged(operations, [*BOTH, *fault("kill", 2, 13, 14)], plan=plan_with("kill")).reason
 
 

@@ -46,6 +46,7 @@ from seatrial.harness.trial.judge.cross_check import (
     find_contradictions,
     find_failed_undos,
 )
+from seatrial.harness.trial.judge.dead_threads import under_edition
 from seatrial.harness.trial.judge.established import account_of_maintenance, established_by
 from seatrial.harness.trial.judge.result import Result, identity_of_crash, problem_of, signature_of
 from seatrial.harness.trial.judge.rounds import account_of_rounds, unreported_stops
@@ -186,13 +187,19 @@ def _result_of(verdicts: Sequence[Verdict], assessment: Assessment | None, recor
     departures = record.observed.environment.departures
     stops = stuck_stops(record.evidence.faults, record.observed.edition, stops_promptly=record.observed.stops_promptly)
     omissions = dict.fromkeys([*stops.omissions, *record.observed.omissions])
-    for problem in (*_separate_deaths(record, problems.values()), *stops.problems, *_outage(record, doubts)):
+    deaths, warnings = under_edition(
+        _separate_deaths(record, problems.values()),
+        record.evidence.faults,
+        record.observed.edition,
+        may_die_at_eof=record.observed.threads_die_at_eof,
+    )
+    for problem in (*deaths, *stops.problems, *_outage(record, doubts)):
         if departures.refused:
             doubts.append(Doubt(DoubtKind.HOST, f"{problem.message}, but {departures.describe()}", ENGINE))
         else:
             problems.setdefault(problem.signature, problem)
     not_tested = [*(assessment.not_tested if assessment else ()), *omissions]
-    return Result(verdicts, problems, doubts, not_tested, stops.warnings)
+    return Result(verdicts, problems, doubts, not_tested, [*warnings, *stops.warnings])
 
 
 def _separate_deaths(record: RunRecord, problems: Collection[Problem]) -> Iterator[Problem]:

@@ -108,7 +108,7 @@ def faults_took_effect(claims: Claims, evidence: Evidence) -> Iterator[str]:
 
 def plan_was_followed(claims: Claims, evidence: Evidence) -> Iterator[str]:
     """Each part of the plan has an outcome, and each script ran to its end and injected each of its kinds of fault."""
-    return unmet_parts(claims.plan, evidence.faults)
+    return unmet_parts(claims.plan, evidence)
 
 
 def network_was_covered(claims: Claims, evidence: Evidence) -> Iterator[str]:

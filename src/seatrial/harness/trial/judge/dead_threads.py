@@ -9,11 +9,13 @@ from __future__ import annotations
 import re
 from bisect import bisect_right
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import Final
 
 import msgspec
 
+from seatrial.assumptions import Assumption, Check, Edition
+from seatrial.checkers.assumed import with_advice
 from seatrial.checkers.problems import THREAD_DIED, Omission, OmissionKind, Problem, Signature
 from seatrial.fault_traits import Trait
 from seatrial.harness.cluster.errors import NodeExited
@@ -25,6 +27,7 @@ from seatrial.harness.cluster.stack_traces import (
 )
 from seatrial.harness.cluster.traces.trace import error_of_signature
 from seatrial.harness.faults.registry import FAULTS
+from seatrial.harness.output.explain.timing import RECORDING_NS
 from seatrial.harness.output.report.incident import LogSize
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.judge.thread_logs import LOGS, Death, deaths_in, type_of
@@ -45,6 +48,13 @@ _IO_ERROR: Final = re.compile(
     r"|\b(?:Recv|Send|Cancelled)Error\b|\bDisconnected\b|Interrupted\w*Exception|RejectedExecutionException"
     # A fault limits the memory.
     r"|MemoryError\b|can't start new thread"
+)
+
+
+# A parser has got too little input. That may be a connection's end, or a bug elsewhere.
+_SHORT_INPUT: Final = re.compile(
+    r"not enough values to unpack|with base \d+: b?''|Ran out of input|No line found|JSONDecodeError"
+    r'|For input string: ""|Cannot parse null string|readLine\(\)" is null|kind: Empty'
 )
 
 
@@ -80,22 +90,59 @@ class _Log:
 def dead_threads(
     run: RunDirectory, nodes: Sequence[int], faults: Sequence[FaultEvent], exits: Sequence[NodeExited] = ()
 ) -> list[Problem]:
-    """Return the first death of a thread with each signature."""
+    """Return the first death of a thread with each signature, if possible one that no closed connection explains."""
     logs = [_Log(run, node, name) for node in nodes for name in LOGS]
     of_hang_ups = {identity for log in logs for identity in log.of_hang_ups}
     whole = _WholeTracebacks([death for log in logs for death in log.whole])
-    found: dict[Signature, Problem] = {}
+    certain: dict[Signature, Problem] = {}
+    cut_off: dict[Signature, Problem] = {}
     for log in logs:
         for death in log.deaths:
             is_known = death.is_mixed and whole.explain(death)
             if is_known or _identity_of(death) in of_hang_ups:
                 continue
             problem = _problem(death, log.node, log.time_of(death))
-            if problem.signature in found or _is_due_to_fault(death, problem, faults):
+            if problem.signature in certain or _is_due_to_fault(death, problem, faults):
                 continue
             if not (death.is_main and _may_have_exited(problem, faults, exits)):
-                found[problem.signature] = problem
-    return list(found.values())
+                (cut_off if _may_be_cut_off(problem, faults) else certain).setdefault(problem.signature, problem)
+    return list((cut_off | certain).values())
+
+
+def under_edition(
+    deaths: Iterable[Problem], faults: Sequence[FaultEvent], edition: Edition, *, may_die_at_eof: bool
+) -> tuple[list[Problem], list[Problem]]:
+    """Return the problems and the warnings. A thread whose connection a fault may have closed needs the edition."""
+    assumption = Assumption(
+        statement="a thread handles the end of its connection",
+        otherwise="threads_die_at_eof is set",
+        declared=not may_die_at_eof,
+    )
+    check = Check(
+        "threads that die of short input", assumption, edition=Edition.V0_7, switch="set threads_die_at_eof = true"
+    )
+    problems: list[Problem] = []
+    warnings: list[Problem] = []
+    for death in deaths:
+        if not _may_be_cut_off(death, faults):
+            problems.append(death)
+        elif assumption.holds:
+            advised = msgspec.structs.replace(death, message=with_advice(death.message, check, edition))
+            (problems if check.applies_in(edition) else warnings).append(advised)
+    return problems, warnings
+
+
+def _may_be_cut_off(death: Problem, faults: Sequence[FaultEvent]) -> bool:
+    """Return whether a thread died of short input during a fault other than a restart of its own node."""
+    if death.time_ns is None or not _SHORT_INPUT.search(death.message):
+        return False
+    healed_ns = {event.id: event.time_ns for event in faults if event.type == "heal"}
+    for event in (event for event in faults if event.type == "inject" and event.targets):
+        is_own_restart = event.has(Trait.STOPS_PROCESS) and death.node in event.targets
+        end_ns = healed_ns.get(event.id, death.time_ns) + SAMPLING_NS
+        if not is_own_restart and event.onset_ns - RECORDING_NS <= death.time_ns <= end_ns:
+            return True
+    return False
 
 
 def excused_threads(run: RunDirectory, nodes: Sequence[int]) -> list[Omission]:

@@ -64,8 +64,10 @@ def _parts_of_storm(storm: Storm, whole: PlanPart) -> Iterator[PlanPart]:
         yield replace(whole, name=f"{label} ({kind}) of {whole.name}", kind=kind, rule=index, is_step=is_step)
 
 
-def unmet_parts(parts: Sequence[PlanPart], faults: Sequence[FaultEvent]) -> Iterator[str]:
+def unmet_parts(parts: Sequence[PlanPart], evidence: Evidence) -> Iterator[str]:
     """Yield a sentence for each way in which a run fell so far short of its plan that it is not a pass."""
+    faults = evidence.faults
+    too_early = _crashes_before_any_write(evidence) if parts else []
     injected_kinds = {event.fault for event in faults if event.type == "inject"}
     sentences = []
     for part, outcome in _not_injected(parts, faults):
@@ -75,6 +77,10 @@ def unmet_parts(parts: Sequence[PlanPart], faults: Sequence[FaultEvent]) -> Iter
             sentences.append(f"{part.name} was not reached: move it earlier, or lengthen the storm and the trial")
         elif part.is_step and part.kind not in injected_kinds:
             sentences.append(f"{part.name} was not injected: {outcome.reason}")
+        elif part.kind in too_early and part.rule is None:
+            sentences.append(
+                f"{part.name} was not injected ({outcome.reason}), and no other {part.kind} followed a write"
+            )
     yield from _abridged(sentences)
 
 

@@ -87,7 +87,7 @@ class Observations:
         unfinished: Their texts, which is all that releases before 0.7.0 read and write.
         rounds: The live checks that were planned, with their outcomes.
         dead_threads: The threads that the logs show to have died while their process lived on.
-        excused_threads: Those that only ended because their client hung up.
+        threads_die_at_eof: The driver's attribute of that name.
         host_warning: A state of the host that may explain an UNKNOWN verdict.
     """
 
@@ -106,7 +106,7 @@ class Observations:
     wait: Wait | None = None
     environment: EnvironmentRecord = field(default_factory=EnvironmentRecord)
     dead_threads: Sequence[Problem] = ()
-    excused_threads: Sequence[Omission] = ()
+    threads_die_at_eof: bool = False
     host_warning: str = ""
 
     @property

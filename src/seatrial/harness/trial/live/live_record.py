@@ -29,12 +29,11 @@ def judge_live(record: RunRecord, checks: Checks, run: RunDirectory | None = Non
 def _with_logs(record: RunRecord, run: RunDirectory) -> RunRecord:
     observed = record.observed
     environment = with_sanitizers(observed.environment, run, observed.nodes)
+    omissions = [*observed.omissions, *excused_threads(run, observed.nodes)]
     deaths = dead_threads(run, observed.nodes, record.evidence.faults, record.exits or ())
     return replace(
         record,
-        observed=replace(
-            observed, environment=environment, dead_threads=deaths, excused_threads=excused_threads(run, observed.nodes)
-        ),
+        observed=replace(observed, environment=environment, dead_threads=deaths, omissions=omissions),
     )
 
 

@@ -216,6 +216,7 @@ def conclude(
     claims = replace(claims, majority=claims.majority or _majority_record(prepared, evidence))
     observed = Observations(
         edition=edition_of(driver),
+        threads_die_at_eof=bool(driver.threads_die_at_eof),
         stops_promptly=driver.stops_promptly is not False,
         omissions=[
             *omitted_deletions(prepared.workloads, trial, driver, evidence.history),
