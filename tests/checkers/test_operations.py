@@ -162,6 +162,23 @@ def test_a_change_that_is_no_longer_accepted_after_a_fault_is_named(last):
     assert ("do:put after a fault" in subjects) == (last == "fail")
 
 
+@pytest.mark.parametrize(
+    ("before", "after", "anomaly"),
+    [
+        ([(0, 10), (1, 20)], [(0, 20), (1, 10)], "answer-changed"),
+        ([("a", 10), ("b", 20)], [("a", 20), ("b", 10)], "answer-changed"),
+        ([(0, "a", 10), (1, "b", 20)], [(0, "a", 20), (1, "b", 10)], "answer-changed"),
+        ([(0, "a", 10), (1, "b", 20)], [(0, "b", 20), (1, "a", 10)], "list-rearranged"),
+        ([(1, "a"), (2, "b")], [(1, "b"), (2, "a")], "list-rearranged"),
+        ([(7, True), (9, False)], [(7, False), (9, True)], "list-rearranged"),
+        ([(7, "leads"), (8, "no"), (9, "no")], [(7, "no"), (8, "leads"), (9, "no")], "list-rearranged"),
+    ],
+)
+def test_row_numbers_and_roles_that_move_within_a_list_fail_only_under_the_edition(before, after, anomaly):
+    old, new = ({"rows": [dict(zip("xyz", row, strict=False)) for row in rows]} for rows in (before, after))
+    assert judged(confirmed(new, new), first=(old, old))[0] == [anomaly]
+
+
 def test_the_node_that_serves_an_object_may_change():
     assert not judged(survey(REFUSED, OLD), first=(OLD, REFUSED))[0]
 

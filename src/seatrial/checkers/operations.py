@@ -16,6 +16,7 @@ from seatrial.checkers.answers.log import Declaration, Entry, Repetition
 from seatrial.checkers.answers.rules import (
     ANSWER_CHANGED,
     DIFFERENT_ANSWERS,
+    LIST_REARRANGED,
     UNREADABLE,
     UNREPLICATED_CHANGE,
     UNSTABLE_ANSWER,
@@ -43,7 +44,7 @@ AGREEMENT: Final = Check(
 REPLICATION: Final = Check(
     "that each change reaches every replica",
     given_by("the fields that a change sets are replicated"),
-    [UNREPLICATED_CHANGE, UNSTABLE_ANSWER],
+    [UNREPLICATED_CHANGE, UNSTABLE_ANSWER, LIST_REARRANGED],
     edition=Edition.V0_7,
     switch="add these fields to `ignore` in the declaration of the read",
 )
@@ -171,7 +172,7 @@ class Operations:
             return
         moments_ns = sorted(event.time_ns - self.record.origin_ns for event in stops)
         for read in self._reads_of_objects():
-            objects, missed = self._comparison.tally.across(read, moments_ns)
+            objects, missed = self._comparison.tally.across(read, moments_ns, self._comparison.may_expire)
             yield Count(CountKind.ANSWERS_RECALLED, read, objects)
             if missed:
                 restarts = f"{missed} of the {len(stops)} restarts" if objects else "a restart"

@@ -59,7 +59,9 @@ def _anomaly(finding: Finding, origin_ns: int) -> Anomaly:
         "nodes": [expected.node, actual.node if actual else failing_node],
         "paths": list(mismatch.differences),
     }
-    if name in (ANSWER_CHANGED, UNREADABLE):  # Any fault since the earlier answer may have caused it.
+    if (
+        name in (ANSWER_CHANGED, UNREADABLE) or not mismatch.may_be_lag
+    ):  # Any fault since the earlier answer may have caused it.
         detail |= {"first_ns": max(0, origin_ns + expected.time_ns), "last_ns": time_ns}
     if mismatch.former_error not in ("", mismatch.signature.error):
         detail["former_signature"] = {"error": mismatch.former_error}
@@ -83,7 +85,7 @@ def _circumstances(finding: Finding) -> str:
         return f"{answered}, which counts as a difference in the field {HTTP_STATUS}"
     if actual is None:
         return f"{quiet}the read still failed, although its last answer had been {expected.text}"
-    if name == ANSWER_CHANGED:
+    if name == ANSWER_CHANGED or not mismatch.may_be_lag:
         although = "no change that resets it was sent" if mismatch.is_counter else "no change was sent in between"
         return f"the answer was {expected.text}, and later {actual.text}, although {although}"
     both = f"{answered} and {speakers([actual.node])} {actual.text}"

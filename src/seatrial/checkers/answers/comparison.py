@@ -156,6 +156,9 @@ class Comparison:
         """Return the replies that the next ones must equal, if there are any."""
         return self._since_last_change(question) if self.objects.is_settled(question.key) else None
 
+    def may_expire(self, question: Question) -> bool:
+        return self.habits[question.read].may_expire(self.objects.operations(question.key))
+
     def remembers(self, key: str) -> bool:
         """Return whether an object exists, and has an answer that the next one must equal."""
         for read, habits in self.habits.items():
@@ -254,7 +257,7 @@ class Comparison:
     def _is_explained(self, mismatch: Mismatch) -> bool:
         """Return whether the habits that are known by now explain a mismatch."""
         habits = self.habits[mismatch.question.read]
-        if mismatch.may_be_expiry and habits.may_expire(self.objects.operations(mismatch.question.key)):
+        if mismatch.may_be_expiry and self.may_expire(mismatch.question):
             return True
         if EXISTENCE in mismatch.differences:
             has_appeared = mismatch.may_be_expiry and not habits.exists(mismatch.expected)
@@ -404,7 +407,7 @@ class Comparison:
             self._suspects[question] = suspects
         if unconfirmed:
             self._unconfirmed[question] = list(unconfirmed.values())
-        may_expire = habits.may_expire(self.objects.operations(question.key))
+        may_expire = self.may_expire(question)
         earlier, floors = (None, []) if may_expire else (self.earlier(question), self._floors(question))
         self.tally.add(replies, habits, earlier, floors)
         if earlier is None or not (suspects or unconfirmed):

@@ -20,6 +20,7 @@ Fields: TypeAlias = Mapping[str, list[str]]  # path -> the JSON text of each val
 WHOLE: Final = "."
 ELEMENTS: Final = "[]"  # After a list's path, this names the way in which its values are grouped into elements.
 SHOWN_FIELDS_MAX: Final = 4
+_NUMBER: Final = re.compile(r'"?-?[\d.]+"?')
 _NUMBERED_STEP: Final = re.compile(r"(?<![^.])[^.\d]*\d[^.]*")
 
 
@@ -155,6 +156,31 @@ def _shown(values: Sequence[str]) -> str:
     if not values:
         return "absent"
     return values[0] if len(values) == 1 else f"[{', '.join(values)}]"
+
+
+def is_rearrangement(one: Answer, other: Answer, name: str, is_ignored: Callable[[str], bool]) -> bool:
+    """Return whether only roles or row numbers have moved between the elements of the list in the field `name`.
+
+    A lone number beside a position is no row that could have moved, but the value at that position.
+    """
+    columns = {path: values for path, values in one.fields.items() if field_of(path) == name and not is_ignored(path)}
+    roles = {path for path, values in columns.items() if _are_roles(values)}
+    positions = {path for path in columns if all(_are_positions(side.fields.get(path, [])) for side in (one, other))}
+    rest = [values for path, values in columns.items() if path not in positions]
+    is_lone_number = len(rest) == 1 and all(map(_NUMBER.fullmatch, rest[0]))
+    movable = roles if is_lone_number else roles | positions
+    remaining = differences(one, other, lambda path: path in movable or is_ignored(path))
+    return name not in map(field_of, remaining)
+
+
+def _are_roles(values: list[str]) -> bool:
+    """Return whether these are flags, or words of which several elements share one, such as "follower"."""
+    are_words = all(value.strip('"').isalpha() for value in values)
+    return set(values) <= {"true", "false"} or (are_words and len(set(values)) < len(values))
+
+
+def _are_positions(values: list[str]) -> bool:
+    return any(values == list(map(str, range(first, first + len(values)))) for first in (0, 1))
 
 
 def reordered_paths(one: Answer, other: Answer) -> list[str]:

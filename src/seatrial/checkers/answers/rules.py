@@ -6,12 +6,12 @@ A rule yields a mismatch. That is not yet an anomaly, because a node may be catc
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import combinations
 from typing import Final
 
-from seatrial.checkers.answers.fields import Answer, field_of, is_within
+from seatrial.checkers.answers.fields import ELEMENTS, Answer, field_of, is_rearrangement, is_within
 from seatrial.checkers.answers.habits import EXISTENCE, HTTP_STATUS, Habits
 from seatrial.checkers.answers.log import Failure, Peak, Question, Reading, Reply
 from seatrial.checkers.problems import Signature
@@ -21,6 +21,7 @@ UNREPLICATED_CHANGE: Final = "unreplicated-change"
 ANSWER_CHANGED: Final = "answer-changed"
 UNREADABLE: Final = "unreadable-object"
 UNSTABLE_ANSWER: Final = "unstable-answer"
+LIST_REARRANGED: Final = "list-rearranged"
 FIELDS_MAX: Final = 8  # If more fields differ at once, they share one signature.
 
 
@@ -103,7 +104,7 @@ def between_nodes(replies: Replies, habits: Habits) -> Iterator[Mismatch]:
                 former_error=replies.question.read,
                 may_be_expiry=name == UNSTABLE_ANSWER,
             )
-            yield from _by_field(whole)
+            yield from (_unless_rearranged(part, habits.is_ignored) for part in _by_field(whole))
 
 
 def _anomaly_at(path: str, habits: Habits) -> str:
@@ -126,6 +127,18 @@ def _by_field(mismatch: Mismatch) -> list[Mismatch]:
         replace(mismatch, signature=Signature(anomaly, f"{read}: {name}"), differences=paths)
         for name, paths in by_field.items()
     ]
+
+
+def _unless_rearranged(mismatch: Mismatch, is_ignored: Callable[[str], bool]) -> Mismatch:
+    """Give a milder name to the mismatch of one field if a sound system could have rearranged its list in that way."""
+    if mismatch.actual is None or mismatch.signature.anomaly not in (DIFFERENT_ANSWERS, ANSWER_CHANGED):
+        return mismatch
+    for path in mismatch.differences:
+        if not path.endswith(ELEMENTS):
+            return mismatch
+        if not is_rearrangement(mismatch.expected, mismatch.actual, field_of(path), is_ignored):
+            return mismatch
+    return replace(mismatch, signature=Signature(LIST_REARRANGED, mismatch.signature.error))
 
 
 def over_time(replies: Replies, earlier: Replies, habits: Habits) -> Iterator[Mismatch]:
@@ -153,7 +166,7 @@ def over_time(replies: Replies, earlier: Replies, habits: Habits) -> Iterator[Mi
         may_be_lag=False,  # The question is asked again after the experiment, which takes as long as the run so far.
         may_be_expiry=True,
     )
-    yield from _by_field(whole)
+    yield from (_unless_rearranged(part, is_ignored) for part in _by_field(whole))
 
 
 def fallen_counters(replies: Replies, peaks: Sequence[Peak]) -> Iterator[Mismatch]:

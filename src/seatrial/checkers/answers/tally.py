@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections import Counter, defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from itertools import accumulate
 from typing import Final, NamedTuple
 
@@ -71,12 +71,14 @@ class Tally:
             if not (may_be_missing and reply.failure is Failure.REFUSED):
                 self._errors[read][node] = reply.error
 
-    def across(self, read: str, moments_ns: Sequence[int]) -> tuple[int, int]:
+    def across(self, read: str, moments_ns: Sequence[int], may_expire: Callable[[Question], bool]) -> tuple[int, int]:
         """Return how many objects were compared across any of these sorted moments, and across how many none was."""
         keys, ranges = set(), set()
         for question, begin_ns, end_ns in self._spans:
             spanned = range(bisect_left(moments_ns, begin_ns), bisect_left(moments_ns, end_ns))
-            if question.read == read and spanned:
+            if question.read != read or may_expire(question):  # Its loss would have been excused.
+                continue
+            if spanned:
                 keys.add(question.key)
                 ranges.add(spanned)
         steps = [0] * (len(moments_ns) + 1)  # the change in the number of ranges at each moment

@@ -168,6 +168,8 @@ class AnswerWatch:
         questions = [Question(read.name, key) for read in reads if read.has_key for key in dict.fromkeys(keys)]
         slow: set[Question] = set()
         self._log.add(Survey(purpose, self._log.now_ns(), round(patience_s * 1e9)))
+        # A node that is catching up may agree only because it still lacks an object, so a check then reads all again.
+        second_look = questions if purpose is Purpose.CHECK else []
         rounds = 0
         while True:
             questions = [*(one for one in questions if one.key != UNUSED_KEY), *closing]
@@ -177,6 +179,8 @@ class AnswerWatch:
                 request_s = max(request_s, min(2 * request_s, patience_s))
             rounds += 1
             questions, waited_s = self._comparison.pending(), self._now() - began
+            if rounds > 1 and not questions:
+                questions, second_look = second_look, []
             is_overdue = waited_s > SURVEY_PATIENCES_MAX * patience_s and rounds > 1
             if is_overdue or not questions:
                 break

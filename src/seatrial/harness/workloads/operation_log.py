@@ -14,7 +14,7 @@ from seatrial.history import OpType
 
 
 class OperationLog:
-    """The log of one run. Every request of a declared operation passes through it, whoever sends it.
+    """The log of one run. Every request of a declared operation passes through it.
 
     Attributes:
         comparison: The conclusions from the entries so far. They only decide which requests are sent next.

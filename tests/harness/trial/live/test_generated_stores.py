@@ -122,3 +122,9 @@ def test_a_run_names_the_nodes_that_gave_no_answer():
 
 def test_a_lost_object_also_has_the_signature_that_an_earlier_release_stored():
     assert result_of(Case("forgets", nodes=1))[0].problems[GONE].former == Signature("answer-changed", "describe")
+
+
+@pytest.mark.slow
+def test_a_node_that_still_lacks_all_objects_does_not_refute_that_it_keeps_dropped_ones():
+    habits = ("resets", "lagging", "uptime", "undeclared-expiry")
+    assert outcome_of(Case("keeps-dropped", habits, nodes=2, deadline=(1, 0.005), seed=2673)) is Outcome.FOUND
