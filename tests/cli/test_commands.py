@@ -66,7 +66,7 @@ def test_a_history_is_judged_by_a_checker_of_ones_own(tmp_path: Path, capsys: py
     for lines, status in ((GOOD, 0), (BAD, 1)):
         path = stored(tmp_path / "history.jsonl", lines)
         assert run_arguments(["check", path, "--checker", f"{tmp_path}/mine.py:mine"]) == status
-    assert "    lines 3, 4" in capsys.readouterr().out
+    assert "    step 1: line 1, client 0: write(1) → 1; state 1\n    refused: line 3," in capsys.readouterr().out
     assert run_arguments(["check", path, "--checker", f"{tmp_path}/mine.py:mien"]) == 64
     assert "there is no name 'mien'" in capsys.readouterr().err
 

@@ -13,7 +13,8 @@ from seatrial.harness.output.report.html import render
 from seatrial.harness.output.report.loading import RecordReader
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.output.view.http import JsonResponse
-from seatrial.harness.trial.live.crash_watch import load_crashes, store_crashes
+from seatrial.harness.trial.judge.run_record import load_crashes
+from seatrial.harness.trial.live.crash_watch import store_crashes
 from seatrial.harness.trial.settings.model import BadTrial, Trial
 from seatrial.harness.workloads import program
 from seatrial.history import Op, OpType, to_json

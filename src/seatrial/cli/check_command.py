@@ -36,6 +36,7 @@ from seatrial.text.terminal import printable, printable_line
 if TYPE_CHECKING:
     from seatrial.harness.workloads.key_scope import ScopedChecker
 
+_ONLY_HISTORY = "only the history is checked here; the test's verdict, which covers its nodes too, is in verdict.json"
 _LISTED_MAX: Final = 50
 
 
@@ -63,11 +64,8 @@ def check_command(
     if run is not None and model is None and initial is None and not durability:
         return _check_run(run, json, allow_code, consistency, report, time_limit_s, memory_limit_bytes, verbose)
     model = model or "kv"
-    warnings: Sequence[str] = ()
-    if run is None and (path / "verdict.json").is_file():  # the directory of a test
-        warnings = [
-            "only the history is checked here; the test's verdict, which covers its nodes too, is in verdict.json"
-        ]
+    is_of_test = run is None and (path / "verdict.json").is_file()
+    warnings = [_ONLY_HISTORY] if is_of_test else []
     events, stored = 0, None
     try:
         known, named = by_model(model), model_named(model)

@@ -7,8 +7,6 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Annotated
 
-from seatrial.env import RealClock
-from seatrial.harness.search.time_limit import TimeLimit
 from seatrial.harness.trial.settings.table import BadTrial, key_and_value, parse_duration, parse_options
 from seatrial.inputs.click_commands import Argument, Json, Option, SystemBinary, UpgradeFrom
 
@@ -72,7 +70,10 @@ def search(
         seatrial search --system etcd --budget 10m
     """
     changes = parse_options(locals()) | {"options": dict(map(key_and_value, option or ()))}
-    limit = TimeLimit(RealClock(), _seconds_of(time_limit))
+    from seatrial.env import RealClock
+    from seatrial.harness.search.time_limit import TimeLimit
+
+    limit = TimeLimit(RealClock(), _seconds_of(time_limit))  # It includes the time of the imports below.
     from seatrial.cli.search_command import search_command
     from seatrial.harness.search.trials import Space
     from seatrial.harness.trial.runners.benches import jobs_for
