@@ -8,6 +8,7 @@ import pytest
 
 from seatrial.cli.tested_build import build_of
 from seatrial.harness.cluster.driver import Driver
+from seatrial.harness.environments.exact.recording import Launch, Recording
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.settings.model import Trial
 
@@ -32,3 +33,16 @@ def test_a_script_is_named_with_its_changes(age_s, version, options, text, tmp_p
     Trial().save(run.trial)
     os.utime(run.trial, (0, script.stat().st_ctime + age_s))
     assert build_of(Trial(options=options), driver, run).describe() == text
+
+
+def test_an_upgrade_of_seatrial_is_no_change_and_a_long_list_is_cut(tmp_path):
+    run = RunDirectory(tmp_path)
+    Trial().save(run.trial)
+    (tmp_path / "seatrial").mkdir()
+    files = [tmp_path / name for name in ("env.pyc", "seatrial/former_names.txt", "seatrial/env.py", *"abcdef")]
+    for file in files:
+        file.touch()
+    unused = {"subject": "", "origin_ns": 0, "elapsed_ns": 0, "calls": 0, "digest": "", "checkpoints": []}
+    inputs = dict.fromkeys(map(str, files), "an earlier digest")
+    Recording(launch=Launch("", {}, [], "", ""), inputs=inputs, **unused).save(tmp_path / "exact.json")
+    assert build_of(Trial(), Driver(), run).changes == ["changed since the failure: a, b, c, d and 2 more"]

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import shlex
 from pathlib import Path
+from typing import Final
 
 import msgspec
 
@@ -20,6 +21,8 @@ from seatrial.harness.trial.settings.checkout import relocation
 from seatrial.harness.trial.settings.model import RECORDING, BadTrial, Trial
 from seatrial.harness.trial.settings.planned import with_stored_plan
 from seatrial.inputs.system_names import shown_name
+
+CHANGES_SHOWN: Final = 4
 
 
 class Build(msgspec.Struct, frozen=True):
@@ -48,7 +51,8 @@ def build_of(trial: Trial, driver: Driver, failure: RunDirectory) -> Build:
     files = list(dict.fromkeys([*program, *_files_in_command(failure)]))
     changed = [Path(file).name for file in _changed_files(files, failure)]
     if changed:
-        changes.insert(0, f"changed since the failure: {', '.join(changed)}")
+        more = f" and {len(changed) - CHANGES_SHOWN} more" if len(changed) > CHANGES_SHOWN else ""
+        changes.insert(0, f"changed since the failure: {', '.join(changed[:CHANGES_SHOWN])}{more}")
     elif changes and files:
         changes.insert(0, "unchanged since the failure")
     return Build(files or [name], changes, is_compared=bool(files))

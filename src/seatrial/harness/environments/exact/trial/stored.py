@@ -92,8 +92,10 @@ def has_bundled_system(system: str, bundle: Bundle, recorded: Recording) -> bool
 
 def changed_own_files(recorded: Recording) -> list[str]:
     """Return the files of the user's that a recorded run used, and that have other contents on this host now."""
-    installed = (*SYSTEM_DIRECTORIES, sys.prefix, sys.base_prefix, str(PACKAGE))
-    own = [Path(name) for name in recorded.inputs if name.startswith("/")]
+    own = [Path(name) for name in recorded.inputs if name.startswith("/") and not name.endswith(".pyc")]
+    # Another installation of Seatrial may have made the recording.
+    harnesses = [path.parent for path in own if path.match(f"{PACKAGE.name}/former_names.txt")]
+    installed = (*SYSTEM_DIRECTORIES, sys.prefix, sys.base_prefix, str(PACKAGE), *map(str, harnesses))
     own = [path for path in own if not any(map(path.is_relative_to, installed)) and path.is_file()]
     return [str(path) for path in own if recorded.has_changed(path)]
 
