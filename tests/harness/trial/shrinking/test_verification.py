@@ -8,7 +8,9 @@ from tests.harness.trial.shrinking.pretend import LOST, attempt, bench_of, injec
 
 from seatrial.checkers.counts import Count, CountKind
 from seatrial.checkers.problems import Doubt, DoubtKind, Omission, OmissionKind, Problem, Signature
+from seatrial.harness.drivers import registry as systems
 from seatrial.harness.output.report.summary import FaultCounts, RunSummary
+from seatrial.harness.trial.settings.sizing import omitted_minorities
 from seatrial.harness.trial.shrinking.attempts import Bench
 from seatrial.harness.trial.shrinking.reproduction import Reproduction
 from seatrial.harness.trial.shrinking.script import Fidelity, Script
@@ -165,3 +167,28 @@ def test_repeating_a_short_script_does_not_make_up_for_refused_requests(acknowle
     before = Reproduction(4, 4, {CountKind.ACKNOWLEDGED: {"write": 8}, CountKind.REQUESTED: {"write": 8}})
     counts = Count(CountKind.ACKNOWLEDGED, "write", acknowledged), Count(CountKind.REQUESTED, "write", sent)
     assert verify(SCRIPT, before, passing_with(lambda _: {"established": counts})).answer == answer
+
+
+@pytest.mark.parametrize(
+    ("script", "needed", "answer", "discoveries"),
+    [
+        (["kill"], {"power-failure"}, "fixed", [LOST]),
+        (["kill"], {"pause"}, "still fails", []),
+        (["power-failure"], {"power-failure", "pause"}, "still fails", []),
+    ],
+)
+def test_a_loss_that_needs_a_power_failure_is_new_unless_the_script_has_one(script, needed, answer, discoveries):
+    bench, _ = bench_of(lambda trial, kinds: [LOST] * (needed <= set(kinds)))
+
+    def draw(number):
+        return planned(["pause", "power-failure"] if number == 0 else ["kill"])
+
+    verification = verify(planned(script), OFTEN, bench, draw=draw)
+    assert (verification.answer, [*verification.discoveries]) == (answer, discoveries)
+
+
+def test_episodes_that_need_an_edition_do_not_stand_against_the_fix_of_an_older_finding():
+    driver = systems.by_name("builtin", None, {})
+    driver.edition = None
+    (omission,) = omitted_minorities(structs.replace(SCRIPT, load_shape="bursts"), driver)
+    assert verify(SCRIPT, OFTEN, passing_with(lambda _: {"not_tested": (omission,)})).answer is Answer.FIXED

@@ -167,7 +167,7 @@ def omitted_minorities(trial: Trial, driver: Driver) -> list[Omission]:
     is_searched = trial.load_shape == "bursts" and trial.nodes >= 3
     if not (obstacle and is_searched and _majority_may_serve(driver)):
         return []
-    return [Omission(f"not tested: {obstacle}", OmissionKind.ASSUMPTION, ANY_MINORITY.summary)]
+    return [Omission(f"not tested: {obstacle}", OmissionKind.FAULT, ANY_MINORITY.summary)]
 
 
 def _majority_may_serve(driver: Driver) -> bool:

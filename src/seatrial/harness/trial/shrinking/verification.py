@@ -17,6 +17,7 @@ from msgspec import structs
 from seatrial.checkers.counts import Count, added_up
 from seatrial.checkers.problems import DoubtKind, Problem, Signature
 from seatrial.env import Rng
+from seatrial.fault_traits import Trait
 from seatrial.harness.faults.base import log_uniform
 from seatrial.harness.faults.plan import FaultPlan, PlannedFault
 from seatrial.harness.faults.storm import Aim, Step
@@ -32,11 +33,12 @@ from seatrial.harness.trial.shrinking.baseline import (
     shortfalls_of_run,
 )
 from seatrial.harness.trial.shrinking.reproduction import Reproduction, in_one_run, portable, repeats_of, with_new_seeds
-from seatrial.harness.trial.shrinking.script import making_room, with_steps_changed
+from seatrial.harness.trial.shrinking.script import Script, making_room, with_steps_changed, without_kinds
 from seatrial.text.wording import plural
 
 INCONCLUSIVE_RUNS_MAX: Final = 10  # more than the passing ones
 UNDECIDED_SHARE_MAX: Final = 0.2  # of all runs
+RUNS_WITHOUT_POWER_FAILURES: Final = 2
 SHORTFALLS_SHOWN: Final = 4
 VARIED_SEEDS: Final = 500_000  # the distance of their seeds from those of the script's own runs
 TIME_SCALES: Final = (1 / 6, 6.0)
@@ -237,6 +239,10 @@ def verify(
         draw: Returns the trial of a search with this number and the same settings.
         on_progress: Is called after each run that has not ended the wait.
     """
+
+    def recurs(attempt: Attempt) -> bool:
+        return any(map(is_related, filter(counts, attempt.problems)))
+
     effort = _effort_for(trial)
     evidence = Verification(before=before, variations_needed=effort.variations, repeats=repeats_of(trial))
     for attempt in bench.attempts(_trials(trial, evidence, draw)):
@@ -244,7 +250,7 @@ def verify(
         is_variation = variation >= 0
         is_drawn = is_variation and draw is not None and effort.is_drawn(variation)
         problems = sorted(filter(counts, attempt.problems), key=lambda one: (one.signature.rank, one.signature))
-        if problems and is_drawn and not any(map(is_related, problems)):
+        if problems and is_drawn and _is_another_bug(attempt, trial, bench, recurs):
             evidence.discoveries.setdefault(problems[0].signature, attempt)
         elif problems:
             evidence.problem = problems[0]
@@ -258,6 +264,30 @@ def verify(
             break
         on_progress(evidence)
     return evidence
+
+
+def _is_another_bug(drawn: Attempt, script: Trial, bench: Bench, recurs: Callable[[Attempt], bool]) -> bool:
+    """Return whether a drawn trial failed in another way than the script did, or only through a loss of unsynced data.
+
+    Most faults can stand in for each other. But only that loss shows a missing sync, so a script without it had
+    another cause.
+    """
+    if not recurs(drawn):
+        return True
+    power_failures = _kinds_that_lose_data(drawn.trial).intersection(event.fault for event in drawn.events)
+    if not power_failures or _kinds_that_lose_data(script):
+        return False
+    rest = without_kinds(Script.of(drawn.trial, drawn.events), power_failures)
+    if rest is None:
+        return True
+    trials = [structs.replace(rest, seed=rest.seed + step) for step in range(RUNS_WITHOUT_POWER_FAILURES)]
+    clean = [run for run in bench.attempts(trials) if not (recurs(run) or is_unfinished(run.summary))]
+    return len(clean) == len(trials)
+
+
+def _kinds_that_lose_data(trial: Trial) -> set[str]:
+    parts = [part for fault in FaultPlan.from_data(trial.plan).faults for part in fault.parts()]
+    return {part.name for part in parts if Trait.LOSES_UNSYNCED_DATA in part.traits}
 
 
 def _as_in_a_search(run: RunSummary) -> RunSummary:
