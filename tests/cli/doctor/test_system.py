@@ -89,7 +89,8 @@ def doctor(file, capsys):
 @pytest.mark.full
 def test_a_sound_description_is_ready(tmp_path, capsys):
     status, report = doctor(describe(tmp_path), capsys)
-    assert (status, report["problem"], report.get("note")) == (0, [], None)
+    assert (status, report["problem"]) == (0, [])
+    assert report["note"] == ['without edition = "0.7", the newest checks only warn; see `seatrial docs editions`']
     assert "store.py" in report["command"][1] and "id = 2" in report["file"][1]
     assert 'follower, leader 1\n  answer: {"leader": 1}' in report["status"][1]
     assert report["write"] and report["read"] and "is VALID" in report["trial"][0]
