@@ -34,11 +34,12 @@ from seatrial.harness.trial.shrinking.reproduction import Reproduction
 from seatrial.inputs.files import toml_of
 from seatrial.inputs.structs import parse_struct
 from seatrial.text.surrogates import with_encodable_texts
+from seatrial.text.toml_layout import toml_text
 
 FORMAT: Final = 1
 LOG_LINES_MAX: Final = 4
 ALWAYS_STORED: Final = ("nodes", "workloads", "seed")
-HEADER: Final = b"# For `seatrial search --findings`. To accept a finding, write the reason after `accepted`.\n\n"
+HEADER: Final = "# For `seatrial search --findings`. To accept a finding, write the reason after `accepted`.\n\n"
 # A value of `accepted` that denies or postpones the decision. "no fix is planned" is a reason.
 _DENIAL: Final = re.compile(
     r"""
@@ -238,7 +239,7 @@ def joined(*files: Sequence[StoredFinding]) -> list[StoredFinding]:
 
 def encode_findings(findings: Sequence[StoredFinding]) -> str:
     data = with_encodable_texts(msgspec.to_builtins(_File(finding=list(findings))))
-    return (HEADER + msgspec.toml.encode(data)).decode()
+    return HEADER + toml_text(data)
 
 
 def appended(text: str, findings: Sequence[StoredFinding]) -> str:

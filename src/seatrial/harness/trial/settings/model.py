@@ -28,10 +28,12 @@ from seatrial.inputs.plugins import beside, file_of, local_imports, with_file
 from seatrial.inputs.structs import parse_struct
 from seatrial.inputs.suggestions import invalid_choice_message
 from seatrial.text.surrogates import encode_json
+from seatrial.text.toml_layout import toml_text
 
 FORMAT = 2
 RECORDING = "exact.json"
 LOAD_SHAPES = ("steady", "varied", "bursts")
+SCRIPT_DEFAULTS: tuple[tuple[str, object], ...] = (("read_from", "leader"), ("checkers", ()), ("options", {}))
 CLIENTS_MAX = 256
 RATE_MIN = 1.0
 VALUE_SIZE_MAX = 512 << 10  # Kafka, etcd, NATS and ZooKeeper all limit a request to about 1 MB by default
@@ -234,8 +236,10 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
 
     def save(self, path: Path) -> None:
         fields = {k: v for k, v in msgspec.to_builtins(self).items() if v is not None and k != "recording"}
+        if self.plan and not self.faults:  # Users read and edit such a script.
+            fields = {name: value for name, value in fields.items() if (name, value) not in SCRIPT_DEFAULTS}
         try:
-            path.write_bytes(msgspec.toml.encode(fields))
+            path.write_bytes(toml_text(fields).encode())
         except UnicodeEncodeError as error:
             line = error.object.split("\n")[error.object.count("\n", 0, error.start)]
             raise BadTrial(f"{path.name} cannot store a setting that is not valid UTF-8: {line.strip()}") from error

@@ -24,7 +24,11 @@ def with_plan(trial: Trial, plan: FaultPlan) -> Trial:
         # A fault may end as soon as the event of its `until` has occurred, and the later faults then start early.
         saved_us = sum(max(0, fault.duration_us - fault.until.delay_us) for fault in plan.faults[:-1] if fault.until)
         duration_us = max(plan.faults[0].at_us, plan.faults[-1].at_us - saved_us) + 1000
-    return replace(trial, plan=tuple(plan.to_data()), duration_s=duration_us / 1e6)
+    return replace(trial, plan=tuple(map(_without_defaults, plan.to_data())), duration_s=duration_us / 1e6)
+
+
+def _without_defaults(fault: Mapping[str, Any]) -> dict[str, Any]:
+    return {key: value for key, value in fault.items() if value or key not in ("over_budget", "settings")}
 
 
 def with_stored_plan(path: Path, changes: Mapping[str, Any] | None = None, binary: Path | None = None) -> Trial:

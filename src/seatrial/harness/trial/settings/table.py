@@ -7,7 +7,7 @@ from collections.abc import Callable, Mapping
 from typing import Any, Final, NamedTuple
 
 from seatrial.inputs.durations import seconds
-from seatrial.inputs.system_names import system_name
+from seatrial.inputs.system_names import shown_name, system_name
 
 
 class BadTrial(ValueError):
@@ -80,7 +80,7 @@ def _format_seconds(value: float) -> str:
 
 # In the order of the replay command.
 SETTINGS: Final = (
-    Setting("system", "system", system_name),
+    Setting("system", "system", system_name, shown_name),
     Setting("version", "system-version"),
     Setting("nodes", "nodes"),
     Setting("environment", "env"),

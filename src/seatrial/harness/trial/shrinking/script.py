@@ -200,7 +200,8 @@ def with_steps_changed(fault: PlannedFault, change: Callable[[Step], Step]) -> P
 
 def _with_script(planned: PlannedFault, storm: Storm, steps: Sequence[Step]) -> PlannedFault:
     """Return the storm with these steps in place of its rules, and with time for all of them."""
-    settings = {name: value for name, value in planned.settings.items() if name != "reactions"}
+    only_for_reactions = ("reactions", "restart_share")
+    settings = {name: value for name, value in planned.settings.items() if name not in only_for_reactions}
     needed_ms = sum(step.wait_ms[1] + step.delay_ms for step in steps) + LAST_FAULT_MIN * storm.failover_ms
     duration_us = max(planned.duration_us, math.ceil(needed_ms * 1000))
     return replace(planned, duration_us=duration_us, settings=settings | {"script": [step.to_data() for step in steps]})
