@@ -24,3 +24,21 @@ def value_at(answer: object, path: str) -> object:
         elif step:
             raise LookupError(f"the response has no field {path!r}: {answer!r:.200}")
     return here
+
+
+def values_at(answer: object, path: str) -> list[object]:
+    """Return the values at a path in which `*` stands for each element of a list, or each value of an object.
+
+    Nulls and missing fields are omitted.
+    """
+    before, star, after = f".{path}.".partition(".*.")
+    try:
+        here = value_at(answer, before.strip("."))
+    except LookupError:
+        return []
+    if not star:
+        return [] if here is None else [here]
+    elements = list(here.values()) if isinstance(here, Mapping) else here
+    if not isinstance(elements, list):
+        return []
+    return [value for element in elements for value in values_at(element, after.strip("."))]

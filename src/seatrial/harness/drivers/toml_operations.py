@@ -6,16 +6,26 @@ An entry with a path is an HTTP request. One without is a method of the Python c
 from __future__ import annotations
 
 import json
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from dataclasses import replace
 from typing import Any, Final
 
 from seatrial.harness.cluster.driver_calls import TIMEOUT_STATUSES
 from seatrial.harness.drivers.toml_client import KEY_PLACEHOLDERS, VALUE_PLACEHOLDERS, unknown_placeholders
 from seatrial.harness.drivers.toml_schema import ClientTable, OperationTable, SystemFile
 from seatrial.harness.workloads import program
-from seatrial.harness.workloads.described_client import DescribedClient, RequestTemplate, matches, send, text_of
+from seatrial.harness.workloads.arguments import Arguments
+from seatrial.harness.workloads.described_client import (
+    FORMS,
+    PLACEHOLDER,
+    DescribedClient,
+    RequestTemplate,
+    matches,
+    send,
+    text_of,
+)
 from seatrial.harness.workloads.kv_api import read_error
-from seatrial.harness.workloads.operations import Operation
+from seatrial.harness.workloads.operations import Operation, operations_of, reference_errors, response_of, sender_of
 from seatrial.harness.workloads.program_client import ProgramClient
 from seatrial.harness.workloads.user_client import Client, Failed
 from seatrial.history import Json
@@ -30,28 +40,49 @@ Send = Callable[..., Awaitable[Json]]
 def operations_client(system: SystemFile, base: type[Client] | None, problems: list[str]) -> type[Client] | None:
     """Return a subclass of the file's client `base` with the declared operations. Add any errors to `problems`."""
     entries = {name: entry for name, entry in system.operations.items() if isinstance(entry, OperationTable)}
-    errors = [error for name, entry in entries.items() for error in _errors(name, entry, system, base)]
+    operations, errors = [], []
+    for name, entry in entries.items():
+        mistakes = list(_errors(name, entry, system, base))
+        errors += mistakes
+        try:
+            operations += [] if mistakes else [_operation(name, entry, system.client or ClientTable(), base)]
+        except ValueError as error:
+            errors.append(f"{name}: {error}")
+    errors = errors or list(reference_errors([*operations_of(base), *operations]))
     problems += [f"[operations] {error}" for error in errors]
     if errors or not entries:
         return None
-    table = system.client or ClientTable()
-    attributes = {f"operation {name}": _operation(name, entry, table, base) for name, entry in entries.items()}
+    attributes = {f"operation {one.name}": one for one in _with_ids_as_keys(operations)}
     return type(base.__name__ if base else "[operations]", (base or DescribedClient,), attributes)
 
 
+def _with_ids_as_keys(operations: Sequence[Operation]) -> Iterator[Operation]:
+    """Treat the id by which a read finds its object like {key}, in the requests that return it or use it."""
+    ids = {field for one in operations if one.reads for field in one.fields}
+    creators = {field.operation for field in ids}
+    for one in operations:
+        uses_id = one.arguments is not None and not ids.isdisjoint(one.arguments.required_fields())
+        yield replace(one, has_key=True) if uses_id or one.name in creators else one
+
+
 def _operation(name: str, entry: OperationTable, table: ClientTable, base: type[Client] | None) -> Operation:
+    """Raises ValueError if the arguments are invalid."""
     reads, has_key = bool(entry.reads), True
+    arguments = None if entry.arguments is None else Arguments(entry.arguments)
     if entry.path:
         has_body = entry.json is not None or entry.body is not None
         method = entry.method.upper() or ("POST" if has_body else "GET")
         reads = method == "GET" if entry.reads is None else entry.reads
-        has_key = "{key" in _text_of(entry)
-        template = RequestTemplate(method=method, path=entry.path, json=entry.json, body=entry.body)
+        has_key = "key" in _placeholders_in(_text_of(entry))
+        if arguments:
+            _require_places(arguments, entry)
+        names = tuple(entry.arguments or ())
+        template = RequestTemplate(method=method, path=entry.path, json=entry.json, body=entry.body, typed=names)
         sender = _http_sender(template, table, reads=reads)
     elif base is not None and issubclass(base, ProgramClient):
         sender = _message_sender(name, reads=reads)
     else:
-        sender = getattr(base, name.replace("-", "_"))
+        sender = sender_of(getattr(base, name.replace("-", "_")), arguments, reads=reads)
     return Operation(
         name=name,
         send=sender,
@@ -61,12 +92,32 @@ def _operation(name: str, entry: OperationTable, table: ClientTable, base: type[
         expires=entry.expires,
         resets=entry.resets,
         has_key=has_key,
+        arguments=arguments,
+        weight=entry.weight,
+        deferred=entry.deferred,
     )
 
 
+def _placeholders_in(text: str) -> set[str]:
+    return {name for name, _ in PLACEHOLDER.findall(text)}
+
+
+def _require_places(arguments: Arguments, entry: OperationTable) -> None:
+    """Raise ValueError unless a request uses each argument, and can omit the optional ones."""
+    resource, _, _ = entry.path.partition("?")
+    for name, argument in arguments.by_name.items():
+        if name not in _placeholders_in(_text_of(entry)):
+            raise ValueError(f"argument {name} is not used; put {{{name}}} in path, json or body")
+        if argument.is_optional and name in _placeholders_in(resource):
+            raise ValueError(f"argument {name} is optional, but the path needs it; only a query parameter is omitted")
+
+
 def _http_sender(template: RequestTemplate, table: ClientTable, *, reads: bool) -> Send:
-    async def perform(client: Client, key: str, value: int = 1) -> Json:
-        response = await send(client, template, table.headers, {"key": key, "value": value, "number": value})
+    absent = dict.fromkeys(template.typed)
+
+    async def perform(client: Client, key: str, value: int | dict[str, Json] = 1) -> Json:
+        words = absent | value if isinstance(value, dict) else {"value": value, "number": value}
+        response = await send(client, template, table.headers, {"key": key, **words})
         status, text = response.status_code, text_of(response)
         message = f"HTTP {' '.join(text.split()):.200}"
         if table.refused and matches(table.refused, text):
@@ -91,10 +142,12 @@ def _answer_of(response: Any) -> Json:
 
 
 def _message_sender(name: str, *, reads: bool) -> Send:
-    async def perform(client: ProgramClient, key: str, value: int | None = None) -> Json:
+    async def perform(client: ProgramClient, key: str, value: Json = None) -> Json:
+        fields = {"key": key} if value is None else {"key": key, "value": value}
         if reads:
-            return (await client.ask(name, {"key": key}, "value", unless=[program.NO_SUCH_KEY])).get("value")
-        return (await client.ask(name, {"key": key, "value": value})).get("value")
+            return (await client.ask(name, fields, "value", unless=[program.NO_SUCH_KEY])).get("value")
+        result = (await client.ask(name, fields)).get("value")
+        return response_of(result) if isinstance(value, dict) else result
 
     return perform
 
@@ -114,7 +167,10 @@ def _errors(name: str, entry: OperationTable, system: SystemFile, base: type[Cli
         yield f"{name} requires http under [endpoints], the address to which its path is appended"
     if entry.json is not None and entry.body is not None:
         yield f"{name} has both json and body"
+    values: Sequence[str] = VALUE_PLACEHOLDERS
+    if entry.arguments is not None:
+        values = [*entry.arguments, *(f"{argument}:{form}" for argument in entry.arguments for form in FORMS)]
     try:
-        yield from unknown_placeholders(name, _text_of(entry), (*KEY_PLACEHOLDERS, *VALUE_PLACEHOLDERS))
+        yield from unknown_placeholders(name, _text_of(entry), (*KEY_PLACEHOLDERS, *values))
     except TypeError:
         yield f"{name}: json has a date or a time, which JSON lacks; put it in quotes"

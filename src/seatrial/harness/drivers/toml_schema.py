@@ -117,6 +117,9 @@ class OperationTable(Table, frozen=True):
     grows: Names = ()
     expires: Flag = False
     resets: Flag = False
+    deferred: Flag = False
+    arguments: Annotated[dict[str, Any] | None, Meta(description='a table, such as { size = "1..1000" }')] = None
+    weight: Annotated[float, Meta(gt=0, description="a number above 0")] = 1.0
 
 
 OperationEntry = Annotated[

@@ -9,7 +9,7 @@ from __future__ import annotations
 import json
 import re
 from base64 import b64decode, b64encode
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import cache, partial
@@ -30,7 +30,7 @@ FORMS: Final[Mapping[str, Callable[[bytes], object]]] = {
     "base64": lambda data: b64encode(data).decode(),
     "hash": lambda data: int.from_bytes(sha256(data).digest()) >> (256 - 53),  # A JSON number holds 53 bits exactly.
 }
-PLACEHOLDER: Final = re.compile(r"\{(?P<name>key|value|number)(?::(?P<form>\w+))?\}")
+PLACEHOLDER: Final = re.compile(r"\{(?P<name>\w+)(?::(?P<form>\w+))?\}")
 _DECODERS: Final[Mapping[str, Callable[[str], bytes]]] = {
     "hex": bytes.fromhex,
     "base64": partial(b64decode, validate=True),
@@ -50,12 +50,16 @@ class RequestTemplate:
     """An HTTP request in which {key} and {value} stand for text, and {number} for the value as a JSON number.
 
     It has a `json` value, a text `body`, or neither.
+
+    Attributes:
+        typed: The placeholders that keep their JSON type if they are alone in a string.
     """
 
     method: str
     path: str
     json: Any = None
     body: str | None = None
+    typed: Collection[str] = ()
 
 
 class DescribedClient(Client):
@@ -152,12 +156,15 @@ class DescribedClient(Client):
 
 
 async def send(client: Client, template: RequestTemplate, extra: Mapping[str, str], words: Mapping[str, object]) -> Any:
-    """Send a request with `words` in its placeholders, and `extra` headers. Raises Failed if it was never sent."""
-    path = _fill(template.path, words, partial(quote, safe=""))
+    """Send a request with `words` in its placeholders, and `extra` headers. Raises Failed if it was never sent.
+
+    A word of None is absent. The query parameters, JSON fields and list elements that use it are omitted.
+    """
+    path = _fill(_without_absent_parameters(template.path, words), words, partial(quote, safe=""))
     headers, content = {name.lower(): text for name, text in extra.items()}, None
     if template.json is not None:
         headers.setdefault("content-type", "application/json")
-        content = json.dumps(_fill_json(template.json, words)).encode()
+        content = json.dumps(_fill_json(template.json, words, template.typed)).encode()
     elif template.body is not None:
         content = _fill(template.body, words).encode()
     try:
@@ -223,7 +230,9 @@ def _fill(text: str, words: Mapping[str, object], escape: Callable[[str], str] =
     """Replace placeholders such as {key} and {key:hash} with their values in `words`."""
 
     def replacement(match: re.Match[str]) -> str:
-        word = str(words[match["name"]])
+        if match["name"] not in words:
+            return match[0]
+        word = _as_text(words[match["name"]])
         if match["form"]:
             convert = FORMS[match["form"]]
             word = str(convert(word.encode()))
@@ -232,9 +241,32 @@ def _fill(text: str, words: Mapping[str, object], escape: Callable[[str], str] =
     return PLACEHOLDER.sub(replacement, text)
 
 
-def _fill_json(template: object, words: Mapping[str, Any]) -> object:
+def _as_text(word: object) -> str:
+    if isinstance(word, list):
+        return ",".join(map(_as_text, word))
+    if isinstance(word, bool | dict):
+        return json.dumps(word)
+    return "" if word is None else str(word)
+
+
+def _is_absent(template: object, words: Mapping[str, object]) -> bool:
+    """Return whether this is a string with the placeholder of an absent word."""
+    return isinstance(template, str) and any(words.get(name, "") is None for name, _ in PLACEHOLDER.findall(template))
+
+
+def _without_absent_parameters(path: str, words: Mapping[str, object]) -> str:
+    if None not in words.values():
+        return path
+    resource, _, query = path.partition("?")
+    query = "&".join(parameter for parameter in query.split("&") if not _is_absent(parameter, words))
+    return f"{resource}?{query}" if query else resource
+
+
+def _fill_json(template: object, words: Mapping[str, Any], typed: Collection[str]) -> object:
     """Replace the placeholders throughout a JSON value. Alone in a string, {number} and {key:hash} become numbers."""
     match template:
+        case str() if template[1:-1] in typed and PLACEHOLDER.fullmatch(template):
+            return words[template[1:-1]]
         case "{number}":
             return int(words["number"])
         case "{key:hash}":
@@ -242,7 +274,8 @@ def _fill_json(template: object, words: Mapping[str, Any]) -> object:
         case str():
             return _fill(template, words)
         case list():
-            return [_fill_json(item, words) for item in template]
+            return [_fill_json(item, words, typed) for item in template if not _is_absent(item, words)]
         case dict():
-            return {_fill(name, words): _fill_json(item, words) for name, item in template.items()}
+            present = (pair for pair in template.items() if not any(_is_absent(part, words) for part in pair))
+            return {_fill(name, words): _fill_json(item, words, typed) for name, item in present}
     return template

@@ -16,7 +16,6 @@ from seatrial.harness.workloads.operations import Operation
 
 ACTIVE_KEYS: Final = 2
 CHANGES_PER_KEY: Final = (3, 12)
-VALUE_MAX: Final = 8
 READ_CHANCE: Final = 0.15
 ALL_CHANGES_CHANCE: Final = 0.4
 KEPT_CHANCE: Final = 0.7  # for each change but the first, if a run does not use them all
@@ -65,8 +64,7 @@ class OperationRequests:
 
     def request(self, operation: Operation, key: str, rng: Rng) -> Request:
         """Return a request to a random node."""
-        value = None if operation.reads else rng.integer(1, VALUE_MAX)
-        return Request(operation.f, PREFIX + key, value, rng.choice(self.nodes))
+        return Request(operation.f, PREFIX + key, operation.draw(rng), rng.choice(self.nodes))
 
     def new_key(self) -> str:
         self.keys.append(f"n{len(self.keys) + 2}")  # n1 stays unused.

@@ -3,14 +3,22 @@
 from __future__ import annotations
 
 import inspect
-from collections.abc import Callable, Sequence
+import math
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from functools import wraps
 from typing import Any, Final, TypeVar
 
 from seatrial.checkers.access import DECLARED_CHANGE, DECLARED_READ
 from seatrial.checkers.answers.log import Declaration
+from seatrial.env import Rng
+from seatrial.harness.workloads.argument_domains import Field, Integers, Reference
+from seatrial.harness.workloads.arguments import Arguments
+from seatrial.history import Json
+from seatrial.inputs.suggestions import unknown_name_message
 
 Method = TypeVar("Method", bound=Callable[..., Any])
+NUMBERS: Final = Integers(1, 8)  # for a change that declares no arguments
 _MARK: Final = "declared_operation"
 
 
@@ -19,7 +27,7 @@ class Operation:
     """One declared operation. `operation` describes most of its fields.
 
     Attributes:
-        send: The client's method.
+        send: The client's method. After the key, it takes a dict of the arguments, or else a change's number.
         has_key: False if the request names no key, and so may concern all of them.
     """
 
@@ -31,6 +39,49 @@ class Operation:
     expires: bool = False
     resets: bool = False
     has_key: bool = True
+    arguments: Arguments | None = None
+    weight: float = 1.0
+    deferred: bool = False
+
+    def __post_init__(self) -> None:
+        if not isinstance(self.weight, int | float) or not 0 < self.weight < math.inf:
+            raise ValueError(f"weight must be a number above 0, not {self.weight!r}")
+        if not (self.reads and self.arguments):
+            return
+        for name, one in self.arguments.by_name.items():
+            if one.is_optional or not isinstance(one.domain, Reference):
+                raise ValueError(
+                    f"argument {name}: a read must ask the same each time, so it can only refer to the response to a "
+                    'change, as in "{create.id}"'
+                )
+
+    def draw(self, rng: Rng) -> Json:
+        """Return the value of a new request. References in it stay symbolic."""
+        if self.reads:
+            return None
+        return self.arguments.draw(rng) if self.arguments else rng.integer(NUMBERS.low, NUMBERS.high)
+
+    def simpler(self, value: Json) -> list[Json]:
+        """Return the candidates for shrinking a request's value, the simplest first."""
+        return [] if self.reads else list((self.arguments or NUMBERS).simpler(value))
+
+    def check(self, value: Json) -> None:
+        """Raise ValueError unless a change could have drawn this value."""
+        if self.arguments:
+            self.arguments.check(value)
+        elif not NUMBERS.contains(value):
+            raise ValueError(f"the value must be a number from {NUMBERS.low} to {NUMBERS.high}, not {value!r:.80}")
+
+    @property
+    def fields(self) -> list[Field]:
+        """The fields to which its arguments may refer."""
+        return self.arguments.fields() if self.arguments else []
+
+    @property
+    def needs(self) -> list[str]:
+        """The operations without whose responses it cannot be sent. The reads among them are sent for it."""
+        fields = self.arguments.required_fields() if self.arguments else []
+        return list(dict.fromkeys(field.operation for field in fields))
 
     @property
     def f(self) -> str:
@@ -45,7 +96,7 @@ class Operation:
             reads=bool(self.reads),
             ignore=tuple(self.ignore),
             grows=tuple(self.grows),
-            expires=bool(self.expires),
+            expires=bool(self.expires or self.deferred),
             resets=bool(self.resets),
             has_key=self.has_key,
         )
@@ -58,12 +109,15 @@ def operation(
     grows: Sequence[str] = (),
     expires: bool = False,
     resets: bool = False,
+    arguments: Mapping[str, str | Sequence[str | float]] | None = None,
+    weight: float = 1.0,
+    deferred: bool = False,
 ) -> Callable[[Method], Method]:
     """Declare a method of a `Client` as one of the system's operations, which the workload `operations` sends.
 
-    The method receives a key such as "n7", and must concern only that key. One that changes state also receives a
-    number from 1 to 8, and raises `Failed` if the system rejects it. One that reads returns the node's answer, also if
-    that is "not found".
+    The method receives a key such as "n7", and must concern only that key. One that changes state also receives its
+    `arguments` by name, or else a number from 1 to 8, and raises `Failed` if the system rejects it. One that reads
+    returns the node's answer, also if that is "not found".
 
     Args:
         reads: Whether the operation only reads.
@@ -71,6 +125,10 @@ def operation(
         grows: The paths of its counters, which never fall below a value in an earlier answer, also that of a change.
         expires: Whether the result of a change disappears or changes by itself.
         resets: Whether a change may lower a counter. Old keys also get it.
+        arguments: The values to draw for each parameter, such as `{"size": "1..65536", "id": "optional {add.id}"}`.
+            `seatrial docs operations` describes the notation.
+        weight: How often a change is sent, relative to the others.
+        deferred: Whether the system stores a change only some time after its response, so that a crash may undo it.
     """
     for name, paths in (("ignore", ignore), ("grows", grows)):
         if isinstance(paths, str):
@@ -78,11 +136,69 @@ def operation(
 
     def declare(method: Method) -> Method:
         name = method.__name__.replace("_", "-")
-        one = Operation(name=name, send=method, reads=reads, ignore=ignore, grows=grows, expires=expires, resets=resets)
+        try:
+            declared = None if arguments is None else Arguments(arguments)
+            one = Operation(
+                name=name,
+                send=sender_of(method, declared, reads=reads),
+                reads=reads,
+                ignore=ignore,
+                grows=grows,
+                expires=expires,
+                resets=resets,
+                arguments=declared,
+                weight=weight,
+                deferred=deferred,
+            )
+        except ValueError as error:
+            raise ValueError(f"operation {name}: {error}") from None
         setattr(method, _MARK, one)
         return method
 
     return declare
+
+
+def sender_of(method: Callable[..., Any], arguments: Arguments | None, *, reads: bool) -> Callable[..., Any]:
+    """Adapt a method that takes its arguments by name. Raises ValueError if its parameters do not fit them."""
+    if arguments is None:
+        return method
+    for names, advice in ((arguments.by_name, ""), (arguments.required, "; an optional argument needs a default")):
+        try:
+            inspect.signature(method).bind("self", "key", **names)
+        except TypeError as error:
+            raise ValueError(f"the parameters of {method.__name__} do not fit its arguments: {error}{advice}") from None
+
+    def send(client: object, key: str, values: Mapping[str, Json]) -> Json:
+        result = method(client, key, **values)
+        return result if reads else response_of(result)
+
+    async def send_async(client: object, key: str, values: Mapping[str, Json]) -> Json:
+        result = await method(client, key, **values)
+        return result if reads else response_of(result)
+
+    sender: Callable[..., Any] = send_async if inspect.iscoroutinefunction(method) else send
+    return wraps(method, updated=())(sender)
+
+
+def response_of(result: Json) -> Json:
+    """Return what to record for a change. For None or True, a session would record the arguments, however large."""
+    return {} if result is None or result is True else result
+
+
+def reference_errors(operations: Collection[Operation]) -> Iterator[str]:
+    """Yield a message for each reference that can never have a value."""
+    by_name = {one.name: one for one in operations}
+    for one in operations:
+        for source in dict.fromkeys(field.operation for field in one.fields):
+            if source not in by_name:
+                yield f"the arguments of {one.name}: {unknown_name_message('operation', source, by_name)}"
+            elif one.reads and by_name[source].reads:
+                yield f"the arguments of {one.name}: a read can refer only to a change, and {source} is a read"
+    waiting = set(by_name)
+    while ready := {name for name in waiting if waiting.isdisjoint(by_name[name].needs)}:
+        waiting -= ready
+    if waiting:
+        yield f"{', '.join(sorted(waiting))} can never be sent, because the references form a cycle; make one optional"
 
 
 def operations_of(kind: type | None) -> list[Operation]:

@@ -14,6 +14,7 @@ from seatrial.checkers.base import Checker
 from seatrial.checkers.operations import AcceptedChanges
 from seatrial.env import Rng
 from seatrial.harness.workloads.answer_watch import AnswerWatch
+from seatrial.harness.workloads.argument_resolver import Resolver
 from seatrial.harness.workloads.base import Completion, Endpoint, Request, Unsupported
 from seatrial.harness.workloads.described_client import DescribedClient
 from seatrial.harness.workloads.etcd.operations import EtcdOperations
@@ -46,6 +47,7 @@ class OperationsWorkload:
     def __post_init__(self) -> None:
         self.requests = OperationRequests(operations_of(self.kind))
         self.log = OperationLog(self.requests.operations.values())
+        self.resolver = Resolver(self.requests.operations.values())
         self.watch: AnswerWatch | None = None
 
     async def setup(self, endpoints: Sequence[Endpoint], *, timeout: float) -> None:
@@ -82,7 +84,9 @@ class OperationsWorkload:
         open_fast = self.open_fast_http if is_built_in and are_plain(endpoints) else None
         open_http = partial(open_fast, answer_s=timeout) if open_fast else partial(self._open_http, timeout)
         sender = type(kind.__name__, (kind,), attributes)
-        return _Session(sender, endpoints, rng, open_http=open_http, threads=self.threads, log=self.log)
+        return _Session(
+            sender, endpoints, rng, open_http=open_http, threads=self.threads, log=self.log, resolver=self.resolver
+        )
 
     def _open_http(self, timeout: float) -> Any:
         http = self.open_http()
@@ -105,11 +109,13 @@ class _Session(Session):
     """Logs every outcome. It passes keys without their prefix, because many systems allow no dot in a name."""
 
     log: OperationLog
+    resolver: Resolver
 
     async def perform(self, request: Request) -> Completion:
         completion = Completion(type=OpType.INFO, error="cancelled")  # Such a change may still take effect.
         try:
-            completion = await super().perform(replace(request, key=(request.key or "").removeprefix(PREFIX)))
+            bare = replace(request, key=(request.key or "").removeprefix(PREFIX))
+            completion = await self.resolver.perform(bare, super().perform)
         finally:
             self.log.completed(request, completion)
         return completion
