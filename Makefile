@@ -74,7 +74,7 @@ mutation: $(STAMP) ### plant one-line bugs in the code that decides verdicts; th
 	$(BIN)/python scripts/mutation.py $(ARGS)
 
 bench: $(STAMP)  ### all benchmarks but those of whole searches, which take hours
-	for b in $(filter-out %bugs.py %/first_findings.py %/planted.py,$(wildcard benchmarks/[a-z]*.py)); do echo "== $$b"; $(BIN)/python $$b || exit 1; done
+	for b in $(filter-out %bugs.py %/first_findings.py %/planted.py benchmarks/sound_%,$(wildcard benchmarks/[a-z]*.py)); do echo "== $$b"; $(BIN)/python $$b || exit 1; done
 
 bench-bugs: $(STAMP) ### reproduce every known bug, and search the simulator for every mutant
 	$(BIN)/python benchmarks/known_bugs.py
