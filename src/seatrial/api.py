@@ -17,6 +17,7 @@ from seatrial.harness.workloads.base import Request
 from seatrial.harness.workloads.operations import operation
 from seatrial.harness.workloads.user_client import Client, Failed
 from seatrial.harness.workloads.user_workload import Workload
+from seatrial.text.abridging import abridged
 
 __all__ = [
     "Address",
@@ -42,6 +43,7 @@ __all__ = [
     "Validity",
     "Verdict",
     "Workload",
+    "abridged",
     "http_request",
     "linearizable",
     "operation",

@@ -18,7 +18,8 @@ from nats.js.errors import BadRequestError, NotFoundError
 
 from seatrial.api import Client, Driver, Node, NotReady, Service, Status, http_request
 from seatrial.systems.documented import POWER, RESTARTS, lost_in
-from seatrial.systems.nats_operations import PREFIX, REPLICAS_MAX, TENANT, StreamOperations
+from seatrial.systems.nats_operations import REPLICAS_MAX, StreamOperations
+from seatrial.systems.nats_requests import PREFIX, TENANT
 from seatrial.systems.nats_streams import Queue, Stream, connected
 
 FIRST_WHEEL = (2, 10, 25)  # Go builds the older versions.
@@ -35,8 +36,7 @@ def account(name: str, user: str, settings: str = "") -> str:
     return f"{name} {{ users: [{{ user: {user}, password: {user} }}], {settings} }}"
 
 
-async def configs_of(server: Any) -> list[Any]:
-    """Return the configurations of the workloads' streams, apart from the many of the declared operations."""
+async def stream_names(server: Any) -> list[str]:
     names: list[str] = []
     while True:  # The server lists its streams in pages.
         response = await server.request("$JS.API.STREAM.NAMES", json.dumps({"offset": len(names)}).encode(), timeout=5)
@@ -45,8 +45,12 @@ async def configs_of(server: Any) -> list[Any]:
             raise ConnectionError(page["error"]["description"])
         names += page["streams"] or ()
         if not page["streams"] or len(names) >= page["total"]:
-            break
-    wanted = [name for name in dict.fromkeys(names) if not name.startswith(PREFIX)]
+            return list(dict.fromkeys(names))
+
+
+async def configs_of(server: Any) -> list[Any]:
+    """Return the configurations of the workloads' streams, apart from the many of the declared operations."""
+    wanted = [name for name in await stream_names(server) if not name.startswith(PREFIX)]
     return [(await server.jetstream().stream_info(name)).config for name in wanted]
 
 
@@ -112,7 +116,8 @@ class Nats(Driver):
     tunables = {
         "max_bytes": (None, 16 << 20),  # With a size limit, NATS uses smaller message blocks.
         "cipher": (None, None, None, "chachapoly", "aes"),  # encrypts the stored data
-        "quota": (None, None, 1500, 6000),  # The declared operations get an account that may store so many bytes.
+        # The declared operations get an account that may store so many bytes.
+        "quota": (None, None, None, None, 100_000, 20_000_000),
     }
     log_events = {"snapshot-transfer": "Catchup for stream", "snapshot-installed": "Catchup for stream .* complete"}
     maintenance = ("update-stream",)
@@ -228,8 +233,12 @@ class Nats(Driver):
         placement = {"placement": {"preferred": self.server_name(successor.id)}}
         body = json.dumps(placement).encode() if self.release >= FIRST_WITH_PLACEMENT else b""
         async with await connected(leader) as server:
-            for config in await configs_of(server):
-                await server.request(f"$JS.API.STREAM.LEADER.STEPDOWN.{config.name}", body, timeout=2)
+            for name in await stream_names(server):
+                subject = f"$JS.API.STREAM.LEADER.STEPDOWN.{name}"
+                if name.startswith(PREFIX):  # These are many, and each has its own leader.
+                    await server.publish(subject, b"", server.new_inbox())
+                else:
+                    await server.request(subject, body, timeout=2)
 
     async def remove_member(self, node: Node, leader: Node) -> None:
         async with await connected(leader, user=ADMIN, password=ADMIN) as server:

@@ -129,12 +129,17 @@ def test_a_closed_nats_connection_is_not_an_answer(nats_server) -> None:
         client.node = Node(id=1, ports={"client": address})
         client.nodes = [client.node]
         await client.open()
-        assert await client.consumer_state("n1") == {"error": "stream not found"}
-        await client.create_stream("n1", 1)
-        assert await client.publish("n1", 2) == await client.expected_sequence("n1") == {"last_seq": 3}
+        assert await client.consumers("n1") is None
+        await client.create_stream("n1")
+        assert await client.publish("n1", ["a", "b", "a"], "x") == {"last_seq": 3}
+        assert await client.messages("n1") == {
+            "sample": "[[1 x] [2 x] [3 x]]",
+            "newest_by_subject": "[[3 x] [2 x] None]",
+            "expected_seq": 3,
+        }
         await client.close()
         with pytest.raises(Failed, match="closed"):
-            await client.consumer_state("n1")
+            await client.consumers("n1")
 
     asyncio.run(scenario())
 
@@ -147,11 +152,10 @@ def test_a_nats_operation_fails_only_if_it_has_stored_nothing(nats_server) -> No
         client.node = Node(id=1, ports={"client": nats_server[1]})
         client.nodes = [client.node]
         await client.open()
-        await client.create_stream("n1", 1)
-        await client.limit_messages("n1", 4)
-        assert await client.publish("n1", 8) == {"last_seq": 4}
+        await client.create_stream("n1", max_msgs=4, discard="new")
+        assert await client.publish("n1", ["a"] * 8, "x") == {"last_seq": 4}
         with pytest.raises(Failed, match="maximum messages"):
-            await client.publish("n1", 8)
+            await client.publish_burst("n1", 8, 2, "x")
         await client.close()
 
     asyncio.run(scenario())

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 from base64 import b64encode
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import dataclass, field, replace
 from typing import TypeAlias
@@ -38,8 +38,15 @@ class _Unread(Exception):
 
 @dataclass(slots=True)
 class _Memory:
-    """The values in the responses of one object, and the number of texts that it has been sent."""
+    """What one object has been sent, and what it has returned.
 
+    Attributes:
+        sent: For each operation, the number of requests that may have taken effect.
+        values: The values in its responses to which an argument may refer.
+        texts: The number of texts that have been generated for it.
+    """
+
+    sent: Counter[str] = field(default_factory=Counter)
     values: defaultdict[Field, list[Json]] = field(default_factory=lambda: defaultdict(list))
     texts: int = 0
 
@@ -59,16 +66,22 @@ class Resolver:
 
     async def perform(self, request: Request, send: Perform) -> Completion:
         """Send a request with its real arguments. It fails without being sent if a required one has no value."""
-        operation = self._by_f[request.f]
+        operation, memory = self._by_f[request.f], self._memories[request.key]
+        if operation.reads and not all(memory.sent[change] for change in operation.after):
+            return Completion(type=OpType.OK, node=request.node)
         try:
-            completion = await send(await self._resolved(operation, request, send))
+            request = await self._resolved(operation, request, send)
         except _NoValue as error:
             return Completion(type=OpType.FAIL, error=f"not sent, because {error}", node=request.node, is_refusal=True)
         except _Unread as error:
             return replace(error.completion, timed_out=False)
+        memory.sent[operation.name] += 1
+        completion = await send(request)
+        if completion.type is OpType.FAIL:
+            memory.sent[operation.name] -= 1
         for one in self._remembered:
             if one.operation == operation.name and completion.type is OpType.OK:
-                self._memories[request.key].values[one] += values_at(completion.value, one.path)
+                memory.values[one] += values_at(completion.value, one.path)
         return completion
 
     async def _resolved(self, operation: Operation, request: Request, send: Perform) -> Request:

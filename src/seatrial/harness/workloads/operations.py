@@ -42,6 +42,7 @@ class Operation:
     arguments: Arguments | None = None
     weight: float = 1.0
     deferred: bool = False
+    after: Sequence[str] = ()
 
     def __post_init__(self) -> None:
         if not isinstance(self.weight, int | float) or not 0 < self.weight < math.inf:
@@ -79,9 +80,9 @@ class Operation:
 
     @property
     def needs(self) -> list[str]:
-        """The operations without whose responses it cannot be sent. The reads among them are sent for it."""
+        """The operations that should precede it. The reads among them are sent for it."""
         fields = self.arguments.required_fields() if self.arguments else []
-        return list(dict.fromkeys(field.operation for field in fields))
+        return list(dict.fromkeys([*(field.operation for field in fields), *self.after]))
 
     @property
     def f(self) -> str:
@@ -112,6 +113,7 @@ def operation(
     arguments: Mapping[str, str | Sequence[str | float]] | None = None,
     weight: float = 1.0,
     deferred: bool = False,
+    after: Sequence[str] = (),
 ) -> Callable[[Method], Method]:
     """Declare a method of a `Client` as one of the system's operations, which the workload `operations` sends.
 
@@ -129,10 +131,13 @@ def operation(
             `seatrial docs operations` describes the notation.
         weight: How often a change is sent, relative to the others.
         deferred: Whether the system stores a change only some time after its response, so that a crash may undo it.
+        after: The changes that an object should get before this operation. Until then, a read is not sent.
     """
     for name, paths in (("ignore", ignore), ("grows", grows)):
         if isinstance(paths, str):
             raise TypeError(f"{name} must be a list of paths, such as [{paths!r}]")
+    if isinstance(after, str):
+        raise TypeError(f"after must be a list of operations, such as [{after!r}]")
 
     def declare(method: Method) -> Method:
         name = method.__name__.replace("_", "-")
@@ -149,6 +154,7 @@ def operation(
                 arguments=declared,
                 weight=weight,
                 deferred=deferred,
+                after=after,
             )
         except ValueError as error:
             raise ValueError(f"operation {name}: {error}") from None
@@ -189,11 +195,11 @@ def reference_errors(operations: Collection[Operation]) -> Iterator[str]:
     """Yield a message for each reference that can never have a value."""
     by_name = {one.name: one for one in operations}
     for one in operations:
-        for source in dict.fromkeys(field.operation for field in one.fields):
+        for source in dict.fromkeys([*(field.operation for field in one.fields), *one.after]):
             if source not in by_name:
-                yield f"the arguments of {one.name}: {unknown_name_message('operation', source, by_name)}"
+                yield f"{one.name}: {unknown_name_message('operation', source, by_name)}"
             elif one.reads and by_name[source].reads:
-                yield f"the arguments of {one.name}: a read can refer only to a change, and {source} is a read"
+                yield f"{one.name}: a read can refer only to a change, and {source} is a read"
     waiting = set(by_name)
     while ready := {name for name in waiting if waiting.isdisjoint(by_name[name].needs)}:
         waiting -= ready
