@@ -47,6 +47,7 @@ nav:
       - guides/your-own-system.md
       - guides/search-and-ci.md
       - guides/no-findings.md
+      - guides/checklist.md
       - start/report.md
       - start/verify.md
       - start/ci.md

@@ -94,7 +94,9 @@ def test_a_sound_description_is_ready(tmp_path, capsys):
     assert "store.py" in report["command"][1] and "id = 2" in report["file"][1]
     assert 'follower, leader 1\n  answer: {"leader": 1}' in report["status"][1]
     assert report["write"] and report["read"] and "is VALID" in report["trial"][0]
-    assert report["add"][0].splitlines()[1:] == ['edition = "0.7"', 'serves = "leader"', "survives_on_all_nodes = []"]
+    assert report["add"][0].splitlines()[1:] == ['edition = "0.7"', 'serves = "leader"']
+    assert any(check.startswith("FAILED      all nodes restart") for check in report["check"])
+    assert report["bug"][0].startswith("probably a bug")
 
 
 @pytest.mark.slow

@@ -154,8 +154,9 @@ def test_a_system_is_not_ready_if_a_run_without_faults_is_invalid(tmp_path, caps
 @pytest.mark.full
 def test_doctor_tells_a_stale_read_after_a_restart_from_a_lost_write(tmp_path, capsys):
     _, report = doctor(describe(tmp_path, "late-replay"), capsys, "--nodes", "1")
-    assert "survived a kill of all nodes, but a read just after the restart missed it" in report["observed"][0]
-    assert "add" not in report
+    (restart,) = (check for check in report["check"] if "all nodes restart" in check)
+    assert restart.startswith("FAILED") and "lost-write" not in restart
+    assert "survives_on_all_nodes" not in str(report.get("add"))
 
 
 @pytest.mark.slow

@@ -47,7 +47,7 @@ def test_twenty_kills(is_chain, tmp_path):
     rng, resume, records = Rng(1), None, []
     for number in range(20):
         root = tmp_path / str(number)
-        search = begun(root, SimulatedPool(crashes_by_seed, 4), budget_s=3600, resume=resume)
+        search = begun(root, SimulatedPool(crashes_by_seed, 4), runs=999, budget_s=3600, resume=resume)
         copies = tmp_path.rglob(f"{search.reports.began.id}.jsonl")
         stored = kill_at_a_record(search, rng, [root / JOURNAL, *copies])
         with pytest.raises(Killed):

@@ -19,7 +19,7 @@ from seatrial.harness.search.time_limit import GRACE_S, OutOfTime, TimeLimit
 )
 def test_the_limit_holds_and_leaves_only_the_runs_that_are_reported(pool, validity, tmp_path):
     pool = SimulatedPool(width=2, **pool)
-    result = search_in(tmp_path / "out", pool, budget_s=3600, limit_s=50)
+    result = search_in(tmp_path / "out", pool, runs=999, budget_s=3600, limit_s=50)
     assert result.validity == validity and 45 <= pool.now_s <= 50 and not pool.running
     assert any("--time-limit" in text for text in result.not_tested)
     assert {*map(str, tmp_path.rglob("seed-*"))} == {one.run_directory for one in (*result.findings, *result.unknown)}

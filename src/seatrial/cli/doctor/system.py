@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import json as json_library
+import math
 import shlex
 import shutil
 import sys
@@ -24,7 +25,8 @@ from seatrial.assumptions import Edition
 from seatrial.checkers.access import access_of
 from seatrial.checkers.answers.anomalies import summary_of
 from seatrial.checkers.operations import REPLICATION
-from seatrial.cli.doctor.behavior import observe, try_operations
+from seatrial.cli.doctor.behavior import try_operations
+from seatrial.cli.doctor.checklist import advice_on, run_checklist
 from seatrial.env import RealClock, Rng
 from seatrial.harness.cluster.driver import NoAnswer
 from seatrial.harness.cluster.driver_calls import ask
@@ -49,6 +51,10 @@ from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.output.report.console import Console
 from seatrial.harness.output.report.summary import CheckerSummary, RunSummary
 from seatrial.harness.output.rundir import RunDirectory
+from seatrial.harness.search.checklist import Checklist, State
+from seatrial.harness.search.checklist_trials import planned_items
+from seatrial.harness.search.summary import LABEL_WIDTH, item_lines
+from seatrial.harness.search.trials import Space
 from seatrial.harness.trial.live.phases import LEADER_TIMEOUT_S, CouldNotRun, endpoints_of
 from seatrial.harness.trial.live.probes import Probes
 from seatrial.harness.trial.runners.dispatch import run_in_environment
@@ -86,6 +92,8 @@ class Report:
         self.entries: dict[str, list[str]] = {"problem": []}
         self._quiet = quiet
         self.has_formed = False
+        self.has_stale_reads = False
+        self.settings: list[str] = []  # the lines that the description should get
 
     @property
     def may_need_namespaces(self) -> bool:
@@ -125,15 +133,45 @@ def system_command(options: Mapping[str, Any], *, json: bool) -> int:
     if not problems:
         examined = directory / "trial"
         problems = _try_a_trial(trial, RunDirectory(examined), report)
+    if not problems:
+        _report_checklist(options, trial, directory / "checklist", report)
+    _report_settings(prepared, report)
     for problem in problems:
         report.add("problem", problem)
     if problems and any(directory.iterdir()):
         report.add("logs", str(examined / "nodes"))
-    else:
+    elif "bug" not in report.entries:
         shutil.rmtree(directory, ignore_errors=True)
     summary = f"{shown_name(trial.system)} is {'not ready' if problems else 'ready'} for a trial"
     print(json_library.dumps({"ready": not problems, **report.entries}) if json else f"\n{summary}")
     return 2 if problems else 0
+
+
+def _report_checklist(options: Mapping[str, Any], trial: Trial, root: Path, report: Report) -> None:
+    """Run the checklist. An item that fails shows a bug of the system, which is still ready for a trial."""
+    settings = {"seed": trial.seed, "environment": trial.environment, "bundle": False, "deletions": "never"}
+    level = {"consistency": "eventual"} if report.has_stale_reads else {}
+    try:
+        space = Space.of({**options, **settings, **level})
+    except BadTrial as error:
+        report.add("note", f"the checklist cannot run: {error}")
+        return
+    checklist = Checklist(planned_items(space, trial.seed))
+    for item in run_checklist(checklist, space, root):
+        report.add("check", "\n".join(item_lines(item, margin=LABEL_WIDTH)))
+        if item.state is State.FAILED:
+            report.add("bug", advice_on(item))
+    if checklist.failover_s:
+        report.add("observed", f"the other nodes served {checklist.failover_s:.1f} s after they had lost their leader")
+        if space.driver.failover_time is None or checklist.slower_failover_s(space.driver.failover_time):
+            report.settings.append(f"failover_time = {math.ceil(checklist.failover_s)}")
+
+
+def _report_settings(prepared: Prepared, report: Report) -> None:
+    is_editable_by_user = prepared.trial.system not in (*DRIVERS, *BUILT_IN)
+    if report.settings and is_editable_by_user:
+        place = "above the first table of the file" if isinstance(prepared.driver, TomlDriver) else "in the driver"
+        report.add("add", "\n".join([f"# {place}", *report.settings]))
 
 
 def _other_tunables(prepared: Prepared) -> Iterator[dict[str, str]]:
@@ -174,6 +212,7 @@ def _try_a_trial(trial: Trial, run: RunDirectory, report: Report) -> list[str]:
         return []
     is_stale = any(anomaly.name == "nonlinearizable" for checker in summary.checkers for anomaly in checker.anomalies)
     if is_stale and not trial.consistency and _is_eventually_consistent(trial, run):
+        report.has_stale_reads = True
         report.add("trial", f"{name} is not linearizable, but is VALID with --consistency eventual")
         report.add("note", "if the system allows stale reads, pass --consistency to each run; if not, this is a bug")
         return []
@@ -218,7 +257,7 @@ def _try_namespaces(trial: Trial, directory: Path, problems: list[str], report: 
 async def _examine(prepared: Prepared, directory: Path, report: Report, *, observes: bool) -> list[str]:
     """Start the cluster and use it. Return its problems, and add all other results to the report.
 
-    If it `observes` and finds no problem, it also tries the system's operations, and pauses and kills nodes.
+    If it `observes` and finds no problem, it also tries the system's operations.
     """
     trial = prepared.trial
     spec = ClusterSpec(system=trial.system, nodes=trial.nodes, environment=trial.environment, directory=directory)
@@ -256,7 +295,7 @@ async def _report_behavior(cluster: ProcessCluster, prepared: Prepared, report: 
 
     Return the failures of the system's operations, and the errors of the user's client.
     """
-    suggested_settings, problems = [], []
+    problems = []
     try:
         async for fault, injection in try_operations(cluster):
             took_effect = injection.bit
@@ -264,18 +303,13 @@ async def _report_behavior(cluster: ProcessCluster, prepared: Prepared, report: 
                 report.add("tried", f"{fault.name}: {injection.description}")
             else:
                 problems.append(f"{fault.name}: {injection.description} had no effect; {injection.evidence['note']}")
-        async for observation in observe(cluster, prepared.workloads):
-            report.add("observed", observation.text)
-            if observation.setting is not None:
-                key, value = observation.setting
-                suggested_settings.append(f"{key} = {json_library.dumps(value)}")
     except COULD_NOT as error:
         return [*problems, str(error)]
-    suggested_settings[:0] = _edition_to_add(prepared, report)
-    is_editable_by_user = prepared.trial.system not in (*DRIVERS, *BUILT_IN)
-    if suggested_settings and is_editable_by_user:
-        place = "above the first table of the file" if isinstance(cluster.driver, TomlDriver) else "in the driver"
-        report.add("add", "\n".join([f"# {place}", *suggested_settings]))
+    report.settings += _edition_to_add(prepared, report)
+    registers = [workload for workload in prepared.workloads if isinstance(workload, KvWorkload)]
+    if cluster.driver.serves is None and any(workload.is_leader_only for workload in registers):
+        report.add("observed", "only the leader serves clients; the followers refuse requests")
+        report.settings.append('serves = "leader"')
     return problems
 
 

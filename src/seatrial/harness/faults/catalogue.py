@@ -9,10 +9,12 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass, replace
+from enum import StrEnum
 from typing import Final
 
 from seatrial.env import Rng
-from seatrial.harness.faults.episodes import Composer, Episode, Scope, name_of
+from seatrial.harness.faults.episodes import Composer, Episode, Scope, Setting, name_of
+from seatrial.harness.faults.generators import plain
 from seatrial.harness.faults.generators.absences import draw_absence, draw_lapse
 from seatrial.harness.faults.generators.background import draw_background
 from seatrial.harness.faults.generators.chains import draw_chain
@@ -69,6 +71,63 @@ GENERATORS: Final = (
     Generator("tail", draw_tail, run=0, search=3, cost=2),
     Generator("absence", draw_absence, run=0, search=3, cost=5),
 )
+
+
+class ItemName(StrEnum):
+    """The items of the checklist, as search.json and their plans name them."""
+
+    REPLICATION = "replication"
+    FOLLOWER_DOWN = "follower-down"
+    LEADER_KILLED = "leader-killed"
+    LEADER_PARTITIONED = "leader-partitioned"
+    MINORITY = "minority"
+    RESTART = "restart"
+    POWER_FAILURE = "power-failure"
+    SNAPSHOT = "snapshot"
+    MEMBER_REPLACED = "member-replaced"
+
+
+@dataclass(frozen=True, slots=True)
+class Item:
+    """A kind of episode that is not drawn, but gets a trial of its own when a search begins.
+
+    Attributes:
+        without_state: Its title if the nodes report neither a position nor a digest, so that it can show less.
+        without_spare_node: Its title for fewer than three nodes.
+    """
+
+    generate: Callable[[Scope], list[Episode]]
+    title: str
+    without_state: str = ""
+    without_spare_node: str = ""
+
+    def title_for(self, setting: Setting) -> str:
+        if self.without_state and not setting.tells_state:
+            return self.without_state
+        return self.without_spare_node if self.without_spare_node and setting.nodes < 3 else self.title
+
+
+CHECKLIST: Final = {
+    ItemName.REPLICATION: Item(
+        plain.no_fault,
+        "writes reach every node, without a fault",
+        without_state="writes can be read through every node, without a fault",
+    ),
+    ItemName.FOLLOWER_DOWN: Item(plain.follower_down, "writes continue while a follower is down, and it catches up"),
+    ItemName.LEADER_KILLED: Item(plain.leader_killed, "the leader is killed under load"),
+    ItemName.LEADER_PARTITIONED: Item(
+        plain.leader_partitioned, "the leader is partitioned, the majority serves, and the leader rejoins"
+    ),
+    ItemName.MINORITY: Item(plain.minority_written, "a minority acknowledges nothing that it cannot keep"),
+    ItemName.RESTART: Item(plain.all_restarted, "all nodes restart"),
+    ItemName.POWER_FAILURE: Item(plain.all_without_power, "all nodes lose power"),
+    ItemName.SNAPSHOT: Item(
+        plain.snapshot_used,
+        "a snapshot is taken, sent to a follower that was away, and loaded at a restart",
+        without_spare_node="a snapshot is taken, and its writes survive a restart",
+    ),
+    ItemName.MEMBER_REPLACED: Item(plain.member_replaced, "a member is replaced"),
+}
 
 
 def episode_named(name: str, scope: Scope, seed: int) -> Episode:

@@ -73,6 +73,8 @@ class Setting:
         has_user_workload: Whether the user has written a workload, whose requests may also be such operations.
         majority_wait_us: The time in which a majority must serve without a node, or 0 if that is not expected.
         tests_any_minority: Whether that is also tested with pauses and cuts, and for each node.
+        may_spare_a_node: False if the system says that it does not serve without all its nodes.
+        tells_state: Whether the statuses may have a position or a digest.
     """
 
     nodes: int
@@ -88,6 +90,8 @@ class Setting:
     has_user_workload: bool = False
     majority_wait_us: int = 30 * SECOND_US
     tests_any_minority: bool = True
+    may_spare_a_node: bool = True
+    tells_state: bool = True
 
     @property
     def failover_us(self) -> int:

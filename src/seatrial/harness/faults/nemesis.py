@@ -66,6 +66,9 @@ class Observer:
     def on_armed(self, fault: PlannedFault) -> None:
         """React to a fault that has begun to wait for its trigger's event."""
 
+    def before_injection(self, fault: PlannedFault) -> None:
+        """React to a fault that is about to begin."""
+
     def is_serving(self, node: int) -> bool:
         """Return false if the node is known to have served no requests recently."""
         return True
@@ -347,7 +350,7 @@ class _Nemesis:
         else:
             triggered_ns = self._now_ns()
             await self._timetable.until_ns(triggered_ns + trigger.delay_us * 1000)
-            turn.evidence = {"trigger": event.text, "triggered_ns": triggered_ns}
+            turn.evidence = {"trigger": event.text, "triggered_ns": triggered_ns, **event.evidence}
             turn.hold = None if event.call is None else event
         if turn.target is Target.TRIGGER:
             turn.target = (event.node,) if event else nodes if len(nodes) == 1 else Target.ONE
@@ -459,12 +462,14 @@ class _Nemesis:
         injection: Injection | None = None
         reason: str | None = None
         halt: dict[str, Any] = {}
+        self._observer.before_injection(planned)
         turn.hits_nothing = fault.kills_only and not any(map(self._observer.is_serving, targets))
         try:
             async with AsyncExitStack() as stack:
                 ending = None
                 if planned.until is not None:
-                    nodes = await self._watched(planned.until, turn, self._cluster.nodes)
+                    nodes = self._cluster.others(*targets) if planned.until.elsewhere else self._cluster.nodes
+                    nodes = await self._watched(planned.until, turn, tuple(nodes))
                     ending = await stack.enter_async_context(armed(planned.until, self._cluster, nodes))
                 begun = asyncio.Event()
                 if planned.when is not None:
@@ -485,7 +490,7 @@ class _Nemesis:
                         turn.strike.has_begun = True
                         await turn.strike.over.wait()
                     elif event := await self._timetable.until_end(number, self._unless_stalled(planned), ending):
-                        turn.evidence["ended_by"] = event.text
+                        turn.evidence |= {"ended_by": event.text, **event.evidence}
                     elif planned.until is not None:
                         turn.evidence |= self._untested(turn, planned.until)
                         self._stalls_us[planned.episode] = max(planned.duration_us, self._stall_us(planned))

@@ -21,7 +21,7 @@ from seatrial.harness.faults.base import Fault
 from seatrial.harness.faults.registry import FAULTS, built_in_of, by_name
 from seatrial.harness.faults.storm import Storm
 from seatrial.harness.faults.targets import LEAVE_NO_MAJORITY, NEED_LEADER, Role, Target, parse_target
-from seatrial.harness.faults.triggers import Trigger
+from seatrial.harness.faults.triggers import SnapshotWait, Trigger
 from seatrial.inputs import plugins
 from seatrial.inputs.fault_names import fault_name
 from seatrial.inputs.suggestions import unknown_name_message
@@ -121,6 +121,10 @@ class PlannedFault:
     @property
     def triggers(self) -> tuple[Trigger, ...]:
         return tuple(trigger for trigger in (self.when, self.until) if trigger is not None)
+
+    @property
+    def snapshot_wait(self) -> SnapshotWait | None:
+        return next((trigger.snapshot for trigger in self.triggers if trigger.snapshot), None)
 
     @property
     def needs(self) -> set[str]:
@@ -434,6 +438,8 @@ def _trigger(key: str, written: object) -> Trigger:
         )
     if key == "until" and trigger.site:
         raise ValueError("until: the key `site` applies only to `when`")
+    if key == "when" and trigger.elsewhere:
+        raise ValueError("when: the key `elsewhere` applies only to `until`")
     return trigger
 
 

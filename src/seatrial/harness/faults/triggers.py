@@ -22,6 +22,7 @@ from seatrial.harness.cluster.cues import Cue, CueKind
 from seatrial.harness.cluster.errors import CannotRunHere
 from seatrial.harness.cluster.log_tail import LogTail
 from seatrial.harness.cluster.machine_faults import SITE_KINDS, FileCall, HeldThread
+from seatrial.harness.cluster.snapshots import SnapshotWatch
 from seatrial.harness.cluster.status import of_group
 from seatrial.harness.faults.base import CENTURY_MS, node_names
 from seatrial.harness.faults.targets import Target
@@ -33,10 +34,20 @@ CALL_POLL_S = 0.02  # A matching syscall stays blocked, so the polling interval 
 LEADER_POLL_S = 0.05
 STALL_FAILOVERS = 3
 STALL_S_MIN = 3.0  # longer than a client waits for the node that is away
+SNAPSHOT_POLL_S = 0.5
+SNAPSHOT_STALL_S = 15.0  # The node that is away may have been the leader.
+SNAPSHOT_SEEN = "snapshot"  # the key in a fault's evidence
 SHOWN_CHARACTERS = 200
 SITE = re.compile(rf"({'|'.join(SITE_KINDS)})(:[0-9a-f]{{8}})?")
 
 _Microseconds = Annotated[int, msgspec.Meta(ge=0, le=CENTURY_MS * 1000)]
+
+
+class SnapshotWait(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """The limits of a wait for a snapshot: a number of acknowledged writes, and a further time after them."""
+
+    writes_max: Annotated[int, msgspec.Meta(ge=1)]
+    wait_us: _Microseconds = 0
 
 
 class Trigger(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -53,6 +64,8 @@ class Trigger(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
         writes: The number of acknowledged writes to wait for. The wait ends if none succeeds for three failover times.
         patient: Whether the wait for `writes` continues however long none succeeds.
         after_us: The time before `writes` are counted.
+        elsewhere: Whether the `writes` that the fault's own targets acknowledge are ignored.
+        snapshot: After `writes`, wait until a log line or a file shows a snapshot, within `writes_max` and `wait_us`.
         files: A glob pattern, relative to the data directory. It selects the files of the system call, or the log files
             to read instead of the node's output.
         nth: The number of the matching event, from 1. Log lines and system calls are counted for each node.
@@ -76,6 +89,8 @@ class Trigger(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
     writes: Annotated[int, msgspec.Meta(ge=0)] = 0
     patient: bool = False
     after_us: _Microseconds = 0
+    elsewhere: bool = False
+    snapshot: SnapshotWait | None = None
 
     def __post_init__(self) -> None:
         if sum(map(bool, (self.log, self.syscall, self.site, self.leader_change, self.writes))) != 1:
@@ -83,10 +98,9 @@ class Trigger(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
             raise ValueError(f"a trigger needs exactly one of the keys {keys}")
         if self.writes and (self.files, self.on, self.nth) != ("", None, 1):
             raise ValueError("the keys 'files', 'on' and 'nth' do not apply to writes")
-        if self.patient and not self.writes:
-            raise ValueError("the key 'patient' requires the key 'writes'")
-        if self.after_us and not self.writes:
-            raise ValueError("the key 'after_us' requires the key 'writes'")
+        for key in ("patient", "after_us", "elsewhere", "snapshot"):
+            if getattr(self, key) and not self.writes:
+                raise ValueError(f"the key '{key}' requires the key 'writes'")
         if self.site and not SITE.fullmatch(self.site):
             raise ValueError(f"site = {self.site!r}: give one of {', '.join(SITE_KINDS)}, or KIND:ID from a run")
         if self.site and (self.files or self.nth > 1):
@@ -140,7 +154,7 @@ class Trigger(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
 
     def untested_without(self) -> str:
         """Return what an episode has not tested if this event does not occur, or "" if the event is only a moment."""
-        if self.writes and not self.patient:
+        if self.writes and not (self.patient or self.snapshot):
             return "the whole backlog of some episodes, because too few writes succeeded while a node was away"
         if self.leader_change:
             return "the failover of some episodes, because no other leader was elected in time"
@@ -161,6 +175,11 @@ class Event:
     text: str
     call: str | None = None
     site: str | None = None
+    snapshot: str = ""  # what has shown one
+
+    @property
+    def evidence(self) -> dict[str, str]:
+        return {SNAPSHOT_SEEN: self.snapshot} if self.snapshot else {}
 
 
 Wait: TypeAlias = Callable[[], Awaitable[Event | None]]  # It returns None if it no longer expects the event.
@@ -173,8 +192,11 @@ async def armed(trigger: Trigger, cluster: Cluster, nodes: Sequence[int]) -> Asy
 
     Raises ClusterError if the nodes cannot be watched.
     """
+    if trigger.snapshot:
+        yield partial(_snapshot_taken, cluster, trigger.writes, trigger.snapshot)
+        return
     if trigger.writes:
-        yield partial(_written, cluster, trigger.writes, is_patient=trigger.patient, after_s=trigger.after_us / 1e6)
+        yield partial(_written, cluster, trigger, ignored=cluster.others(*nodes) if trigger.elsewhere else ())
         return
     if reason := cluster.unsupported_reason(trigger.needs):
         raise CannotRunHere(reason)
@@ -198,23 +220,54 @@ async def armed(trigger: Trigger, cluster: Cluster, nodes: Sequence[int]) -> Asy
         yield partial(_held_call if trigger.syscall else _logged, polls)
 
 
-async def _written(cluster: Cluster, count: int, *, is_patient: bool, after_s: float) -> Event | None:
-    """Wait for this many acknowledged writes. Return None if the writes stall before that."""
+async def _written(cluster: Cluster, trigger: Trigger, ignored: Sequence[int]) -> Event | None:
+    """Wait for the trigger's acknowledged writes. Return None if the writes stall before that."""
     acknowledgements: asyncio.Queue[Cue] = asyncio.Queue()
     stall_s = max(STALL_S_MIN, STALL_FAILOVERS * (cluster.driver.failover_time or 0))
 
     def on_cue(cue: Cue) -> None:
-        if cue.kind is CueKind.COMMIT:
+        if cue.kind is CueKind.COMMIT and cue.node not in ignored:
             acknowledgements.put_nowait(cue)
 
-    if after_s:
-        await asyncio.sleep(after_s)
+    if trigger.after_us:
+        await asyncio.sleep(trigger.after_us / 1e6)
     with cluster.cues.listening(on_cue), suppress(TimeoutError):
-        for _ in range(count):
-            async with asyncio.timeout(None if is_patient else stall_s):
+        for _ in range(trigger.writes):
+            async with asyncio.timeout(None if trigger.patient else stall_s):
                 last = await acknowledgements.get()
-        return Event(last.node or cluster.nodes[0], f"{plural(count, 'write')} had been acknowledged")
+        return Event(last.node or cluster.nodes[0], f"{plural(trigger.writes, 'write')} had been acknowledged")
     return None
+
+
+async def _snapshot_taken(cluster: Cluster, writes_min: int, limits: SnapshotWait) -> Event | None:
+    """Wait for some writes and a snapshot, or until the limits. Return None if the writes stall without a snapshot."""
+    now = asyncio.get_running_loop().time
+    watches = {node: SnapshotWatch(partial(cluster.log_files, node)) for node in cluster.running()}
+    stall_s = max(SNAPSHOT_STALL_S, STALL_FAILOVERS * (cluster.driver.failover_time or 0))
+    writes, written_at, sign = 0, now(), ""
+
+    def on_cue(cue: Cue) -> None:
+        nonlocal writes, written_at
+        if cue.kind is CueKind.COMMIT and writes < limits.writes_max:
+            writes, written_at = writes + 1, now()
+
+    with cluster.cues.listening(on_cue):
+        while not (sign and writes >= writes_min):
+            idle_s = now() - written_at
+            if idle_s >= (stall_s if writes < limits.writes_max else limits.wait_us / 1e6):
+                break
+            await asyncio.sleep(max(SNAPSHOT_POLL_S, idle_s / 20))
+            sign = sign or _first_sign(watches)
+    if writes < writes_min and not sign:
+        return None
+    return Event(cluster.nodes[0], f"{plural(writes, 'write')} had been acknowledged", snapshot=sign)
+
+
+def _first_sign(watches: Mapping[int, SnapshotWatch]) -> str:
+    for node, watch in watches.items():
+        if sign := watch.sign():
+            return f"node {node} {sign}"
+    return ""
 
 
 async def _held(thread: HeldThread) -> Event:

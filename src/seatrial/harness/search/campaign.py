@@ -25,6 +25,8 @@ from seatrial.harness.environments.exact.trial.contrast import Contrast
 from seatrial.harness.faults.generators.chains import STEP_WEIGHTS
 from seatrial.harness.faults.process import Preempt
 from seatrial.harness.output.rundir import RunDirectory
+from seatrial.harness.search.checklist import Checklist, ShownItem
+from seatrial.harness.search.checklist_evidence import outcome_of
 from seatrial.harness.search.directory import remove_run
 from seatrial.harness.search.effects import like
 from seatrial.harness.search.finding_set import Finding, FindingSet, Tunable, tunables_of
@@ -91,6 +93,7 @@ class Campaign:
     kinds: Collection[str]
     required: Collection[str] = ()
     findings: FindingSet = field(default_factory=FindingSet)
+    checklist: Checklist = field(default_factory=Checklist)
     journal: Callable[[Record], None] = lambda _: None
     totals: Totals = field(default_factory=Totals)  # The other counts omit the searches that this one continues.
     retried: list[Retried] = field(default_factory=list)
@@ -113,6 +116,7 @@ class Campaign:
     edition_warnings: dict[str, str] = field(default_factory=dict)  # the first message of each anomaly
     exceptions: dict[str, Group] = field(default_factory=dict)
     _doubts: dict[tuple[int | None, Hashable], Group] = field(default_factory=dict)  # with any unusual size
+    _has_drawn_trial: bool = False
     _established: set[tuple[CountKind, str]] = field(default_factory=set)
     directories: set[Path] = field(default_factory=set)
 
@@ -173,6 +177,7 @@ class Campaign:
             case Ended():
                 self.cut_by_limit += record.cut
                 self.cut_repeats += record.cut_repeats
+                self.checklist.end()
 
     def _apply_study(self, study: Studied) -> None:
         for finding in self.findings:
@@ -188,6 +193,9 @@ class Campaign:
         self.routine.update(ran.examination.routine)
         if ran.is_spoiled:
             self.spoiled.append(ran.summary.reason)
+        item = self.checklist.item_with(ran.trial.seed)
+        if item and (not ran.is_attempt or (failures and ran.examination.item)):
+            self.checklist.add(item.name, outcome_of(ran.summary, ran.examination), ran.cpu_s)
         if not ran.is_attempt:
             self._count(example, ran.examination)
             self._record_outcome(example, run, failures, is_usual_size=ran.is_usual_size)
@@ -225,7 +233,9 @@ class Campaign:
             self.cut_short += 1
         else:
             self.effective_until_end.update(kind for kind, count in run.summary.faults.bit.items() if count)
-        self.passed += not (doubts or documented)
+        if not self.checklist.item_with(trial.seed):  # An item tests too little to make up for the other trials.
+            self._has_drawn_trial = True
+            self.passed += not (doubts or documented)
         causes = failed | {problem.signature for problem in documented}
         unexplained = [doubt for doubt in doubts if doubt.caused_by not in causes]
         if not unexplained:
@@ -306,7 +316,7 @@ class Campaign:
         """Return why a search without a finding is not VALID, or ""."""
         if self.doubts:
             return f"{sum(len(group.seeds) for group in self.doubts)} of {self.trials} trials had no verdict"
-        if self.cut_by_limit and not self.trials:
+        if self.cut_by_limit and not self._has_drawn_trial:
             return "no trial ended in time: use a longer --time-limit"
         if missing := [kind for kind in self.required if not self.effective[kind]]:
             return f"no {' or '.join(missing)} took effect: use a longer --budget"
@@ -330,6 +340,8 @@ class Campaign:
         """Yield a sentence for each thing that a trial, or the whole search, did not test."""
         for omission, trials in self.omissions.values():
             if (MADE_UP_BY.get(omission.kind), omission.subject) in self._established:
+                continue
+            if omission.subject == "failover" and (CountKind.FAILOVERS, "") in self._established:
                 continue
             yield omission.text if trials == self.trials else f"in {trials} of {self.trials} trials, {omission.text}"
         if self.cut_short and not self.findings.reported():
@@ -386,6 +398,9 @@ class Campaign:
             verify=shlex.join(["seatrial", "verify", str(example.directory)]),
         )
 
+    def shown_checklist(self) -> list[ShownItem]:
+        return self.checklist.shown({one.signature: one.example.summary.replay for one in self.findings.reported()})
+
     def to_data(self, problem: str = "") -> dict[str, Any]:
         return self.result(problem).to_data()
 
@@ -400,6 +415,7 @@ class Campaign:
             validity="INVALID" if findings else without_finding,
             reason=reason,
             findings=findings,
+            checklist=self.shown_checklist(),
             accepted=accepted,
             no_longer_seen=[one.title for one in verified],
             verified=verified,

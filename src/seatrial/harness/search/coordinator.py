@@ -15,11 +15,17 @@ from itertools import count, islice
 from pathlib import Path
 from typing import Final
 
+from msgspec import structs
+
 from seatrial.checkers.problems import DoubtKind, Signature
 from seatrial.harness.environments.exact.trial.run import has_postponed
+from seatrial.harness.faults.generators.plain import has_many_writes
+from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.search.campaign import Campaign, attempt_of
+from seatrial.harness.search.checklist import Checklist
+from seatrial.harness.search.checklist_trials import Opening, planned_items, why_no_checklist, with_evidence
 from seatrial.harness.search.directory import remove_run
 from seatrial.harness.search.finding_set import FindingSet
 from seatrial.harness.search.findings import examine, is_worth_keeping
@@ -34,6 +40,7 @@ from seatrial.harness.search.schedule import next_trial
 from seatrial.harness.search.time_limit import OutOfTime, TimeLimit
 from seatrial.harness.search.trials import Space
 from seatrial.harness.search.work_queue import Pool, Purpose, Task, WorkQueue
+from seatrial.harness.search.workloads import OPERATIONS
 from seatrial.harness.trial.judge.checking import HOST, PROCESSES
 from seatrial.harness.trial.judge.verdict import write_with_report
 from seatrial.harness.trial.runners.benches import Benches
@@ -48,6 +55,7 @@ RETRYING_SHARE: Final = 0.5  # of the time limit, for all stored findings togeth
 # A trial that the time limit ends may hang if it has run this long, and this many times as long as any other.
 STUCK_S: Final = 30.0
 STUCK_FACTOR: Final = 3
+OPERATIONS_FIRST_S: Final = 60.0  # Declared operations get this much of the budget before the checklist's long trial.
 
 
 class CannotSearch(Exception):
@@ -78,9 +86,16 @@ class Coordinator:
             earlier=[journal.began.id for journal in earlier.journals],
             stored=earlier.stored,
             given=earlier.given,
+            checklist=planned_items(space, space.base.seed + earlier.memory.drawn, why_no_checklist(repeats)),
         )
         findings = FindingSet(earlier.stored)
-        self.campaign = Campaign(kinds=began.kinds, required=began.required, findings=findings, totals=earlier.totals)
+        self.campaign = Campaign(
+            kinds=began.kinds,
+            required=began.required,
+            findings=findings,
+            totals=earlier.totals,
+            checklist=Checklist(began.checklist),
+        )
         self.reports = Reports(self.campaign, began, root, len(earlier.memory.rounds))
         self._space = space
         self._repeats = repeats
@@ -89,6 +104,7 @@ class Coordinator:
         self._pool = pool
         self._limit = limit
         self._progress = progress
+        self._opening = Opening(self.campaign.checklist, repeats.budget_s or 0, limit)
         self._queue = WorkQueue(pool, root, limit, self._trials(), self._tick)
         self._benches = Benches(self._queue, root, self._job_of, self._add_attempt)
         self._follow_up = FollowUp(space, self.campaign, self._benches, repeats.budget_s or 0, progress.note)
@@ -134,8 +150,13 @@ class Coordinator:
             for entry in stored:
                 self._follow_up.retry(entry, self._limit.for_seconds(each_s))
 
+    def _is_on_checklist(self) -> bool:
+        tasks = (*self._queue.running, *self._queue.waiting)
+        return self._opening.has_quick_trials or any(self._opening.item_of(task.job.trial) for task in tasks)
+
     def _follow_up_failures(self) -> None:
-        while self._follow_up.is_due():
+        """Shrink the findings, but only once the checklist is complete. One bug often fails several items."""
+        while self._follow_up.is_due() and not self._is_on_checklist():
             with self._queue.reserving():
                 self._follow_up.step()
                 self._save()
@@ -147,7 +168,8 @@ class Coordinator:
         queue = self._queue
         for task in queue.running:
             seconds = self._limit.spent_s - task.began_s
-            if task.purpose is not Purpose.BATCH and seconds > max(STUCK_S, STUCK_FACTOR * queue.longest_s):
+            may_be_long = task.purpose is Purpose.BATCH or has_many_writes(FaultPlan.from_data(task.job.trial.plan))
+            if not may_be_long and seconds > max(STUCK_S, STUCK_FACTOR * queue.longest_s):
                 reason = f"the trial was still running after {seconds:.0f} s, when --time-limit ended it"
                 self.campaign.add(task.job.trial, abandoned(task.job, self._root, reason))
         for directory in {*self._root.glob("seed-*"), *self._root.glob("retry-*/seed-*")} - self.campaign.directories:
@@ -183,7 +205,9 @@ class Coordinator:
         return (self._repeats.budget_s or math.inf) - self._queue.searched_s
 
     def _trials(self) -> Iterator[Task]:
-        """Yield new trials until the budget is spent. The first one always runs."""
+        """Yield the checklist's trials, and then drawn ones until the budget is spent. The first always runs."""
+        while item_trial := self._opening.next_quick_trial(self._space):
+            yield self._item_task(item_trial)
         for number in islice(count(), self._repeats.runs):
             if number > 0 and self._budget_left_s <= 0:
                 return
@@ -191,12 +215,25 @@ class Coordinator:
             self._save_memory()  # A resumed search must not count this seed again.
             yield Task(self._job_of(trial), Purpose.SEARCH, self._add_unless_spoiled)
 
+    def _item_task(self, trial: Trial) -> Task:
+        trial = structs.replace(trial, deletions=trial.deletions or self.campaign.deletions)
+        return Task(self._benches.job_of(trial), Purpose.CHECKLIST, self._add_unless_spoiled)
+
+    def _queue_long_item(self) -> None:
+        if OPERATIONS in self._space.base.workloads and self._queue.searched_s < OPERATIONS_FIRST_S:
+            return
+        if trial := self._opening.long_trial(self._space):
+            self._progress.note("writing until a snapshot is seen")
+            self._queue.waiting.append(self._item_task(trial))
+
     def _save_memory(self) -> None:
         for file in filter(None, (self._earlier.memory_file, self._root / MEMORY)):
             self._earlier.memory.save(file)
 
     def _job_of(self, trial: Trial) -> Job:
-        return Job(trial, trial.seed, examine, is_worth_keeping, completes=False, budget_s=self._repeats.budget_s)
+        job = Job(trial, trial.seed, examine, is_worth_keeping, completes=False, budget_s=self._repeats.budget_s)
+        item = self._opening.item_of(trial)
+        return with_evidence(job, item, self._space) if item else job
 
     def _add_unless_spoiled(self, job: Job, run: Finished) -> None:
         if not self._is_spoiled(job.trial, run):
@@ -220,7 +257,11 @@ class Coordinator:
         failures = campaign.add(trial, run, is_usual_size=trial.nodes == self._space.base.nodes)
         for repeat in without_accepted_faults(attempt_of(trial, run), failures, campaign.findings):
             self._queue.waiting.append(Task(self._benches.job_of(repeat), Purpose.REPEAT, self._add_repeat))
+        if self._opening.item_of(trial):
+            self._save()
+            self._progress.note_items(campaign.shown_checklist())
         self._announce(trial)
+        self._queue_long_item()
         # A trial is `unusable`, and does not count, if the system cannot start with its number of nodes.
         if campaign.trials - len(campaign.unusable) >= TRIES and not campaign.checked:
             remedy = "; try --env local" if trial.runs_in.has_engine else ""
@@ -259,6 +300,7 @@ class Coordinator:
             left_s=min(self._budget_left_s, self._limit.left_for_runs_s),
             totals=self.campaign.totals,
             running=self._queue.running,
+            checklist=self.campaign.shown_checklist() if self._is_on_checklist() else (),
             findings=[first.title for first, *_ in self.campaign.findings.grouped()],
         )
         self._progress.show(status)

@@ -14,6 +14,7 @@ from seatrial.harness.environments.exact.coverage import Coverage
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.output.report.summary import RunSummary, Story
 from seatrial.harness.output.rundir import RunDirectory
+from seatrial.harness.search.checklist import Outcome
 from seatrial.harness.search.log_lines import (
     LoggedError,
     LogLine,
@@ -62,6 +63,7 @@ class Examination(msgspec.Struct, frozen=True, kw_only=True):
         events: Those of its faults, if it has failures.
         routine: The templates of the log lines that it had before any failure.
         exceptions: The programming errors that nodes have caught and logged. They do not affect the verdict.
+        item: The evidence for its item of the checklist, if it has one.
     """
 
     failures: list[Failure] = []
@@ -71,6 +73,7 @@ class Examination(msgspec.Struct, frozen=True, kw_only=True):
     coverage: Coverage = msgspec.field(default_factory=Coverage)
     routine: list[str] = []
     exceptions: list[LoggedError] = []
+    item: Outcome | None = None
 
 
 def is_worth_keeping(examination: Examination) -> bool:

@@ -11,6 +11,8 @@ from typing import Final
 from msgspec import structs
 
 from seatrial.checkers.problems import Problem, Signature
+from seatrial.harness.faults.generators.plain import has_many_writes
+from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.search.campaign import Campaign
 from seatrial.harness.search.finding_set import Finding, FindingSet
@@ -125,6 +127,8 @@ class FollowUp:
 
     def _share_of(self, finding: Finding) -> float:
         """Return the multiple of the usual times that a finding gets."""
+        if has_many_writes(FaultPlan.from_data(finding.example.trial.plan)):  # It is short, and each run is costly.
+            return 0
         total_s = max(TOTAL_S, self._budget_s / 2)
         if self._benches.spent_s > total_s + GRACE_S:
             return 0

@@ -20,6 +20,7 @@ from msgspec import structs
 from seatrial.checkers.problems import Signature
 from seatrial.harness.environments.exact.coverage import Coverage
 from seatrial.harness.output.report.summary import RunSummary, Story
+from seatrial.harness.search.checklist import PlannedItem
 from seatrial.harness.search.findings import Examination
 from seatrial.harness.search.result import Verified
 from seatrial.harness.search.stored_findings import StoredFinding
@@ -45,6 +46,7 @@ class Began(msgspec.Struct, frozen=True, kw_only=True, tag="began"):
     earlier: Sequence[str] = ()
     stored: Sequence[StoredFinding] = ()
     given: int = 0  # The first so many of them are those of `--findings`.
+    checklist: Sequence[PlannedItem] = ()
 
 
 class Ran(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, tag="ran"):

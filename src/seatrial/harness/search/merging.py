@@ -11,6 +11,7 @@ from msgspec import structs
 
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.search.campaign import Campaign
+from seatrial.harness.search.checklist import Checklist
 from seatrial.harness.search.directory import run_in
 from seatrial.harness.search.finding_set import FindingSet
 from seatrial.harness.search.journal import JOURNAL, Ended, Journal, Ran, Record, Studied, journals_in
@@ -55,6 +56,7 @@ def merge(journals: Sequence[Journal], root: Path) -> tuple[Reports, str]:
         kinds=dict.fromkeys(kind for began in beginnings for kind in began.kinds),
         required=dict.fromkeys(kind for began in beginnings for kind in began.required),
         findings=FindingSet(joined(*(began.stored for began in beginnings))),
+        checklist=Checklist(item for began in beginnings for item in began.checklist),
         totals=totals_of(earlier),
     )
     _require_same_acceptance(journals)
@@ -64,7 +66,8 @@ def merge(journals: Sequence[Journal], root: Path) -> tuple[Reports, str]:
     for journal in journals:
         for record in _moved(journal, root, sources):
             if isinstance(record, Ran) and not record.is_attempt:
-                last_seed = max(last_seed, record.trial.seed)
+                if not campaign.checklist.item_with(record.trial.seed):
+                    last_seed = max(last_seed, record.trial.seed)
                 record = counted_once(record, counted)
             campaign.apply(record)
     Memory(system=beginnings[0].driver, seed=first_seed, drawn=last_seed + 1 - first_seed).save(root / MEMORY)

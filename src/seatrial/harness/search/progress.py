@@ -9,6 +9,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final, TextIO
 
+from seatrial.harness.search.checklist import ShownItem, State
+from seatrial.harness.search.summary import item_heading, item_lines
 from seatrial.harness.search.totals import Totals
 from seatrial.harness.search.work_queue import Purpose, Task
 from seatrial.harness.trial.runners.repeat import Job
@@ -19,7 +21,12 @@ REDRAW_EVERY_S: Final = 0.2
 SILENCE_S_MAX: Final = 30.0  # CI services end a job whose log stays silent.
 LISTED_MAX: Final = 4  # findings, and slow runs
 LOG_WIDTH: Final = 120
-ACTIVITIES: Final = {Purpose.SEARCH: "searching", Purpose.BATCH: "on a finding", Purpose.REPEAT: "repeating a failure"}
+ACTIVITIES: Final = {
+    Purpose.CHECKLIST: "on the checklist",
+    Purpose.SEARCH: "searching",
+    Purpose.BATCH: "on a finding",
+    Purpose.REPEAT: "repeating a failure",
+}
 ERASE_BELOW: Final = "\r\x1b[J"
 NO_WRAP, WRAP = "\x1b[?7l", "\x1b[?7h"  # A wide character must not add a line.
 
@@ -33,6 +40,7 @@ class Status:
     totals: Totals
     running: Sequence[Task] = ()
     findings: Sequence[str] = ()
+    checklist: Sequence[ShownItem] = ()
 
     def headline(self) -> str:
         parts = [] if self.left_s == math.inf else [f"{_duration(max(0, self.left_s))} left"]
@@ -57,11 +65,20 @@ class Progress:
         self._is_live = stream.isatty() and os.environ.get("TERM") != "dumb"
         self._shown_s = 0.0
         self._area: list[str] = []
+        self._items: dict[str, list[str]] = {}
         self._activities: dict[tuple[str, int], str] = {}  # the last line of each slow run, by its place and seed
 
     def note(self, text: str) -> None:
         """Print a line that stays."""
         self._write(printable(text) + "\n")
+
+    def note_items(self, items: Sequence[ShownItem]) -> None:
+        """Print each item of the checklist whose result is new. One that had no trial waits for the summary."""
+        for item in items:
+            lines = item_lines(item)
+            if item.cpu_s and lines != self._items.get(item.name):
+                self._items[item.name] = lines
+                self._write("".join(f"{line}\n" for line in lines))
 
     def on_slow_run(self, job: Job, line: str) -> None:
         self._activities[job.place, job.seed] = f"  seed {job.seed}: {' '.join(line.split())}"
@@ -78,7 +95,8 @@ class Progress:
                 self.note(line[:LOG_WIDTH])
             return
         findings = [f"finding  {title}" for title in status.findings[:LISTED_MAX]]
-        self._area = [status.headline(), f"workers  {status.workers()}", *slow, *findings]
+        pending = [item_heading(item) for item in status.checklist if item.state is State.PENDING]
+        self._area = [*pending, status.headline(), f"workers  {status.workers()}", *slow, *findings]
         self._write("")
 
     def close(self) -> None:

@@ -33,6 +33,8 @@ def written_bytes(plan: FaultPlan, rate: float, value_size: int | None) -> float
 
 def _writes_during(fault: PlannedFault, rate: float) -> float:
     seconds = fault.duration_us / SECOND_US
+    if fault.snapshot_wait:
+        return fault.snapshot_wait.writes_max
     if fault.until is not None and fault.until.writes:
         return fault.until.writes
     if fault.load in (Load.VOLLEYS, Load.OVERWRITING_VOLLEYS):

@@ -7,6 +7,7 @@ from typing import Any, Final
 import msgspec
 
 from seatrial.checkers.counts import Count
+from seatrial.harness.search.checklist import ShownItem
 from seatrial.harness.trial.shrinking.reproduction import Reproduction
 from seatrial.harness.trial.shrinking.verification import Answer
 
@@ -96,6 +97,7 @@ class SearchResult(msgspec.Struct, frozen=True, kw_only=True):
     large_values_refused: str
     unusable_nodes: dict[str, str]
     faults: dict[str, int]
+    checklist: list[ShownItem] = []
     system: str = ""
     environment: str = ""
     seed: int = 0

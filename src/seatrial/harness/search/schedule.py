@@ -18,7 +18,11 @@ def next_trial(space: Space, campaign: Campaign, memory: Memory) -> Trial:
     """
     seed = space.base.seed + memory.drawn
     memory.drawn += 1
-    unusable = Unusable(node_counts=set(campaign.unusable), large_values=bool(campaign.large_values_refused))
+    unusable = Unusable(
+        node_counts=set(campaign.unusable),
+        large_values=bool(campaign.large_values_refused),
+        failover_s=campaign.checklist.slower_failover_s(space.driver.failover_time),
+    )
     of_seed = space.for_seed(seed, is_interpreted=bool(campaign.totals.coverage.interpreters))
     trial = of_seed.trial(seed, unusable=unusable, avoided=campaign.avoided())
     trial = replace(trial, deletions=trial.deletions or campaign.deletions)

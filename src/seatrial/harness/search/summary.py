@@ -5,11 +5,12 @@ from __future__ import annotations
 import shutil
 import sys
 import textwrap
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import Any, Final
 
 from seatrial.checkers.counts import describe_counts
 from seatrial.harness.output.report.junit import junit
+from seatrial.harness.search.checklist import ShownItem, State
 from seatrial.harness.search.result import SearchResult, ShownFinding, ShownGroup
 from seatrial.harness.search.story import story_lines
 from seatrial.text.terminal import printable
@@ -18,6 +19,7 @@ from seatrial.text.wording import plural
 WIDTH: Final = 100
 WIDTH_MIN: Final = 40
 LABEL_WIDTH: Final = 9
+STATE_WIDTH: Final = 12
 MESSAGE_CHARACTERS: Final = 360
 
 
@@ -32,6 +34,8 @@ def format_summary(system: str, result: SearchResult) -> str:
     lines = [f"{result.validity}  {printable(system)}: {found} in {effort} ({result.cpu_s:.0f} CPU s)"]
     if result.reason:
         lines.append(format_row("note", result.reason))
+    if has_run(result.checklist):
+        lines += ["", *(line for item in result.checklist for line in item_lines(item))]
     for finding in result.findings:
         lines += _finding(finding)
     for finding in result.accepted:
@@ -49,8 +53,34 @@ def format_summary(system: str, result: SearchResult) -> str:
     return "\n".join([*lines, "", *_coverage(result)])
 
 
+def has_run(checklist: Sequence[ShownItem]) -> bool:
+    """Return false if one reason has prevented all items."""
+    return len({item.detail for item in checklist}) > 1
+
+
+def item_heading(item: ShownItem) -> str:
+    failed = "accepted" if item.is_accepted else "FAILED"
+    return (failed if item.state is State.FAILED else item.state).ljust(STATE_WIDTH) + item.title
+
+
+def item_lines(item: ShownItem, margin: int = 0) -> list[str]:
+    indent, detail = " " * (STATE_WIDTH + 2), printable(" ".join(item.detail.split()))
+    lines = textwrap.wrap(detail, _width() - margin - len(indent), break_on_hyphens=False)
+    return [printable(item_heading(item)), *(indent + line for line in lines)]
+
+
+def _case_of(item: ShownItem) -> dict[str, Any]:
+    case = {"checker": f"checklist: {item.title}", "validity": "VALID"}
+    if item.state is State.PASSED:
+        return case | {"output": item.detail}
+    if item.state is State.FAILED and not item.is_accepted:
+        anomalies = [{"name": item.name, "message": item.detail}]
+        return {**case, "validity": "INVALID", "anomalies": anomalies, "replay": item.replay}
+    return case | {"not_checked": f"accepted: {item.detail}" if item.is_accepted else item.detail or item.state}
+
+
 def format_junit(result: SearchResult) -> bytes:
-    """Return a test case for each finding, and one for the search itself. An accepted or undecided one is skipped."""
+    """Return a test case for each finding and item, and one for the search. An accepted or undecided one is skipped."""
     # Each case has the form of a checker's entry in verdict.json, because `junit` formats those.
     cases: list[dict[str, Any]] = []
     for finding in (one for first in result.findings for one in (first, *first.related)):
@@ -63,6 +93,8 @@ def format_junit(result: SearchResult) -> bytes:
         cases.append({"checker": finding.title, "validity": "VALID", "not_checked": f"accepted: {finding.accepted}"})
     for entry in result.verified:
         cases.append({"checker": entry.title, "validity": "VALID", "not_checked": entry.doubt})
+    if has_run(result.checklist):
+        cases += map(_case_of, result.checklist)
     is_unknown = result.validity == "UNKNOWN"
     cases.append({"checker": "search", "validity": "UNKNOWN" if is_unknown else "VALID", "reason": result.reason})
     return junit({"checkers": cases})
@@ -113,6 +145,8 @@ def _coverage(result: SearchResult) -> Iterator[str]:
         yield format_row("skipped", f"large values: {result.large_values_refused[:MESSAGE_CHARACTERS]}")
     for statement, trials in result.documented.items():
         yield format_row("skipped", f"documented behavior in {plural(trials, 'trial')}: {statement}")
+    if result.checklist and not has_run(result.checklist):
+        yield format_row("skipped", result.checklist[0].detail)
     if result.why_not_exact:
         yield format_row("skipped", f"--env exact: {result.why_not_exact}")
     yield from unwrapped_rows(report=result.report, keep=result.findings_file)

@@ -5,6 +5,7 @@ Invariant: a trial depends only on the search's options and on its seed, apart f
 
 from __future__ import annotations
 
+import dataclasses
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property
@@ -69,10 +70,11 @@ class Settings:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Unusable:
-    """The settings that the system has rejected in earlier trials."""
+    """The settings that the system has rejected in earlier trials, and its failover time if that proved longer."""
 
     node_counts: Collection[int] = ()
     large_values: bool = False
+    failover_s: float | None = None
 
 
 NOTHING_UNUSABLE: Final = Unusable()
@@ -176,7 +178,10 @@ class Space:
         scope = Scope(not_avoided or possible, setting_of(trial, self.driver))
         # A search is VALID only if each fault that the user has named took effect, even if it has only one trial.
         needs_every_fault = "faults" in self.fixed
-        plan = plan_of(draw_episodes(scope, self._turn_of(number), rng, needs_every_fault=needs_every_fault))
+        turn = self._turn_of(number)
+        if unusable.failover_s and not self._is_slow:
+            turn = dataclasses.replace(turn, is_brief=number % sum(BRIEF_WEIGHTS.values()) < BRIEF_WEIGHTS[True])
+        plan = plan_of(draw_episodes(scope, turn, rng, needs_every_fault=needs_every_fault))
         if UPGRADE in self.choices:
             plan = with_upgrades(plan, trial.nodes, seed, may_downgrade=self.driver.allows_downgrade)
         tunables = self._option_texts(settings, written_bytes(plan, RATE, trial.value_size))
@@ -206,11 +211,14 @@ class Space:
         trial = replace(trial, load_shape="bursts", rate=RATE)
         if settings.has_large_values and not unusable.large_values:
             trial = self._with_large_values(trial, rng.child("values"))
-        # Faults are scaled to the failover time even on a single node, which needs about that long to serve again.
-        if self.driver.failover_time:
-            longest_s = max(SHORTEST_S, FAILOVERS * self.driver.failover_time)
-            trial = replace(trial, fault_duration_s=(SHORTEST_S, longest_s))
-        return trial
+        return self.paced(trial, unusable.failover_s)
+
+    def paced(self, trial: Trial, observed_failover_s: float | None = None) -> Trial:
+        """Scale the faults to the failover time, even on a single node, which needs about that long to serve again."""
+        failover_s = observed_failover_s or self.driver.failover_time
+        if not failover_s:
+            return trial
+        return replace(trial, fault_duration_s=(SHORTEST_S, max(SHORTEST_S, FAILOVERS * failover_s)))
 
     def without(self, avoided: Collection[tuple[str, str]], trial: Trial, rng: Rng) -> Trial:
         """Return the trial with each `avoided` pair of tunable and value replaced by another value of that tunable.
@@ -266,7 +274,16 @@ class Space:
         """Return the option values of a trial that writes so many bytes, without those that the user has set."""
         # `explore_options` holds low thresholds, at which even a few writes cause snapshots and new log files.
         small_limits = self.driver.explore_options if settings.has_small_limits else {}
-        options = within_quotas(settings.tunables, small_limits, written)
+        return self._as_texts(within_quotas(settings.tunables, small_limits, written))
+
+    def smallest_limits(self, plan: FaultPlan) -> dict[str, str]:
+        """Return the option values under which the plan's writes are likeliest to cause snapshots."""
+        numbers = {name: _numbers_among(values) for name, values in self.driver.tunables.items()}
+        smallest = {name: min(values) for name, values in numbers.items() if values}
+        written = written_bytes(plan, RATE, self.base.value_size)
+        return self._as_texts(within_quotas(smallest, self.driver.explore_options, written))
+
+    def _as_texts(self, options: Mapping[str, Any]) -> dict[str, str]:
         texts = {name: str(option_text(value)) for name, value in options.items() if value is not None}
         return {name: text for name, text in texts.items() if name not in self.base.options}
 
@@ -303,9 +320,13 @@ class _Lazy(Generic[T]):
         return self._generated[index]
 
 
+def _numbers_among(values: Sequence[object]) -> list[float]:
+    return [value for value in values if isinstance(value, int | float) and not isinstance(value, bool)]
+
+
 def _weights_of(values: Sequence[object]) -> dict[int, float]:
     """Return the weight of each of a tunable's values, by its index. The smallest of several numbers weighs more."""
-    numbers = [value for value in values if isinstance(value, int | float) and not isinstance(value, bool)]
+    numbers = _numbers_among(values)
     if len(numbers) < 2:
         return dict.fromkeys(range(len(values)), 1)
     smallest = min(numbers)

@@ -39,6 +39,7 @@ class Purpose(Enum):
     """The reason for a run."""
 
     SEARCH = auto()
+    CHECKLIST = auto()
     REPEAT = auto()  # It shows whether a failure is an accepted one.
     BATCH = auto()  # It shrinks, measures or verifies a finding.
 
@@ -137,7 +138,8 @@ class WorkQueue:
 
     def _free_to_search(self) -> int:
         busy = self.busy
-        return max(0, self._pool.width - busy[Purpose.REPEAT] - max(self._reserved, busy[Purpose.BATCH]))
+        unbudgeted = busy[Purpose.REPEAT] + busy[Purpose.CHECKLIST]
+        return max(0, self._pool.width - unbudgeted - max(self._reserved, busy[Purpose.BATCH]))
 
     def _count_time(self) -> None:
         share = self._free_to_search() / self._pool.width

@@ -113,9 +113,14 @@ class Bursts(LoadShape):
     def send_burst(self) -> None:
         self._allow(TRIGGER_BURST)
 
+    def send_backlog(self, writes: int) -> None:
+        self.hold()
+        self._writes_due = writes
+        self.resume()
+
     def hold(self) -> None:
         super().hold()
-        self._allowed = 0
+        self._allowed = self._writes_due = 0
         self._is_steady = False
         while self._timers:
             self._timers.pop().cancel()

@@ -20,6 +20,7 @@ SINGLE_WRITE_CHANCE = 0.7
 READ_AT_RISK_CHANCE = 0.5
 DELETION_CHANCE = 0.12  # The share of the requests that write a key for deletion, or delete one.
 KEYS_TO_DELETE = 4  # This many keys await their deletion, so that a fault can come between the write and the deletion.
+KEPT_WRITE_CHANCE = 0.02  # Among thousands of writes, few get a key of their own, because each is read back.
 OUTAGE = 3  # consecutive failed operations that count as an outage
 # If this many writes in a row succeed while they alternate between nodes, the system does not have a single writer.
 STREAK = 16
@@ -75,6 +76,7 @@ class RegisterGenerator:
         self._spare_keys = 0
         self._single_writes_left = self.single_writes
         self.only_single_writes = 0  # This many of the next requests are such writes, until the keys are retired.
+        self.only_writes = False  # until the keys are retired
         self._streak: deque[int | None] = deque(maxlen=STREAK)  # the nodes of the writes since the last failed one
         self.has_several_writers = False  # whether several nodes have accepted writes at the same time
         self.writers: set[int | None] = set()  # the nodes that have accepted a write
@@ -112,6 +114,7 @@ class RegisterGenerator:
     def retire_written_keys(self) -> None:
         """Move on to new keys, so that no later write repairs those that have been written."""
         self.only_single_writes = 0
+        self.only_writes = False
         for key in self._active:
             if key.written is not None:
                 key.operations = self.per_key
@@ -120,6 +123,9 @@ class RegisterGenerator:
         if self.only_single_writes:
             self.only_single_writes -= 1
             return self.single_write(None)
+        if self.only_writes:
+            is_kept = self.single_writes and self.rng.chance(KEPT_WRITE_CHANCE)
+            return self.single_write(None) if is_kept else Request("write", self._pick().name, self.fresh_value())
         if self._deletion_steps:
             return self._deletion_steps.popleft()
         if self.deletes and self.rng.chance(DELETION_CHANCE):

@@ -193,6 +193,9 @@ class LoadShape:
         """Send a few requests in quick succession."""
         self.burst_for(BURST_S[0])
 
+    def send_backlog(self, writes: int) -> None:
+        """Send rapidly until this many writes are acknowledged, and then rest. Only bursts can do that."""
+
     def rest_until_fault(self) -> None:
         """Begin a short quiet period. The injection of a `loaded` fault ends it."""
         self._quiet_from = asyncio.get_running_loop().time()

@@ -118,6 +118,8 @@ class _Load:
         now = self._now()
         if self.shape.is_quiet(now) or self.shape.is_eased:
             return 0.0
+        if isinstance(self.workload, KvWorkload) and self.workload.registers.only_writes:
+            return 0.0  # The clients already send as fast as the system answers.
         stalled = sum(now - since >= STALLED_S for since in self._waiting_since.values())
         interval_s = self.shape.interval(self._interval_s, now)  # between two requests of one client
         missed = stalled / max(interval_s, IDLE_S)  # The lower limit prevents a division by zero.

@@ -30,6 +30,8 @@ def junit(verdict: Mapping[str, Any]) -> bytes:
             ElementTree.SubElement(case, "error", message=_text(checker["reason"]))
         elif _is_skipped(checker):
             ElementTree.SubElement(case, "skipped", message=_text(f"not checked: {_why_not_checked(checker)}"))
+        elif checker.get("output"):
+            ElementTree.SubElement(case, "system-out").text = _text(checker["output"])
     written: bytes = ElementTree.tostring(suite, encoding="utf-8", xml_declaration=True)
     return written
 

@@ -73,7 +73,7 @@ def _writes_read_after_a_crash(evidence: Evidence) -> int:
     count = 0
     for request, response in _acknowledged(evidence):
         next_crash = bisect_left(crashes_ns, response.time_ns)
-        for is_read, key, value in _accesses(request, response):
+        for is_read, key, value in accesses_of(request, response):
             of_key = unread[identity(key)]
             if is_read and of_key:
                 shown = of_key.keys() & map(identity, value if isinstance(value, list) else [value])
@@ -86,7 +86,7 @@ def _writes_read_after_a_crash(evidence: Evidence) -> int:
     return count
 
 
-def _accesses(request: Op, response: Op) -> Iterator[tuple[bool, Json, Json]]:
+def accesses_of(request: Op, response: Op) -> Iterator[tuple[bool, Json, Json]]:
     """Yield whether each part of an operation reads, its key, and its value. A read's value may be a list of those."""
     if request.f == "append":  # The response has the record with its offset, as a read returns it.
         yield False, request.key, response.value

@@ -120,6 +120,27 @@ class LiveRun(Observer):
     def on_armed(self, fault: PlannedFault) -> None:
         if fault.load is Load.AT_TRIGGERS:
             self.collected.shape.send_burst()
+        if fault.when and fault.when.snapshot:
+            self._send_only_writes()
+            self.collected.shape.send_backlog(fault.when.snapshot.writes_max)
+
+    def before_injection(self, fault: PlannedFault) -> None:
+        if fault.until and fault.until.snapshot:
+            self._send_only_writes()
+        if fault.until and fault.until.elsewhere:
+            self._send_to_every_node()
+
+    def _send_only_writes(self) -> None:
+        for workload in auditable(self.run.workloads):
+            workload.registers.only_writes = True
+
+    def _send_to_every_node(self) -> None:
+        """Give each node two clients. Otherwise all may leave a node that is cut off, or all may stay with it."""
+        directed = []
+        for workload in auditable(self.run.workloads):
+            nodes = workload.addressed_nodes(self.run.endpoints) if workload.may_change_nodes else []
+            directed += [(workload.prefix, node) for node in 2 * nodes if node is not None]
+        self.collected.shape.directed = directed
 
     def is_serving(self, node: int) -> bool:
         return self.collected.activity.is_serving(node, self.collected.recorder.now_ns())
@@ -210,6 +231,7 @@ class LiveRun(Observer):
 
     async def after_episode(self) -> None:
         self._must_serve = self._do_checks_follow = False
+        self.collected.shape.directed = []
         await self.contention.wait_for_volleys()
         healed_ns = self.collected.recorder.now_ns()
         self.retire_keys()

@@ -23,7 +23,7 @@ from seatrial.harness.cluster.node import through_client_proxies
 from seatrial.harness.environments.exact.event_loop import EngineLoop, doze
 from seatrial.harness.faults.base import node_names
 from seatrial.harness.faults.nemesis import run_plan
-from seatrial.harness.faults.plan import parse_kinds, spare_faults
+from seatrial.harness.faults.plan import FaultPlan, parse_kinds, spare_faults
 from seatrial.harness.faults.registry import by_name
 from seatrial.harness.faults.upgrade_plans import UPGRADE
 from seatrial.harness.output.rundir import CannotRecord, RecordWriter, RunDirectory
@@ -38,6 +38,7 @@ from seatrial.harness.trial.live.status_poller import StatusPoll
 from seatrial.harness.trial.live.writes import look_for_outage
 from seatrial.harness.trial.settings.episode_load import follow_cue, load_shape_of
 from seatrial.harness.trial.settings.model import Trial
+from seatrial.harness.trial.settings.planned import latest_end_us
 from seatrial.harness.trial.settings.sizing import convergence_timeout
 from seatrial.harness.workloads.base import Endpoint, Workload
 from seatrial.harness.workloads.recorder import Recorder
@@ -346,7 +347,9 @@ async def _time_is_up(
 def _extension_s(trial: Trial) -> float:
     """Return how long a trial may outlast its duration, which has no time for the checks between written episodes."""
     episodes = len({fault.get("episode") for fault in trial.plan})
-    return max(LATE_S_MAX * min(episodes, LATE_EPISODES_MAX), LATE_S_MAX, trial.duration_s * LATE_DURATIONS_MAX)
+    usual_s = max(LATE_S_MAX * min(episodes, LATE_EPISODES_MAX), LATE_S_MAX, trial.duration_s * LATE_DURATIONS_MAX)
+    waiting = [fault for fault in FaultPlan.from_data(trial.plan).faults if fault.snapshot_wait]
+    return usual_s + max(map(latest_end_us, waiting), default=0) / 1e6
 
 
 async def _end_early(violation: Awaitable[str], collected: Collected) -> None:

@@ -69,6 +69,8 @@ def _shape_of(trial: Trial, plan: FaultPlan, failover_s: float, rng: Rng) -> Loa
 
 
 def _backlog_of(fault: PlannedFault) -> Backlog:
+    if fault.until and fault.until.snapshot:
+        return Backlog(writes=fault.until.snapshot.writes_max, resumes=True)
     return Backlog(writes=fault.until.writes if fault.until else 0, resumes=fault.load is Load.BACKLOG)
 
 

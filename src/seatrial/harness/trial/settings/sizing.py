@@ -157,8 +157,16 @@ def setting_of(trial: Trial, driver: Driver) -> Setting:
         has_operations="operations" in trial.workloads,
         has_user_workload=any(map(plugins.is_reference, trial.workloads)),
         tests_any_minority=not ANY_MINORITY.obstacle(edition_of(driver)),
+        may_spare_a_node=declared_by(driver, "majority_serves", bool) is not False,
+        tells_state=_tells_state(driver),
         majority_wait_us=round(majority_wait_s * SECOND_US) if _majority_may_serve(driver) else 0,
     )
+
+
+def _tells_state(driver: Driver) -> bool:
+    if isinstance(driver, TomlDriver):
+        return driver.status_has_position or driver.status_has_digest or driver.gives_digests
+    return driver.implements("status")
 
 
 def omitted_minorities(trial: Trial, driver: Driver) -> list[Omission]:

@@ -1,0 +1,59 @@
+"""Runs the quick trials of a search's checklist for `doctor`, one after another."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import closing
+from dataclasses import replace
+from pathlib import Path
+from typing import Final
+
+from msgspec import structs
+
+from seatrial.env import RealClock
+from seatrial.harness.faults.catalogue import ItemName
+from seatrial.harness.faults.plan import FaultPlan
+from seatrial.harness.search.campaign import examination_of
+from seatrial.harness.search.checklist import Checklist, ShownItem
+from seatrial.harness.search.checklist_evidence import outcome_of
+from seatrial.harness.search.checklist_trials import Opening, with_evidence
+from seatrial.harness.search.time_limit import TimeLimit
+from seatrial.harness.search.trials import Space
+from seatrial.harness.trial.runners.repeat import Job, Repeats, Runner
+from seatrial.harness.trial.settings.model import Trial
+from seatrial.harness.trial.settings.prepared import Prepared
+
+PROBABLE_BUG: Final = "probably a bug: `seatrial search` explains it, and keeps it as a finding"
+UNLESS_VOLATILE: Final = "only if the system is not meant to survive that crash, omit it from survives_on_all_nodes"
+
+
+def run_checklist(checklist: Checklist, space: Space, root: Path) -> Iterator[ShownItem]:
+    """Yield each item when its trial has ended, and then those that had none. Failed runs stay in `root`."""
+    opening = Opening(checklist, budget_s=0, limit=TimeLimit(RealClock()))
+    tried = set()
+    with closing(Runner(Repeats(runs=1))) as runner:
+        while trial := opening.next_quick_trial(space):
+            item = opening.item_of(trial)
+            assert item is not None
+            trial = _with_certain_restart(trial) if item.name == ItemName.RESTART else trial
+            ((_, run),) = runner.run_all([with_evidence(Job(trial, trial.seed), item, space)], root)
+            outcome = outcome_of(run.summary, examination_of(run))
+            checklist.add(item.name, outcome, run.cpu_s)
+            tried.add(item.name)
+            replays = dict.fromkeys(outcome.signatures, run.summary.replay)
+            yield from (shown for shown in checklist.shown(replays) if shown.name == item.name)
+    checklist.end()
+    yield from (shown for shown in checklist.shown({}) if shown.name not in tried)
+
+
+def advice_on(failed: ShownItem) -> str:
+    is_total_crash = failed.name in (ItemName.RESTART, ItemName.POWER_FAILURE)
+    return "\n".join([PROBABLE_BUG, *([UNLESS_VOLATILE] if is_total_crash else []), f"replay: {failed.replay}"])
+
+
+def _with_certain_restart(trial: Trial) -> Trial:
+    """A search spares nodes that have stored nothing. Their author should learn that they lose their writes."""
+    if Prepared.of(trial).majority_assumed_by():
+        return trial
+    faults = tuple(replace(fault, assumes_survival=False) for fault in FaultPlan.from_data(trial.plan).faults)
+    return structs.replace(trial, plan=tuple(FaultPlan(faults).to_data()))

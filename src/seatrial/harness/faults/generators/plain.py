@@ -1,0 +1,228 @@
+"""Generates the plain scenarios of the checklist. Each waits for what it is meant to show, up to a deadline.
+
+Invariant: a scenario has only the requested faults, and raises `Impossible` if the scope does not allow it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from typing import Final
+
+from msgspec import structs
+
+from seatrial.fault_traits import Trait
+from seatrial.harness.cluster.survival import total_crash_of
+from seatrial.harness.faults.episodes import (
+    ARMED_US,
+    FAILOVERS,
+    Episode,
+    Scope,
+    beyond_budget,
+    is_crash,
+    is_cut,
+    untargeted,
+    without_delivery,
+)
+from seatrial.harness.faults.operations import Maintenance, ReplaceNode
+from seatrial.harness.faults.plan import SECOND_US, Choice, FaultPlan, Load, PlannedFault
+from seatrial.harness.faults.process import KillAll, Restart
+from seatrial.harness.faults.registry import by_name
+from seatrial.harness.faults.targets import Target
+from seatrial.harness.faults.triggers import SnapshotWait, Trigger
+
+WITNESS: Final = "witness"
+WRITES: Final = 10  # before a fault, and again during it
+PATIENCE_US: Final = 15 * SECOND_US  # for writes that the system has not promised
+MARGIN: Final = 1.1
+DOWN_US: Final = 200_000
+FEW_WRITES: Final = 200
+# hashicorp/raft takes a snapshot after 8,192 entries, but keeps the last 10,240. It looks every 120 to 240 s.
+MANY_WRITES: Final = 12_000
+TIMER_US: Final = 250 * SECOND_US
+WRITES_PER_S_MIN: Final = 50
+SNAPSHOT_OPERATIONS: Final = ("snap", "compact", "checkpoint")
+
+Nodes = Target | tuple[int, ...]
+
+
+class Impossible(Exception):
+    """The scope does not allow a scenario. The message gives the reason, and the setting that would allow it."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Effort:
+    """The fewest and the most writes for a snapshot, the wait after them, and whether a follower misses them."""
+
+    writes: int = FEW_WRITES
+    writes_max: int = FEW_WRITES
+    wait_us: int = 0
+    has_absence: bool = True
+
+
+def no_fault(scope: Scope) -> list[Episode]:
+    return []
+
+
+def follower_down(scope: Scope) -> list[Episode]:
+    """Stop a follower. Without a status, one node stops twice, and is a follower at least the second time."""
+    _require_spare_node(scope)
+    kind = _required(_kind(scope, is_crash, Target.FOLLOWER), "kill")
+    last = (scope.setting.nodes,)
+    targets: list[Nodes] = [Target.FOLLOWER] if scope.setting.tells_leader else [last, last]
+    return [*_outages(scope, kind, targets), *_witness(scope)]
+
+
+def leader_killed(scope: Scope) -> list[Episode]:
+    _require_spare_node(scope)
+    return _outages(scope, _required(_kind(scope, _is_abrupt, Target.LEADER), "kill"), _leaders(scope))
+
+
+def leader_partitioned(scope: Scope) -> list[Episode]:
+    _require_spare_node(scope)
+    kind = _required(_kind(scope, is_cut, Target.LEADER), "partition")
+    return [*_outages(scope, kind, _leaders(scope)), *_witness(scope)]
+
+
+def minority_written(scope: Scope) -> list[Episode]:
+    """Cut the leader off while each write has a key of its own, so that none hides the loss of another."""
+    _require_three_nodes(scope)
+    kind = _required(_kind(scope, is_cut, Target.LEADER), "partition")
+    cuts = [without_delivery(_outage(scope, kind, target, _patience_us(scope))) for target in _leaders(scope)]
+    return [Episode(faults=[cut], load=Load.SINGLE_WRITES) for cut in cuts]
+
+
+def all_restarted(scope: Scope) -> list[Episode]:
+    return [Episode(faults=[_after_writes(scope, _restart(scope))], load=Load.STEADY)]
+
+
+def all_without_power(scope: Scope) -> list[Episode]:
+    kind = _required(_kind(scope, lambda choice: choice.has(Trait.LOSES_UNSYNCED_DATA), Target.ALL), "power-failure")
+    return [Episode(faults=[_after_writes(scope, _crash_of_all(scope, kind))], load=Load.STEADY)]
+
+
+def member_replaced(scope: Scope) -> list[Episode]:
+    _require_three_nodes(scope)
+    kind = _kind(scope, lambda choice: choice.is_a(ReplaceNode), Target.FOLLOWER)
+    if kind is None:
+        raise Impossible("it requires the operations add_member and remove_member, and the fault replace-node")
+    replacement = _outage(scope, kind, _follower(scope), _patience_us(scope))
+    return [Episode(faults=[_after_writes(scope, replacement)], load=Load.STEADY), *_witness(scope)]
+
+
+def snapshot_used(scope: Scope, effort: Effort | None = None) -> list[Episode]:
+    """Write until there is a snapshot, if possible while a follower is away. Then restart all nodes, if possible."""
+    setting, effort = scope.setting, effort or Effort()
+    wait = SnapshotWait(writes_max=effort.writes_max, wait_us=effort.wait_us)
+    seen = Trigger(writes=effort.writes, snapshot=wait, delay_us=setting.failover_us)
+    limit_us = _patience_us(scope) + effort.writes_max * SECOND_US // WRITES_PER_S_MIN + effort.wait_us
+    kind = _kind(scope, lambda choice: is_crash(choice) or is_cut(choice), Target.FOLLOWER)
+    can_spare_a_node = effort.has_absence and setting.nodes >= 3 and setting.may_spare_a_node
+    if kind is None or not can_spare_a_node:
+        when = structs.replace(seen, within_us=limit_us, otherwise="inject")
+        restart = replace(_restart(scope), at_us=ARMED_US, when=when)
+        return [Episode(faults=[*_snapshot_operations(scope), restart], load=Load.BACKLOG)]
+    absence = PlannedFault(at_us=ARMED_US, duration_us=limit_us, kind=kind, target=_follower(scope), until=seen)
+    episodes = [Episode(faults=[*_snapshot_operations(scope), without_delivery(absence)], load=Load.BACKLOG)]
+    with suppress(Impossible):  # The item then says that it lacks the restart.
+        episodes.append(Episode(faults=[_restart(scope)], load=Load.STEADY))
+    return episodes
+
+
+def has_many_writes(plan: FaultPlan) -> bool:
+    return any(fault.snapshot_wait.writes_max > FEW_WRITES for fault in plan.faults if fault.snapshot_wait)
+
+
+def _snapshot_operations(scope: Scope) -> list[PlannedFault]:
+    """Plan the maintenance operations that may take a snapshot. Their triggers are armed before the writes begin."""
+    if Choice(Maintenance.name) not in scope.choices:
+        return []
+    declared = scope.setting.maintenance
+    likely = [name for name in declared if any(word in name.lower() for word in SNAPSHOT_OPERATIONS)]
+    when = Trigger(writes=FEW_WRITES // 2, patient=True, within_us=_patience_us(scope), otherwise="inject")
+    fault = PlannedFault(at_us=0, duration_us=2 * ARMED_US, kind=Maintenance.name, target=Target.ALL, when=when)
+    return [replace(fault, settings={"operation": name}) for name in likely or declared]
+
+
+def _witness(scope: Scope) -> list[Episode]:
+    """Take a second of three nodes away, if no status can show that the first has caught up. Writes then need it."""
+    setting = scope.setting
+    kind = _kind(scope, lambda choice: is_crash(choice) or is_cut(choice), Target.LEADER)
+    if setting.tells_state or setting.nodes != 3 or kind is None:
+        return []
+    outage = _outage(scope, kind, Target.LEADER if setting.tells_leader else (1,), _patience_us(scope))
+    return [Episode(name=WITNESS, faults=[outage], load=Load.STEADY)]
+
+
+def _outages(scope: Scope, kind: str, targets: Sequence[Nodes]) -> list[Episode]:
+    """Return an episode for each target. If the others must serve without it, it lasts long enough to judge that."""
+    setting = scope.setting
+    wait_us, load = _patience_us(scope), Load.STEADY
+    if setting.majority_wait_us and (setting.tests_any_minority or is_crash(Choice(kind))):
+        wait_us, load = round(MARGIN * setting.majority_wait_us) + setting.failover_us, Load.SERVED
+    first, *others = (_outage(scope, kind, target, wait_us) for target in targets)
+    return [Episode(faults=[fault], load=load) for fault in (_after_writes(scope, first), *others)]
+
+
+def _outage(scope: Scope, kind: str, target: Nodes, wait_us: int) -> PlannedFault:
+    """Plan an outage that lasts until the other nodes have noticed it, and have then acknowledged writes."""
+    until = Trigger(writes=WRITES, patient=True, elsewhere=True, after_us=scope.setting.failover_us)
+    return PlannedFault(at_us=0, duration_us=wait_us, kind=kind, target=target, until=until)
+
+
+def _after_writes(scope: Scope, fault: PlannedFault) -> PlannedFault:
+    return replace(fault, when=Trigger(writes=WRITES, patient=True, within_us=_patience_us(scope), otherwise="inject"))
+
+
+def _restart(scope: Scope) -> PlannedFault:
+    kind = _kind(scope, lambda choice: is_crash(choice) or choice.is_a(KillAll) or choice.is_a(Restart), Target.ALL)
+    return _crash_of_all(scope, _required(kind, "kill"))
+
+
+def _crash_of_all(scope: Scope, kind: str) -> PlannedFault:
+    if not scope.setting.may_crash_all(kind):
+        raise Impossible(f"survives_on_all_nodes lacks {total_crash_of(by_name(kind).traits)}")
+    return beyond_budget(PlannedFault(at_us=0, duration_us=DOWN_US, kind=kind, target=Target.ALL))
+
+
+def _patience_us(scope: Scope) -> int:
+    return max(PATIENCE_US, FAILOVERS * scope.setting.failover_us)
+
+
+def _follower(scope: Scope) -> Nodes:
+    return Target.FOLLOWER if scope.setting.tells_leader else (scope.setting.nodes,)
+
+
+def _leaders(scope: Scope) -> list[Nodes]:
+    """Return the leader, or without a status each node in turn."""
+    if scope.setting.tells_leader:
+        return [Target.LEADER]
+    return [(node,) for node in range(1, scope.setting.nodes + 1)]
+
+
+def _is_abrupt(choice: Choice) -> bool:
+    return is_crash(choice) and not choice.has(Trait.GRACEFUL)
+
+
+def _kind(scope: Scope, is_wanted: Callable[[Choice], bool], target: Target) -> str | None:
+    """Return the plainest of the requested faults that is wanted and may hit this target."""
+    allowed = [Choice(choice.kind) for choice in scope.choices if choice.target in (None, target)]
+    return next(iter(untargeted(allowed, is_wanted)), None)
+
+
+def _required(kind: str | None, usual: str) -> str:
+    if kind is None:
+        raise Impossible(f"add {usual} to --faults")
+    return kind
+
+
+def _require_three_nodes(scope: Scope) -> None:
+    if scope.setting.nodes < 3:
+        raise Impossible("it requires --nodes 3 or more")
+
+
+def _require_spare_node(scope: Scope) -> None:
+    _require_three_nodes(scope)
+    if not scope.setting.may_spare_a_node:
+        raise Impossible("majority_serves is false")

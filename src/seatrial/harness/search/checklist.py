@@ -1,0 +1,129 @@
+"""The state of the checklist with which a search opens.
+
+Invariant: it follows from the items that the journal begins with, and from the runs that have their seeds.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import defaultdict
+from collections.abc import Iterable, Mapping, Sequence
+from enum import StrEnum
+from textwrap import shorten
+from typing import Final
+
+import msgspec
+
+from seatrial.checkers.problems import Problem, Signature
+
+MESSAGE_CHARACTERS: Final = 200
+SLOW_FACTOR: Final = 2  # An observed failover includes the clients' retries, so a small excess means nothing.
+USUAL_FAILOVER_S: Final = 1.0
+OUT_OF_TIME: Final = "its trial did not run in time; use `seatrial search` with a longer --budget or --time-limit"
+
+
+class State(StrEnum):
+    """The states of an item. If its runs differ, the later state in this order counts."""
+
+    PENDING = "pending"
+    NOT_TESTED = "not tested"
+    PASSED = "passed"
+    FAILED = "failed"
+
+
+class Lack(StrEnum):
+    """The reasons why a longer trial may still test snapshots."""
+
+    SNAPSHOT = "snapshot"
+    TRANSFER = "transfer"
+    WRITES = "writes"  # They stalled while the follower was away.
+
+
+class Outcome(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The result of an item in one run. `failover_s` is the longest time that the other nodes took to serve."""
+
+    state: State
+    detail: str = ""
+    failover_s: float = 0.0
+    lack: Lack | None = None
+    signatures: frozenset[Signature] = frozenset()
+
+    @classmethod
+    def of_problems(cls, problems: Sequence[Problem]) -> Outcome:
+        worst = min(problems, key=lambda problem: problem.signature.rank)
+        detail = f"{worst.signature.describe()}: {shorten(worst.message, MESSAGE_CHARACTERS, placeholder=' ...')}"
+        return cls(State.FAILED, detail, signatures=frozenset(problem.signature for problem in problems))
+
+
+class PlannedItem(msgspec.Struct, frozen=True, kw_only=True):
+    """An item at the start of a search. Its trials have `seed`, unless there is an `obstacle` to any."""
+
+    name: str
+    title: str
+    seed: int
+    obstacle: str = ""
+
+
+class ShownItem(msgspec.Struct, frozen=True, kw_only=True):
+    """An item as search.json lists it. `detail` is its evidence, its problem, or the reason why it was not tested."""
+
+    name: str
+    title: str
+    state: State
+    detail: str
+    is_accepted: bool = False  # whether it has failed only with accepted findings
+    replay: str = ""  # of its finding
+    cpu_s: float = 0.0
+
+
+class Checklist:
+    """The items of one search, or of several that are merged."""
+
+    def __init__(self, items: Iterable[PlannedItem] = ()) -> None:
+        self.items = list(items)
+        self.failover_s = 0.0
+        self._outcomes: dict[str, Outcome] = {}
+        self._cpu_s: defaultdict[str, float] = defaultdict(float)
+
+    def item_with(self, seed: int) -> PlannedItem | None:
+        return next((item for item in self.items if item.seed == seed and not item.obstacle), None)
+
+    def outcome_of(self, name: str) -> Outcome:
+        obstacles = [item.obstacle for item in self.items if item.name == name]
+        without_run = Outcome(State.NOT_TESTED, obstacles[0]) if all(obstacles) else Outcome(State.PENDING)
+        return self._outcomes.get(name, without_run)
+
+    def add(self, name: str, outcome: Outcome, cpu_s: float = 0.0) -> None:
+        self._cpu_s[name] += cpu_s
+        self.failover_s = max(self.failover_s, outcome.failover_s)
+        self._outcomes[name] = max(outcome, self.outcome_of(name), key=lambda one: list(State).index(one.state))
+
+    def end(self) -> None:
+        """Note that no more runs follow."""
+        for item in self.items:
+            if self.outcome_of(item.name).state is State.PENDING:
+                self.add(item.name, Outcome(State.NOT_TESTED, OUT_OF_TIME))
+
+    def slower_failover_s(self, declared_s: float | None) -> int | None:
+        """Return the observed failover time, if faults that are scaled to the declared one would starve the system."""
+        is_slower = self.failover_s > SLOW_FACTOR * (declared_s or USUAL_FAILOVER_S)
+        return math.ceil(self.failover_s) if is_slower else None
+
+    def shown(self, replays: Mapping[Signature, str]) -> list[ShownItem]:
+        """Return each item once. `replays` has the command of each finding that is not accepted."""
+        shown = []
+        for name, title in {item.name: item.title for item in self.items}.items():
+            outcome = self.outcome_of(name)
+            reported = [replay for signature, replay in replays.items() if signature in outcome.signatures]
+            shown.append(
+                ShownItem(
+                    name=name,
+                    title=title,
+                    state=outcome.state,
+                    detail=outcome.detail,
+                    is_accepted=outcome.state is State.FAILED and not reported,
+                    replay=next(iter(reported), ""),
+                    cpu_s=round(self._cpu_s[name], 1),
+                )
+            )
+        return shown

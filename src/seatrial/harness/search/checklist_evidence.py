@@ -1,0 +1,397 @@
+"""Decides from the records of a run whether it has shown what an item of the checklist says.
+
+The checkers find what is wrong. This module asks whether a run without a problem got as far as the item's title.
+"""
+
+from __future__ import annotations
+
+import math
+import re
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import cached_property, partial
+from typing import Final, NamedTuple
+
+from msgspec import structs
+
+from seatrial.assumptions import Edition
+from seatrial.checkers.access import DECLARED_CHANGE, access_of, is_particular, is_read_name
+from seatrial.checkers.base import Evidence
+from seatrial.checkers.txn.ops import Identity, identity
+from seatrial.harness.cluster.snapshots import quoted, reports_receiving
+from seatrial.harness.faults.base import node_names
+from seatrial.harness.faults.catalogue import ItemName
+from seatrial.harness.faults.generators.plain import WITNESS, has_many_writes
+from seatrial.harness.faults.plan import FaultPlan, PlannedFault
+from seatrial.harness.faults.triggers import SNAPSHOT_SEEN
+from seatrial.harness.output.report.summary import RunSummary
+from seatrial.harness.output.rundir import RunDirectory
+from seatrial.harness.search.checklist import Lack, Outcome, State
+from seatrial.harness.search.findings import Examination, doubts_of, examine
+from seatrial.harness.trial.judge.established import accesses_of
+from seatrial.harness.trial.settings.model import Trial
+from seatrial.history import FaultEvent, Op, OpType, StatusSample
+from seatrial.text.wording import plural
+
+ADD_POSITION: Final = "add last_applied or digest to the status"
+REASON_CHARACTERS: Final = 300
+
+
+class NotShown(Exception):
+    """The run lacks some evidence. The message says which, and names the setting that would give it."""
+
+    def __init__(self, reason: str, lack: Lack | None = None) -> None:
+        super().__init__(reason)
+        self.lack = lack
+
+
+class Exchange(NamedTuple):
+    request: Op
+    response: Op
+
+
+class Span(NamedTuple):
+    """A planned fault that took effect."""
+
+    planned: PlannedFault
+    injection: FaultEvent
+    heal: FaultEvent
+
+    @property
+    def nodes(self) -> tuple[int, ...]:
+        return tuple(self.injection.targets)
+
+    @property
+    def begin_ns(self) -> int:
+        return self.injection.time_ns
+
+    @property
+    def end_ns(self) -> int:
+        """The heal of a crash is recorded only once its nodes are ready again."""
+        return int((self.heal.evidence or {}).get("halted_until_ns", self.heal.time_ns))
+
+    def encloses(self, exchange: Exchange) -> bool:
+        return self.begin_ns <= exchange.request.time_ns and exchange.response.time_ns < self.end_ns
+
+
+@dataclass(frozen=True)
+class Records:
+    """The records of an item's run. `receipt_at` returns the line in which a node logged a received snapshot, or ""."""
+
+    plan: FaultPlan
+    evidence: Evidence
+    receipt_at: Callable[[int], str]
+
+    @cached_property
+    def exchanges(self) -> list[Exchange]:
+        return [Exchange(request, response) for response, request in self.evidence.history.answered() if request]
+
+    @cached_property
+    def writes(self) -> list[Exchange]:
+        """The acknowledged writes."""
+        return [one for one in self.exchanges if one.response.type is OpType.OK and _is_write(one.request)]
+
+    @cached_property
+    def reads(self) -> list[Exchange]:
+        return [one for one in self.exchanges if one.response.type is OpType.OK and _is_read(one.request)]
+
+    def spans(self, is_wanted: Callable[[PlannedFault], bool]) -> Iterator[Span]:
+        """Yield the wanted faults of the plan. Raises NotShown at one that has not taken effect."""
+        for number, planned in enumerate(self.plan.faults):
+            if not is_wanted(planned):
+                continue
+            events = {event.type: event for event in self.evidence.faults if event.id == number}
+            if "heal" not in events:
+                reason = events["skip"].reason if "skip" in events else "the trial ended first"
+                raise NotShown(f"{planned.kind} was not injected: {reason}")
+            if not events["heal"].bit:
+                note = (events["heal"].evidence or {}).get("note", "`seatrial doctor` shows what faults cannot reach")
+                raise NotShown(f"{planned.kind} had no effect: {note}")
+            yield Span(planned, events["inject"], events["heal"])
+
+    def outages(self) -> list[Span]:
+        return [*self.spans(lambda fault: fault.until is not None and fault.episode_name != WITNESS)]
+
+    def served_during(self, outage: Span) -> list[Exchange]:
+        return [write for write in self.writes if outage.encloses(write) and write.response.node not in outage.nodes]
+
+    def failover_s(self) -> float:
+        """Return the longest time from an outage to the first write that the other nodes acknowledged."""
+        times_ns = [0]
+        with suppress(NotShown):
+            for outage in self.outages():
+                times_ns += [first.response.time_ns - outage.begin_ns for first in self.served_during(outage)[:1]]
+        return round(max(times_ns) / 1e9, 2)
+
+    def last_statuses(self, until_ns: float = math.inf) -> list[StatusSample]:
+        answers = [sample for sample in self.evidence.statuses if sample.error is None and sample.time_ns <= until_ns]
+        return [*{(sample.node, sample.group): sample for sample in answers}.values()]
+
+
+def examine_item(name: ItemName, installed: str, run: RunDirectory, summary: RunSummary) -> Examination:
+    """Examine the run of an item. `installed` is the system's pattern for the log event `snapshot-installed`, or ""."""
+    examination = examine(run, summary)
+    if not summary.was_checked:
+        return examination
+    evidence = Evidence(
+        history=run.load_history(), faults=run.load_faults(), statuses=run.load_statuses(), nodes=summary.node_ids
+    )
+    records = Records(FaultPlan.from_data(Trial.load(run.trial).plan), evidence, partial(_receipt, run, installed))
+    return structs.replace(examination, item=shown_by(name, records))
+
+
+def shown_by(name: ItemName, records: Records) -> Outcome:
+    """Return the outcome of an item, provided that its run has neither a problem nor a doubt."""
+    failover_s = records.failover_s() if name in (ItemName.LEADER_KILLED, ItemName.LEADER_PARTITIONED) else 0
+    try:
+        if not records.writes:
+            raise NotShown("no write was acknowledged; choose a --workload that writes")
+        return Outcome(State.PASSED, _EVIDENCE[name](records), failover_s)
+    except NotShown as missing:
+        return Outcome(State.NOT_TESTED, str(missing), failover_s, missing.lack)
+
+
+def outcome_of(summary: RunSummary, examination: Examination) -> Outcome:
+    """Return the outcome of an item from its run's verdict, and from the evidence that the worker has found."""
+    shown = examination.item or Outcome(State.NOT_TESTED, "its trial left no records")
+    if examination.failures:
+        failed = Outcome.of_problems([failure.problem for failure in examination.failures])
+        return structs.replace(failed, failover_s=shown.failover_s)
+    reasons = [f"the system documents its {one.signature.anomaly}: {one.documented}" for one in summary.problems]
+    reasons += [f"its trial had no verdict: {doubt.text}" for doubt in doubts_of(summary)]
+    reasons += [f"with {Edition.newest().line} it would fail: {one.message}" for one in summary.edition_warnings]
+    return Outcome(State.NOT_TESTED, reasons[0][:REASON_CHARACTERS], shown.failover_s) if reasons else shown
+
+
+# -- the items
+
+
+def _replication(records: Records) -> str:
+    nodes, writes = records.evidence.nodes, plural(len(records.writes), "write")
+    states = [_state_reached(records, node, since_ns=0, until_ns=math.inf) for node in nodes]
+    if all(states):
+        return f"{writes}; every node reached {states[0]}"
+    unread = [node for node in nodes if not _read_back(records.writes, _answered_by(node, records))]
+    if unread or (len(nodes) > 1 and _has_states(records)):
+        unseen = unread or [node for node, state in zip(nodes, states, strict=True) if not state]
+        raise NotShown(f"{writes} succeeded, but none was seen on {node_names(unseen)}; {ADD_POSITION}")
+    return f"{writes}; each node answered reads with them"
+
+
+def _outage_and_return(records: Records) -> str:
+    served = _majority_served(records)
+    returns = [_caught_up(records, outage, served) for outage in _last_of_each_node(records.outages())]
+    return f"{served}; {returns[-1]}"
+
+
+def _leader_killed(records: Records) -> str:
+    return f"{_majority_served(records)}; {_kept(records, records.outages()[-1])}"
+
+
+def _minority(records: Records) -> str:
+    sent: list[Exchange] = []
+    acknowledged: list[Exchange] = []
+    for cut in records.outages():
+        received = [one for one in records.exchanges if one.response.node in cut.nodes and _is_write(one.request)]
+        during = [write for write in received if cut.begin_ns <= write.request.time_ns < cut.end_ns]
+        if not during and not _has_redirected(records, cut):
+            raise NotShown(f"no write went to {node_names(cut.nodes)} while it was cut off; use --workload kv or set")
+        sent += during
+        acknowledged += [write for write in during if write.response.type is OpType.OK and cut.encloses(write)]
+    who = _subject(records.outages())
+    if not sent:
+        return f"{who} was cut off, and redirected its writes to the others"
+    if not acknowledged:
+        return f"{who} was cut off, and acknowledged none of {plural(len(sent), 'write')}"
+    healed_ns = records.outages()[-1].end_ns
+    kept = _read_back(acknowledged, [read for read in records.reads if read.request.time_ns > healed_ns])
+    facts = f"{who} was cut off, and acknowledged {plural(len(acknowledged), 'write')}"
+    if kept < len(acknowledged):
+        raise NotShown(f"{facts}, of which only {kept:,} were read later; use --workload set")
+    return f"{facts}, all of which were read back later"
+
+
+def _crash_of_all(records: Records) -> str:
+    crash = next(records.spans(lambda fault: fault.over_budget), None)
+    if crash is None:
+        raise NotShown("a restart of all nodes requires kill in --faults and in survives_on_all_nodes")
+    return f"{_kept(records, crash)} after a {crash.injection.fault} of all nodes"
+
+
+def _snapshot(records: Records) -> str:
+    filling = next(records.spans(lambda fault: fault.snapshot_wait is not None))
+    is_absence = filling.planned.until is not None
+    receipt = records.receipt_at(filling.nodes[0]) if is_absence else ""
+    writes = sum(write.response.time_ns < filling.end_ns for write in records.writes)
+    sign = f"{node_names(filling.nodes)} logged {quoted(receipt)}" if receipt else _snapshot_taken(records)
+    if is_absence and not records.served_during(filling):
+        raise NotShown(_stall(filling), Lack.WRITES)
+    if not sign:
+        longer = "" if has_many_writes(records.plan) else "search with a --budget of 1m or more, or "
+        raise NotShown(
+            f"no log line or file showed a snapshot within {plural(writes, 'write')} and {filling.end_ns / 1e9:.0f} s; "
+            f"{longer}declare a tunable or an operation that forces one, and snapshot-installed in log_events",
+            Lack.SNAPSHOT,
+        )
+    seen = f"after {plural(writes, 'write')}, {sign}"
+    if is_absence and not receipt:
+        raise NotShown(
+            f"{seen}, but {node_names(filling.nodes)} did not log that it received a snapshot; declare a tunable that "
+            "shortens the log, or snapshot-installed in log_events",
+            Lack.TRANSFER,
+        )
+    if not is_absence and len(records.evidence.nodes) >= 3:
+        raise NotShown(f"{seen}, but no follower could be away; that requires kill in --faults, and majority_serves")
+    try:
+        return f"{seen}; {_crash_of_all(records)}"
+    except NotShown as missing:
+        raise NotShown(f"{seen}, but {missing}") from None
+
+
+def _member_replaced(records: Records) -> str:
+    (replacement,) = records.outages()
+    replaced = f"{node_names(replacement.nodes)} was removed, emptied and added again"
+    return f"{replaced}; {_caught_up(records, replacement, replaced)}"
+
+
+_EVIDENCE: Final[Mapping[ItemName, Callable[[Records], str]]] = {
+    ItemName.REPLICATION: _replication,
+    ItemName.FOLLOWER_DOWN: _outage_and_return,
+    ItemName.LEADER_KILLED: _leader_killed,
+    ItemName.LEADER_PARTITIONED: _outage_and_return,
+    ItemName.MINORITY: _minority,
+    ItemName.RESTART: _crash_of_all,
+    ItemName.POWER_FAILURE: _crash_of_all,
+    ItemName.SNAPSHOT: _snapshot,
+    ItemName.MEMBER_REPLACED: _member_replaced,
+}
+
+
+# -- their parts
+
+
+def _majority_served(records: Records) -> str:
+    """Describe the writes that the other nodes acknowledged, which must have gone on until each outage ended."""
+    outages = records.outages()
+    for outage in outages:
+        if not _has_kept_serving(records, outage):
+            raise NotShown(_stall(outage))
+    writes = plural(sum(len(records.served_during(outage)) for outage in outages), "write")
+    return f"{writes} without {_subject(outages)}, the first after {records.failover_s():.1f} s"
+
+
+def _has_kept_serving(records: Records, outage: Span) -> bool:
+    """Writes may succeed only until the other nodes notice the outage, so those do not count."""
+    noticed_ns = outage.begin_ns + 1000 * (outage.planned.until.after_us if outage.planned.until else 0)
+    return any(write.response.time_ns >= noticed_ns for write in records.served_during(outage))
+
+
+def _stall(outage: Span) -> str:
+    return (
+        f"writes stalled for the {(outage.end_ns - outage.begin_ns) / 1e9:.0f} s without {node_names(outage.nodes)}; "
+        f"if that is a bug, set majority_serves = true and {Edition.newest().line}, or else raise failover_time"
+    )
+
+
+def _subject(outages: Sequence[Span]) -> str:
+    return node_names(outages[0].nodes) if len(_last_of_each_node(outages)) == 1 else "each node in turn"
+
+
+def _last_of_each_node(outages: Sequence[Span]) -> list[Span]:
+    return [*{outage.nodes: outage for outage in outages}.values()]
+
+
+def _caught_up(records: Records, outage: Span, so_far: str) -> str:
+    """Describe how a node was seen to catch up. Its reads do not show that, because it may forward them."""
+    node = outage.nodes[0]
+    if state := _state_reached(records, node, since_ns=outage.begin_ns, until_ns=outage.end_ns):
+        return f"node {node} then reached {state}"
+    if len(records.evidence.nodes) == 3 and not _has_states(records):
+        for other in records.spans(lambda fault: fault.until is not None and fault.at_us > outage.planned.at_us):
+            if node not in other.nodes and _has_kept_serving(records, other):
+                return f"node {node} then completed the majority without {node_names(other.nodes)}"
+    raise NotShown(f"{so_far}, but nothing showed that node {node} caught up; {ADD_POSITION}")
+
+
+def _has_states(records: Records) -> bool:
+    return any(sample.last_applied is not None or sample.digest for sample in records.evidence.statuses)
+
+
+def _state_reached(records: Records, node: int, *, since_ns: int, until_ns: float) -> str:
+    """Describe the node's last state if it has changed since one time, and includes what any node had at another."""
+    own = [sample for sample in records.evidence.statuses if sample.node == node and sample.error is None]
+    last = [sample for sample in records.last_statuses() if sample.node == node]
+    if not last:
+        return ""
+    if all(sample.last_applied is not None for sample in last):
+        earlier = [sample for sample in own if sample.time_ns <= since_ns] or own[: len(last)]
+        before = {sample.group: sample.last_applied for sample in earlier}
+        reached = {sample.group: sample.last_applied or 0 for sample in last}
+        due = [sample for sample in records.last_statuses(until_ns) if sample.node != node and sample.group in reached]
+        if reached != before and all(reached[sample.group] >= (sample.last_applied or 0) for sample in due):
+            return f"index {max(reached.values()):,}"
+    digests = {sample.group: sample.digest for sample in last}
+    replicas = [sample for sample in records.last_statuses() if sample.group in digests]
+    if len(replicas) > len(last) and all(one.digest and one.digest == digests[one.group] for one in replicas):
+        return "the same digest"
+    return ""
+
+
+def _kept(records: Records, fault: Span) -> str:
+    """Describe the reads after a fault that have shown the writes before it."""
+    writes = [write for write in records.writes if write.response.time_ns <= fault.begin_ns]
+    reads = [read for read in records.reads if read.request.time_ns > fault.begin_ns]
+    if count := _read_back(writes, reads):
+        return f"{plural(count, 'earlier write')} read back"
+    # Only the workload's own checker knows what its reads must return.
+    if reads and any(is_particular(write.request) for write in writes):
+        return f"{plural(len(reads), 'read')} checked against {plural(len(writes), 'earlier write')}"
+    raise NotShown(f"no write from before the {fault.injection.fault} was read after it; use --workload set")
+
+
+def _snapshot_taken(records: Records) -> str:
+    for event in records.evidence.faults:
+        if sign := (event.evidence or {}).get(SNAPSHOT_SEEN):
+            return str(sign)
+    return ""
+
+
+def _receipt(run: RunDirectory, installed: str, node: int) -> str:
+    is_receipt = re.compile(installed).search if installed else reports_receiving
+    for path in sorted(run.node(node).glob("std*.log")):
+        with path.open(errors="replace") as lines:
+            if line := next(filter(is_receipt, lines), ""):
+                return line
+    return ""
+
+
+def _has_redirected(records: Records, cut: Span) -> bool:
+    return any(
+        _is_write(one.request) for one in records.exchanges if one.request.node in cut.nodes and cut.encloses(one)
+    )
+
+
+def _answered_by(node: int, records: Records) -> list[Exchange]:
+    return [read for read in records.reads if read.response.node == node or len(records.evidence.nodes) == 1]
+
+
+def _read_back(writes: Sequence[Exchange], reads: Sequence[Exchange]) -> int:
+    """Count the writes that have a value which one of the reads has returned."""
+    returned: set[tuple[Identity, Identity]] = set()
+    for read in reads:
+        for _, key, value in accesses_of(*read):
+            returned.update((identity(key), identity(one)) for one in (value if isinstance(value, list) else [value]))
+    return sum(not returned.isdisjoint(_values_of(write)) for write in writes)
+
+
+def _values_of(write: Exchange) -> list[tuple[Identity, Identity]]:
+    return [(identity(key), identity(value)) for is_read, key, value in accesses_of(*write) if not is_read]
+
+
+def _is_write(request: Op) -> bool:
+    return access_of(request) == "write" or request.f.startswith(DECLARED_CHANGE)
+
+
+def _is_read(request: Op) -> bool:
+    return access_of(request) == "read" or is_read_name(request.f)

@@ -1,0 +1,158 @@
+"""Makes the trials of the checklist, and decides which of them is next."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+from functools import partial
+from typing import Final
+
+from msgspec import structs
+
+from seatrial.harness.faults.catalogue import CHECKLIST, ItemName
+from seatrial.harness.faults.episodes import Scope, plan_of
+from seatrial.harness.faults.generators.plain import (
+    FEW_WRITES,
+    MANY_WRITES,
+    PATIENCE_US,
+    TIMER_US,
+    Effort,
+    Impossible,
+    snapshot_used,
+)
+from seatrial.harness.faults.plan import SECOND_US
+from seatrial.harness.faults.upgrade_plans import UPGRADE
+from seatrial.harness.search.checklist import Checklist, Lack, PlannedItem
+from seatrial.harness.search.checklist_evidence import examine_item
+from seatrial.harness.search.time_limit import TimeLimit
+from seatrial.harness.search.trials import Space
+from seatrial.harness.trial.runners.repeat import Job, Repeats
+from seatrial.harness.trial.settings.model import Trial
+from seatrial.harness.trial.settings.planned import with_plan
+from seatrial.harness.trial.settings.sizing import setting_of
+
+PURPOSE: Final = "checklist"
+RATE: Final = 30.0
+SEED_STEP: Final = 1_000_000  # The drawn trials keep the seeds that they have without a checklist.
+BUDGET_S_MIN: Final = 10.0
+LONG_BUDGET_S: Final = 60.0  # From this budget on, a search can afford thousands of writes for a snapshot.
+TIME_S_MIN: Final = 120.0
+LIMIT_SHARE: Final = 0.25  # of --time-limit, which the checklist takes from the drawn trials
+
+
+def planned_items(space: Space, first_seed: int, obstacle: str = "") -> list[PlannedItem]:
+    """Return the items for this space. With an `obstacle`, none of them runs."""
+    scope = _scope_of(space)
+    if UPGRADE in space.choices:
+        obstacle = "the checklist tests one build; omit --upgrade-from"
+    return [
+        PlannedItem(
+            name=name,
+            title=item.title_for(scope.setting),
+            seed=first_seed + number * SEED_STEP,
+            obstacle=obstacle or _obstacle_to(name, scope),
+        )
+        for number, (name, item) in enumerate(CHECKLIST.items(), start=1)
+    ]
+
+
+def why_no_checklist(repeats: Repeats) -> str:
+    """Return why a search has only drawn trials, each of which tests more than an item does, or ""."""
+    if repeats.runs is not None or (repeats.budget_s or 0) < BUDGET_S_MIN:
+        return f"the checklist requires a --budget of at least {BUDGET_S_MIN:.0f}s, and no --repeat"
+    return ""
+
+
+def trial_of(item: PlannedItem, space: Space, effort: Effort | None = None) -> Trial:
+    """Return the trial of an item, with the system's default options. Only snapshots need its smallest limits."""
+    scope = _scope_of(space)
+    episodes = snapshot_used(scope, effort) if effort else CHECKLIST[ItemName(item.name)].generate(scope)
+    plan = plan_of([replace(episode, name=episode.name or item.name, purpose=PURPOSE) for episode in episodes])
+    tunables = space.smallest_limits(plan) if item.name == ItemName.SNAPSHOT else {}
+    return with_plan(structs.replace(_plain_trial(space), seed=item.seed, tunables=tunables), plan)
+
+
+def with_evidence(job: Job, item: PlannedItem, space: Space) -> Job:
+    """Return a job whose worker also looks for the item's evidence."""
+    installed = space.driver.log_events.get("snapshot-installed", "")
+    return replace(job, examine=partial(examine_item, ItemName(item.name), installed))
+
+
+class Opening:
+    """The trials that a search's checklist has yet to start. Their time comes on top of the budget."""
+
+    def __init__(self, checklist: Checklist, budget_s: float, limit: TimeLimit) -> None:
+        self._checklist = checklist
+        self._budget_s = budget_s
+        self._limit = limit
+        self._waiting = [item for item in checklist.items if not item.obstacle]
+        self._waiting.sort(key=lambda item: item.name == ItemName.SNAPSHOT)  # Its long trial must delay no other.
+        self._started: list[Trial] = []
+        self._may_write_more = min(budget_s, LIMIT_SHARE * limit.left_for_runs_s) >= LONG_BUDGET_S
+        self._has_time: Callable[[], bool] | None = None
+
+    @property
+    def has_quick_trials(self) -> bool:
+        return bool(self._waiting)
+
+    def item_of(self, trial: Trial) -> PlannedItem | None:
+        """Return the item that a trial tests, in any environment. A trial that has been shrunk tests none."""
+        is_whole = any((trial.seed, trial.plan) == (started.seed, started.plan) for started in self._started)
+        return self._checklist.item_with(trial.seed) if is_whole else None
+
+    def _start(self, item: PlannedItem, space: Space, effort: Effort | None = None) -> Trial | None:
+        try:
+            self._started.append(trial_of(item, space, effort))
+        except Impossible:  # The search has moved to an environment without its fault, or no restart is allowed.
+            return None
+        return self._started[-1]
+
+    def next_quick_trial(self, space: Space) -> Trial | None:
+        if self._has_time is None:
+            seconds = min(max(TIME_S_MIN, self._budget_s), LIMIT_SHARE * self._limit.left_for_runs_s)
+            self._has_time = self._limit.for_seconds(seconds)
+        while self._waiting and self._has_time():
+            if trial := self._start(self._waiting.pop(0), space):
+                return trial
+        self._waiting.clear()
+        return None
+
+    def long_trial(self, space: Space) -> Trial | None:
+        """Return a trial with thousands of writes, once, if the item of snapshots has had too few."""
+        lack = self._checklist.outcome_of(ItemName.SNAPSHOT).lack
+        if lack is None or not self._may_write_more:
+            return None
+        self._may_write_more = False
+        item = next(item for item in self._checklist.items if item.name == ItemName.SNAPSHOT)
+        effort = Effort(
+            writes=MANY_WRITES if lack is Lack.TRANSFER else FEW_WRITES,
+            writes_max=MANY_WRITES,
+            wait_us=TIMER_US if self._can_wait_for_timer(space) else PATIENCE_US,
+            has_absence=lack is not Lack.WRITES,
+        )
+        return self._start(item, space, effort)
+
+    def _can_wait_for_timer(self, space: Space) -> bool:
+        """In real time, such a long absence needs the edition, and must not take most of the search's time."""
+        setting = _scope_of(space).setting
+        is_affordable = self._budget_s * SECOND_US >= 2 * TIMER_US
+        return setting.has_engine or (setting.tests_any_minority and is_affordable)
+
+
+def _obstacle_to(name: ItemName, scope: Scope) -> str:
+    try:
+        CHECKLIST[name].generate(scope)
+    except Impossible as reason:
+        return str(reason)
+    return ""
+
+
+def _plain_trial(space: Space) -> Trial:
+    workloads = space.base.workloads
+    if "workloads" not in space.fixed:
+        workloads = ("kv",) if "kv" in workloads else workloads[:1]
+    return space.paced(structs.replace(space.base, workloads=workloads, faults=(), load_shape="bursts", rate=RATE))
+
+
+def _scope_of(space: Space) -> Scope:
+    return Scope(space.choices, setting_of(_plain_trial(space), space.driver))

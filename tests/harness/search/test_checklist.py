@@ -1,0 +1,82 @@
+"""The checklist in whole searches on simulated workers."""
+
+from dataclasses import replace
+from xml.etree import ElementTree
+
+import pytest
+from msgspec import structs
+from tests.harness.search.simulated import SimulatedPool, accepted_loss, loses_after_kill, search_in, sound
+
+from seatrial.harness.search.checklist import Lack, Outcome, State
+from seatrial.harness.search.findings import examine
+from seatrial.harness.search.journal import journals_in
+from seatrial.harness.search.merging import journals_to_merge, merge
+from seatrial.harness.search.resuming import replayed
+from seatrial.harness.search.summary import format_junit, format_summary
+
+pytestmark = pytest.mark.slow
+SEEN = Outcome(State.PASSED, "<b>seen</b>")
+
+
+def pool_of(rule=sound, shown=SEEN, **options):
+    def with_evidence(job, run):
+        run = replace(run, summary=structs.replace(run.summary, replay="seatrial run trial.toml"))
+        is_item = job.examine is not examine
+        return replace(run, examination=structs.replace(run.examination, item=shown)) if is_item else run
+
+    return SimulatedPool(rule, spoils=with_evidence, **options)
+
+
+def names_in(result, state):
+    return [item.name for item in result.checklist if item.state is state]
+
+
+@pytest.mark.parametrize("width", [1, 3])
+def test_the_list_is_complete_before_its_one_bug_is_shrunk(tmp_path, width):
+    pool = pool_of(loses_after_kill, width=width)
+    result = search_in(tmp_path / "a", pool, budget_s=10)
+    assert names_in(result, State.FAILED) == ["follower-down", "leader-killed", "restart", "snapshot"]
+    assert len(result.findings) == 1
+    assert [job.seed // 1_000_000 for job in pool.started[:5]] == [1, 2, 3, 6, 8]
+    assert replayed(journals_in(tmp_path / "a")[0]).shown_checklist() == result.checklist
+    assert "FAILED      all nodes restart" in format_summary("s", result)
+    assert "&lt;b&gt;seen" in (tmp_path / "a" / result.report).read_text()
+    cases = [case for case in ElementTree.fromstring(format_junit(result)) if case.get("name").startswith("checklist")]
+    assert sorted(case[0].tag for case in cases) == ["failure"] * 4 + ["skipped"] * 4 + ["system-out"]
+
+
+def test_the_list_takes_nothing_from_the_drawn_trials(tmp_path):
+    with_list, without = pool_of(), pool_of()
+    search_in(tmp_path / "a", with_list, budget_s=10)
+    result = search_in(tmp_path / "b", without, budget_s=10, runs=99)
+    assert [job.trial for job in with_list.started[5:]] == [job.trial for job in without.started]
+    assert "skipped  the checklist requires" in format_summary("s", result)
+
+
+def test_items_alone_do_not_make_a_search_valid(tmp_path):
+    result = search_in(tmp_path / "a", pool_of(hangs=lambda job: not job.place), budget_s=25, limit_s=25)
+    assert names_in(result, State.PASSED) and not names_in(result, State.PENDING)
+    assert result.validity == "UNKNOWN"
+
+
+def test_an_accepted_finding_fails_no_case(tmp_path):
+    accepted = accepted_loss(tmp_path / "a")
+    result = search_in(tmp_path / "b", pool_of(loses_after_kill), budget_s=10, findings=accepted)
+    assert "accepted    all nodes restart" in format_summary("s", result)
+    assert ElementTree.fromstring(format_junit(result)).get("failures") == "0"
+
+
+def test_a_merged_item_has_failed_if_any_of_its_runs_has(tmp_path):
+    search_in(tmp_path / "a", pool_of(), budget_s=10)
+    failed = search_in(tmp_path / "b", pool_of(loses_after_kill), budget_s=10, seed=500)
+    (tmp_path / "c").mkdir()
+    reports, _ = merge(journals_to_merge([tmp_path / "b", tmp_path / "a"]), tmp_path / "c")
+    assert [item.state for item in reports.result("").checklist] == [item.state for item in failed.checklist]
+
+
+@pytest.mark.parametrize(("budget_s", "trials"), [(10, 1), (60, 2)])
+def test_a_long_search_writes_more_if_it_saw_no_snapshot(tmp_path, budget_s, trials):
+    pool = pool_of(shown=Outcome(State.NOT_TESTED, "none", lack=Lack.SNAPSHOT))
+    search_in(tmp_path / "a", pool, budget_s=budget_s)
+    waits = [job.trial.plan[0]["until"]["snapshot"] for job in pool.started if job.seed == 8_000_000]
+    assert [wait["writes_max"] for wait in waits] == [200, 12_000][:trials]

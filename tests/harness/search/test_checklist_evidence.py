@@ -1,0 +1,87 @@
+"""An item passes on the records of a sound run, and is not tested if any part of its evidence is missing."""
+
+from dataclasses import replace
+
+import pytest
+
+from seatrial.checkers.base import Evidence
+from seatrial.harness.faults.catalogue import CHECKLIST
+from seatrial.harness.faults.episodes import Scope, Setting, plan_of
+from seatrial.harness.faults.plan import parse_kinds
+from seatrial.harness.search.checklist import Lack, State
+from seatrial.harness.search.checklist_evidence import Records, shown_by
+from seatrial.history import FaultEvent, History, Op, OpType, StatusSample
+
+S = 10**9
+NODES = (1, 2, 3)
+# Each write is a time, a node and whether it is acknowledged. Node 3 is away from 10 to 15 s, and node 1 from 20 to 25.
+BEFORE, DURING, REFUSED, LATER = (1, 1, True), (13, 1, True), (12, 3, False), (23, 2, True)
+
+
+def history_of(writes, readers):
+    exchanges = [(at, node, is_ok, "write", at) for at, node, is_ok in sorted(writes)]
+    exchanges += [(40, node, True, "read", at) for at, _, is_ok in writes if is_ok for node in readers]
+    history = History()
+    for at, node, is_ok, f, value in exchanges:
+        request = Op(index=len(history), time_ns=int(at * S), client=0, type=OpType.INVOKE, f=f, key=f"k{value}")
+        history.append(replace(request, value=value if f == "write" else None))
+        outcome = OpType.OK if is_ok else OpType.INFO
+        history.append(replace(request, index=len(history), type=outcome, value=value, node=node))
+    return history
+
+
+def outcome(name, writes=(BEFORE, REFUSED, DURING, LATER), readers=NODES, last=9, bit=True, receipt="got it", sign=""):
+    """`last` is the final index of node 3, or None if the nodes report none."""
+    setting = Setting(nodes=3, duration_range_us=(200_000, 3_000_000), tells_state=last is not None)
+    plan = plan_of(CHECKLIST[name].generate(Scope(parse_kinds("kill,isolate,power-failure,replace-node"), setting)))
+    faults = []
+    for number, fault in enumerate(plan.faults):
+        fields = {"id": number, "fault": fault.kind, "description": "", "targets": (1 if number else 3,)}
+        at_ns = (10 + 10 * number) * S
+        faults.append(FaultEvent(time_ns=at_ns, type="inject", **fields))
+        faults.append(FaultEvent(time_ns=at_ns + 5 * S, type="heal", bit=bit, evidence={"snapshot": sign}, **fields))
+    indexes = [(0, 1, 1), (0, 2, 1), (0, 3, 1), (14, 1, 9), (14, 2, 9), (30, 3, last)] if last else []
+    statuses = [StatusSample(time_ns=at * S, node=node, group="", last_applied=index) for at, node, index in indexes]
+    evidence = Evidence(history=history_of(writes, readers), faults=faults, statuses=statuses, nodes=NODES)
+    return shown_by(name, Records(plan, evidence, lambda node: receipt))
+
+
+@pytest.mark.parametrize("last", [9, None])
+@pytest.mark.parametrize("name", CHECKLIST)
+def test_a_sound_run_passes_but_not_without_writes(name, last):
+    assert outcome(name, last=last).state is State.PASSED
+    assert outcome(name, last=last, writes=[REFUSED]).state is State.NOT_TESTED
+
+
+@pytest.mark.parametrize(
+    ("name", "change", "reason"),
+    [
+        *((name, {"bit": False}, "had no effect") for name in list(CHECKLIST)[1:]),
+        ("replication", {"last": 5}, "none was seen on node 3"),
+        ("replication", {"last": None, "readers": [1]}, "none was seen on nodes 2 and 3"),
+        ("follower-down", {"writes": [BEFORE, LATER]}, "writes stalled"),
+        ("follower-down", {"writes": [BEFORE, (10.1, 1, True)]}, "writes stalled"),
+        ("follower-down", {"last": 8}, "nothing showed that node 3 caught up"),
+        ("follower-down", {"last": None, "writes": [BEFORE, DURING]}, "nothing showed that node 3 caught up"),
+        ("leader-partitioned", {"writes": [BEFORE, (13, 3, True)]}, "writes stalled"),
+        ("leader-killed", {"readers": []}, "no write from before"),
+        ("minority", {"writes": [BEFORE, DURING]}, "no write went to node 3"),
+        ("minority", {"writes": [BEFORE, (12, 3, True)], "readers": []}, "only 0 were read later"),
+        ("restart", {"writes": [LATER]}, "no write from before"),
+        ("snapshot", {"readers": []}, "no write from before"),
+        ("member-replaced", {"last": 2}, "nothing showed that node 3 caught up"),
+    ],
+)
+def test_an_item_without_its_evidence_is_not_tested(name, change, reason):
+    shown = outcome(name, **change)
+    assert shown.state is State.NOT_TESTED and reason in shown.detail
+
+
+def test_the_item_of_snapshots_says_what_it_lacks():
+    assert outcome("snapshot", receipt="").lack is Lack.SNAPSHOT
+    assert outcome("snapshot", receipt="", sign="node 1 wrote 1.snap").lack is Lack.TRANSFER
+    assert outcome("snapshot", writes=[BEFORE]).lack is Lack.WRITES
+
+
+def test_a_failover_lasts_until_another_node_acknowledges_a_write():
+    assert outcome("leader-partitioned", writes=[BEFORE, (11, 3, True), DURING]).failover_s == 3

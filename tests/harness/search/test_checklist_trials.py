@@ -1,0 +1,49 @@
+"""The checklist respects the options of its search and the claims of its system."""
+
+import pytest
+
+from seatrial.harness.search.campaign import Campaign
+from seatrial.harness.search.checklist import Outcome, State
+from seatrial.harness.search.checklist_trials import planned_items, trial_of
+from seatrial.harness.search.memory import Memory
+from seatrial.harness.search.schedule import next_trial
+from seatrial.harness.search.trials import Space
+from seatrial.harness.trial.settings.prepared import Prepared
+
+STATUS = 'status = { url = "http://{peer_address}/", leader = "leader" }'
+
+
+def space_of(tmp_path, faults, nodes=3, line=""):
+    (file := tmp_path / "s.toml").write_text(f'name = "s"\ncommand = ["true"]\nports.peer = 7000\n{line}')
+    return Space.of({"system": str(file), "faults": (faults,), "nodes": nodes, "environment": "local", "seed": 1})
+
+
+@pytest.mark.parametrize(
+    ("faults", "nodes", "line", "names"),
+    [
+        ("kill", 3, "", "follower-down leader-killed restart snapshot"),
+        ("kill", 1, "", "restart snapshot"),
+        ("terminate", 3, STATUS, "follower-down restart snapshot"),
+        ("kill:leader", 3, STATUS, "leader-killed"),
+        ("isolate", 5, STATUS, "leader-partitioned minority snapshot"),
+        ("latency", 3, "", ""),
+        ("kill", 3, "majority_serves = false", "restart snapshot"),
+        ("kill", 3, "survives_on_all_nodes = []", "follower-down leader-killed snapshot"),
+    ],
+)
+def test_only_what_is_requested_and_claimed_is_tried(tmp_path, faults, nodes, line, names):
+    space = space_of(tmp_path, faults, nodes, line)
+    items = [item for item in planned_items(space, 1) if not item.obstacle]
+    assert [item.name for item in items] == ["replication", *names.split()]
+    planned = [fault for item in items for fault in Prepared.of(trial_of(item, space)).plan.faults]
+    assert {fault.kind for fault in planned} <= {faults.partition(":")[0]}
+    assert any(fault.target == "all" for fault in planned) == ("restart" in names)
+
+
+@pytest.mark.parametrize(("observed_s", "storm_ms"), [(0.3, 1000), (1.6, 1000), (5.2, 6000)])
+def test_storms_slow_down_to_the_observed_failover(tmp_path, observed_s, storm_ms):
+    space, campaign = space_of(tmp_path, "kill"), Campaign(kinds=["kill"])
+    campaign.checklist.items = planned_items(space, 1)
+    campaign.checklist.add("leader-killed", Outcome(State.PASSED, failover_s=observed_s))
+    plan = next_trial(space, campaign, Memory(system="s")).plan
+    assert {fault["settings"]["failover_ms"] for fault in plan if fault["kind"] == "storm"} == {storm_ms}
