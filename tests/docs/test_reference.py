@@ -37,7 +37,7 @@ from seatrial.harness.drivers.own_server import OwnDriver
 from seatrial.harness.environments.registry import ENVIRONMENTS
 from seatrial.harness.faults import registry as faults
 from seatrial.harness.faults.plan import PlannedFault
-from seatrial.harness.faults.storm import Aim, Reaction, Step
+from seatrial.harness.faults.storm import Aim, Reaction, Step, Storm
 from seatrial.harness.faults.targets import Target
 from seatrial.harness.faults.triggers import Trigger
 from seatrial.harness.output import rundir
@@ -421,6 +421,8 @@ def files() -> Iterator[str]:
     yield markdown(inspect.getdoc(Trigger) or "")
     yield fields_block(Trigger)
     yield f"`syscall` is one of {codes(get_args(FileCall))}. It and `site` can only start a fault."
+    yield "### Storm"
+    yield markdown(inspect.getdoc(Storm) or "")
     yield "### Reaction"
     yield markdown(inspect.getdoc(Reaction) or "")
     yield fields_block(Reaction)
