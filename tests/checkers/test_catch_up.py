@@ -5,6 +5,8 @@ import pytest
 from seatrial.checkers.base import Evidence, Validity
 from seatrial.checkers.catch_up import CatchUp
 from seatrial.checkers.raft_invariants import RaftInvariants
+from seatrial.harness.trial.judge.checking import node_checkers
+from seatrial.harness.trial.judge.run_record import StatusTraits
 from seatrial.history import FaultEvent, History, Standstill, StatusSample
 
 SECOND = 1_000_000_000
@@ -155,3 +157,29 @@ def test_only_a_replaced_node_may_forget_its_term(field, rolls_back, fault, vali
     faults = [FaultEvent(time_ns=1, type="inject", id=0, fault=fault, description="", targets=(1,))]
     evidence = Evidence(history=History(), statuses=statuses, faults=faults)
     assert RaftInvariants(atomic=False, rolls_back=rolls_back).check(evidence).validity is validity
+
+
+@pytest.mark.parametrize("applied", [(3, 9), (9, 9), (20, 9), (None, None)])
+@pytest.mark.parametrize(
+    ("old", "elected_at", "stuck"),
+    [
+        (lambda second: ("leader", 1), 0, True),
+        (lambda second: ("leader", 1), 30, False),
+        (lambda second: ("leader", 2), 0, False),
+        (lambda second: ("leader", None), 0, False),
+        (lambda second: ("leader" if second > 30 else "candidate", 1), 0, False),
+    ],
+    ids=["deaf", "recently deposed", "same term", "no term", "recent claim"],
+)
+def test_a_deposed_leader_that_never_rejoins_is_stuck_at_any_position(applied, old, elected_at, stuck):
+    statuses = []
+    for second in range(40):
+        claims = old(second), ("leader" if second >= elected_at else "candidate", 2)
+        for node, (role, term), index in zip((1, 2), claims, applied, strict=True):
+            place = {"time_ns": second * SECOND, "node": node, "group": "g", "incarnation": 1}
+            statuses.append(StatusSample(**place, role=role, term=term, last_applied=index))
+    evidence = Evidence(history=History(), statuses=statuses)
+    anomalies = [
+        one for checker in node_checkers(StatusTraits(), statuses) for one in checker.check(evidence).anomalies
+    ]
+    assert [(one.name, one.node) for one in anomalies] == [("replica-stuck", 1)] * stuck

@@ -98,6 +98,7 @@ MAY_IMPORT = {
     "harness.environments.simulated harness.drivers harness.workloads checkers sim",
     "harness.trial.runners.repeat": "harness checkers",
     "harness.trial.runners.benches": "harness checkers",
+    "harness.trial.runners.register_trial": "harness checkers",
     "harness.trial.runners.dispatch": "checkers.problems harness.trial harness.environments.exact.trial "
     "harness.environments.simulated.trial harness.output.report harness.output.rundir",
     "harness.trial.runners.shrink_command": "harness checkers",

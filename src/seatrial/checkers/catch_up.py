@@ -4,15 +4,17 @@ A replica's position is its applied index or, if the system reports none, the di
 show that a slow replica never catches up, so a replica that still advances is UNKNOWN.
 
 Invariant: a replica is reported only if it responded, in one incarnation, with the same position for `STUCK_S` seconds
-after the faults, while a replica was or had been ahead of it. Time in which the harness was stalled does not count.
+after the faults, while a replica was or had been ahead of it. So is a leader that ignores the leader of a later term
+for that long. Time in which the harness was stalled does not count.
 """
 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import pairwise, takewhile
+from operator import attrgetter
 from typing import Final
 
 from seatrial.assumptions import Check, Edition, given_by
@@ -44,12 +46,12 @@ class CatchUp:
 
     def check(self, evidence: Evidence) -> Verdict:
         healed_ns = max([evidence.duration_ns, *(fault.time_ns for fault in evidence.faults if fault.type != "skip")])
-        groups: dict[str, dict[int, list[StatusSample]]] = defaultdict(lambda: defaultdict(list))
-        for sample in sorted(evidence.statuses, key=lambda sample: sample.time_ns):
-            if sample.time_ns >= healed_ns and _position(sample) is not None:
-                groups[sample.group][sample.node].append(sample)
+        healed = [sample for sample in evidence.statuses if sample.time_ns >= healed_ns]
+        stuck = [*filter(None, (_ignored_successor(*pair, evidence) for pair in deposed_leaders(healed)))]
+        deposed = {(anomaly.key, anomaly.node) for anomaly in stuck}
+        others = (sample for sample in healed if (sample.group, sample.node) not in deposed)
+        groups = _by_group_and_node(sample for sample in others if _position(sample) is not None)
         compared = 0
-        stuck: list[Anomaly] = []
         behind: list[Anomaly] = []
         led = {sample.group for sample in evidence.statuses if sample.role == "leader"}
         highest_applied = _highest_applied_by_group(evidence.statuses)
@@ -85,6 +87,46 @@ class CatchUp:
         if self.rolls_back or any(samples[-1].last_applied is None for samples in replicas):
             return leaders[0] if leaders else None
         return max([*leaders, *replicas], key=lambda samples: samples[-1].last_applied or 0)
+
+
+def _has_deposed(leader: StatusSample, other: StatusSample) -> bool:
+    """Return whether both nodes claim to lead, and the first in a later term."""
+    if leader.term is None or other.term is None:
+        return False
+    return leader.role == other.role == "leader" and leader.term > other.term
+
+
+def _by_group_and_node(samples: Iterable[StatusSample]) -> dict[str, dict[int, list[StatusSample]]]:
+    groups: dict[str, dict[int, list[StatusSample]]] = defaultdict(lambda: defaultdict(list))
+    for sample in sorted(samples, key=lambda sample: sample.time_ns):
+        groups[sample.group][sample.node].append(sample)
+    return groups
+
+
+def deposed_leaders(statuses: Iterable[StatusSample]) -> Iterator[tuple[list[StatusSample], list[StatusSample]]]:
+    """Yield the samples of each node that ended as a leader of an earlier term, with those of the newest leader."""
+    for by_node in _by_group_and_node(sample for sample in statuses if sample.role is not None).values():
+        newest = max(by_node.values(), key=lambda samples: (samples[-1].role == "leader", samples[-1].term or 0))
+        yield from ((samples, newest) for samples in by_node.values() if _has_deposed(newest[-1], samples[-1]))
+
+
+def _ignored_successor(
+    replica: Sequence[StatusSample], leader: Sequence[StatusSample], evidence: Evidence
+) -> Anomaly | None:
+    """Return an anomaly if a deposed leader never steps down. It may even be ahead, with writes that it took alone."""
+    last = replica[-1]
+    claim = attrgetter("role", "term", "incarnation")
+    claims = [*takewhile(lambda sample: claim(sample) == claim(last), reversed(replica))]
+    tenure = [*takewhile(lambda sample: _has_deposed(sample, last), reversed(leader))]
+    since_ns = max(claims[-1].time_ns, tenure[-1].time_ns)
+    seconds = _observed_s(since_ns, min(last.time_ns, leader[-1].time_ns), evidence)
+    if seconds < STUCK_S:
+        return None
+    message = (
+        f"node {last.node} still claimed to lead term {last.term}, while node {leader[-1].node} led term "
+        f"{leader[-1].term}; node {last.node} had not rejoined for {seconds:.0f} s although all faults were healed"
+    )
+    return Anomaly(name="replica-stuck", message=message, key=last.group, node=last.node, time_ns=since_ns)
 
 
 def _position(sample: StatusSample) -> int | str | None:

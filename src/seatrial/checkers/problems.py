@@ -171,6 +171,8 @@ class OmissionKind(StrEnum):
     OPERATION = "operation"  # an operation that was never sent or never accepted
     FIELD = "field"  # a part of the answers or statuses that was not compared
     RESTART = "restart"  # a declared read of which no object was compared across a restart
+    NODE = "node"  # a node that took no part in its cluster, by its number
+    TRAFFIC = "traffic"  # the network, which no node used; it has no subject
     OTHER = "other"  # Releases before 0.7.0 stored no kind.
 
 

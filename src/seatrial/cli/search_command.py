@@ -37,6 +37,7 @@ from seatrial.harness.trial.runners.coverage_command import (
     require_coverage,
 )
 from seatrial.harness.trial.runners.dask_runner import NoWorkers
+from seatrial.harness.trial.runners.register_trial import WITHOUT_REGISTERS, served_workloads
 from seatrial.harness.trial.runners.repeat import Repeats, Runner
 from seatrial.harness.trial.settings.output_directory import fresh_directory, new_output, require_place_for_junit
 from seatrial.text.wording import plural
@@ -64,6 +65,7 @@ def search_command(
     if resume is not None:
         progress.note(f"resuming {resume} after {plural(earlier.totals.trials or earlier.memory.trials, 'trial')}")
     with new_output(out, fresh_directory(space.base)) as root:
+        space = _with_served_workloads(space, repeats, limit)
         pool = Runner(repeats, progress.on_slow_run)
         search = Coordinator(space, repeats, earlier, root=root, pool=pool, limit=limit, progress=progress)
         try:
@@ -82,6 +84,19 @@ def search_command(
             ended = Ended(problem=_describe_os_error(error, root))
         data = _conclude(search, ended, limit, lcov)
     return _print(search.reports.system, data, json=json, junit_file=junit_file)
+
+
+def _with_served_workloads(space: Space, repeats: Repeats, limit: TimeLimit) -> Space:
+    if "workloads" in space.fixed:
+        return space
+    try:
+        with limit.enforced():
+            served = served_workloads(space.base, space.driver, repeats.on)
+    except (OutOfTime, NoWorkers):  # The search meets the same obstacle, and reports it.
+        return space
+    if served == space.base.workloads:
+        return space
+    return replace(space, base=structs.replace(space.base, workloads=served), omitted=[WITHOUT_REGISTERS])
 
 
 def merge_command(directories: Sequence[Path], *, out: Path | None, json: bool, junit_file: Path | None) -> int:

@@ -42,6 +42,7 @@ def connect(address):
     while not held:
         try:
             held.append(socket.create_connection(address.split(":")))
+            held[0].sendall(b"" if flaw == "mute" else b"hello")
         except OSError:
             time.sleep(0.05)
 
@@ -154,3 +155,10 @@ def test_namespaces_are_advised_if_the_cluster_forms_in_them(tmp_path, capsys):
     status, report = doctor(describe(tmp_path, "fixed-port"), capsys)
     assert status == 2
     assert report["problem"] == ['the cluster forms only if each node has its own network namespace; set env = "netns"']
+
+
+@pytest.mark.slow
+@pytest.mark.full
+def test_a_node_that_neither_serves_nor_talks_is_no_follower(tmp_path, capsys):
+    status, report = doctor(describe(tmp_path, "mute"), capsys)
+    assert status == 2 and report["problem"][0].startswith("node 2 never served a request, and exchanged no byte")

@@ -44,7 +44,9 @@ class PlainSpace(Space):
     """Trials of two faults. One in twenty has a kill."""
 
     def trial(self, seed, unusable=None, avoided=()):
-        return structs.replace(WITH_KILL if seed % 20 == 1 else PAUSES, seed=seed, workloads=("kv",))
+        return structs.replace(
+            WITH_KILL if seed % 20 == 1 else PAUSES, seed=seed, workloads=("kv",), environment=self.base.environment
+        )
 
 
 class SimulatedPool:
@@ -85,10 +87,12 @@ class SimulatedPool:
         self.running.clear()
 
 
-def begun(root, pool, *, runs=None, budget_s=None, limit_s=math.inf, findings=None, resume=None, seed=0, log=None):
+def begun(
+    root, pool, *, runs=None, budget_s=None, limit_s=math.inf, findings=None, resume=None, seed=0, log=None, fixed=()
+):
     """Return a search that is ready to run."""
     root.mkdir()
-    space = PlainSpace(base=structs.replace(BASE, seed=seed), driver=Driver(), fixed=())
+    space = PlainSpace(base=structs.replace(BASE, seed=seed), driver=Driver(), fixed=fixed)
     earlier = Earlier.load(space.driver.name, space.base, findings, resume)
     means = {"pool": pool, "limit": TimeLimit(pool, limit_s), "progress": Progress(log or io.StringIO())}
     search = Coordinator(space, Repeats(runs=runs, budget_s=budget_s), earlier, root=root, **means)

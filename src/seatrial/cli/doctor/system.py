@@ -22,13 +22,14 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from seatrial.assumptions import Edition
-from seatrial.checkers.access import access_of
+from seatrial.checkers.access import access_of, is_particular
 from seatrial.checkers.answers.anomalies import summary_of
 from seatrial.checkers.operations import REPLICATION
+from seatrial.checkers.problems import OmissionKind
 from seatrial.cli.doctor.behavior import try_operations
 from seatrial.cli.doctor.checklist import advice_on, run_checklist
 from seatrial.env import RealClock, Rng
-from seatrial.harness.cluster.driver import NoAnswer
+from seatrial.harness.cluster.driver import Driver, NoAnswer
 from seatrial.harness.cluster.driver_calls import ask
 from seatrial.harness.cluster.driver_edition import edition_of, takes_one_node
 from seatrial.harness.cluster.errors import ClusterError
@@ -55,13 +56,15 @@ from seatrial.harness.search.checklist import Checklist, State
 from seatrial.harness.search.checklist_trials import planned_items
 from seatrial.harness.search.summary import LABEL_WIDTH, item_lines
 from seatrial.harness.search.trials import Space
+from seatrial.harness.trial.judge.participation import HOW_TO_JOIN, describe_outsiders, outsiders_in
 from seatrial.harness.trial.live.phases import LEADER_TIMEOUT_S, CouldNotRun, endpoints_of
 from seatrial.harness.trial.live.probes import Probes
 from seatrial.harness.trial.runners.dispatch import run_in_environment
+from seatrial.harness.trial.runners.register_trial import WITHOUT_REGISTERS, served_workloads
 from seatrial.harness.trial.settings.model import BadTrial, Trial
 from seatrial.harness.trial.settings.prepared import Prepared
 from seatrial.harness.trial.settings.resolver import resolve
-from seatrial.harness.trial.settings.sizing import with_operations
+from seatrial.harness.trial.settings.sizing import declared_workloads, with_operations
 from seatrial.harness.trial.settings.table import option_text
 from seatrial.harness.workloads.base import Workload
 from seatrial.harness.workloads.kv_register import KvWorkload
@@ -93,6 +96,8 @@ class Report:
         self._quiet = quiet
         self.has_formed = False
         self.has_stale_reads = False
+        self.has_one_server = False  # although the description does not say so
+        self.workloads: tuple[str, ...] = ()  # those that replace the default ones
         self.settings: list[str] = []  # the lines that the description should get
 
     @property
@@ -116,8 +121,9 @@ def system_command(options: Mapping[str, Any], *, json: bool) -> int:
     trial = resolve({"seed": 1, **options, "faults": (), "duration_s": TRIAL_S, "bundle": False})
     report = Report(quiet=json)
     prepared = Prepared.of(trial)
-    if "workloads" not in options and (extended := with_operations(trial, prepared.driver)) != trial:
-        trial, prepared = extended, Prepared.of(extended)
+    if "workloads" not in options:
+        trial = _with_served_workloads(trial, prepared.driver, report)
+        prepared = Prepared.of(trial)
     if trial.runs_in.has_engine:  # Its processes cannot be examined from outside.
         prepared = Prepared.of(replace(trial, environment=prepared.driver.required_environment or "local"))
     directory = Path(tempfile.mkdtemp(prefix="doctor-seatrial-"))
@@ -151,8 +157,9 @@ def _report_checklist(options: Mapping[str, Any], trial: Trial, root: Path, repo
     """Run the checklist. An item that fails shows a bug of the system, which is still ready for a trial."""
     settings = {"seed": trial.seed, "environment": trial.environment, "bundle": False, "deletions": "never"}
     level = {"consistency": "eventual"} if report.has_stale_reads else {}
+    workloads = {"workloads": report.workloads} if report.workloads else {}
     try:
-        space = Space.of({**options, **settings, **level})
+        space = Space.of({**options, **settings, **level, **workloads})
     except BadTrial as error:
         report.add("note", f"the checklist cannot run: {error}")
         return
@@ -172,6 +179,18 @@ def _report_settings(prepared: Prepared, report: Report) -> None:
     if report.settings and is_editable_by_user:
         place = "above the first table of the file" if isinstance(prepared.driver, TomlDriver) else "in the driver"
         report.add("add", "\n".join([f"# {place}", *report.settings]))
+
+
+def _with_served_workloads(trial: Trial, driver: Driver, report: Report) -> Trial:
+    """Return the trial with the system's operations too. If the system has no keys, its other workloads replace kv."""
+    trial = with_operations(trial, driver)
+    supported = tuple(dict.fromkeys([*trial.workloads, *declared_workloads(trial, driver)]))
+    served = served_workloads(replace(trial, workloads=supported), driver)
+    if served == supported:
+        return trial
+    report.add("note", f"{WITHOUT_REGISTERS}; if it has no keys, set default_workloads = {json_library.dumps(served)}")
+    report.workloads = served
+    return replace(trial, workloads=served)
 
 
 def _other_tunables(prepared: Prepared) -> Iterator[dict[str, str]]:
@@ -204,9 +223,17 @@ def _try_a_trial(trial: Trial, run: RunDirectory, report: Report) -> list[str]:
     name = f"a trial of {trial.duration_s:g} s without faults, with --env {trial.environment},"
     try:
         with closing(Console(sys.stderr, quiet=True)) as console:
-            summary = RunSummary.of(run_in_environment(Prepared.of(trial), run, console, quiet=True))
+            summary = RunSummary.of(run_in_environment(Prepared.of(trial), run, console, quiet=True, keep_going=True))
     except CouldNotRun as error:
         return [f"{name} could not run: {error}"]
+    if outsiders := outsiders_in(summary.not_tested):
+        return [describe_outsiders(outsiders)]
+    if report.has_one_server:
+        report.add("observed", "only the leader serves clients; the followers refuse requests")
+        report.settings.append('serves = "leader"')
+    is_silent = any(omission.kind is OmissionKind.TRAFFIC for omission in summary.not_tested)
+    if is_silent:
+        report.add("note", "no traffic between the nodes was seen, so network faults will have no effect")
     if summary.validity == "VALID":
         report.add("trial", f"{name} is VALID ({summary.acknowledged:,} acknowledged operations)")
         return []
@@ -217,6 +244,8 @@ def _try_a_trial(trial: Trial, run: RunDirectory, report: Report) -> list[str]:
         report.add("note", "if the system allows stale reads, pass --consistency to each run; if not, this is a bug")
         return []
     report.add("report", str(run.report))
+    if is_silent and is_stale:
+        return [f"{name} is INVALID, and the nodes seem to be separate stores: {HOW_TO_JOIN}"]
     deciding = [checker for checker in summary.checkers if checker.validity == summary.validity]
     return [f"{name} is {summary.validity}: {_describe_cause(checker)}" for checker in deciding]
 
@@ -271,9 +300,11 @@ async def _examine(prepared: Prepared, directory: Path, report: Report, *, obser
         try:
             await cluster.unless_exited(_check_statuses(cluster, report))
             report.has_formed = True
-            for workload in prepared.workloads:
+            for name, workload in zip(trial.workloads, prepared.workloads, strict=True):
                 if isinstance(workload, OperationsWorkload):
                     problems += await cluster.unless_exited(_check_operations(cluster, workload, report))
+                elif plugins.is_reference(name):
+                    problems += await cluster.unless_exited(_check_own_requests(cluster, workload, report))
                 else:
                     problems += await cluster.unless_exited(_check_requests(cluster, workload, report))
         except COULD_NOT as error:
@@ -307,9 +338,7 @@ async def _report_behavior(cluster: ProcessCluster, prepared: Prepared, report: 
         return [*problems, str(error)]
     report.settings += _edition_to_add(prepared, report)
     registers = [workload for workload in prepared.workloads if isinstance(workload, KvWorkload)]
-    if cluster.driver.serves is None and any(workload.is_leader_only for workload in registers):
-        report.add("observed", "only the leader serves clients; the followers refuse requests")
-        report.settings.append('serves = "leader"')
+    report.has_one_server = cluster.driver.serves is None and any(workload.is_leader_only for workload in registers)
     return problems
 
 
@@ -363,7 +392,7 @@ async def _check_statuses(cluster: ProcessCluster, report: Report) -> None:
 
 async def _check_requests(cluster: ProcessCluster, workload: Workload, report: Report) -> list[str]:
     """Run a workload until a write and a later read have succeeded. Return the problems, such as direct traffic."""
-    endpoints, stop, written = endpoints_of(cluster), asyncio.Event(), asyncio.Event()
+    endpoints, written = endpoints_of(cluster), asyncio.Event()
     requests: dict[int, Op] = {}
     writes: dict[str | None, Op] = {}  # the last acknowledged one of each key
     samples: list[tuple[Op, Op]] = []  # each read after a write, with that write
@@ -383,18 +412,8 @@ async def _check_requests(cluster: ProcessCluster, workload: Workload, report: R
         elif access == "read" and writes:
             samples.append((writes.get(op.key) or next(iter(writes.values())), op))
 
-    await workload.setup(endpoints, timeout=REQUEST_TIMEOUT_S)
     record = Recorder(RealClock(), on_event)
-    load = asyncio.ensure_future(run_workload(workload, endpoints, record=record, rng=Rng(1), stop=stop))
-    waiting = asyncio.ensure_future(written.wait())
-    try:
-        await asyncio.wait([load, waiting], timeout=REQUEST_TIMEOUT_S, return_when=asyncio.FIRST_COMPLETED)
-        await asyncio.sleep(LOAD_S)
-        bypasses = await Probes(cluster, FaultPlan.from_data([])).find_bypasses() if cluster.proxies else []
-        stop.set()
-        await load
-    finally:
-        await cancellation.cancel_or_abandon([load, waiting])
+    bypasses = await _apply_load(cluster, workload, record, written, report)
     # Some workloads read only at the end, and others have too many keys to have read a written one.
     if writes and not any(write.key == read.key for write, read in samples):
         reads = [read for read in workload.final(endpoints) if read.key in writes] or workload.final(endpoints)
@@ -415,9 +434,52 @@ async def _check_requests(cluster: ProcessCluster, workload: Workload, report: R
             f"node {read.node} answered a read of {read.key} with status 200 and {read.value!r}, which no client "
             "wrote; return 404 for a missing key and 503 for an error, or describe the responses under [client]"
         )
+    return [*problems, *bypasses]
+
+
+async def _check_own_requests(cluster: ProcessCluster, workload: Workload, report: Report) -> list[str]:
+    """Run a user's workload, which need not have both writes and reads, until any request has succeeded."""
+    served = asyncio.Event()
+    successes: dict[str, Op] = {}
+    errors: dict[str, str | None] = {}
+
+    def on_event(op: Op) -> None:
+        if op.type is OpType.OK:
+            successes[op.f] = op
+            served.set()
+        elif op.type is not OpType.INVOKE:
+            errors[op.f] = op.error
+
+    bypasses = await _apply_load(cluster, workload, Recorder(RealClock(), on_event), served, report)
+    for op in successes.values():
+        kind = "tried" if is_particular(op) else access_of(op) or "tried"
+        report.add(kind, f"{workload.name}: {op.f} {op.key or ''} {json_library.dumps(op.value):.100}")
+    for name in sorted(errors.keys() - successes.keys()):
+        report.add("note", f"no {name} of the workload {workload.name} succeeded; last error: {errors[name]}")
+    if not successes:
+        return [f"no request of the workload {workload.name} succeeded; check [endpoints] and its client", *bypasses]
+    return bypasses
+
+
+async def _apply_load(
+    cluster: ProcessCluster, workload: Workload, record: Recorder, served: asyncio.Event, report: Report
+) -> list[str]:
+    """Run a workload until shortly after `served` is set. Return the traffic that bypassed the proxies meanwhile."""
+    endpoints, stop = endpoints_of(cluster), asyncio.Event()
+    await workload.setup(endpoints, timeout=REQUEST_TIMEOUT_S)
+    load = asyncio.ensure_future(run_workload(workload, endpoints, record=record, rng=Rng(1), stop=stop))
+    waiting = asyncio.ensure_future(served.wait())
+    try:
+        await asyncio.wait([load, waiting], timeout=REQUEST_TIMEOUT_S, return_when=asyncio.FIRST_COMPLETED)
+        await asyncio.sleep(LOAD_S)
+        bypasses = await Probes(cluster, FaultPlan.from_data([])).find_bypasses() if cluster.proxies else []
+        stop.set()
+        await load
+    finally:
+        await cancellation.cancel_or_abandon([load, waiting])
     if bypasses and cluster.driver.links == "per_link":
         report.add("note", 'an advertised address leads through a proxy only with links = "per_destination"')
-    return [*problems, *bypasses]
+    return bypasses
 
 
 async def _check_operations(cluster: ProcessCluster, workload: OperationsWorkload, report: Report) -> list[str]:

@@ -166,6 +166,7 @@ class Links:
         self._newcomers: list[int] = []
         self._followed = [name + suffix for name in proxy_names(style, nodes) for suffix in self._suffixes]
         self._last_segment = 0
+        self._talkers: set[int] = set()
         self._filtered_links: dict[int, Collection[Link]] = {}
         self.cuts = Cuts()
         # If set, this returns the links on which nodes are connected without a proxy.
@@ -288,7 +289,19 @@ class Links:
             self._last_segment, segments = await self._client.segments(since=self._last_segment)
         except ProxyError as error:
             raise ClusterError(f"could not fetch the recorded messages from the proxy: {error}") from error
-        return [message for segment in segments if (message := message_of(*segment)) is not None]
+        messages = [message_of(*segment) for segment in segments]
+        for message in messages:
+            if message is None:  # Any node may have opened its connection.
+                self._talkers.update(self._nodes)
+            elif message.source != message.target:
+                self._talkers.update((message.source, message.target))
+        return [message for message in messages if message is not None]
+
+    async def silent_among(self, nodes: Collection[int]) -> set[int]:
+        """Return the nodes for which the proxies have carried no message."""
+        if not self._talkers.issuperset(nodes):
+            await self.sent_messages()
+        return set(nodes) - self._talkers
 
     @property
     def server(self) -> ProxyClient:

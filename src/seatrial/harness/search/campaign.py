@@ -31,12 +31,13 @@ from seatrial.harness.search.directory import remove_run
 from seatrial.harness.search.effects import like
 from seatrial.harness.search.finding_set import Finding, FindingSet, Tunable, tunables_of
 from seatrial.harness.search.findings import Examination, Failure, doubts_of
-from seatrial.harness.search.journal import Ended, Ran, Record, Retried, Studied
+from seatrial.harness.search.journal import Ended, Moved, Ran, Record, Retried, Studied
 from seatrial.harness.search.log_lines import template_of
 from seatrial.harness.search.result import SearchResult, ShownFinding, ShownGroup, Verified
 from seatrial.harness.search.stored_findings import Cause, StoredFinding
 from seatrial.harness.search.story import story_of
 from seatrial.harness.search.totals import Totals
+from seatrial.harness.trial.judge.participation import describe_outsiders, outsiders_in
 from seatrial.harness.trial.runners.finished import Finished
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.trial.shrinking.attempts import Attempt
@@ -47,7 +48,11 @@ from seatrial.text.wording import plural
 KNOWN_SHARE_MAX: Final = 0.25  # While a finding has occurred in more of the trials, the next ones avoid its cause.
 AVOIDANCE_MAX: Final = 0.9  # Other bugs may need the same value of a tunable.
 # A search does not list a trial's omission if another trial has this count for the same subject.
-MADE_UP_BY: Final = {OmissionKind.OPERATION: CountKind.ACKNOWLEDGED, OmissionKind.RESTART: CountKind.ANSWERS_RECALLED}
+MADE_UP_BY: Final = {
+    OmissionKind.OPERATION: CountKind.ACKNOWLEDGED,
+    OmissionKind.RESTART: CountKind.ANSWERS_RECALLED,
+    OmissionKind.NODE: CountKind.PARTICIPANTS,
+}
 WITHIN_BLOCKS: Final = (
     "races between adjacent instructions, because threads switch only between basic blocks "
     "(a build with -fsanitize=thread or Go's -race shows them)"
@@ -118,6 +123,8 @@ class Campaign:
     _doubts: dict[tuple[int | None, Hashable], Group] = field(default_factory=dict)  # with any unusual size
     _has_drawn_trial: bool = False
     _established: set[tuple[CountKind, str]] = field(default_factory=set)
+    _outsiders: set[int] = field(default_factory=set)  # the nodes that took no part in a trial of the usual size
+    moved: Moved | None = None
     directories: set[Path] = field(default_factory=set)
 
     def add(self, trial: Trial, run: Finished, *, is_usual_size: bool = True) -> list[Failure]:
@@ -174,6 +181,8 @@ class Campaign:
                 self._apply_study(record)
             case Retried():
                 self.retried.append(record)
+            case Moved():
+                self.moved = record
             case Ended():
                 self.cut_by_limit += record.cut
                 self.cut_repeats += record.cut_repeats
@@ -198,6 +207,8 @@ class Campaign:
             self.checklist.add(item.name, outcome_of(ran.summary, ran.examination), ran.cpu_s)
         if not ran.is_attempt:
             self._count(example, ran.examination)
+            if ran.is_usual_size:
+                self._outsiders |= outsiders_in(ran.summary.not_tested)
             self._record_outcome(example, run, failures, is_usual_size=ran.is_usual_size)
         for failure in failures:
             finding = self.findings.add(failure, example, self.totals.cpu_s)
@@ -312,8 +323,15 @@ class Campaign:
     def _unseen(self) -> list[StoredFinding]:
         return [entry for entry in self.findings.stored if not self.findings.has_seen(entry)]
 
+    @property
+    def outsiders(self) -> list[int]:
+        """The nodes that have taken part in no trial. A standby may do so only after a fault."""
+        return [node for node in self._outsiders if (CountKind.PARTICIPANTS, str(node)) not in self._established]
+
     def shortcoming(self) -> str:
         """Return why a search without a finding is not VALID, or ""."""
+        if self.outsiders:
+            return describe_outsiders(self.outsiders)
         if self.doubts:
             return f"{sum(len(group.seeds) for group in self.doubts)} of {self.trials} trials had no verdict"
         if self.cut_by_limit and not self._has_drawn_trial:

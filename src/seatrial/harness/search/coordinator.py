@@ -11,6 +11,7 @@ import shutil
 import uuid
 from collections.abc import Iterator
 from contextlib import closing
+from dataclasses import replace
 from itertools import count, islice
 from pathlib import Path
 from typing import Final
@@ -27,10 +28,11 @@ from seatrial.harness.search.campaign import Campaign, attempt_of
 from seatrial.harness.search.checklist import Checklist
 from seatrial.harness.search.checklist_trials import Opening, planned_items, why_no_checklist, with_evidence
 from seatrial.harness.search.directory import remove_run
+from seatrial.harness.search.engine_trust import EngineTrust, reason_to_leave
 from seatrial.harness.search.finding_set import FindingSet
-from seatrial.harness.search.findings import examine, is_worth_keeping
+from seatrial.harness.search.findings import doubts_of, examine, is_worth_keeping
 from seatrial.harness.search.follow_up import FollowUp, without_accepted_faults
-from seatrial.harness.search.journal import JOURNAL, Began, Ended, JournalWriter, Saved, place_of_copy
+from seatrial.harness.search.journal import JOURNAL, Began, Ended, JournalWriter, Moved, Saved, place_of_copy
 from seatrial.harness.search.memory import MEMORY
 from seatrial.harness.search.progress import Progress, Status
 from seatrial.harness.search.reports import Reports
@@ -47,6 +49,7 @@ from seatrial.harness.trial.runners.benches import Benches
 from seatrial.harness.trial.runners.dispatch import complete_run
 from seatrial.harness.trial.runners.finished import Finished
 from seatrial.harness.trial.runners.repeat import TRIES, Job, Repeats, abandoned
+from seatrial.harness.trial.settings.fallback import on_real_processes, without_engine_faults
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.trial.shrinking.attempts import Attempt, is_unfinished
 
@@ -56,6 +59,7 @@ RETRYING_SHARE: Final = 0.5  # of the time limit, for all stored findings togeth
 STUCK_S: Final = 30.0
 STUCK_FACTOR: Final = 3
 OPERATIONS_FIRST_S: Final = 60.0  # Declared operations get this much of the budget before the checklist's long trial.
+UNCONFIRMED: Final = "a trial failed under the engine, and --time-limit left no time to repeat it on real processes"
 
 
 class CannotSearch(Exception):
@@ -83,6 +87,7 @@ class Coordinator:
             kinds=space.kinds,
             required=space.kinds if "faults" in space.fixed else (),
             why_not_exact=space.why_not_exact,
+            omitted=space.omitted,
             earlier=[journal.began.id for journal in earlier.journals],
             stored=earlier.stored,
             given=earlier.given,
@@ -98,6 +103,7 @@ class Coordinator:
         )
         self.reports = Reports(self.campaign, began, root, len(earlier.memory.rounds))
         self._space = space
+        self._trust = EngineTrust(space)
         self._repeats = repeats
         self._earlier = earlier
         self._root = root
@@ -139,7 +145,7 @@ class Coordinator:
         self.reports.save(ended.problem)  # The findings are safe before they are examined, which can take long.
         self._complete_kept_runs()
         result = self.reports.save(ended.problem)
-        self._earlier.store(self.campaign.to_store(self._space.base))
+        self._earlier.store(self.campaign.to_store(self.reports.began.base))
         self.campaign.record(Saved())
         return result
 
@@ -175,7 +181,9 @@ class Coordinator:
         for directory in {*self._root.glob("seed-*"), *self._root.glob("retry-*/seed-*")} - self.campaign.directories:
             remove_run(directory)
         cut = [task.purpose for task in (*queue.running, *queue.waiting)]
-        return Ended(cut=len(cut), cut_repeats=cut.count(Purpose.REPEAT))
+        return Ended(
+            problem=UNCONFIRMED if Purpose.CONFIRM in cut else "", cut=len(cut), cut_repeats=cut.count(Purpose.REPEAT)
+        )
 
     def _complete_kept_runs(self) -> None:
         """Write their reports and bundles. Most failed runs are soon replaced by smaller ones, and never get these."""
@@ -213,11 +221,15 @@ class Coordinator:
                 return
             trial = next_trial(self._space, self.campaign, self._earlier.memory)
             self._save_memory()  # A resumed search must not count this seed again.
-            yield Task(self._job_of(trial), Purpose.SEARCH, self._add_unless_spoiled)
+            yield self._first_run(self._job_of(trial), Purpose.SEARCH)
+
+    def _first_run(self, job: Job, purpose: Purpose) -> Task:
+        job = replace(job, ends_if_slow=self._trust.watches_pace_of(job.trial))
+        return Task(job, purpose, self._add_unless_spoiled)
 
     def _item_task(self, trial: Trial) -> Task:
         trial = structs.replace(trial, deletions=trial.deletions or self.campaign.deletions)
-        return Task(self._benches.job_of(trial), Purpose.CHECKLIST, self._add_unless_spoiled)
+        return self._first_run(self._benches.job_of(trial), Purpose.CHECKLIST)
 
     def _queue_long_item(self) -> None:
         if OPERATIONS in self._space.base.workloads and self._queue.searched_s < OPERATIONS_FIRST_S:
@@ -236,6 +248,11 @@ class Coordinator:
         return with_evidence(job, item, self._space) if item else job
 
     def _add_unless_spoiled(self, job: Job, run: Finished) -> None:
+        if tries := self._trust.real_tries_after(job.trial, run):
+            self.campaign.add_attempt(job.trial, run, is_spoiled=True)
+            self._progress.note(f"running seed {job.seed} on real processes: {run.summary.reason:.200}")
+            self._run_for_real(without_engine_faults(on_real_processes(job.trial)), run.summary, tries)
+            return
         if not self._is_spoiled(job.trial, run):
             self._add(job, run)
             return
@@ -243,6 +260,26 @@ class Coordinator:
         self._progress.note(f"running seed {job.seed} again: {run.summary.reason:.200}")
         self._queue.waiting.append(Task(self._benches.job_of(job.trial), Purpose.SEARCH, self._add))
         self._announce(job.trial)
+
+    def _run_for_real(self, trial: Trial, doubted: RunSummary, tries: int) -> None:
+        """Queue a trial in place of one for which the engine cannot vouch. It runs until it fails, or `tries` times."""
+
+        def on_end(job: Job, run: Finished) -> None:
+            if tries > 1 and not (run.summary.problems or doubts_of(run.summary)):
+                self._add_attempt(trial, run)
+                self._run_for_real(trial, doubted, tries - 1)
+                return
+            if reason := reason_to_leave(doubted, run.summary):
+                self._leave_engine(reason)
+            self._add_unless_spoiled(job, run)
+
+        self._queue.waiting.append(Task(self._benches.job_of(trial), Purpose.CONFIRM, on_end))
+
+    def _leave_engine(self, reason: str) -> None:
+        if self.campaign.moved is None:
+            self._space = self._space.without_engine
+            self.campaign.record(Moved(environment=self._space.base.environment, reason=f"{reason:.400}"))
+            self._progress.note(f"continuing with --env {self._space.base.environment}")
 
     def _is_spoiled(self, trial: Trial, run: Finished) -> bool:
         """Return whether the host may have cost a trial its verdict. A doubt about the system gets no second chance."""

@@ -11,6 +11,7 @@ import msgspec
 from seatrial.checkers.problems import Doubt, DoubtKind, Problem
 from seatrial.harness.cluster.logs import LINE_MAX, message_of
 from seatrial.harness.environments.exact.coverage import Coverage
+from seatrial.harness.environments.exact.departures import ENGINE
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.output.report.summary import RunSummary, Story
 from seatrial.harness.output.rundir import RunDirectory
@@ -105,7 +106,9 @@ def examine(run: RunDirectory, summary: RunSummary) -> Examination:
 
 def doubts_of(summary: RunSummary) -> list[Doubt]:
     """Return why a run is not a pass, apart from faults without an effect. A search counts those over all its runs."""
-    return [doubt for doubt in summary.doubts if doubt.kind is not DoubtKind.FAULT_WITHOUT_EFFECT]
+    doubts = [doubt for doubt in summary.doubts if doubt.kind is not DoubtKind.FAULT_WITHOUT_EFFECT]
+    # A call that the engine has refused matters only if something else went wrong.
+    return [] if all(doubt.identity == (DoubtKind.UNDECIDED, ENGINE) for doubt in doubts) else doubts
 
 
 def _routine_templates(first_lines: Mapping[str, LogLine], failures: Sequence[Failure]) -> list[str]:

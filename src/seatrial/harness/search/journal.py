@@ -43,6 +43,7 @@ class Began(msgspec.Struct, frozen=True, kw_only=True, tag="began"):
     kinds: Sequence[str]
     required: Sequence[str] = ()
     why_not_exact: str = ""
+    omitted: Sequence[str] = ()  # what it left out before its first trial
     earlier: Sequence[str] = ()
     stored: Sequence[StoredFinding] = ()
     given: int = 0  # The first so many of them are those of `--findings`.
@@ -85,6 +86,13 @@ class Retried(msgspec.Struct, frozen=True, kw_only=True, tag="retried"):
     obstacle: str = ""
 
 
+class Moved(msgspec.Struct, frozen=True, kw_only=True, tag="moved"):
+    """The search has left the engine, and draws its further trials for this environment."""
+
+    environment: str
+    reason: str
+
+
 class Ended(msgspec.Struct, frozen=True, kw_only=True, tag="ended"):
     """No more runs follow. `problem` is the reason for an early end, and `cut` counts the runs that a limit ended."""
 
@@ -97,7 +105,7 @@ class Saved(msgspec.Struct, frozen=True, tag="saved"):
     """The last record. From now on, findings.toml is complete and belongs to the user."""
 
 
-Record = Ran | Studied | Retried | Ended | Saved
+Record = Ran | Studied | Retried | Moved | Ended | Saved
 
 
 class JournalWriter:

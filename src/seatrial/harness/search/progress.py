@@ -26,6 +26,7 @@ ACTIVITIES: Final = {
     Purpose.SEARCH: "searching",
     Purpose.BATCH: "on a finding",
     Purpose.REPEAT: "repeating a failure",
+    Purpose.CONFIRM: "repeating without the engine",
 }
 ERASE_BELOW: Final = "\r\x1b[J"
 NO_WRAP, WRAP = "\x1b[?7l", "\x1b[?7h"  # A wide character must not add a line.

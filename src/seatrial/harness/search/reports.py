@@ -36,15 +36,17 @@ class Reports:
         return f"{shown_name(self.began.driver)} {self.began.base.version or ''}".strip()
 
     def result(self, problem: str) -> SearchResult:
-        base = self.began.base
+        base, moved = self.began.base, self.campaign.moved
+        result = self.campaign.result(problem)
         return structs.replace(
-            self.campaign.result(problem),
+            result,
+            not_tested=[*self.began.omitted, *result.not_tested],
             system=base.system,
-            environment=base.environment,
+            environment=moved.environment if moved else base.environment,
             seed=base.seed,
             options=dict(base.options),
             requested_faults=list(base.faults),
-            why_not_exact=self.began.why_not_exact,
+            why_not_exact=moved.reason if moved else self.began.why_not_exact,
             kept_rounds=self.kept_rounds,
         )
 

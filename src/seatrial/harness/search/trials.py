@@ -93,6 +93,7 @@ class Space:
     fixed: Collection[str]
     why_not_exact: str = ""
     counts_trials: bool = False
+    omitted: Sequence[str] = ()  # a sentence for each default that the system does not support
 
     @classmethod
     def of(cls, options: Mapping[str, Any], binary: Path | None = None, upgrade_from: str | None = None) -> Self:
@@ -156,16 +157,16 @@ class Space:
         if not is_interpreted or "environment" in self.fixed:
             return self
         trial_number = seed - self.base.seed
-        return self._without_engine if trial_number % REAL_TIME_PERIOD == REAL_TIME_PERIOD // 2 else self
+        return self.without_engine if trial_number % REAL_TIME_PERIOD == REAL_TIME_PERIOD // 2 else self
 
     @cached_property
-    def _without_engine(self) -> Space:
+    def without_engine(self) -> Space:
         """The same search on real processes, with the faults that work there. If none does, it is this search."""
         base = replace(self.base, environment=self.driver.required_environment or "local")
         faults = _possible_in(base, self.driver, base.faults)
         if not faults:
             return self
-        return Space(base=replace(base, faults=faults), driver=self.driver, fixed=self.fixed)
+        return type(self)(base=replace(base, faults=faults), driver=self.driver, fixed=self.fixed)
 
     def trial(self, seed: int, unusable: Unusable = NOTHING_UNUSABLE, avoided: Collection[str] = ()) -> Trial:
         """Return the trial of a seed, without the `unusable` settings, and if possible without the `avoided` faults."""

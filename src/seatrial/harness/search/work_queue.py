@@ -41,6 +41,7 @@ class Purpose(Enum):
     SEARCH = auto()
     CHECKLIST = auto()
     REPEAT = auto()  # It shows whether a failure is an accepted one.
+    CONFIRM = auto()  # It repeats on real processes a trial for which the engine cannot vouch.
     BATCH = auto()  # It shrinks, measures or verifies a finding.
 
 

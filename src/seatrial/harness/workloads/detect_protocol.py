@@ -69,7 +69,7 @@ async def compares_versions(endpoints: Sequence[Endpoint], key: str, *, timeout:
                     continue
                 if answer.is_success or answer.status_code == 412:
                     return not answer.is_success
-                rejections += answer.is_client_error
+                rejections += answer.is_client_error or answer.status_code == httpx.codes.NOT_IMPLEMENTED
             if rejections:
                 return True
             await asyncio.sleep(RETRY_S)

@@ -25,7 +25,7 @@ from seatrial.harness.environments.exact.control import Request, control
 from seatrial.harness.environments.exact.cues import CueWatch
 from seatrial.harness.environments.exact.execution import OMITTED_FAULTS, PREPARED, WORK_DIRECTORY
 from seatrial.harness.environments.exact.lean_transport import LeanClient, LeanTransport
-from seatrial.harness.environments.exact.links import ExactLinks, pack_address
+from seatrial.harness.environments.exact.links import ExactLinks, has_carried_anything, pack_address
 from seatrial.harness.environments.exact.machines import ExactMachines
 from seatrial.harness.environments.exact.node_tree import spawn_tree
 from seatrial.harness.environments.local.cluster import ProcessCluster
@@ -62,6 +62,11 @@ class ExactCluster(ProcessCluster):
 
     def _http_for_driver(self, timeout: float) -> httpx.AsyncClient:
         return http_client(timeout, self.http_headers, LeanTransport(timeout), LeanClient)
+
+    async def silent_nodes(self) -> set[int] | None:
+        if self._links is not self._carried:  # A router carries the messages.
+            return None
+        return {node for node in self.nodes if not any(map(has_carried_anything, self.links_of(node)))}
 
     def still_serving(self, node: int) -> bool:
         ports = self._node(node).place.ports

@@ -114,6 +114,11 @@ def unix_bypasses(nodes: Sequence[int]) -> list[str]:
     ]
 
 
+def has_carried_anything(link: Link) -> bool:
+    counters = LinkCounter.BYTES_SENT, LinkCounter.UNIX_CONTACTS
+    return any(control(Request.LINK_COUNT, *link, counter) for counter in counters)
+
+
 def _engine_nodes(link: Link) -> list[int]:
     """Return the engine's numbers for the source and the target of a link."""
     return [CLIENTS_END if end == CLIENTS else end for end in link]

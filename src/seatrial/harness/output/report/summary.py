@@ -276,9 +276,9 @@ class RunSummary(msgspec.Struct, frozen=True, kw_only=True):
         return msgspec.convert(verdict, cls, strict=False)
 
     @classmethod
-    def not_run(cls, reason: str) -> RunSummary:
+    def not_run(cls, reason: str, subject: str = "") -> RunSummary:
         """Return the summary of a run that ended before it could be checked."""
-        return cls(validity="UNKNOWN", doubts=(Doubt(DoubtKind.NOT_RUN, reason),))
+        return cls(validity="UNKNOWN", doubts=(Doubt(DoubtKind.NOT_RUN, reason, subject),))
 
     @property
     def is_invalid(self) -> bool:

@@ -13,7 +13,7 @@ from seatrial.checkers.assertions import Assertions
 from seatrial.checkers.assumed import ClusterChecker, account_of, check_if_assumed, require_assumption
 from seatrial.checkers.availability import Availability
 from seatrial.checkers.base import Anomaly, Checker, Evidence, Validity, Verdict, merge, run_checkers
-from seatrial.checkers.catch_up import CatchUp
+from seatrial.checkers.catch_up import CatchUp, deposed_leaders
 from seatrial.checkers.counts import Count, added_up
 from seatrial.checkers.invariants import Bank
 from seatrial.checkers.linear.checker import Linearizability
@@ -48,6 +48,7 @@ from seatrial.harness.trial.judge.cross_check import (
 )
 from seatrial.harness.trial.judge.dead_threads import under_edition
 from seatrial.harness.trial.judge.established import account_of_maintenance, established_by
+from seatrial.harness.trial.judge.participation import account_of_nodes
 from seatrial.harness.trial.judge.result import Result, identity_of_crash, problem_of, signature_of
 from seatrial.harness.trial.judge.rounds import account_of_rounds, unreported_stops
 from seatrial.harness.trial.judge.run_record import Observations, RunRecord, StatusTraits
@@ -140,6 +141,8 @@ def judge(record: RunRecord, checks: Checks) -> Result:
     accounts: list[Count | Omission] = [*result.not_tested, *skipped, *established_by(evidence)]
     accounts += account_of_maintenance(evidence.faults)
     accounts += account_of_rounds(observed.rounds)
+    if observed.claims is not None and observed.claims.participation is not None:
+        accounts += account_of_nodes(observed.claims.participation, evidence)
     for checker, verdict in zip(cluster_checkers, cluster_verdicts, strict=True):
         accounts += account_of(checker, evidence, verdict)
     return replace(
@@ -305,7 +308,9 @@ def node_checkers(traits: StatusTraits, statuses: Sequence[StatusSample]) -> lis
     # CatchUp finds a replica that stays behind. Given atomic statuses with digests, ReplicaEquality already does that.
     is_catch_up_redundant = traits.is_atomic and traits.gives_digests
     has_several_nodes = len({sample.node for sample in statuses}) > 1
-    if (has_indexes or has_digests) and has_several_nodes and not is_catch_up_redundant:
+    can_show_lag = (has_indexes or has_digests) and has_several_nodes
+    last_answers = {(sample.group, sample.node): sample for sample in statuses if sample.role is not None}
+    if (can_show_lag and not is_catch_up_redundant) or any(deposed_leaders(last_answers.values())):
         checkers.append(CatchUp(rolls_back=traits.rolls_back))
     return checkers
 

@@ -30,6 +30,7 @@ from seatrial.harness.trial.judge.fault_effects import (
     unmet_parts,
 )
 from seatrial.harness.trial.judge.idleness import Idleness
+from seatrial.harness.trial.judge.participation import Participation
 from seatrial.harness.trial.judge.recovery import LONGER_WAIT, Recovery
 from seatrial.harness.workloads.unreadable import unparsable_reads
 from seatrial.history import FaultEvent, Json, Op, OpType, Standstill, StatusSample
@@ -82,6 +83,7 @@ class Claims:
     operations: OperationsRecord | None = None
     majority: MajorityRecord | None = None
     disclaimed: str = ""
+    participation: Participation | None = None
 
     @property
     def audit_verdict(self) -> Verdict | None:

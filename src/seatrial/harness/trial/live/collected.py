@@ -168,7 +168,9 @@ class Collected:
         self.observed = replace(self._claims, majority=record)
 
     def note_probes(self, probed: Claims) -> None:
-        self.observed = replace(self._claims, bypasses=probed.bypasses, unserved=probed.unserved)
+        self.observed = replace(
+            self._claims, bypasses=probed.bypasses, unserved=probed.unserved, participation=probed.participation
+        )
 
     def note_audited_workloads(self, names: Sequence[str]) -> None:
         self.recovery.audited = names

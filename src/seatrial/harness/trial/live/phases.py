@@ -73,6 +73,10 @@ class CouldNotRun(Exception):
     """The trial failed before its first fault. The message gives the cause and the remedy."""
 
 
+class EngineFailed(CouldNotRun):
+    """The engine could not run the system, which may well run on real processes."""
+
+
 class Audience(Protocol):
     """Receives the progress of a run. `report.console.Console` is an implementation."""
 

@@ -1,4 +1,4 @@
-"""Examines a live cluster for two ways in which a run can test less than it appears to.
+"""Examines a live cluster for ways in which a run can test less than it appears to.
 
 Traffic may bypass the proxies. A connection that lives for a millisecond is rarely seen in a sample, so after the
 faults, each node that has accepted many such connections is paused for a moment under load. That keeps its callers
@@ -10,8 +10,10 @@ And clients may not depend on the nodes. If no write failed under any fault, all
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import AsyncIterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
+from functools import partial
 from typing import Final
 
 from seatrial.harness.environments.local.bypass import Bypass, Sockets, describe_bypasses
@@ -20,6 +22,7 @@ from seatrial.harness.environments.local.process_tree import family
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.trial.judge.conditions import Claims
 from seatrial.harness.trial.judge.recovery import Recovery
+from seatrial.harness.trial.live.participation import observe_participation
 from seatrial.harness.workloads.recorder import Recorder
 from seatrial.history import FaultEvent
 
@@ -50,7 +53,18 @@ class Probes:
     async def finish(self, recovery: Recovery, recorder: Recorder) -> Claims:
         """Probe the healed cluster while the load is running, and return the observations. Raises ClusterError."""
         bypasses = await self.find_bypasses() if self._relies_on_proxies else []
-        return Claims(bypasses=bypasses, unserved=await self._unserved(recovery, recorder))
+        began_ns = time.time_ns() - recorder.now_ns()
+        participation = await observe_participation(self._cluster, began_ns, partial(self._direct_contacts, recovery))
+        return Claims(bypasses=bypasses, unserved=await self._unserved(recovery, recorder), participation=participation)
+
+    async def _direct_contacts(self, recovery: Recovery) -> Sequence[int]:
+        """Return the nodes that may talk outside the proxies. Samples miss connections, so one stands for all."""
+        serving = {part.node for part, progress in recovery.parts.items() if progress.acknowledged_ns >= 0}
+        if serving.issuperset(self._cluster.nodes):  # No verdict depends on it, so no node is paused.
+            await self._sample()
+        elif not self._relies_on_proxies:
+            await self.find_bypasses()
+        return self._cluster.nodes if self._found or self._problem else ()
 
     async def find_bypasses(self) -> list[str]:
         """Describe the direct traffic that is seen now, under load, or was seen earlier. Raises ClusterError."""

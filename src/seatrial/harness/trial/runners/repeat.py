@@ -16,7 +16,7 @@ import tempfile
 import time
 import uuid
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import closing
+from contextlib import closing, nullcontext
 from dataclasses import dataclass
 from functools import partial
 from itertools import count, islice, takewhile
@@ -28,16 +28,20 @@ from msgspec.structs import asdict, replace
 from seatrial.env import RealClock
 from seatrial.exit_status import EXIT_STATUS, INTERRUPTED, print_error
 from seatrial.harness.environments.exact.coverage import Coverage
+from seatrial.harness.environments.exact.departures import ENGINE
 from seatrial.harness.output.report.console import Console, Progress
 from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.judge.verdict import relocate
+from seatrial.harness.trial.live.phases import EngineFailed
 from seatrial.harness.trial.runners.coverage_command import require_coverage, write_lcov
 from seatrial.harness.trial.runners.dask_runner import COUNT_EVERY_S, DaskWorkers, NoWorkers
 from seatrial.harness.trial.runners.dispatch import complete_run, describe_failure, run_in_environment
 from seatrial.harness.trial.runners.finished import Finished
 from seatrial.harness.trial.runners.guests import dismiss_guests, guest_of
+from seatrial.harness.trial.runners.pace import Pace, TooSlow
 from seatrial.harness.trial.runners.repeat_summary import RepeatedRuns, describe_run
+from seatrial.harness.trial.runners.slow_start import STARTING
 from seatrial.harness.trial.runners.workers import Call, Lost, Workers
 from seatrial.harness.trial.settings.model import BadTrial, Trial
 from seatrial.harness.trial.settings.obstacles import require_workable_plan
@@ -95,6 +99,7 @@ class Job:
     completes: bool = True
     place: str = ""  # a subdirectory, for a job whose seed another job may have too
     budget_s: float | None = None  # of the search that the job belongs to
+    ends_if_slow: bool = False  # whether it is given up if the engine is too slow for the system
 
 
 def repeat_command(
@@ -287,15 +292,20 @@ def _cpu_s() -> float:
 class _SparseConsole(Console):
     """Prints the progress at intervals of real time, because a virtual second may take only milliseconds."""
 
-    def __init__(self) -> None:
+    def __init__(self, pace: Pace | None) -> None:
         super().__init__(sys.stderr, every_s=0)
+        self._pace = pace
         self._printed_at = time.monotonic()
 
     def phase(self, name: str) -> None:
         self._phase = name
+        if self._pace and name == STARTING:
+            self._pace.begin()
         print(f"{name} …", file=sys.stderr)
 
     def progress(self, progress: Progress) -> None:
+        if self._pace:
+            self._pace.advance(progress)
         if time.monotonic() >= self._printed_at + PROGRESS_EVERY_S:
             self._printed_at = time.monotonic()
             super().progress(progress)
@@ -306,8 +316,11 @@ def _result_of(job: Job, run: RunDirectory, keep_going: bool) -> RunSummary:
     try:
         prepared = Prepared.of(resolve({"seed": job.seed}, fields))
         prepared = dataclasses.replace(prepared, postpones_report=True, budget_s=job.budget_s)
-        with run_output(run.root, run.root):
-            verdict = run_in_environment(prepared, run, _SparseConsole(), quiet=True, keep_going=keep_going)
+        pace = Pace() if job.ends_if_slow else None
+        with run_output(run.root, run.root), pace.enforced() if pace else nullcontext():
+            verdict = run_in_environment(prepared, run, _SparseConsole(pace), quiet=True, keep_going=keep_going)
+    except (EngineFailed, TooSlow) as error:
+        return RunSummary.not_run(describe_failure(error, run), ENGINE)
     except (Exception, KeyboardInterrupt) as error:
         return RunSummary.not_run(describe_failure(error, run))
     return RunSummary.of(verdict)

@@ -27,6 +27,7 @@ u64 arrival_time(Link *link, size_t size) {
         sent = MAX(NOW, link->busy_until) + size * SECOND / settings[LINK_RATE];
         link->busy_until = sent;
     }
+    link->counters[BYTES_SENT] += size;
     if (delay || sent > NOW) link->counters[BYTES_DELAYED] += size;
     return sent + delay + LATENCY_NS_MIN + draw(NETWORK, LATENCY_NS_SPREAD);
 }

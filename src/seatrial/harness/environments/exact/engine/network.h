@@ -55,6 +55,7 @@ typedef enum {
     UNIX_CONTACTS,
     PACKETS_DROPPED, /* At random, whereas a cut loses all. */
     PACKETS_DUPLICATED,
+    BYTES_SENT,
     LINK_COUNTERS
 } LinkCounter;
 

@@ -10,6 +10,7 @@ import json
 import os
 import shlex
 import shutil
+import signal
 import tempfile
 from collections.abc import Iterable
 from contextlib import suppress
@@ -54,7 +55,7 @@ from seatrial.harness.output.report.summary import RunSummary, Story, load_summa
 from seatrial.harness.output.rundir import RunDirectory, settle_client_log, writing
 from seatrial.harness.trial.judge.run_record import EnvironmentRecord, load_crashes
 from seatrial.harness.trial.judge.verdict import amended, write_with_report
-from seatrial.harness.trial.live.phases import Collected, CouldNotRun
+from seatrial.harness.trial.live.phases import Collected, CouldNotRun, EngineFailed
 from seatrial.harness.trial.runners.run import begin, conclude, store_verdict
 from seatrial.harness.trial.settings.model import RECORDING, BadTrial, Trial
 from seatrial.harness.trial.settings.prepared import Prepared
@@ -175,7 +176,8 @@ class ExactRun:
         if execution.ending == "failed":
             places = self._places_of([execution.computing_at], execution)
             where = "".join(f"; it was in {place.text}" for place in places.values())
-            raise CouldNotRun(f"--env exact: {execution.failure}{where}")
+            has_looped = any(status == -signal.SIGXCPU for _, status, _, _ in execution.error_exits)
+            raise (CouldNotRun if has_looped else EngineFailed)(f"--env exact: {execution.failure}{where}")
         if execution.ending == "until":
             raise CouldNotRun(f"the trial had not finished after {execution.elapsed_ns / 1e9:.0f} virtual seconds")
         if not path.exists():
@@ -186,7 +188,7 @@ class ExactRun:
             loops = self._check_loops(execution, healed_ns=0, origin_ns=0)
             causes = [anomaly.message for verdict in loops for anomaly in verdict.anomalies[:1]]
             causes += [outcome.problem, self.launcher.divergence(execution), execution.departures.describe()]
-            raise CouldNotRun("; ".join(filter(None, causes)))
+            raise (EngineFailed if execution.departures.refused else CouldNotRun)("; ".join(filter(None, causes)))
         return outcome
 
     def conclude(self, execution: Execution) -> dict[str, Json]:

@@ -1,0 +1,52 @@
+"""Finds out whether a system with its own operations or workloads also has the keys that the default workload needs."""
+
+from __future__ import annotations
+
+import tempfile
+from pathlib import Path
+from typing import Final
+
+from msgspec.structs import replace
+
+from seatrial.checkers.counts import CountKind, total
+from seatrial.harness.cluster.driver import Driver
+from seatrial.harness.drivers import registry as systems
+from seatrial.harness.output.report.summary import RunSummary
+from seatrial.harness.trial.runners.repeat import Job, Repeats, run_jobs
+from seatrial.harness.trial.settings.model import Trial
+from seatrial.harness.workloads.registry import Settings
+
+OF_REGISTERS: Final = ("kv", "set")
+BRIEF_S: Final = 0.3
+PATIENT_S: Final = 3.0  # and two failovers, because a system that reports no status may still be electing
+WITHOUT_REGISTERS: Final = "not tested: the workloads kv and set, because the system acknowledged no write of a key"
+
+
+def served_workloads(trial: Trial, driver: Driver, on: str | None = None) -> tuple[str, ...]:
+    """Return a trial's default workloads, without those of registers if the system serves only the others.
+
+    This may run short trials, on the Dask scheduler `on` if there is one. Their problems are no findings.
+    """
+    others = tuple(name for name in trial.workloads if name not in OF_REGISTERS)
+    is_declared = driver.default_workloads or trial.system in (*systems.DRIVERS, *systems.BUILT_IN)
+    if is_declared or others in ((), trial.workloads):
+        return trial.workloads
+    if client := Settings(client=trial.client, clients=driver.clients).client_of("kv"):
+        return trial.workloads if hasattr(client, "write") else others
+    if _has_written(_run(trial, "set", BRIEF_S, on)) or not _run(trial, others[0], BRIEF_S, on).was_checked:
+        return trial.workloads
+    patient = _run(trial, "set", PATIENT_S + 2 * (driver.failover_time or 0), on)
+    return trial.workloads if _has_written(patient) else others
+
+
+def _has_written(run: RunSummary) -> bool:
+    return total(run.established, CountKind.ACKNOWLEDGED, "write") > 0
+
+
+def _run(base: Trial, workload: str, duration_s: float, on: str | None) -> RunSummary:
+    trial = replace(base, workloads=(workload,), faults=(), duration_s=duration_s, convergence_timeout_s=1)
+    trial = replace(trial, rate=20, load_shape="steady", consistency=None, deletions="never", bundle=False)
+    with tempfile.TemporaryDirectory(prefix="seatrial-registers-", ignore_cleanup_errors=True) as directory:
+        Path(directory).chmod(0o711)  # A node may run as another user.
+        ((_, run),) = run_jobs([Job(trial, trial.seed, completes=False)], Repeats(runs=1, on=on), Path(directory))
+    return run.summary

@@ -1,0 +1,58 @@
+"""A search asks real processes about each failure for which the engine cannot vouch."""
+
+import pytest
+from tests.harness.search.simulated import SimulatedPool, loses_after_kill, search_in, sound
+
+from seatrial.checkers.problems import Doubt, DoubtKind
+from seatrial.harness.environments.exact.departures import ENGINE
+from seatrial.harness.output.report.summary import RunSummary
+from seatrial.harness.search.trials import Space
+from seatrial.harness.trial.runners.finished import Finished
+from seatrial.harness.trial.settings.fallback import on_real_processes, without_engine_faults
+from seatrial.harness.trial.settings.prepared import Prepared
+
+REFUSAL = Doubt(DoubtKind.UNDECIDED, "refused", ENGINE)
+EXCUSED = RunSummary(validity="UNKNOWN", doubts=(Doubt(DoubtKind.UNDECIDED, "the check failed", "set"), REFUSAL))
+HARMLESS = RunSummary(validity="UNKNOWN", doubts=(Doubt(DoubtKind.FAULT_WITHOUT_EFFECT, "no effect"), REFUSAL))
+
+
+def pool_with(summary, seed=1, **options):
+    def spoils(job, run):
+        return Finished(summary) if job.seed == seed and job.trial.runs_in.has_engine else run
+
+    return SimulatedPool(spoils=spoils, **options)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("summary", "seed", "rule", "validity", "environment"),
+    [
+        (EXCUSED, 1, loses_after_kill, "INVALID", "exact"),
+        (EXCUSED, 1, sound, "VALID", "local"),
+        (HARMLESS, 1, sound, "VALID", "exact"),
+        (RunSummary.not_run("too slow", ENGINE), 1, sound, "VALID", "local"),
+        (RunSummary.not_run("it does not start"), 0, loses_after_kill, "INVALID", "local"),
+        (RunSummary.not_run("it loops after a fault"), 1, sound, "UNKNOWN", "exact"),
+    ],
+)
+def test_real_processes_decide(summary, seed, rule, validity, environment, tmp_path):
+    pool = pool_with(summary, seed, rule=rule)
+    result = search_in(tmp_path / "out", pool, runs=3)
+    assert (result.validity, result.trials, result.environment) == (validity, 3, environment)
+    assert [job.trial.environment for job in pool.started if not job.place][-1] == environment
+    assert (summary.reason in result.why_not_exact) is (environment == "local")
+
+
+@pytest.mark.parametrize("options", [{"fixed": ["environment"]}, {"limit_s": 20}])
+def test_a_failure_that_is_not_repeated_is_no_pass(options, tmp_path):
+    pool = pool_with(EXCUSED, hangs=lambda job: not job.trial.runs_in.has_engine)
+    assert search_in(tmp_path / "out", pool, runs=3, **options).validity == "UNKNOWN"
+
+
+@pytest.mark.slow
+def test_each_drawn_trial_can_run_without_the_engine():
+    space = Space.of({"environment": "exact", "seed": 1})
+    for trial in map(space.trial, range(1, 25)):
+        real = without_engine_faults(on_real_processes(trial))
+        kinds = [{kind for fault in Prepared.of(one).plan.faults for kind in fault.kinds} for one in (trial, real)]
+        assert kinds[0] & set(space.without_engine.kinds) <= kinds[1] <= kinds[0] - {"preempt"}
