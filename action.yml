@@ -11,7 +11,9 @@ inputs:
     description: The time for which the search starts new trials.
     default: 5m
   time-limit:
-    description: The time within which the search ends and writes its reports. Set it below the job's own timeout.
+    description: >-
+      The time within which the search ends and writes its reports. Set it below the job's own timeout.
+      The default is twice the budget, plus ten minutes.
     default: ""
   options:
     description: More options for `seatrial search`, separated by spaces.
@@ -79,6 +81,11 @@ runs:
         rm -rf "$results"
         read -rd '' -a options <<< "$OPTIONS" || true
         if [ -e "$FINDINGS" ] || [ "$FINDINGS" != findings.toml ]; then options+=(--findings "$FINDINGS"); fi
+        if [ -z "$TIME_LIMIT" ] && [[ ! "$OPTIONS" =~ --(time-limit|budget) ]]; then
+          python="$(dirname "$(readlink -f "$(command -v seatrial)")")/python"
+          limit='import sys; from seatrial.inputs.durations import seconds; print(f"{2 * seconds(sys.argv[1]) + 600:.0f}s")'
+          TIME_LIMIT="$("$python" -I -c "$limit" "$BUDGET" 2> /dev/null)" || true  # The search reports a bad budget.
+        fi
         if [ -n "$TIME_LIMIT" ]; then options+=(--time-limit "$TIME_LIMIT"); fi
         options+=(--resume "$RUNNER_TEMP/seatrial-learned-$ARTIFACT.json")
         status=0

@@ -15,7 +15,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from seatrial.harness.environments.registry import EXACT
+from seatrial.harness.environments.registry import EXACT, LOCAL
 from seatrial.harness.search.directory import Listing
 
 ROOT = Path(__file__).resolve().parents[1]
@@ -84,8 +84,12 @@ def main() -> None:
     parser.add_argument("--write", action="store_true")
     arguments = parser.parse_args()
     if reason := EXACT.unavailable():
-        print(f"This host cannot run the {arguments.story}'s search: {reason}")
-        return
+        if arguments.write:
+            sys.exit(f"the pages show the output under --env exact, which is not available: {reason}")
+        if arguments.story == "tutorial" or LOCAL.unavailable() or not shutil.which("cc"):
+            print(f"This host cannot run the commands of the {arguments.story}: {reason}")
+            return
+        print("This host lacks --env exact, so the nodes run in real time. That takes a few minutes.")
     shutil.rmtree(PLACE, ignore_errors=True)
     PLACE.mkdir(parents=True)
     print(f"\nThe commands of the {arguments.story}, in {PLACE}:")

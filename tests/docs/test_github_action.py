@@ -99,3 +99,15 @@ def test_the_action_installs_seatrial(tmp_path):
     assert done.returncode == 0, done.stderr
     program = Path((tmp_path / "GITHUB_PATH").read_text().strip()) / "seatrial"
     assert subprocess.check_output([program, "--version"], text=True).startswith("seatrial ")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("inputs", "limit"), [({}, "1200s"), ({"time-limit": "7m"}, "7m"), ({"options": "--time-limit 3m"}, "3m")]
+)
+def test_the_search_always_has_one_time_limit(tmp_path, inputs, limit):
+    for name, script in {"seatrial": 'echo "$*"', "python": f'exec "{sys.executable}" "$@"'}.items():
+        (tmp_path / name).write_text(f"#!/bin/sh\n{script}\n")
+        (tmp_path / name).chmod(0o755)
+    command = run_step("test", tmp_path, programs=tmp_path, system="own", **inputs).stdout
+    assert f"--time-limit {limit} " in command and command.count("--time-limit") == 1

@@ -97,6 +97,7 @@ MAY_IMPORT = {
     "harness.environments.local harness.output.report harness.output.rundir harness.output.record_file "
     "harness.environments.simulated harness.drivers harness.workloads checkers sim",
     "harness.trial.runners.repeat": "harness checkers",
+    "harness.trial.runners.shared_host": "harness checkers",
     "harness.trial.runners.benches": "harness checkers",
     "harness.trial.runners.register_trial": "harness checkers",
     "harness.trial.runners.dispatch": "checkers.problems harness.trial harness.environments.exact.trial "

@@ -39,6 +39,7 @@ from seatrial.harness.trial.runners.coverage_command import (
 from seatrial.harness.trial.runners.dask_runner import NoWorkers
 from seatrial.harness.trial.runners.register_trial import WITHOUT_REGISTERS, served_workloads
 from seatrial.harness.trial.runners.repeat import Repeats, Runner
+from seatrial.harness.trial.runners.shared_host import SharedHost
 from seatrial.harness.trial.settings.output_directory import fresh_directory, new_output, require_place_for_junit
 from seatrial.text.wording import plural
 
@@ -66,7 +67,11 @@ def search_command(
         progress.note(f"resuming {resume} after {plural(earlier.totals.trials or earlier.memory.trials, 'trial')}")
     with new_output(out, fresh_directory(space.base)) as root:
         space = _with_served_workloads(space, repeats, limit)
-        pool = Runner(repeats, progress.on_slow_run)
+        pool = (
+            Runner(repeats)
+            if repeats.on
+            else SharedHost.of(space.base, repeats.jobs, progress.note, progress.on_slow_run)
+        )
         search = Coordinator(space, repeats, earlier, root=root, pool=pool, limit=limit, progress=progress)
         try:
             search.begin()

@@ -28,8 +28,9 @@ from seatrial.harness.search.directory import ListedFinding, Listing
 from seatrial.harness.search.summary import format_row, unwrapped_rows
 from seatrial.harness.search.trials import similar_trials
 from seatrial.harness.trial.judge.stored_run import check_run
-from seatrial.harness.trial.runners.benches import Benches, Budget, jobs_for
-from seatrial.harness.trial.runners.repeat import Repeats, Runner
+from seatrial.harness.trial.runners.benches import Benches, Budget
+from seatrial.harness.trial.runners.repeat import Repeats
+from seatrial.harness.trial.runners.shared_host import SharedHost
 from seatrial.harness.trial.runners.shrink_command import SMALLEST, keep_run
 from seatrial.harness.trial.settings.fallback import for_this_host, on_real_processes
 from seatrial.harness.trial.settings.model import BadTrial, Trial
@@ -124,12 +125,12 @@ def verify_command(
     subjects = _subjects(directory, anomaly, changes, binary)
     listing = Listing.of(directory) or Listing.around(subjects[0].run) or Listing()
     trial = subjects[0].trial
-    repeats = Repeats(budget_s=budget_s, jobs=jobs_for(trial, jobs))
+    repeats = Repeats(budget_s=budget_s, jobs=jobs)
     driver = Prepared.of(trial, with_workloads=False).driver
     systems.prepare(driver)
     build = build_of(trial, driver, subjects[0].run)
     _note(f"testing {build.describe()}")
-    with new_output(out, fresh_directory(trial)) as root, closing(Runner(repeats)) as runner:
+    with new_output(out, fresh_directory(trial)) as root, closing(SharedHost.of(trial, repeats.jobs, _note)) as runner:
         benches = Benches(runner, root)
         try:
             verifications, was_interrupted = _verify_all(subjects, benches, listing, budget_s)

@@ -49,7 +49,7 @@ def search(
     time_limit: Limit = None,
     repeat: Annotated[int | None, Option(help="Run at most this many trials.")] = None,
     jobs: Annotated[
-        int | None, Option("--jobs", "-j", help="Concurrent trials. Default: one per core with --env exact, or 1.")
+        int | None, Option("--jobs", "-j", help="Concurrent trials. Default: as many as the host and the system allow.")
     ] = None,
     on: Annotated[str | None, Option(help="Distribute the trials over the workers of this Dask scheduler.")] = None,
     out: Annotated[Path | None, Option(help="The directory for findings. Default: a new one under runs/.")] = None,
@@ -76,14 +76,13 @@ def search(
     limit = TimeLimit(RealClock(), _seconds_of(time_limit))  # It includes the time of the imports below.
     from seatrial.cli.search_command import search_command
     from seatrial.harness.search.trials import Space
-    from seatrial.harness.trial.runners.benches import jobs_for
     from seatrial.harness.trial.runners.repeat import Repeats
 
     if budget is None and repeat is None:
         budget = time_limit or "10m"
     budget_s = None if budget is None else parse_duration(budget)
     space = replace(Space.of(changes, system_binary, upgrade_from), counts_trials=budget is None)
-    repeats = Repeats(runs=repeat, budget_s=budget_s, jobs=jobs_for(space.base, jobs), on=on)
+    repeats = Repeats(runs=repeat, budget_s=budget_s, jobs=jobs, on=on)
     return search_command(
         space,
         repeats,

@@ -18,7 +18,7 @@ def verify(
     option: Annotated[list[str] | None, Option(help="KEY=VALUE for the system's driver; repeatable.")] = None,
     budget: Annotated[str, Option(help="Start new runs for at most this much wall time.")] = "10m",
     jobs: Annotated[
-        int | None, Option("--jobs", "-j", help="Concurrent runs. Default: one per core with --env exact, or 1.")
+        int | None, Option("--jobs", "-j", help="Concurrent runs. Default: as many as the host and the system allow.")
     ] = None,
     out: Annotated[
         Path | None, Option(help="The directory for runs that fail. Default: a new one under runs/.")

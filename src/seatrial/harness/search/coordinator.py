@@ -41,14 +41,14 @@ from seatrial.harness.search.resuming import Earlier, copy_journals
 from seatrial.harness.search.schedule import next_trial
 from seatrial.harness.search.time_limit import OutOfTime, TimeLimit
 from seatrial.harness.search.trials import Space
-from seatrial.harness.search.work_queue import Pool, Purpose, Task, WorkQueue
+from seatrial.harness.search.work_queue import Purpose, Task, WorkQueue
 from seatrial.harness.search.workloads import OPERATIONS
 from seatrial.harness.trial.judge.checking import HOST, PROCESSES
 from seatrial.harness.trial.judge.verdict import write_with_report
 from seatrial.harness.trial.runners.benches import Benches
 from seatrial.harness.trial.runners.dispatch import complete_run
 from seatrial.harness.trial.runners.finished import Finished
-from seatrial.harness.trial.runners.repeat import TRIES, Job, Repeats, abandoned
+from seatrial.harness.trial.runners.repeat import TRIES, Job, Pool, Repeats, abandoned
 from seatrial.harness.trial.settings.fallback import on_real_processes, without_engine_faults
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.trial.shrinking.attempts import Attempt, is_unfinished

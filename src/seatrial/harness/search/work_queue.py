@@ -12,27 +12,14 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from enum import Enum, auto
 from pathlib import Path
-from typing import Final, Protocol
+from typing import Final
 
 from seatrial.harness.search.time_limit import TimeLimit
 from seatrial.harness.trial.runners.finished import Finished
-from seatrial.harness.trial.runners.repeat import Job
+from seatrial.harness.trial.runners.repeat import Job, Pool
 
 BATCH_WORKERS: Final = (2, 8)  # Within these limits, shrinking gets half of the workers.
 TICK_S: Final = 1.0
-
-
-class Pool(Protocol):
-    """The workers, as `runners.repeat.Runner` offers them."""
-
-    @property
-    def width(self) -> int: ...
-
-    def start(self, job: Job, root: Path) -> None: ...
-
-    def wait(self, timeout_s: float) -> tuple[Job, Finished] | None: ...
-
-    def close(self) -> None: ...
 
 
 class Purpose(Enum):
@@ -139,7 +126,7 @@ class WorkQueue:
 
     def _free_to_search(self) -> int:
         busy = self.busy
-        unbudgeted = busy[Purpose.REPEAT] + busy[Purpose.CHECKLIST]
+        unbudgeted = busy[Purpose.REPEAT] + busy[Purpose.CHECKLIST] + busy[Purpose.CONFIRM]
         return max(0, self._pool.width - unbudgeted - max(self._reserved, busy[Purpose.BATCH]))
 
     def _count_time(self) -> None:

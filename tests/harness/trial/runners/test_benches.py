@@ -8,8 +8,7 @@ from tests.harness.trial.shrinking.pretend import (
     planned,
 )
 
-from seatrial.harness.trial.runners.benches import Benches, Budget, jobs_for
-from seatrial.harness.trial.settings.model import Trial
+from seatrial.harness.trial.runners.benches import Benches, Budget
 
 
 def trials(count=100):
@@ -53,7 +52,3 @@ def test_only_its_own_directories_are_removed(tmp_path):
     assert all(one.directory.exists() for one in benches.bench(Budget(99)).attempts(trials(2)))
     benches.remove_runs()
     assert set(tmp_path.iterdir()) == {tmp_path / "seed-1"}
-
-
-def test_trials_in_real_time_run_one_at_a_time_unless_the_user_asks_for_more():
-    assert (jobs_for(Trial(environment="local"), None), jobs_for(Trial(environment="local"), 4)) == (1, 4)

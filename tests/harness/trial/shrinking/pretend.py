@@ -72,7 +72,7 @@ def bench_of(rule, runs=2000, width=1, validity="VALID"):
         made.extend(attempt(trial, rule, validity) for trial in trials)
         return made[-len(trials) :]
 
-    return Bench(run=run, width=width, has_time=lambda: len(made) < runs), made
+    return Bench(run=run, width=lambda: width, has_time=lambda: len(made) < runs), made
 
 
 def kinds_of(attempt):

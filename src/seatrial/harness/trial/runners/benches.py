@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import dataclasses
 import math
-import os
 import shutil
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
@@ -41,13 +40,6 @@ class Budget:
         if runs < self.runs_min:
             return spent_s < OVERDRAFT * self.seconds
         return runs < self.runs_max and spent_s < self.seconds
-
-
-def jobs_for(trial: Trial, jobs: int | None) -> int:
-    """Return the number of concurrent trials. Under the engine, they cannot disturb each other."""
-    if jobs is not None:
-        return jobs
-    return len(os.sched_getaffinity(0)) if trial.runs_in.has_engine else 1
 
 
 def fault_events(run: RunDirectory, summary: RunSummary) -> list[FaultEvent]:
@@ -96,7 +88,7 @@ class Benches:
         runs, spent_s = self._runs, self.spent_s
         return Bench(
             run=self._run,
-            width=self._runner.width,
+            width=lambda: self._runner.width,
             has_time=lambda: budget.allows(self._runs - runs, self.spent_s - spent_s) and is_wanted(),
         )
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import dataclasses
 import json as json_library
+import os
 import resource
 import shlex
 import shutil
@@ -21,14 +22,17 @@ from dataclasses import dataclass
 from functools import partial
 from itertools import count, islice, takewhile
 from pathlib import Path
-from typing import Any, Final
+from statistics import fmean
+from typing import Any, Final, Protocol
 
+import psutil
 from msgspec.structs import asdict, replace
 
 from seatrial.env import RealClock
 from seatrial.exit_status import EXIT_STATUS, INTERRUPTED, print_error
 from seatrial.harness.environments.exact.coverage import Coverage
 from seatrial.harness.environments.exact.departures import ENGINE
+from seatrial.harness.environments.local.footprint import Footprint
 from seatrial.harness.output.report.console import Console, Progress
 from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.output.rundir import RunDirectory
@@ -37,7 +41,7 @@ from seatrial.harness.trial.live.phases import EngineFailed
 from seatrial.harness.trial.runners.coverage_command import require_coverage, write_lcov
 from seatrial.harness.trial.runners.dask_runner import COUNT_EVERY_S, DaskWorkers, NoWorkers
 from seatrial.harness.trial.runners.dispatch import complete_run, describe_failure, run_in_environment
-from seatrial.harness.trial.runners.finished import Finished
+from seatrial.harness.trial.runners.finished import Finished, Usage
 from seatrial.harness.trial.runners.guests import dismiss_guests, guest_of
 from seatrial.harness.trial.runners.pace import Pace, TooSlow
 from seatrial.harness.trial.runners.repeat_summary import RepeatedRuns, describe_run
@@ -61,12 +65,12 @@ class Repeats:
     """The settings for running a trial repeatedly with consecutive seeds.
 
     `runs` limits the number of runs, and `budget_s` the time in which new runs are started. The runs use `jobs` local
-    processes, or the Dask scheduler at the address `on`.
+    processes, or the Dask scheduler at the address `on`. With None, a search fits their number to the host.
     """
 
     runs: int | None = None
     budget_s: float | None = None
-    jobs: int = 1
+    jobs: int | None = 1
     on: str | None = None
     keep_going: bool = False
 
@@ -167,6 +171,32 @@ def _coverage_of(run: RunDirectory, summary: RunSummary) -> Coverage:
     return Coverage.of_run(run.root)
 
 
+class Pool(Protocol):
+    """Workers, as `Runner` offers them."""
+
+    @property
+    def width(self) -> int: ...
+
+    def start(self, job: Job, root: Path) -> None: ...
+
+    def wait(self, timeout_s: float) -> tuple[Job, Finished] | None: ...
+
+    def close(self) -> None: ...
+
+
+def run_through(pool: Pool, jobs: Iterable[Job], root: Path) -> Iterator[tuple[Job, Finished]]:
+    waiting, running = iter(jobs), 0
+    while True:
+        for job in islice(waiting, max(0, pool.width - running)):
+            pool.start(job, root)
+            running += 1
+        if not running:
+            return
+        if ended := pool.wait(COUNT_EVERY_S):
+            running -= 1
+            yield ended
+
+
 class Runner:
     """Runs jobs in workers that it keeps until `close`. With Dask, every method raises NoWorkers.
 
@@ -189,7 +219,7 @@ class Runner:
     @property
     def width(self) -> int:
         """The number of jobs that can run at once."""
-        return self._dask.threads if self._dask else self._repeats.jobs
+        return self._dask.threads if self._dask else self._repeats.jobs or 1
 
     def close(self) -> None:
         """End the jobs that are still running, and stop the workers."""
@@ -217,17 +247,8 @@ class Runner:
 
     def run_all(self, jobs: Iterable[Job], root: Path) -> Iterator[tuple[Job, Finished]]:
         """Yield the verdicts as the runs end. A job is taken only when a worker is free."""
-        waiting, running = iter(jobs), 0
         try:
-            while True:
-                for job in islice(waiting, max(0, self.width - running)):
-                    self.start(job, root)
-                    running += 1
-                if not running:
-                    return
-                if ended := self.wait(COUNT_EVERY_S):
-                    running -= 1
-                    yield ended
+            yield from run_through(self, jobs, root)
         finally:
             self._workers.abandon()
 
@@ -273,14 +294,25 @@ def _directory(root: Path, seed: int) -> RunDirectory:
 def _run_here(root: Path, keep_going: bool, job: Job) -> Finished:
     """Run a job, and measure its CPU time."""
     run = _directory(root, job.seed)
-    before_s = _cpu_s()
-    summary = _result_of(job, run, keep_going)
+    before_s, began_s, idle_before_s = _cpu_s(), time.monotonic(), _idle_s()
+    footprint = Footprint()
+    summary = _result_of(job, run, keep_going, footprint)
     examination = None if job.examine is None else job.examine(run, summary)
     if summary.validity == "VALID" and not (summary.problems or (job.keeps and job.keeps(examination))):
         shutil.rmtree(run.root)
     elif job.completes and (verdict := complete_run(run)):
         summary = RunSummary.of(verdict)
-    return Finished(summary, round(_cpu_s() - before_s, 3), examination)
+    cpu_s, wall_s = round(_cpu_s() - before_s, 3), time.monotonic() - began_s
+    usage = Usage(cpu_s=cpu_s, wall_s=wall_s, busy_share=1 - (_idle_s() - idle_before_s) / wall_s, footprint=footprint)
+    return Finished(summary, cpu_s, examination, usage=None if job.trial.runs_in.is_deterministic else usage)
+
+
+def _idle_s() -> float:
+    """Return the mean time for which the cores that this process may use have been idle."""
+    cores = psutil.cpu_times(percpu=True)
+    allowed = os.sched_getaffinity(0) if sys.platform == "linux" else ()
+    own = [core for number, core in enumerate(cores) if number in allowed]
+    return fmean(core.idle for core in own or cores)
 
 
 def _cpu_s() -> float:
@@ -311,11 +343,13 @@ class _SparseConsole(Console):
             super().progress(progress)
 
 
-def _result_of(job: Job, run: RunDirectory, keep_going: bool) -> RunSummary:
+def _result_of(job: Job, run: RunDirectory, keep_going: bool, footprint: Footprint) -> RunSummary:
     fields = {name: value for name, value in asdict(job.trial).items() if value is not None and name != "recording"}
     try:
         prepared = Prepared.of(resolve({"seed": job.seed}, fields))
-        prepared = dataclasses.replace(prepared, postpones_report=True, budget_s=job.budget_s)
+        prepared = dataclasses.replace(
+            prepared, postpones_report=True, budget_s=job.budget_s, observe_cluster=footprint.observe
+        )
         pace = Pace() if job.ends_if_slow else None
         with run_output(run.root, run.root), pace.enforced() if pace else nullcontext():
             verdict = run_in_environment(prepared, run, _SparseConsole(pace), quiet=True, keep_going=keep_going)

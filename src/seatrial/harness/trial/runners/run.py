@@ -102,6 +102,7 @@ async def on_processes(
             raise CouldNotRun(str(error)) from error
         # The watchdog does not cover the start, because a driver may need a long time to build its system.
         endpoints = await loop_watchdog.watched(_set_up(cluster, prepared.workloads, console))
+        prepared.observe_cluster(cluster)
         standstills = stack.enter_context(closing(RecordWriter(run.standstills)))
         sinks = replace(stack.enter_context(files_of(run)), standstills=standstills.write, are_only_copy=True)
         if endpoints is None:
@@ -122,6 +123,7 @@ async def on_processes(
             probes=Probes(cluster, prepared.plan),
         )
         collected = await loop_watchdog.watched(under_way)
+        prepared.observe_cluster(cluster)
         running = [node for node in endpoints if node.id in cluster.running()]
         await try_hang_ups(running, prepared.workloads, run, cluster.thread_count)
     return collected, cluster

@@ -16,10 +16,11 @@ from seatrial.harness.environments.exact.trial.contrast import Contrast
 from seatrial.harness.output.report.summary import RunSummary, load_summary
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.judge.verdict import relocate
-from seatrial.harness.trial.runners.benches import Benches, Budget, fault_events, jobs_for
+from seatrial.harness.trial.runners.benches import Benches, Budget, fault_events
 from seatrial.harness.trial.runners.dispatch import complete_run
 from seatrial.harness.trial.runners.finished import Finished
-from seatrial.harness.trial.runners.repeat import Job, Repeats, Runner
+from seatrial.harness.trial.runners.repeat import Job
+from seatrial.harness.trial.runners.shared_host import SharedHost
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.trial.settings.planned import with_stored_plan
 from seatrial.harness.trial.shrinking.attempts import Attempt
@@ -58,7 +59,7 @@ def shrink_run(run: RunDirectory, summary: RunSummary, *, out: TextIO) -> None:
         contrast.add(attempt.signatures, coverage)
         return attempt
 
-    with closing(Runner(Repeats(runs=1, jobs=jobs_for(failure.trial, None)))) as runner:
+    with closing(SharedHost.of(failure.trial, None)) as runner:
         benches = Benches(runner, run.root, _job_of, attempt_of)
         try:
             smallest = shrink(failure, signature, benches.bench(SHRINKING), on_smaller).attempt

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
 from typing import Self
@@ -12,6 +13,7 @@ from seatrial.harness.cluster.machine_faults import WITHOUT_SITES
 from seatrial.harness.cluster.survival import declares_survival
 from seatrial.harness.drivers import registry as systems
 from seatrial.harness.drivers.toml_driver import TomlDriver
+from seatrial.harness.environments.local.cluster import ProcessCluster
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.faults.registry import by_name
 from seatrial.harness.faults.roles import unknown_service
@@ -38,6 +40,7 @@ class Prepared:
     plan: FaultPlan  # those and the handwritten ones
     postpones_report: bool = False  # until `runners.dispatch.complete_run`, and with it the bundle
     budget_s: float | None = None  # of a search, which a node that never waits must not exceed by much
+    observe_cluster: Callable[[ProcessCluster], None] = lambda _: None  # is called before and after the load
 
     @classmethod
     def of(cls, trial: Trial, *, with_workloads: bool = True) -> Self:

@@ -81,16 +81,16 @@ class Bench:
 
     Attributes:
         run: Runs several trials at once, and returns their attempts in the same order.
-        width: The number of trials that can run at once.
+        width: Returns the number of trials that can run at once.
         has_time: Returns whether more may be started.
     """
 
     run: Callable[[Sequence[Trial]], Sequence[Attempt]]
-    width: int = 1
+    width: Callable[[], int] = lambda: 1
     has_time: Callable[[], bool] = lambda: True
 
     def attempts(self, trials: Iterable[Trial]) -> Iterator[Attempt]:
         """Yield an attempt for each trial while there is time. Their order does not depend on `width`."""
         remaining = iter(trials)
-        while self.has_time() and (batch := list(islice(remaining, self.width))):
+        while self.has_time() and (batch := list(islice(remaining, self.width()))):
             yield from self.run(batch)

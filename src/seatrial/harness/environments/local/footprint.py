@@ -1,0 +1,73 @@
+"""Observes what a cluster uses of its host, which decides how many such clusters can run at once."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+import psutil
+
+from seatrial.harness.environments.local.cluster import ProcessCluster
+from seatrial.harness.environments.local.process_tree import family
+
+_PATH: Final = re.compile(r"(?<![\w/.])/[\w.+-][\w./+-]*")
+_OF_ONE_PROCESS: Final = re.compile(r"^/(proc|sys|dev(?!/shm))/|/hsperfdata_")
+
+
+@dataclass(slots=True)
+class Footprint:
+    """The most memory that a run has used, and one thing that a second cluster would use too, or ""."""
+
+    memory_bytes: int = 0
+    shared: str = ""
+
+    def observe(self, cluster: ProcessCluster) -> None:
+        """Add what the run's processes use now. This blocks briefly."""
+        memory_bytes = 0
+        for process in (psutil.Process(), *psutil.Process().children(recursive=True)):
+            with suppress(psutil.Error):  # It has exited.
+                memory_bytes += process.memory_info().rss
+        self.memory_bytes = max(self.memory_bytes, memory_bytes)
+        self.shared = self.shared or next(_shared_by(cluster), "")
+
+
+def _shared_by(cluster: ProcessCluster) -> Iterator[str]:
+    for service in (cluster, *cluster.companions.values()):
+        if service.driver.container or service.driver.named_nodes:
+            yield "containers can share volumes"
+        for node in service.running():
+            for pid in family(service.node_state(node).pid):
+                try:
+                    yield from (f"node {node} uses {one}" for one in _used_outside(psutil.Process(pid), cluster))
+                except psutil.NoSuchProcess:
+                    continue
+                except (psutil.AccessDenied, OSError):
+                    yield f"the sockets and files of node {node} cannot be examined"
+
+
+def _used_outside(process: psutil.Process, cluster: ProcessCluster) -> Iterator[str]:
+    """Yield the addresses outside the cluster's own network, and the paths outside its directory that it changes."""
+    if not cluster.has_packets:
+        network = cluster.places[0].address().host.rpartition(".")[0] + "."
+        for socket in process.net_connections("inet"):
+            ends = [end for end in (socket.laddr, socket.raddr) if end]
+            if ends and not any(network in end.ip for end in ends):
+                yield f"the address {ends[-1].ip}:{ends[-1].port}"
+    paths = [socket.laddr for socket in process.net_connections("unix") if socket.laddr.startswith(("/", "@"))]
+    paths += [file.path for file in process.open_files() if file.mode != "r"]
+    paths += _changed_among(process.cmdline(), cluster.run.trial.stat().st_mtime)
+    for path in paths:
+        if not (Path(path).is_relative_to(cluster.run.root) or _OF_ONE_PROCESS.search(path)):
+            yield path
+
+
+def _changed_among(words: Sequence[str], since_s: float) -> Iterator[str]:
+    """Yield the paths in a command that have changed. A node may hold their files open only for a moment."""
+    for path in _PATH.findall(" ".join(words[1:])):
+        with suppress(OSError):  # The word only looks like a path.
+            if Path(path).stat().st_mtime > since_s:
+                yield path

@@ -1,0 +1,106 @@
+"""Runs jobs side by side as far as the host allows, and repeats alone those that the others may have disturbed."""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import Callable, Iterable, Iterator
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+from msgspec import structs
+
+from seatrial.checkers.problems import Omission, OmissionKind
+from seatrial.harness.output.report.summary import RunSummary
+from seatrial.harness.trial.runners.capacity import Capacity
+from seatrial.harness.trial.runners.finished import Finished
+from seatrial.harness.trial.runners.repeat import Job, Pool, Repeats, Runner, run_through
+from seatrial.harness.trial.settings.model import Trial
+
+
+@dataclass(slots=True, eq=False)
+class _Turn:
+    """A job. `suspect` is the result of its run beside others, if it has to run again alone."""
+
+    job: Job
+    root: Path
+    suspect: RunSummary | None = None
+    was_alone: bool = True
+
+
+class SharedHost:
+    """A pool that holds each job back until there is room for it among those of `workers`."""
+
+    def __init__(self, workers: Pool, capacity: Capacity) -> None:
+        self._workers = workers
+        self._capacity = capacity
+        self._held: list[_Turn] = []
+        self._running: list[_Turn] = []
+
+    @classmethod
+    def of(
+        cls,
+        trial: Trial,
+        jobs: int | None,
+        note: Callable[[str], None] = lambda _: None,
+        report: Callable[[Job, str], None] | None = None,
+    ) -> SharedHost:
+        """Return local workers for trials like this one. `jobs` is the value of --jobs. Raises BadTrial."""
+        return cls(Runner(Repeats(runs=1, jobs=jobs), report), Capacity(trial, jobs, note))
+
+    @property
+    def width(self) -> int:
+        return self._capacity.width
+
+    def close(self) -> None:
+        self._held.clear()
+        self._running.clear()
+        self._workers.close()
+
+    def start(self, job: Job, root: Path) -> None:
+        self._capacity.expect(job.trial)
+        self._held.append(_Turn(job, root))
+        self._start_admitted()
+
+    def wait(self, timeout_s: float) -> tuple[Job, Finished] | None:
+        """Return the next job that ends in time with a result that counts."""
+        self._start_admitted()
+        ended = self._workers.wait(timeout_s)
+        if ended is None:
+            return None
+        job, run = ended
+        turn = next(turn for turn in self._running if turn.job is job)
+        self._running.remove(turn)
+        self._capacity.learn_from(run, was_alone=turn.was_alone)
+        if self._capacity.is_suspect(run):
+            shutil.rmtree(run.summary.run_directory, ignore_errors=True)
+            self._held.insert(0, _Turn(job, turn.root, run.summary))
+            return None
+        if turn.suspect and not self._capacity.compare(turn.suspect, run.summary):
+            run = _mentioning(turn.suspect, run)
+        return job, run
+
+    def run_all(self, jobs: Iterable[Job], root: Path) -> Iterator[tuple[Job, Finished]]:
+        try:
+            yield from run_through(self, jobs, root)
+        except BaseException:
+            self.close()
+            raise
+
+    def _start_admitted(self) -> None:
+        for turn in list(self._held):
+            if self._running and (turn.suspect or self._running[0].suspect):
+                return
+            if not self._capacity.admits(turn.job.trial, [other.job.trial for other in self._running]):
+                continue
+            for other in self._running:
+                other.was_alone = turn.was_alone = False
+            self._held.remove(turn)
+            self._running.append(turn)
+            self._workers.start(turn.job, turn.root)
+
+
+def _mentioning(suspect: RunSummary, run: Finished) -> Finished:
+    failure = suspect.problems[0].describe() if suspect.problems else suspect.reason
+    text = f"a run beside other trials did not count, because its failure did not recur alone: {failure:.200}"
+    omissions = (*run.summary.not_tested, Omission(text, OmissionKind.CHECK, "shared-host"))
+    return replace(run, summary=structs.replace(run.summary, not_tested=omissions))
