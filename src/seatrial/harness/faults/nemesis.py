@@ -216,7 +216,7 @@ class _Nemesis:
         self._outages = Outages(cluster, now_ns, stop, patience_s)
         self._aiming = asyncio.Lock()  # Faults choose their targets one at a time, in arrival order.
         self._heals = 0
-        self._stalls_us: dict[int | None, int] = {}  # by episode: its longest fault that waited for writes in vain
+        self._stalls_us: dict[int | None, int] = {}  # by series: its longest fault that waited for writes in vain
         self._past: list[_Healed] = []
         self._bit: dict[str, bool] = {}  # fault kind -> whether any injection took effect
         self._late_ns: dict[int, asyncio.Future[int]] = {}  # by node: the delay of the last fault that names it
@@ -493,7 +493,7 @@ class _Nemesis:
                         turn.evidence |= {"ended_by": event.text, **event.evidence}
                     elif planned.until is not None:
                         turn.evidence |= self._untested(turn, planned.until)
-                        self._stalls_us[planned.episode] = max(planned.duration_us, self._stall_us(planned))
+                        self._stalls_us[_series_of(planned)] = max(planned.duration_us, self._stall_us(planned))
                     halt = self._halt_evidence(number, fault, before)
                     if planned.ordered:
                         stack.callback(asyncio.get_running_loop().call_later(BLOCKED_S, self._unblock, turn).cancel)
@@ -512,11 +512,12 @@ class _Nemesis:
                 self._healed(turn, injection, reason)
 
     def _stall_us(self, planned: PlannedFault) -> int:
-        return self._stalls_us.get(planned.episode, 0)
+        return self._stalls_us.get(_series_of(planned), 0)
 
     def _unless_stalled(self, planned: PlannedFault) -> PlannedFault:
-        """Shorten an outage that waits for the others to serve, if its episode has already waited that long in vain."""
-        least_us = planned.until.after_us if planned.until and planned.load is Load.SERVED else 0
+        """Shorten an outage that waits for the others to serve, if its series has already waited that long in vain."""
+        awaits_others = planned.load is Load.SERVED or (planned.until and planned.until.elsewhere)
+        least_us = planned.until.after_us if planned.until and awaits_others else 0
         if least_us and self._stall_us(planned) >= planned.duration_us:
             return replace(planned, duration_us=least_us)
         return planned
@@ -590,6 +591,11 @@ class _Nemesis:
                 **fields,
             )
         )
+
+
+def _series_of(planned: PlannedFault) -> int | None:
+    """Return the fault's episode, or None for the outages that wait for writes elsewhere, which form one series."""
+    return None if planned.until and planned.until.elsewhere else planned.episode
 
 
 async def _release(turn: _Turn, begun: asyncio.Event) -> None:

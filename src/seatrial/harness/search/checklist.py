@@ -32,11 +32,11 @@ class State(StrEnum):
 
 
 class Lack(StrEnum):
-    """The reasons why a longer trial may still test snapshots."""
+    """The kinds of missing evidence that change the next trial of snapshots."""
 
     SNAPSHOT = "snapshot"
     TRANSFER = "transfer"
-    WRITES = "writes"  # They stalled while the follower was away.
+    WRITES = "writes"  # They stalled while a node was away.
 
 
 class Outcome(msgspec.Struct, frozen=True, omit_defaults=True):

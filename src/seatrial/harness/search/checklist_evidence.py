@@ -19,6 +19,7 @@ from seatrial.assumptions import Edition
 from seatrial.checkers.access import DECLARED_CHANGE, access_of, is_particular, is_read_name
 from seatrial.checkers.base import Evidence
 from seatrial.checkers.txn.ops import Identity, identity
+from seatrial.checkers.weak_registers import LINEARIZABLE, REGISTER_LEVELS
 from seatrial.harness.cluster.snapshots import quoted, reports_receiving
 from seatrial.harness.faults.base import node_names
 from seatrial.harness.faults.catalogue import ItemName
@@ -77,11 +78,17 @@ class Span(NamedTuple):
 
 @dataclass(frozen=True)
 class Records:
-    """The records of an item's run. `receipt_at` returns the line in which a node logged a received snapshot, or ""."""
+    """The records of an item's run.
+
+    Attributes:
+        receipt_at: Returns the line in which a node logged that it received a snapshot, or "".
+        is_weak: Whether reads may be stale. A node then answers from its own state, and writes need no majority.
+    """
 
     plan: FaultPlan
     evidence: Evidence
     receipt_at: Callable[[int], str]
+    is_weak: bool = False
 
     @cached_property
     def exchanges(self) -> list[Exchange]:
@@ -137,7 +144,9 @@ def examine_item(name: ItemName, installed: str, run: RunDirectory, summary: Run
     evidence = Evidence(
         history=run.load_history(), faults=run.load_faults(), statuses=run.load_statuses(), nodes=summary.node_ids
     )
-    records = Records(FaultPlan.from_data(Trial.load(run.trial).plan), evidence, partial(_receipt, run, installed))
+    trial = Trial.load(run.trial)
+    is_weak = trial.consistency in set(REGISTER_LEVELS) - {LINEARIZABLE}
+    records = Records(FaultPlan.from_data(trial.plan), evidence, partial(_receipt, run, installed), is_weak)
     return structs.replace(examination, item=shown_by(name, records))
 
 
@@ -276,7 +285,7 @@ def _majority_served(records: Records) -> str:
     outages = records.outages()
     for outage in outages:
         if not _has_kept_serving(records, outage):
-            raise NotShown(_stall(outage))
+            raise NotShown(_stall(outage), Lack.WRITES)
     writes = plural(sum(len(records.served_during(outage)) for outage in outages), "write")
     return f"{writes} without {_subject(outages)}, the first after {records.failover_s():.1f} s"
 
@@ -303,11 +312,14 @@ def _last_of_each_node(outages: Sequence[Span]) -> list[Span]:
 
 
 def _caught_up(records: Records, outage: Span, so_far: str) -> str:
-    """Describe how a node was seen to catch up. Its reads do not show that, because it may forward them."""
+    """Describe how a node was seen to catch up. Linearizable reads do not show that, because it may forward them."""
     node = outage.nodes[0]
     if state := _state_reached(records, node, since_ns=outage.begin_ns, until_ns=outage.end_ns):
         return f"node {node} then reached {state}"
-    if len(records.evidence.nodes) == 3 and not _has_states(records):
+    if records.is_weak:
+        if missed := _read_back(records.served_during(outage), _answered_by(node, records)):
+            return f"node {node} then returned {plural(missed, 'write')} that it had missed"
+    elif len(records.evidence.nodes) == 3 and not _has_states(records):
         for other in records.spans(lambda fault: fault.until is not None and fault.at_us > outage.planned.at_us):
             if node not in other.nodes and _has_kept_serving(records, other):
                 return f"node {node} then completed the majority without {node_names(other.nodes)}"

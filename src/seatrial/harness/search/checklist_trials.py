@@ -32,7 +32,7 @@ from seatrial.harness.trial.settings.planned import with_plan
 from seatrial.harness.trial.settings.sizing import setting_of
 
 PURPOSE: Final = "checklist"
-RATE: Final = 30.0
+RATE: Final = 20.0
 SEED_STEP: Final = 1_000_000  # The drawn trials keep the seeds that they have without a checklist.
 BUDGET_S_MIN: Final = 10.0
 LONG_BUDGET_S: Final = 60.0  # From this budget on, a search can afford thousands of writes for a snapshot.
@@ -66,10 +66,12 @@ def why_no_checklist(repeats: Repeats) -> str:
 def trial_of(item: PlannedItem, space: Space, effort: Effort | None = None) -> Trial:
     """Return the trial of an item, with the system's default options. Only snapshots need its smallest limits."""
     scope = _scope_of(space)
-    episodes = snapshot_used(scope, effort) if effort else CHECKLIST[ItemName(item.name)].generate(scope)
+    is_snapshot = item.name == ItemName.SNAPSHOT
+    episodes = snapshot_used(scope, effort) if is_snapshot else CHECKLIST[ItemName(item.name)].generate(scope)
     plan = plan_of([replace(episode, name=episode.name or item.name, purpose=PURPOSE) for episode in episodes])
-    tunables = space.smallest_limits(plan) if item.name == ItemName.SNAPSHOT else {}
-    return with_plan(structs.replace(_plain_trial(space), seed=item.seed, tunables=tunables), plan)
+    tunables = space.smallest_limits(plan) if is_snapshot else {}
+    trial = _plain_trial(space, "set" if item.name == ItemName.MINORITY else "kv")
+    return with_plan(structs.replace(trial, seed=item.seed, tunables=tunables), plan)
 
 
 def with_evidence(job: Job, item: PlannedItem, space: Space) -> Job:
@@ -100,10 +102,12 @@ class Opening:
         is_whole = any((trial.seed, trial.plan) == (started.seed, started.plan) for started in self._started)
         return self._checklist.item_with(trial.seed) if is_whole else None
 
-    def _start(self, item: PlannedItem, space: Space, effort: Effort | None = None) -> Trial | None:
+    def _start(self, item: PlannedItem, space: Space, effort: Effort) -> Trial | None:
+        lacks = [self._checklist.outcome_of(name).lack for name in (ItemName.FOLLOWER_DOWN, ItemName.SNAPSHOT)]
+        effort = replace(effort, has_absence=Lack.WRITES not in lacks)
         try:
             self._started.append(trial_of(item, space, effort))
-        except Impossible:  # The search has moved to an environment without its fault, or no restart is allowed.
+        except Impossible:  # The search has moved to an environment without its fault.
             return None
         return self._started[-1]
 
@@ -112,7 +116,7 @@ class Opening:
             seconds = min(max(TIME_S_MIN, self._budget_s), LIMIT_SHARE * self._limit.left_for_runs_s)
             self._has_time = self._limit.for_seconds(seconds)
         while self._waiting and self._has_time():
-            if trial := self._start(self._waiting.pop(0), space):
+            if trial := self._start(self._waiting.pop(0), space, Effort()):
                 return trial
         self._waiting.clear()
         return None
@@ -128,7 +132,6 @@ class Opening:
             writes=MANY_WRITES if lack is Lack.TRANSFER else FEW_WRITES,
             writes_max=MANY_WRITES,
             wait_us=TIMER_US if self._can_wait_for_timer(space) else PATIENCE_US,
-            has_absence=lack is not Lack.WRITES,
         )
         return self._start(item, space, effort)
 
@@ -147,10 +150,10 @@ def _obstacle_to(name: ItemName, scope: Scope) -> str:
     return ""
 
 
-def _plain_trial(space: Space) -> Trial:
+def _plain_trial(space: Space, preferred: str = "kv") -> Trial:
     workloads = space.base.workloads
     if "workloads" not in space.fixed:
-        workloads = ("kv",) if "kv" in workloads else workloads[:1]
+        workloads = (preferred,) if preferred in workloads else workloads[:1]
     return space.paced(structs.replace(space.base, workloads=workloads, faults=(), load_shape="bursts", rate=RATE))
 
 

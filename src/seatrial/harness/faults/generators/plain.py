@@ -118,16 +118,17 @@ def snapshot_used(scope: Scope, effort: Effort | None = None) -> list[Episode]:
     seen = Trigger(writes=effort.writes, snapshot=wait, delay_us=setting.failover_us)
     limit_us = _patience_us(scope) + effort.writes_max * SECOND_US // WRITES_PER_S_MIN + effort.wait_us
     kind = _kind(scope, lambda choice: is_crash(choice) or is_cut(choice), Target.FOLLOWER)
-    can_spare_a_node = effort.has_absence and setting.nodes >= 3 and setting.may_spare_a_node
-    if kind is None or not can_spare_a_node:
+    restarts = []
+    with suppress(Impossible):  # The item then says that it lacks the restart.
+        restarts.append(Episode(faults=[_restart(scope)], load=Load.STEADY))
+    can_spare_a_node = setting.nodes >= 3 and setting.may_spare_a_node
+    only_restarts = bool(restarts) and not effort.has_absence
+    if kind is None or not can_spare_a_node or only_restarts:
         when = structs.replace(seen, within_us=limit_us, otherwise="inject")
         restart = replace(_restart(scope), at_us=ARMED_US, when=when)
         return [Episode(faults=[*_snapshot_operations(scope), restart], load=Load.BACKLOG)]
     absence = PlannedFault(at_us=ARMED_US, duration_us=limit_us, kind=kind, target=_follower(scope), until=seen)
-    episodes = [Episode(faults=[*_snapshot_operations(scope), without_delivery(absence)], load=Load.BACKLOG)]
-    with suppress(Impossible):  # The item then says that it lacks the restart.
-        episodes.append(Episode(faults=[_restart(scope)], load=Load.STEADY))
-    return episodes
+    return [Episode(faults=[*_snapshot_operations(scope), without_delivery(absence)], load=Load.BACKLOG), *restarts]
 
 
 def has_many_writes(plan: FaultPlan) -> bool:
