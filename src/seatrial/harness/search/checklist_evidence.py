@@ -16,7 +16,7 @@ from typing import Final, NamedTuple
 from msgspec import structs
 
 from seatrial.assumptions import Edition
-from seatrial.checkers.access import DECLARED_CHANGE, access_of, is_particular, is_read_name
+from seatrial.checkers.access import DECLARED_CHANGE, access_of, is_read_name
 from seatrial.checkers.base import Evidence
 from seatrial.checkers.txn.ops import Identity, identity
 from seatrial.checkers.weak_registers import LINEARIZABLE, REGISTER_LEVELS
@@ -30,7 +30,9 @@ from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.search.checklist import Lack, Outcome, State
 from seatrial.harness.search.findings import Examination, doubts_of, examine
+from seatrial.harness.search.workloads import REGISTER_WORKLOADS
 from seatrial.harness.trial.judge.established import accesses_of
+from seatrial.harness.trial.judge.participation import describe_outsiders, outsiders_in
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.history import FaultEvent, Op, OpType, StatusSample
 from seatrial.text.wording import plural
@@ -83,12 +85,14 @@ class Records:
     Attributes:
         receipt_at: Returns the line in which a node logged that it received a snapshot, or "".
         is_weak: Whether reads may be stale. A node then answers from its own state, and writes need no majority.
+        has_registers: False if only the workload's own checker knows what its reads must return.
     """
 
     plan: FaultPlan
     evidence: Evidence
     receipt_at: Callable[[int], str]
     is_weak: bool = False
+    has_registers: bool = True
 
     @cached_property
     def exchanges(self) -> list[Exchange]:
@@ -146,7 +150,10 @@ def examine_item(name: ItemName, installed: str, run: RunDirectory, summary: Run
     )
     trial = Trial.load(run.trial)
     is_weak = trial.consistency in set(REGISTER_LEVELS) - {LINEARIZABLE}
-    records = Records(FaultPlan.from_data(trial.plan), evidence, partial(_receipt, run, installed), is_weak)
+    has_registers = not REGISTER_WORKLOADS.keys().isdisjoint(trial.workloads)
+    records = Records(
+        FaultPlan.from_data(trial.plan), evidence, partial(_receipt, run, installed), is_weak, has_registers
+    )
     return structs.replace(examination, item=shown_by(name, records))
 
 
@@ -168,6 +175,8 @@ def outcome_of(summary: RunSummary, examination: Examination) -> Outcome:
         failed = Outcome.of_problems([failure.problem for failure in examination.failures])
         return structs.replace(failed, failover_s=shown.failover_s)
     reasons = [f"the system documents its {one.signature.anomaly}: {one.documented}" for one in summary.problems]
+    if outsiders := outsiders_in(summary.not_tested):
+        reasons.append(describe_outsiders(outsiders))
     reasons += [f"its trial had no verdict: {doubt.text}" for doubt in doubts_of(summary)]
     reasons += [f"with {Edition.newest().line} it would fail: {one.message}" for one in summary.edition_warnings]
     return Outcome(State.NOT_TESTED, reasons[0][:REASON_CHARACTERS], shown.failover_s) if reasons else shown
@@ -181,11 +190,11 @@ def _replication(records: Records) -> str:
     states = [_state_reached(records, node, since_ns=0, until_ns=math.inf) for node in nodes]
     if all(states):
         return f"{writes}; every node reached {states[0]}"
-    unread = [node for node in nodes if not _read_back(records.writes, _answered_by(node, records))]
+    unread = [node for node in nodes if not _has_returned_writes(node, records)]
     if unread or (len(nodes) > 1 and _has_states(records)):
         unseen = unread or [node for node, state in zip(nodes, states, strict=True) if not state]
         raise NotShown(f"{writes} succeeded, but none was seen on {node_names(unseen)}; {ADD_POSITION}")
-    return f"{writes}; each node answered reads with them"
+    return f"{writes}; each node returned some of them"
 
 
 def _outage_and_return(records: Records) -> str:
@@ -356,9 +365,9 @@ def _kept(records: Records, fault: Span) -> str:
     reads = [read for read in records.reads if read.request.time_ns > fault.begin_ns]
     if count := _read_back(writes, reads):
         return f"{plural(count, 'earlier write')} read back"
-    # Only the workload's own checker knows what its reads must return.
-    if reads and any(is_particular(write.request) for write in writes):
-        return f"{plural(len(reads), 'read')} checked against {plural(len(writes), 'earlier write')}"
+    later = [one for one in (*reads, *records.writes) if one.request.time_ns > fault.begin_ns]
+    if writes and later and not records.has_registers:  # A user's read that has an argument looks like a write.
+        return f"{plural(len(later), 'response')} checked against {plural(len(writes), 'earlier write')}"
     raise NotShown(f"no write from before the {fault.injection.fault} was read after it; use --workload set")
 
 
@@ -385,7 +394,14 @@ def _has_redirected(records: Records, cut: Span) -> bool:
 
 
 def _answered_by(node: int, records: Records) -> list[Exchange]:
-    return [read for read in records.reads if read.response.node == node or len(records.evidence.nodes) == 1]
+    return [read for read in records.reads if read.response.node == node]
+
+
+def _has_returned_writes(node: int, records: Records) -> bool:
+    reads = [read for read in records.reads if read.request.time_ns > records.writes[0].response.time_ns]
+    if len(records.evidence.nodes) > 1:
+        reads = [read for read in reads if read.response.node == node]
+    return bool(_read_back(records.writes, reads) if records.has_registers else reads)
 
 
 def _read_back(writes: Sequence[Exchange], reads: Sequence[Exchange]) -> int:
