@@ -68,6 +68,7 @@ nav:
   - Test a cluster:
       - start/choose.md
       - start/first-run.md
+      - guides/broken-rules.md
       - guides/exact-replay.md
       - guides/inject-faults.md
       - guides/load.md

@@ -65,7 +65,7 @@ class Moment(NamedTuple):
     time_ns: int
     node: int | None = None
     description: str = ""
-    is_given: bool = False  # The user has given the time, perhaps from calls.log.
+    is_given: bool = False  # The time may be the end of a call, as in calls.log.
 
 
 def until_command(trial: Trial, until_s: float, out: Path | None, *, others: Sequence[object]) -> int:
@@ -124,6 +124,8 @@ def find_moment(run: RunDirectory, at: str | None) -> Moment:
         return _invocation(run, int(number))
     summary = load_summary(run.verdict)
     story = summary.leading_story
+    if story is not None and (breach := story.breach):
+        return Moment(max(0, breach.onset_ns or 0), breach.node, f", shortly before this: {breach.text}", is_given=True)
     if story is not None and story.op is not None:
         return _invocation(run, story.op)
     if story is not None and story.signature.anomaly == PROCESS_CRASHED and (moment := _before_first_crash(run)):

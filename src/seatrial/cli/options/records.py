@@ -50,7 +50,7 @@ def debug(
     *,
     node: Annotated[int | None, Option(help="The node to debug. Default: the one that went wrong.")] = None,
     at: Annotated[
-        str | None, Option(help="A time such as 4.2s, or an operation's number. Default: the first anomaly.")
+        str | None, Option(help="A time such as 4.2s, or an operation's number. Default: where it went wrong.")
     ] = None,
     process: Annotated[str | None, Option(help="The node's process: its ID, or a part of its command.")] = None,
     core: Annotated[bool, Option("--core", help="Write core files instead of starting gdb.")] = False,

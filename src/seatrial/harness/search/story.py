@@ -9,6 +9,7 @@ from typing import Final
 
 from seatrial.checkers.problems import Harm
 from seatrial.harness.cluster.logs import COMPLAINT
+from seatrial.harness.output.report.life import Life
 from seatrial.harness.search.findings import Failure
 from seatrial.harness.search.log_lines import LogLine
 
@@ -17,7 +18,7 @@ STORY_LOG_LINES: Final = 2
 
 
 def story_of(failure: Failure, routine: Collection[str]) -> list[str]:
-    """Describe a failure by its steps in order, its unusual log lines, the anomaly and the anomaly's explanation.
+    """Describe a failure by its broken rule, its steps in order, its unusual log lines and the anomaly.
 
     `routine` holds the templates of the log lines of passing runs.
     """
@@ -26,8 +27,10 @@ def story_of(failure: Failure, routine: Collection[str]) -> list[str]:
     logged = [_shortened(f"node {line.node} logs: {line.text}") for line in lines[:STORY_LOG_LINES]]
     if story is None:
         return [*logged, problem.describe(), *problem.threads]
-    explanation = [failure.explanation] if failure.explanation else []
-    return [*story.describe_steps(), *logged, *story.describe_end(problem), *explanation]
+    life = story.life or Life()
+    explanation = [failure.explanation] if failure.explanation and not life.breach else []
+    events = [*story.describe_steps(), *logged, *story.describe_end(problem)]
+    return [*life.describe_breach(), *events, *explanation, *life.limits]
 
 
 def _unusual_lines(failure: Failure, routine: Collection[str]) -> list[LogLine]:

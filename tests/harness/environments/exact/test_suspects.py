@@ -8,19 +8,19 @@ from pathlib import Path
 
 import pytest
 
-from seatrial.checkers.problems import Signature
-from seatrial.fault_traits import Trait
+from seatrial.cli.debug_command import find_moment
 from seatrial.harness.environments.exact.coverage import Block, Coverage
 from seatrial.harness.environments.exact.trial.contrast import Contrast
 from seatrial.harness.environments.exact.trial.holds import Place
-from seatrial.harness.environments.exact.trial.suspects import briefly, forks_of, logic_of, moment_of, own_places
+from seatrial.harness.environments.exact.trial.suspects import briefly, forks_of, logic_of, own_places
 from seatrial.harness.output.report.console import Console
-from seatrial.harness.output.report.summary import RunSummary, Step, Story
+from seatrial.harness.output.report.life import Rule
+from seatrial.harness.output.report.summary import RunSummary
+from seatrial.harness.output.report.synopsis import synopsis
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.runners.dispatch import complete_run, run_in_environment
 from seatrial.harness.trial.settings.prepared import Prepared
 from seatrial.harness.trial.settings.resolver import resolve
-from seatrial.history import FaultEvent
 
 RAFT = Path(__file__).parents[4] / "examples" / "raft"
 SECOND_NS = 10**9
@@ -68,16 +68,11 @@ def test_an_event_is_blamed_on_its_first_block_that_goes_best_with_the_failure()
     assert list(forks_of(first_visits, scores, places)) == [vote, truncate]
 
 
-@pytest.mark.parametrize(("hit", "followed"), [(None, 2), ((2, 5), 2), ((1, 1), 1), ((3, 5), 2), ((2, 3), None)])
-def test_a_response_is_examined_only_near_an_outage(hit, followed):
-    write, read = (Step(time_ns=at * SECOND_NS, text="", op=at, node=node) for node, at in ((1, 1), (2, 5)))
-    story = Story(signature=Signature("nonlinearizable"), node=2, op=4, harm_ns=read.time_ns, steps=(write, read))
-    faults = []
-    if hit:
-        node, at = hit
-        facts = {"id": 0, "fault": "pause", "description": "", "targets": (node,), "traits": (Trait.OUTAGE,)}
-        faults = [FaultEvent(type=kind, time_ns=at * SECOND_NS, **facts) for kind in ("inject", "heal")]
-    assert moment_of(story, faults).node == followed
+@pytest.mark.parametrize(
+    "file", ["raftpb/raft.pb.go", "api/kv_grpc.pb.go", "kv.pb.cc", "target/debug/build/kv-1f/out/kv.rs"]
+)
+def test_generated_code_is_never_suspected(file):
+    assert not own_places(places_of("size:1", file=file))
 
 
 @pytest.fixture
@@ -108,6 +103,16 @@ def fault(kind, target, at_s, seconds):
     return {"kind": kind, "target": target, "over_budget": True, **times}
 
 
+def breach_of(run, summary):
+    """Return the broken rule and its functions, which the terminal, the report and the debugger must share."""
+    summary = RunSummary.of(complete_run(run, summary.leading_problem.signature))
+    breach = summary.leading_story.breach
+    assert not summary.report_errors and breach.text in run.report.read_text()
+    assert [part.text for part in synopsis(summary) if part.label == "why"] == [breach.text]
+    assert find_moment(run, None)[:2] == (breach.onset_ns, breach.node)
+    return breach.rule, [frame.split()[0] for frame in breach.stack]
+
+
 def suspects_of(run, summary, others=None):
     summary = RunSummary.of(complete_run(run, summary.leading_problem.signature, others))
     assert not summary.report_errors and "suspects: " in run.report.read_text()
@@ -116,16 +121,18 @@ def suspects_of(run, summary, others=None):
 
 @pytest.mark.slow
 @pytest.mark.full
-def test_a_stale_read_suspects_the_function_that_served_it(raft):
+def test_a_stale_read_names_the_function_that_served_it(raft):
     cuts = [fault("isolate", "leader", 1 + 3 * turn, 2) for turn in range(3)]
-    assert "serve_reads" in suspects_of(*raft(mistake="long-lease")("run", 10.0, *cuts))
+    rule, stack = breach_of(*raft(mistake="long-lease")("run", 10.0, *cuts))
+    assert rule is Rule.CONFIRM_READ and "serve_reads" in stack
 
 
 @pytest.mark.slow
 @pytest.mark.full
-def test_a_loss_in_a_power_failure_suspects_the_function_that_wrote_without_a_sync(raft):
+def test_a_loss_in_a_power_failure_names_the_function_that_wrote_without_a_sync(raft):
     run = raft("    unsynced = 1;\n")
-    assert suspects_of(*run("run", 2.0, fault("power-failure", "all", 1, 0.2)))[0] == "store"
+    rule, stack = breach_of(*run("run", 2.0, fault("power-failure", "all", 1, 0.2)))
+    assert (rule, stack[:2]) == (Rule.SYNC, ["put", "store"])
 
 
 @pytest.mark.slow

@@ -42,6 +42,9 @@ class Settings:
         trace: A file that receives the nodes' system calls from `trace_from_ns` on, timed from `trace_origin_ns`.
         follow_node: A node whose visits to blocks are reported, from `follow_from_ns` to `follow_until_ns`.
         follow_writes: Whether the stacks of the writes that a power failure finds unsynced are reported.
+        flow: A file that receives what the nodes send, receive and store from `flow_from_ns` on (see `trial.flow`).
+        flow_process: The process whose events in that file have stacks.
+        flow_buffer: An address in that process. Each write to it is an event too.
         capture: A file that receives the network's messages, each cut to `capture_bytes` (see `messages`).
         inspector: The descriptor of a socket on which the engine takes requests at `until_ns` (see `inspector`).
         disassembler: The descriptor of a socket on which the engine asks for tables of blocks (see `blocks.cache`).
@@ -68,6 +71,10 @@ class Settings:
     follow_from_ns: int | None = None
     follow_until_ns: int | None = None
     follow_writes: Literal[1] | None = None
+    flow: Path | None = None
+    flow_from_ns: int | None = None
+    flow_process: int | None = None
+    flow_buffer: int | None = None
     capture: Path | None = None
     capture_bytes: int = 1 << 16
     inspector: int | None = None

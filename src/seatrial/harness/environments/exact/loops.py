@@ -42,6 +42,7 @@ class Place(NamedTuple):
     text: str
     is_foreign: bool = False  # whether the line is a library's
     file: str = ""  # if the program has debug information
+    is_runtime: bool = False  # whether the function is the C library's, or in Go's standard library
 
 
 def endless(loops: Sequence[Loop], healed_ns: int) -> list[Loop]:

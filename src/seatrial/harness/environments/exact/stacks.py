@@ -40,6 +40,12 @@ class Occasion(StrEnum):
     UNSYNCED = "unsynced"  # The stack is that of a write which a power failure found without a sync.
 
 
+def parse_frames(frames: Sequence[str], programs: Sequence[ProgramCoverage]) -> tuple[Block, ...]:
+    """Convert frames that the engine has written as PROGRAM:OFFSET."""
+    pairs = (frame.split(":") for frame in frames)
+    return tuple(Block(programs[int(number)].hash, int(offset)) for number, offset in pairs)
+
+
 class Stack(NamedTuple):
     """The calls of one thread, the innermost first.
 
@@ -60,8 +66,7 @@ class Stack(NamedTuple):
     @classmethod
     def parse(cls, record: str, programs: Sequence[ProgramCoverage]) -> Stack:
         occasion, node, time_ns, thread, is_blocked, owner, *frames = record.split()
-        pairs = (frame.split(":") for frame in frames)
-        calls = tuple(Block(programs[int(number)].hash, int(offset)) for number, offset in pairs)
+        calls = parse_frames(frames, programs)
         return cls(Occasion(occasion), int(node), int(time_ns), int(thread), is_blocked == "1", int(owner), calls)
 
 

@@ -38,6 +38,7 @@ from seatrial.harness.output.report.charts import (
 from seatrial.harness.output.report.cycles import cycle_graphs
 from seatrial.harness.output.report.incident import explained, first_incident, setup_files
 from seatrial.harness.output.report.indexes import HEIGHT, draw_indexes
+from seatrial.harness.output.report.life_chart import lanes_of
 from seatrial.harness.output.report.loading import Operation, RunRecords, load_run
 from seatrial.harness.output.report.log_panels import log_panels
 from seatrial.harness.output.report.spacetime import draw_messages
@@ -182,6 +183,7 @@ def _context(records: RunRecords) -> dict[str, Any]:
         "name_characters": max((len(short_name(lane.group)) for lanes in nodes.values() for lane in lanes), default=0),
         "groups": groups,
         "story": story,
+        "life_lanes": lanes_of(story.life, summary.node_ids) if story and story.life else None,
         "panels": log_panels(records.statuses, groups[0], story) if story and len(groups) == 1 else None,
         "indexes": draw_indexes(records.statuses, groups[0], end_ns, focus) if len(groups) == 1 else None,
         "index_height": HEIGHT,
@@ -222,6 +224,7 @@ def _context(records: RunRecords) -> dict[str, Any]:
 def _sections(context: Mapping[str, Any]) -> list[tuple[str, str]]:
     """Return the id and the title of each section to which the page's navigation links."""
     sections = [
+        ("life", "Value", context["life_lanes"]),
         ("timeline-card", "Timeline", context["has_times"]),
         ("story", "Story", context["story"]),
         ("anomalies", "Anomalies", context["anomalies"]),

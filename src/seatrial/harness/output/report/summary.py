@@ -15,6 +15,7 @@ from seatrial.checkers import verdict_text
 from seatrial.checkers.counts import Count, describe_counts
 from seatrial.checkers.problems import STOP_HANGS, THREAD_DIED, Doubt, DoubtKind, Omission, Problem, Signature
 from seatrial.checkers.stops import StopKind
+from seatrial.harness.output.report.life import Fact, Life
 from seatrial.history import STORM, Json
 from seatrial.inputs.system_names import BUILTIN, system_name
 from seatrial.text.surrogates import decode_json
@@ -197,6 +198,7 @@ class Story(msgspec.Struct, frozen=True, kw_only=True):
         seen_ns: The time at which the problem was seen, unless that is the end of the run.
         omitted_faults: The number of earlier faults that have no step, because there are too many.
         suspects: The functions that may have caused it, each with its source line.
+        life: What a traced replay shows about the value or the term, and the rule that was broken.
     """
 
     signature: Signature
@@ -208,16 +210,24 @@ class Story(msgspec.Struct, frozen=True, kw_only=True):
     steps: tuple[Step, ...] = ()
     omitted_faults: int = 0
     suspects: tuple[str, ...] = ()
+    life: Life | None = None
+
+    @property
+    def breach(self) -> Fact | None:
+        """The first broken rule, if it is known."""
+        return self.life.breach if self.life else None
 
     def describe_steps(self) -> list[str]:
         omitted = [f"({plural(self.omitted_faults, 'other fault')})"] if self.omitted_faults else []
-        return [*omitted, *(f"{step.time_ns / 1e9:.3f} s: {step.text}" for step in self.steps)]
+        facts = [fact for fact in self.life.facts if not fact.is_breach] if self.life else []
+        steps: list[Step | Fact] = [*self.steps, *facts]
+        steps.sort(key=lambda step: step.time_ns)
+        return [*omitted, *(f"{step.time_ns / 1e9:.3f} s: {step.text}" for step in steps)]
 
     def describe_end(self, problem: Problem) -> list[str]:
         """Return the problem, and the places in the code that it points to."""
         when = "" if self.seen_ns is None else f"{self.seen_ns / 1e9:.3f} s: "
-        suspects = [f"suspects: {', '.join(self.suspects)}"] if self.suspects else []
-        return [when + problem.describe(), *problem.threads, *suspects]
+        return [when + problem.describe(), *problem.threads]
 
 
 class CoverageSummary(msgspec.Struct, frozen=True, kw_only=True):

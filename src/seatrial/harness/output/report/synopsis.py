@@ -15,6 +15,7 @@ from seatrial.checkers import verdict_text
 from seatrial.checkers.problems import OmissionKind
 from seatrial.checkers.stops import StopKind
 from seatrial.harness.environments.registry import SIMULATED
+from seatrial.harness.output.report.life import Life
 from seatrial.harness.output.report.summary import (
     MEASURED,
     NOT_CHECKED,
@@ -82,6 +83,24 @@ def _subject(summary: RunSummary) -> str:
     return ", ".join(filter(None, parts))
 
 
+def _causes(summary: RunSummary, anomaly: str, verbose: bool) -> list[Paragraph]:
+    """Return the broken rule, or else what the operations behind the anomaly have in common."""
+    story = summary.leading_story
+    life = story.life if story and story.life else Life()
+    parts = [
+        Paragraph(label, text, "bold") for label, text in zip(("why", "where"), life.describe_breach(), strict=False)
+    ]
+    explanations = summary.ranked_explanations
+    if not verbose:
+        explanations = [] if life.breach else explanations[:1]
+    for explanation in explanations:
+        subject = "" if explanation.anomaly == anomaly else f"{explanation.anomaly}: "
+        parts.append(Paragraph("why", subject + explanation.sentence, "bold"))
+    if verbose:
+        parts += [Paragraph("also", fact.text) for fact in life.facts if not fact.is_breach]
+    return parts + [Paragraph("note", limit, keep=2) for limit in life.limits]
+
+
 def _findings(summary: RunSummary, verbose: bool) -> list[Paragraph]:
     found = summary.anomalies if summary.validity == "INVALID" else ()
     parts = [part for pair in (found if verbose else found[:1]) for part in _example(*pair)]
@@ -97,9 +116,7 @@ def _findings(summary: RunSummary, verbose: bool) -> list[Paragraph]:
     if summary.anomaly_count > 1:
         counts = ", ".join(f"{count:,} {name}" for name, count in _anomaly_counts(summary).most_common())
         parts.append(Paragraph("", f"In all: {counts}." + ("" if verbose else " --verbose shows more."), keep=2))
-    for explanation in summary.ranked_explanations if verbose else summary.ranked_explanations[:1]:
-        subject = "" if explanation.anomaly == found[0][1].name else f"{explanation.anomaly}: "
-        parts.append(Paragraph("why", subject + explanation.sentence, "bold"))
+    parts += _causes(summary, found[0][1].name, verbose)
     for statement in summary.documented:
         names = [name for name in statement.anomalies if any(one.name == name for _, one in found)]
         text = f"Documented behavior ({', '.join(names or statement.anomalies)}): {statement.statement}"

@@ -45,6 +45,7 @@ static long submit_write(Thread *t, const Request *request) {
     after_write(node, request->fd, change, result < 0 ? 0 : size, flags);
     if (result < 0) return result;
     touch(t, &request->status);
+    flow_write(t, request->fd, offset, size, is_durable_write(flags, offset + size <= (u64)request->status.st_size));
     for (u64 i = 0; i < count; i++) digest_memory(t, (u64)parts[i].iov_base, parts[i].iov_len);
     return result;
 }

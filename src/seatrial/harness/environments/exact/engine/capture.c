@@ -60,7 +60,7 @@ void log_fate(u64 message, bool arrived) {
 void log_connection(const Socket *client, const Socket *server) {
     u64 message = log_segment("connect", client, server, "", 0);
     log_fate(message, true);
-    if (!options.trace) return;
+    if (!options.trace && !options.flow) return;
     map_put(&peer_nodes, 0, client->id, (void *)(server->node + 1l));
     map_put(&peer_nodes, 0, server->id, (void *)(client->node + 1l));
 }

@@ -129,6 +129,7 @@ long write_to_file(Thread *t, int fd, struct iovec data, off_t offset, int optio
     if (written <= 0) return written;
     note_writer(t, &status);
     touch(t, &status);
+    flow_write(t, fd, start, written, is_durable_write(flags, start + written <= status.st_size));
     return written;
 }
 
@@ -155,7 +156,9 @@ long call_sync(Thread *t) {
 long call_sync_all(Thread *t) {
     struct stat status = {.st_dev = private_device};
     if (t->call.number == SYS_syncfs && !stat_descriptor(t, t->call.args[0], &status)) return -EBADF;
-    if (status.st_dev == private_device) sync_all_files(t->process->node, NOW);
+    if (status.st_dev != private_device) return 0;
+    sync_all_files(t->process->node, NOW);
+    flow_sync(t->process->node, NULL, NOW);
     return 0;
 }
 
@@ -209,6 +212,7 @@ static long resize_file(Thread *t, int fd, u64 kept, Handler *execute) {
     Change *change = before_change(t->process->node, fd, kept, REST_OF_FILE);
     long result = change_file(t, fd, execute);
     after_truncation(t->process->node, fd, change);
+    if (result >= 0 && kept != UINT64_MAX) flow_truncation(t, fd, kept);
     return result;
 }
 
@@ -240,6 +244,7 @@ static long punch_hole(Thread *t, int fd, u64 offset, u64 length) {
     Change *change = before_change(t->process->node, fd, offset, length);
     long result = change_file(t, fd, native);
     after_write(t->process->node, fd, change, result ? 0 : length, 0);
+    if (!result) flow_write(t, fd, offset, length, false);
     return result;
 }
 

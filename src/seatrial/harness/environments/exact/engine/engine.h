@@ -165,9 +165,10 @@ typedef long Handler(Thread *t);
 typedef struct {
     u64 seed, until, branch_at, branch_seed, trace_from, trace_origin, spin_seconds, restless_calls, capture_bytes;
     u64 follow_node, follow_from, follow_until, follow_writes;
+    u64 flow_from, flow_process, flow_buffer;
     u64 inspector, disassembler, parking; /* Sockets to the caller, or 0. */
     u64 template;                         /* The engine that keeps the template of the harness, or 0. */
-    const char *report, *trace, *capture, *import, *export;
+    const char *report, *trace, *capture, *flow, *import, *export;
     char **shares, **sources, **command;
     size_t share_count;
 } Options;
@@ -386,6 +387,7 @@ bool descriptor_path(const Thread *t, int fd, char *path);
 bool stat_descriptor(const Thread *t, int fd, struct stat *status);
 void note_input(const char *path, const struct stat *status);
 Inode *inode_of(dev_t device, ino_t number);
+u64 known_inode_number(const struct stat *status);
 void touch(const Thread *t, const struct stat *status);
 void touch_parent(const Thread *t, const char *path);
 long list_members(const Thread *t, pid_t subreaper, u64 address, u64 capacity);
@@ -403,6 +405,20 @@ long disk_count(int node, u64 setting);
 Handler call_open, call_readlink, call_ioctl, call_stat, call_getdents, call_utimensat, call_sync, call_truncate,
     call_sync_all, call_msync, call_fallocate, call_change_name, call_rename, call_io_submit, call_io_getevents;
 
+/* flow.c */
+void open_flow(void);
+bool close_flow(void);
+void flow_transfer(const Thread *t, const struct Socket *socket, bool writing, u64 address, struct iovec data);
+void flow_write(const Thread *t, int fd, u64 offset, u64 size, bool is_durable);
+void flow_truncation(const Thread *t, int fd, u64 size);
+void flow_sync(int node, const Inode *inode, u64 began);
+struct stat flow_status(const char *path);
+void flow_unlink(const Thread *t, const char *path, const struct stat *before);
+void flow_rename(const Thread *t, const char *path);
+void flow_exec(const Thread *t);
+void watch_flow_buffer(const Thread *t);
+bool is_flows_stop(const Thread *t, int stop);
+
 /* fifo.c */
 long open_fifo(Thread *t, int directory, u64 name, int flags, const char *path, ino_t inode);
 long await_fifo(Thread *t);
@@ -413,6 +429,7 @@ long track_writes(int node);
 typedef struct Change Change;
 #define REST_OF_FILE UINT64_MAX
 Change *before_change(int node, int fd, u64 offset, u64 length);
+bool is_durable_write(int flags, bool overwrites);
 void after_write(int node, int fd, Change *change, long written, int flags);
 void note_writer(const Thread *t, const struct stat *file);
 void after_truncation(int node, int fd, Change *change);

@@ -56,6 +56,10 @@ static void parse(int argc, char **argv) {
         {"files_out", 1, NULL, 'e'},
         {"share", 1, NULL, 'h'},
         {"source", 1, NULL, 'H'},
+        {"flow", 1, NULL, 'w'},
+        {"flow_from_ns", 1, NULL, 'x'},
+        {"flow_process", 1, NULL, 'y'},
+        {"flow_buffer", 1, NULL, 'z'},
         {"capture", 1, NULL, 'c'},
         {"capture_bytes", 1, NULL, 'C'},
         {"inspector", 1, NULL, 'I'},
@@ -88,6 +92,10 @@ static void parse(int argc, char **argv) {
         case 'e': options.export = optarg; break;
         case 'h': add_share(optarg); break;
         case 'H': set_source(optarg); break;
+        case 'w': options.flow = optarg; break;
+        case 'x': options.flow_from = number(optarg); break;
+        case 'y': options.flow_process = number(optarg); break;
+        case 'z': options.flow_buffer = number(optarg); break;
         case 'c': options.capture = optarg; break;
         case 'C': options.capture_bytes = number(optarg); break;
         case 'I': options.inspector = number(optarg); break;

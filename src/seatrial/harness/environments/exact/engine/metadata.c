@@ -21,6 +21,12 @@ Inode *inode_of(dev_t device, ino_t number) {
     return inode;
 }
 
+/* Return the number that programs see for a file, or 0 if it has none yet. */
+u64 known_inode_number(const struct stat *status) {
+    const Inode *inode = map_get(&inodes, status->st_dev, status->st_ino);
+    return inode ? inode->number : 0;
+}
+
 void touch(const Thread *t, const struct stat *status) {
     Inode *inode = inode_of(status->st_dev, status->st_ino);
     inode->modified = time_of(t->process->node, CLOCK_REALTIME);

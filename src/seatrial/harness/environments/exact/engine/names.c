@@ -31,7 +31,9 @@ long call_change_name(Thread *t) {
     char path[PATH_BYTES] = "";
     int node = t->process->node;
     bool is_elsewhere = resolve_changed_entry(t, path) && !disk_has_path(node, path);
+    struct stat before = flow_status(path);
     TRY(native(t));
+    flow_unlink(t, path, &before);
     if (!is_elsewhere) keep_rename(node);
     touch_parent(t, path);
     return 0;
@@ -61,7 +63,11 @@ long call_rename(Thread *t) {
     bool has_directories = t->call.number != SYS_rename;
     bool is_resolved = resolve_entry(t, has_directories ? 1 : 0, has_directories, from);
     is_resolved &= resolve_entry(t, has_directories ? 3 : 1, has_directories, to);
+    struct stat replaced = flow_status(to);
     TRY(rename_entry(t, from, to, is_resolved));
+    bool is_exchange = t->call.number == SYS_renameat2 && t->call.args[4] & RENAME_EXCHANGE;
+    if (!is_exchange) flow_unlink(t, to, &replaced);
+    flow_rename(t, to);
     touch_parent(t, from);
     touch_parent(t, to);
     return 0;

@@ -93,6 +93,7 @@ static void commit_journal(int node) {
 /* A sync covers only the writes that were made before it `began`. */
 void sync_file(int node, Inode *inode, u64 began) {
     if (inode->dirty) write_back(inode->dirty, began);
+    flow_sync(node, inode, began);
     commit_journal(node);
 }
 
@@ -176,6 +177,10 @@ Change *before_change(int node, int fd, u64 offset, u64 length) {
 }
 
 /* `flags` are those of an open file. An O_DIRECT overwrite is durable, because it changes no metadata. */
+bool is_durable_write(int flags, bool overwrites) {
+    return flags & O_DSYNC || (flags & O_DIRECT && overwrites);
+}
+
 void after_write(int node, int fd, Change *change, long written, int flags) {
     struct stat status;
     if (!change || written <= 0) {
@@ -185,7 +190,7 @@ void after_write(int node, int fd, Change *change, long written, int flags) {
     MUST(!fstat(fd, &status));
     Inode *inode = inode_of(status.st_dev, status.st_ino);
     bool overwrites = (u64)status.st_size == change->header.old_size;
-    bool is_durable = flags & O_DSYNC || (flags & O_DIRECT && overwrites);
+    bool is_durable = is_durable_write(flags, overwrites);
     change->header.kind = is_durable ? DURABLE_WRITE : WRITE;
     change->header.length = written;
     trackers[node].writes++;
@@ -229,8 +234,9 @@ static void restore_file(int deleted, const char *path) {
     MUST(!fstat(deleted, &old) && !fstat(copy, &new));
     MUST(!fchmod(copy, old.st_mode));
     for (off_t at = 0; at < old.st_size;) MUST(sendfile(copy, deleted, &at, old.st_size - at) > 0);
-    close(copy);
     Inode *from = inode_of(old.st_dev, old.st_ino), *to = inode_of(new.st_dev, new.st_ino);
+    flow_write(NULL, copy, 0, old.st_size, false);
+    close(copy);
     if (!from->dirty) return;
     to->dirty = from->dirty;
     to->dirty->inode = to;
@@ -238,6 +244,7 @@ static void restore_file(int deleted, const char *path) {
 }
 
 static bool undo_rename(const Rename *last) {
+    flow_rename(NULL, last->to);
     if (renameat2(AT_FDCWD, last->to, AT_FDCWD, last->from, RENAME_NOREPLACE)) return false;
     if (last->replaced >= 0) restore_file(last->replaced, last->to);
     return true;

@@ -24,6 +24,7 @@ void open_report(void) {
     }
     open_call_log();
     open_capture();
+    open_flow();
 }
 
 void report(const char *format, ...) {
@@ -89,6 +90,7 @@ _Noreturn void finish(const char *how, int status) {
     bool written = !fclose(report_file);
     written &= close_call_log();
     written &= close_capture();
+    written &= close_flow();
     _exit(written && strcmp(how, "failed") ? 0 : ENGINE_FAILED);
 }
 

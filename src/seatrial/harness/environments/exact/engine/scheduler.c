@@ -117,6 +117,7 @@ static void take_turn(Thread *t) {
     shared->clock_sites = stops_at_clock(node);
     choose_blocks(t);
     follow_code(t);
+    watch_flow_buffer(t);
     u64 began = NOW;
     resume(t);
     t->cpu_time += CALL_NS + NOW - began;

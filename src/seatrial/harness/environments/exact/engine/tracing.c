@@ -120,7 +120,7 @@ static int run_to_stop(Thread *t, int signal, u64 *ticks) {
     continue_thread(t, signal);
     int stop = next_stop(t, true);
     if (stop == OVERDUE) stop = probe(t, ticks);
-    if (is_debuggers_stop(t, stop)) return 0;
+    if (is_debuggers_stop(t, stop) || is_flows_stop(t, stop)) return 0;
     if (event_of(stop) != PTRACE_EVENT_SECCOMP) return stop;
     begin_call(t);
     if (*ticks) rewind_call(t); /* A probe's interrupt that came too late would otherwise disturb the call. */
@@ -221,6 +221,7 @@ static long execute_call(Thread *t) {
     prepare_image(t);
     show_exec(t);
     note_node_start(t);
+    flow_exec(t);
     return 0;
 }
 

@@ -269,6 +269,8 @@ static long attempt(Thread *t, Transfer *x) {
         send_signal(t->process, t->tid, &(siginfo_t){.si_signo = SIGPIPE, .si_code = SI_QUEUE});
     if (done < 0) return done;
     if (!is_file) note_transfer(t, x);
+    struct iovec moved = {data, MIN((size_t)done, size)};
+    if (size) flow_transfer(t, x->socket, x->writing, (u64)x->parts->iov_base, moved);
     if (x->writing) digest_written(data, done);
     else if (!discards(x) && !move_bytes(t, x, data, MIN((size_t)done, size))) return -EFAULT;
     return done;
@@ -418,6 +420,7 @@ static long send_from(Thread *t, Transfer *x, int source, u64 count) {
     if (done == -EAGAIN && may_block(x)) return wait_on_socket(t, x->fd, true);
     if (done < 0) return done;
     digest_written(data, done);
+    flow_transfer(t, x->socket, true, 0, (struct iovec){data, done});
     io_happened = true;
     offset += done;
     if (!args[2]) lseek(source, offset, SEEK_SET);

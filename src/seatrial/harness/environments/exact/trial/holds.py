@@ -17,6 +17,7 @@ from seatrial.checkers.catch_up import CatchUp
 from seatrial.checkers.problems import NO_RECOVERY
 from seatrial.checkers.raft_invariants import RaftInvariants
 from seatrial.checkers.replica_equality import ReplicaEquality
+from seatrial.harness.environments.exact.blocks.functions import Origin
 from seatrial.harness.environments.exact.blocks.sources import Location, Sources
 from seatrial.harness.environments.exact.coverage import Block, Coverage, Hold, ProgramCoverage
 from seatrial.harness.environments.exact.execution import ErrorExit
@@ -333,7 +334,11 @@ def describe_blocks(
         sources = Sources(file)
         for offset, location in sources.locate_offsets(offsets[program.hash], as_in_gdb=as_in_gdb).items():
             address = sources.program.elf.address_of(offset)
-            described[Block(program.hash, offset)] = _describe(location, f"{name} at {address:#x}")
+            place = _describe(location, f"{name} at {address:#x}")
+            function = sources.program.function_at(address)
+            if function and sources.program.origin_of(function) is Origin.RUNTIME:
+                place = place._replace(is_foreign=True, is_runtime=True)
+            described[Block(program.hash, offset)] = place
     return described
 
 

@@ -12,8 +12,9 @@ import shlex
 import shutil
 import signal
 import tempfile
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from contextlib import suppress
+from copy import copy
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -23,6 +24,7 @@ from typing import Any, Final
 import msgspec
 
 from seatrial.checkers.base import Validity, Verdict
+from seatrial.checkers.problems import Signature
 from seatrial.checkers.stops import unspecified
 from seatrial.env import RealClock
 from seatrial.harness.cluster.driver import Driver
@@ -38,10 +40,12 @@ from seatrial.harness.environments.exact.launcher import BundleLauncher, Launche
 from seatrial.harness.environments.exact.loops import endless, verdict_of_loops
 from seatrial.harness.environments.exact.recording import Recording
 from seatrial.harness.environments.exact.stacks import Occasion, Symbols, crashed_frame, waiters_of
+from seatrial.harness.environments.exact.template import templates
 from seatrial.harness.environments.exact.trial import inside as exact_inside
 from seatrial.harness.environments.exact.trial.contrast import Contrast
 from seatrial.harness.environments.exact.trial.holds import Places, describe_blocks, explanations_of
 from seatrial.harness.environments.exact.trial.inside import MARK, OUTCOME, InsideResults, Message, Order
+from seatrial.harness.environments.exact.trial.life import life_of
 from seatrial.harness.environments.exact.trial.stored import (
     changed_own_files,
     has_bundled_system,
@@ -51,6 +55,7 @@ from seatrial.harness.environments.exact.trial.stored import (
 from seatrial.harness.environments.exact.trial.suspects import Replay, find_suspects, moment_of
 from seatrial.harness.output.report.console import Console
 from seatrial.harness.output.report.html import render
+from seatrial.harness.output.report.life import Life
 from seatrial.harness.output.report.summary import RunSummary, Story, load_summary
 from seatrial.harness.output.rundir import RunDirectory, settle_client_log, writing
 from seatrial.harness.trial.judge.run_record import EnvironmentRecord, load_crashes
@@ -89,6 +94,7 @@ class ExactRun:
         self.recorded: Recording | None = None
         self.bundle: Bundle | None = None
         self._console = console
+        self._source = source
         self.postpones = prepared.postpones_report and source is None
         self._prepared = replace(prepared, trial=self.trial, postpones_report=self.postpones)
         self._driver = prepared.driver
@@ -254,14 +260,29 @@ class ExactRun:
         ]
         return replace(record, waiters=waiters_of(stacks, symbols), crash_sites=sites)
 
-    def explain_holds(self, verdict: dict[str, Json]) -> dict[str, Json]:
-        """Add to a verdict, and to its report, where the engine had suspended a thread during an anomaly or a hang."""
+    def explain(self, verdict: dict[str, Json]) -> dict[str, Json]:
+        """Add to a verdict, and to its report, where the engine had suspended threads, and the life of the value."""
         crash = first_crash(self.run)
         explained = amended(verdict, "the held threads", lambda: explanations_of(self.run, crash, self.launcher.file))
+        if isinstance(self.launcher, BundleLauncher):
+            explained = amended(explained, "the life of the value", partial(self._recorded_lives, explained))
+        elif not self.postpones:
+            launcher = copy(self.launcher)
+            launcher.recorded = Recording.load(self.run.root / RECORDING)
+            explained = _with_life(self.run, explained, Replay(launcher, ARGUMENTS, self.trial.seed), self._driver)
         if explained == verdict:
             return verdict
         with writing(self.run.root):
             return store_verdict(self._prepared, self.run, explained)
+
+    def _recorded_lives(self, verdict: dict[str, Json]) -> dict[str, Json]:
+        """Return the stories with the lives of the recorded run. A bundle's engine may be unable to trace."""
+        if self._source is None or self.recorded is None:
+            return {}
+        if Recording.load(self.run.root / RECORDING).digest != self.recorded.digest:
+            return {}
+        stored = load_summary(RunDirectory(self._source.parent).verdict)
+        return _stories_with(RunSummary.of(verdict), {story.signature: story.life for story in stored.stories})
 
     def _recording(self, execution: Execution, origin_ns: int) -> Recording:
         subject = identity_of(self.run.trial)
@@ -295,7 +316,7 @@ def run_exact(prepared: Prepared, run: RunDirectory, console: Console) -> dict[s
     exact = ExactRun(prepared, run, console)
     if exact.bundle is not None:
         console.notice("replaying the programs in the bundle; --no-bundle runs this host's instead")
-    with tempfile.NamedTemporaryFile(prefix="seatrial-capture-") as file:
+    with tempfile.NamedTemporaryFile(prefix="seatrial-capture-") as file, templates.kept():
         capture = Path(file.name)
         execution = exact.execute(capture=capture, capture_bytes=messages.EXCERPT_BYTES)
 
@@ -315,7 +336,7 @@ def run_exact(prepared: Prepared, run: RunDirectory, console: Console) -> dict[s
         if exact.recorded is not None and (changed := changed_own_files(exact.recorded)):
             source = str(Path(prepared.trial.recording or "").parent)
             verdict |= {"changed_files": changed, "verify": shlex.join(["seatrial", "verify", source])}
-        return finish(verdict if _has_passed(verdict) else exact.explain_holds(verdict))
+        return finish(verdict if _has_passed(verdict) else exact.explain(verdict))
 
 
 def _has_passed(verdict: dict[str, Json]) -> bool:
@@ -343,9 +364,11 @@ def complete_exact(run: RunDirectory, verdict: dict[str, Json], others: Contrast
     execution = Execution(inputs=inputs, paths=list(map(tuple, paths)), coverage=Coverage.of_run(run.root))
     recorded = Recording.load(run.root / RECORDING)
     order = decode_json(recorded.launch.order, Order)
-    launcher = _launcher_of(Prepared.of(order.trial, with_workloads=False).driver, recorded.launch.order, recorded)
+    driver = Prepared.of(order.trial, with_workloads=False).driver
+    launcher = _launcher_of(driver, recorded.launch.order, recorded)
+    replay = Replay(launcher, ARGUMENTS, order.trial.seed)
+    verdict = _with_life(run, verdict, replay, driver)
     if "finding" in verdict:
-        replay = Replay(launcher, ARGUMENTS, order.trial.seed)
         verdict = amended(verdict, "the suspects", partial(_with_suspects, run, verdict, replay, others))
     with writing(run.root):
         msgspec.structs.replace(recorded, inputs=launcher.inputs(execution)).save(run.root / RECORDING)
@@ -353,6 +376,26 @@ def complete_exact(run: RunDirectory, verdict: dict[str, Json], others: Contrast
     verdict = _add_evidence(run, launcher, execution, postponed / CAPTURE, verdict, console)
     shutil.rmtree(postponed)
     return verdict
+
+
+def _with_life(run: RunDirectory, verdict: dict[str, Json], replay: Replay, driver: Driver) -> dict[str, Json]:
+    """Return the verdict with the life of the value in its leading story."""
+
+    def stories() -> dict[str, Json]:
+        summary = RunSummary.of(verdict)
+        leading = summary.leading_story
+        if leading is None:
+            return {}
+        with templates.kept():
+            life = life_of(leading, run, verdict["node_ids"], replay, is_sharded=driver.sharded)
+        return _stories_with(summary, {leading.signature: life}) if life else {}
+
+    return amended(verdict, "the life of the value", stories) if verdict else verdict
+
+
+def _stories_with(summary: RunSummary, lives: Mapping[Signature, Life | None]) -> dict[str, Json]:
+    stories = [msgspec.structs.replace(story, life=lives.get(story.signature)) for story in summary.stories]
+    return {"stories": msgspec.to_builtins(stories)}
 
 
 def _with_suspects(run: RunDirectory, verdict: dict[str, Json], replay: Replay, others: Contrast) -> dict[str, Json]:

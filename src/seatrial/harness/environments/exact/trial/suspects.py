@@ -12,7 +12,7 @@ import re
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from seatrial.checkers.problems import Harm
 from seatrial.fault_traits import Trait
@@ -22,17 +22,19 @@ from seatrial.harness.environments.exact.launcher import Launcher
 from seatrial.harness.environments.exact.stacks import Occasion
 from seatrial.harness.environments.exact.trial.holds import Place, Places, describe_blocks
 from seatrial.harness.environments.exact.trial.traces import Trace
-from seatrial.harness.output.explain.timing import FaultSpan, spans_of
-from seatrial.harness.output.report.summary import Step, Story
+from seatrial.harness.output.explain.timing import spans_of
+from seatrial.harness.output.report.summary import Story
 from seatrial.history import FaultEvent
 
 SUSPECTS_MAX: Final = 3
 FOLLOWED_NS: Final = 2_000_000_000
-NEAR_OUTAGE_NS: Final = 300_000_000
 EVENT_NS: Final = 3_000_000  # The blocks that are first reached within this time belong to one event.
 BLOCKS_PER_LINE_MAX: Final = 8  # A denser function is a macro's.
 TYPE_ARGUMENTS: Final = re.compile(r"<[^<>]*>")
 RUST_CLOSURE: Final = "{{closure}}"
+GENERATED_FILES: Final = re.compile(
+    r"[._](pb|pb-c|pb\.gw|capnp|gen|generated|string|easyjson)\.\w+$|/zz_generated|/gen-(cpp|go)/|/build/[^/]+/out/"
+)
 CODECS: Final = re.compile(r"(?i)pack(?![a-z])|marshal|(en|de)code|seriali[sz]")
 
 
@@ -42,14 +44,14 @@ class Moment:
 
     Attributes:
         node: The node that did so at `time_ns`, if that is known.
-        since_ns: The earliest time of the cause, unless the node gave a wrong response at `time_ns`.
+        since_ns: The earliest time of the cause.
         seen_ns: The time after which nothing can have caused the problem.
         powered_ns: The end of the last power failure before that, or 0.
     """
 
     node: int | None = None
     time_ns: int = 0
-    since_ns: int | None = None
+    since_ns: int = 0
     seen_ns: float = math.inf
     powered_ns: int = 0
 
@@ -60,29 +62,11 @@ def moment_of(story: Story, faults: Sequence[FaultEvent]) -> Moment:
     power_failures = [span for span in spans if span.injected.has(Trait.LOSES_UNSYNCED_DATA)]
     powered_ns = max(((span.healed or span.injected).time_ns for span in power_failures), default=0)
     moment = Moment(seen_ns=seen_ns, powered_ns=powered_ns)
-    if story.signature.harm is Harm.OUTAGE or story.harm_ns is None:
+    if story.breach:
+        return Moment(seen_ns=seen_ns)  # Its own stack says more than another replay would.
+    if story.signature.harm is Harm.OUTAGE or story.harm_ns is None or story.op is not None:
         return moment
-    if story.op is None:
-        return replace(moment, node=story.node, time_ns=story.harm_ns, since_ns=story.onset_ns)
-    response = _decisive_response(story, [span for span in spans if span.injected.has(Trait.OUTAGE)])
-    return moment if response is None else replace(moment, node=response.node, time_ns=response.time_ns)
-
-
-def _decisive_response(story: Story, outages: Sequence[FaultSpan]) -> Step | None:
-    """Return a wrong response or the acknowledgement of a write that it misses, preferably by a node that was hit.
-
-    One that is far from all outages has probably only passed on earlier damage.
-    """
-    responses = [step for step in story.steps if step.op is not None]
-    responses.sort(key=lambda step: step.time_ns != story.harm_ns)
-    near = [(step, outage) for step in responses for outage in outages if _is_near(step, outage)]
-    by_hit_nodes = [step for step, outage in near if step.node in outage.injected.targets]
-    candidates = [*by_hit_nodes, *(step for step, _ in near)] if outages else responses
-    return next(iter(candidates), None)
-
-
-def _is_near(response: Step, outage: FaultSpan) -> bool:
-    return outage.overlaps(response.time_ns - NEAR_OUTAGE_NS, response.time_ns + NEAR_OUTAGE_NS)
+    return replace(moment, node=story.node, time_ns=story.harm_ns, since_ns=story.onset_ns or 0)
 
 
 class Replay(NamedTuple):
@@ -100,14 +84,17 @@ class Replay(NamedTuple):
         """Follow the node's code shortly before the moment, and all writes. Raises ValueError if the replay differs."""
         if moment.node is None and not moment.powered_ns:
             return Execution()
-        settings = Settings(
-            seed=self.seed,
-            until_ns=self.origin_ns + max(moment.time_ns, moment.powered_ns),
+        return self.until(
+            max(moment.time_ns, moment.powered_ns),
             follow_node=moment.node,
             follow_from_ns=self.origin_ns + max(0, moment.time_ns - FOLLOWED_NS),
             follow_until_ns=self.origin_ns + moment.time_ns,
             follow_writes=1 if moment.powered_ns else None,
         )
+
+    def until(self, time_ns: int, **tracing: Any) -> Execution:
+        """Replay up to a time of the history, with these settings of the engine. Raises ValueError if it differs."""
+        settings = Settings(seed=self.seed, until_ns=self.origin_ns + time_ns, **tracing)
         execution = self.launcher.execute(self.arguments, settings, len)
         if reason := execution.failure or self.launcher.divergence(execution):
             raise ValueError(reason)
@@ -145,8 +132,6 @@ def briefly(place: Place) -> str:
 
 def _unusual_on_node(moment: Moment, followed: Execution, origin_ns: int, places: Places) -> list[Place]:
     trace = Trace([(time_ns - origin_ns, block) for time_ns, block in followed.visits if block in places], places)
-    if moment.since_ns is None:
-        return trace.deciding()
     seldom = trace.seldom_run(moment.since_ns)
     crashing = _distinct(place for calls in _stacks(followed, Occasion.SIGNAL, places) for place in calls)
     if not crashing:
@@ -157,9 +142,14 @@ def _unusual_on_node(moment: Moment, followed: Execution, origin_ns: int, places
     return [*crashing[1:2], *sorted(earlier, key=lambda place: place.file != crashing[0].file)]
 
 
+def is_generated(place: Place) -> bool:
+    """Return whether the file has a name that a generator gives, such as protoc, Thrift or a build script of Cargo."""
+    return GENERATED_FILES.search(place.file) is not None
+
+
 def own_places(places: Places) -> Places:
-    """Omit libraries. Beside code that has debug information, the rest is probably one that was linked statically."""
-    own = {block: place for block, place in places.items() if not place.is_foreign}
+    """Omit libraries and generated code. Beside code with debug information, the rest is probably a static library."""
+    own = {block: place for block, place in places.items() if not place.is_foreign and not is_generated(place)}
     return {block: place for block, place in own.items() if place.file} or own
 
 

@@ -6,12 +6,9 @@ import math
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Final
 
 from seatrial.harness.environments.exact.coverage import Block
 from seatrial.harness.environments.exact.trial.holds import Place, Places
-
-BEFORE_RESPONSE_NS: Final = 3_000_000  # A sync may come between the code that decides and the response.
 
 Visit = tuple[int, Block]
 
@@ -22,25 +19,6 @@ class Trace:
 
     visits: Sequence[Visit]
     places: Places
-
-    def deciding(self) -> list[Place]:
-        """Return the functions that may have decided on a response at the end of the trace, the likeliest first."""
-        if not self.visits:
-            return []
-        counts = Counter(block for _, block in self.visits)
-        last_ns, _ = self.visits[-1]
-        calls = {function: counts[blocks[-1]] for function, blocks in self._by_function(counts, counts).items()}
-        busiest = max(calls.values())
-        by_branches: dict[Place, float] = {}
-        by_calls: dict[Place, float] = {}
-        for function, blocks in self._by_function(self._since(last_ns - BEFORE_RESPONSE_NS), counts).items():
-            usual = calls[function]
-            if surprises := [math.log(usual / counts[block]) for block in blocks if counts[block] < usual]:
-                # An event loop has many branches that decide nothing. Each of the two scores discounts them.
-                by_branches[self.places[blocks[0]]] = sum(surprises) / math.sqrt(len(surprises))
-                by_calls[self.places[blocks[0]]] = sum(surprises) * math.log(busiest / usual)
-        in_turn = zip(_highest_first(by_branches), _highest_first(by_calls), strict=True)
-        return list(dict.fromkeys(place for pair in in_turn for place in pair))
 
     def seldom_run(self, since_ns: int) -> list[Place]:
         """Return the functions that have run since a time, those with the most rare blocks first."""

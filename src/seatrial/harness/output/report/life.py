@@ -1,0 +1,91 @@
+"""The life of a value, as a story stores it."""
+
+from __future__ import annotations
+
+from enum import StrEnum
+from typing import Final
+
+import msgspec
+
+FRAMES_SHOWN: Final = 5
+
+
+class Rule(StrEnum):
+    """The rules of a replicated store that a fact can be about."""
+
+    REPLICATE = "replicate-before-acknowledging"
+    SYNC = "sync-before-acknowledging"
+    KEEP = "keep-acknowledged-writes"
+    ELECT = "elect-an-up-to-date-leader"
+    ONE_LEADER = "elect-one-leader-per-term"
+    COMMIT_OWN_TERM = "commit-in-the-current-term"
+    REJECT_OLD_TERM = "reject-deposed-leaders"
+    RECOVER = "recover-stored-state"
+    APPLY = "apply-before-reading"
+    CONFIRM_READ = "confirm-reads"
+    SYNC_TERM = "sync-the-term"
+    SAME_WRITES = "apply-the-same-writes"
+
+
+class Stage(StrEnum):
+    RECEIVED = "received"
+    WRITTEN = "written"
+    SYNCED = "synced"
+    ACKNOWLEDGED = "acknowledged"
+    RETURNED = "returned"  # by a read
+    REMOVED = "removed"
+    MISSED = "missed"  # by a read
+
+
+class Mark(msgspec.Struct, frozen=True, omit_defaults=True):
+    """A stage that the value reached on a node."""
+
+    time_ns: int
+    node: int
+    stage: Stage
+    file: str = ""
+
+
+class Fact(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """One observation about a node.
+
+    Attributes:
+        is_breach: Whether it breaks the rule and can explain the problem. Only the first fact of a life can be one.
+        onset_ns: A time shortly before the node acted, at which the debugger opens it.
+        action: What the node did in `stack`, such as "answered".
+        stack: The functions with their source lines, the innermost first.
+    """
+
+    rule: Rule
+    node: int
+    time_ns: int
+    text: str
+    is_breach: bool = False
+    onset_ns: int | None = None
+    action: str = ""
+    stack: tuple[str, ...] = ()
+
+    def describe_place(self, frames: int = FRAMES_SHOWN) -> str:
+        return f"node {self.node} {self.action} in {' < '.join(self.stack[:frames])}" if self.stack else ""
+
+
+class Life(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """The facts that a traced replay shows about a problem.
+
+    Attributes:
+        value: The write that was followed, such as "kv.6 = 9", if any.
+        facts: The first broken rule, if one was seen, and then the other observations in order.
+        limits: What could not be seen.
+    """
+
+    value: str = ""
+    facts: tuple[Fact, ...] = ()
+    marks: tuple[Mark, ...] = ()
+    limits: tuple[str, ...] = ()
+
+    @property
+    def breach(self) -> Fact | None:
+        return next((fact for fact in self.facts if fact.is_breach), None)
+
+    def describe_breach(self) -> list[str]:
+        return list(filter(None, (self.breach.text, self.breach.describe_place()))) if self.breach else []
