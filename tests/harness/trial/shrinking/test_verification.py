@@ -14,7 +14,7 @@ from seatrial.harness.trial.settings.sizing import omitted_minorities
 from seatrial.harness.trial.shrinking.attempts import Bench
 from seatrial.harness.trial.shrinking.reproduction import Reproduction
 from seatrial.harness.trial.shrinking.script import Fidelity, Script
-from seatrial.harness.trial.shrinking.verification import Answer, verify
+from seatrial.harness.trial.shrinking.verification import FOR_LOOSE_FAULTS, VARIED_SEEDS, Answer, verify
 
 OFTEN = Reproduction(8, 24)
 RECORDED = Script.of(storming(["isolate", "kill"]), list(injections_of(storming(["isolate", "kill"]))))
@@ -185,6 +185,30 @@ def test_a_loss_that_needs_a_power_failure_is_new_unless_the_script_has_one(scri
 
     verification = verify(planned(script), OFTEN, bench, draw=draw)
     assert (verification.answer, [*verification.discoveries]) == (answer, discoveries)
+
+
+def loses_at_any_crash(trial, kinds):
+    return [LOST] * bool({"kill", "power-failure"} & set(kinds))
+
+
+def crashes_before_the_loss_shows(trial, kinds):
+    return [LOST] * ("power-failure" in kinds) + [Signature("crash")] * ("kill" in kinds)
+
+
+def loses_under_one_seed(trial, kinds):
+    return [LOST] * ("power-failure" in kinds and trial.seed == VARIED_SEEDS + FOR_LOOSE_FAULTS.drawn_period - 1)
+
+
+@pytest.mark.parametrize("rule", [loses_at_any_crash, crashes_before_the_loss_shows, loses_under_one_seed])
+@pytest.mark.parametrize("kinds", [["power-failure"], ["pause", "power-failure"]])
+@pytest.mark.parametrize("form", [planned, storming])
+def test_a_loss_stands_against_the_fix_unless_it_is_shown_to_need_the_power_failure(form, kinds, rule):
+    def draw(number):
+        return form(kinds) if number == 0 else planned(["pause"])
+
+    script = structs.replace(planned(["terminate"]), seed=0)
+    verification = verify(script, OFTEN, bench_of(rule)[0], is_related=lambda one: one.signature == LOST, draw=draw)
+    assert verification.answer is Answer.STILL_FAILS
 
 
 def test_episodes_that_need_an_edition_do_not_stand_against_the_fix_of_an_older_finding():

@@ -21,6 +21,7 @@ from seatrial.harness.faults.episodes import FAILOVERS, PAUSE_US, end_us
 from seatrial.harness.faults.generators.storm_patterns import only_slows_down
 from seatrial.harness.faults.network import Isolate
 from seatrial.harness.faults.plan import FaultPlan, Load, PlannedFault
+from seatrial.harness.faults.process import Kill
 from seatrial.harness.faults.registry import by_name
 from seatrial.harness.faults.storm import Aim, Step, Storm, Struck
 from seatrial.harness.faults.targets import Target
@@ -196,6 +197,18 @@ def with_steps_changed(fault: PlannedFault, change: Callable[[Step], Step]) -> P
     if not isinstance(storm, Storm) or not storm.script:
         return fault
     return _with_script(fault, storm, [*map(change, storm.script)])
+
+
+def as_kill(fault: PlannedFault) -> PlannedFault:
+    """Return a fault, or a storm's script, with a kill in place of each power failure."""
+    if fault.has(Trait.LOSES_UNSYNCED_DATA):
+        return replace(fault, kind=Kill.name, settings={})
+    return with_steps_changed(fault, _step_as_kill)
+
+
+def _step_as_kill(step: Step) -> Step:
+    is_power_failure = Trait.LOSES_UNSYNCED_DATA in by_name(step.kind).traits
+    return structs.replace(step, kind=Kill.name, settings={}) if is_power_failure else step
 
 
 def _with_script(planned: PlannedFault, storm: Storm, steps: Sequence[Step]) -> PlannedFault:

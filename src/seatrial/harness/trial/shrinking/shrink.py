@@ -17,11 +17,7 @@ from msgspec import json, structs
 
 from seatrial.checkers.problems import Harm, Signature
 from seatrial.env import Rng
-from seatrial.fault_traits import Trait
-from seatrial.harness.faults.plan import FaultPlan, PlannedFault
-from seatrial.harness.faults.process import Kill
-from seatrial.harness.faults.registry import by_name
-from seatrial.harness.faults.storm import Step
+from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.faults.targets import Target
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.trial.settings.planned import with_plan
@@ -37,7 +33,7 @@ from seatrial.harness.trial.shrinking.parts import (
     suspect_alone,
     without_each,
 )
-from seatrial.harness.trial.shrinking.script import Fidelity, Script, with_steps_changed
+from seatrial.harness.trial.shrinking.script import Fidelity, Script, as_kill
 
 # A run without faults sends as many requests as the failure did, within these limits.
 LOAD_S: Final = (2.0, 10.0)
@@ -175,7 +171,7 @@ def _within(limits: tuple[float, float], value: float) -> float:
 def _plainer(trial: Trial) -> Iterator[Trial]:
     """Yield the trial with kills in place of its power failures, without one trigger, and without one workload."""
     faults = FaultPlan.from_data(trial.plan).faults
-    killing = [_as_kill(fault) for fault in faults]
+    killing = [as_kill(fault) for fault in faults]
     if killing != list(faults):
         yield structs.replace(trial, plan=tuple(FaultPlan(tuple(killing)).to_data()))
     for number, fault in enumerate(faults):
@@ -183,14 +179,3 @@ def _plainer(trial: Trial) -> Iterator[Trial]:
             yield with_plan(trial, FaultPlan((*faults[:number], replace(fault, when=None), *faults[number + 1 :])))
     for omitted in trial.workloads if len(trial.workloads) > 1 else ():
         yield structs.replace(trial, workloads=tuple(name for name in trial.workloads if name != omitted))
-
-
-def _as_kill(fault: PlannedFault) -> PlannedFault:
-    if fault.has(Trait.LOSES_UNSYNCED_DATA):
-        return replace(fault, kind=Kill.name, settings={})
-    return with_steps_changed(fault, _step_as_kill)
-
-
-def _step_as_kill(step: Step) -> Step:
-    is_power_failure = Trait.LOSES_UNSYNCED_DATA in by_name(step.kind).traits
-    return structs.replace(step, kind=Kill.name, settings={}) if is_power_failure else step

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
-from itertools import count
+from itertools import count, takewhile
 from typing import Final, NamedTuple
 
 from msgspec import structs
@@ -33,12 +33,12 @@ from seatrial.harness.trial.shrinking.baseline import (
     shortfalls_of_run,
 )
 from seatrial.harness.trial.shrinking.reproduction import Reproduction, in_one_run, portable, repeats_of, with_new_seeds
-from seatrial.harness.trial.shrinking.script import Script, making_room, with_steps_changed, without_kinds
+from seatrial.harness.trial.shrinking.script import Fidelity, Script, as_kill, making_room, with_steps_changed
 from seatrial.text.wording import plural
 
 INCONCLUSIVE_RUNS_MAX: Final = 10  # more than the passing ones
 UNDECIDED_SHARE_MAX: Final = 0.2  # of all runs
-RUNS_WITHOUT_POWER_FAILURES: Final = 2
+CONTROL_RUNS: Final = 3  # with power failures, and as many with kills in their place
 SHORTFALLS_SHOWN: Final = 4
 VARIED_SEEDS: Final = 500_000  # the distance of their seeds from those of the script's own runs
 TIME_SCALES: Final = (1 / 6, 6.0)
@@ -277,12 +277,23 @@ def _is_another_bug(drawn: Attempt, script: Trial, bench: Bench, recurs: Callabl
     power_failures = _kinds_that_lose_data(drawn.trial).intersection(event.fault for event in drawn.events)
     if not power_failures or _kinds_that_lose_data(script):
         return False
-    rest = without_kinds(Script.of(drawn.trial, drawn.events), power_failures)
-    if rest is None:
-        return True
-    trials = [structs.replace(rest, seed=rest.seed + step) for step in range(RUNS_WITHOUT_POWER_FAILURES)]
-    clean = [run for run in bench.attempts(trials) if not (recurs(run) or is_unfinished(run.summary))]
-    return len(clean) == len(trials)
+    injected = Script.of(drawn.trial, drawn.events)
+    with_losses = injected.part(injected.removable, Fidelity())
+    kills = map(as_kill, FaultPlan.from_data(with_losses.plan).faults)
+    with_kills = with_plan(with_losses, FaultPlan(tuple(kills)))
+    passes = list(takewhile(_is_clean, _control_runs(with_kills, bench)))
+    if len(passes) < CONTROL_RUNS:
+        return False
+    # A rare failure would have been absent from those runs by chance.
+    return sum(map(recurs, _control_runs(with_losses, bench))) > CONTROL_RUNS / 2
+
+
+def _control_runs(trial: Trial, bench: Bench) -> Iterator[Attempt]:
+    return bench.attempts(structs.replace(trial, seed=trial.seed + step) for step in range(CONTROL_RUNS))
+
+
+def _is_clean(run: Attempt) -> bool:
+    return not (run.problems or is_unfinished(run.summary))
 
 
 def _kinds_that_lose_data(trial: Trial) -> set[str]:
