@@ -16,7 +16,7 @@ from seatrial.checkers.linear.user_model import linearizable
 from seatrial.checkers.registry import by_model
 from seatrial.checkers.verdict_text import argument
 from seatrial.cli.parser import run_arguments
-from seatrial.history import History, Op, OpType, to_json
+from seatrial.history import FaultEvent, History, Op, OpType, to_json
 
 
 def register(state: Any, f: str, value: Any, answer: Any) -> Any:
@@ -152,3 +152,39 @@ def test_a_file_of_locks_with_tokens_is_checked_and_drawn(second, status, tmp_pa
     assert run_arguments(["check", str(file), "--model", "mutex", "--report", str(page)]) == status
     assert ("refused: line 3, client 1: acquire() → 8" in capsys.readouterr().out) == bool(status)
     assert ("1. acquire() → 7; state" in page.read_text()) == bool(status)
+
+
+def acquisitions(*answers):
+    return history(
+        *(event for answer in answers for event in ((1, INVOKE, "acquire", None), (1, OK, "acquire", answer)))
+    )
+
+
+def test_a_lock_that_refuses_every_request_is_not_valid():
+    assert by_model("mutex").check(acquisitions(False, False)).validity is Validity.UNKNOWN
+
+
+@pytest.mark.parametrize(("answers", "validity"), [((7, False), Validity.UNKNOWN), ((False, 7), Validity.VALID)])
+def test_a_lock_must_be_granted_again_after_the_last_fault(answers, validity):
+    kill = FaultEvent(id=0, type="inject", fault="kill", targets=(1,), description="", time_ns=2)
+    assert by_model("mutex").check(replace(acquisitions(*answers), faults=(kill,))).validity is validity
+
+
+def test_refused_requests_are_no_steps_of_a_lock():
+    (anomaly,) = by_model("mutex").check(acquisitions(0, False, False, 8)).anomalies
+    assert [row["call"] for row in anomaly.detail["core"]] == ["acquire() → 0", "acquire() → 8"]
+
+
+@pytest.mark.parametrize(("releases", "validity"), [(29, Validity.VALID), (28, Validity.INVALID)])
+def test_a_lock_with_many_waiting_clients_is_decided(releases, validity):
+    calls = [*enumerate(["acquire"] * 30 + ["release"] * releases)]
+    events = [(client, kind, f, client) for kind in (INVOKE, OK) for client, f in calls]
+    assert by_model("mutex").check(history(*events)).validity is validity
+
+
+@pytest.mark.slow
+def test_a_file_of_locks_with_tokens_is_referred_to_its_model(tmp_path, capsys):
+    file = tmp_path / "h.jsonl"
+    file.write_text("".join(f"{to_json(op)}\n" for op in acquisitions(7, 8).history))
+    assert run_arguments(["check", str(file), "--model", "cas-register"]) == 2
+    assert "mutex" in capsys.readouterr().out

@@ -31,14 +31,15 @@ def translate(ops: Sequence[StoredOp], *, transactions: bool = False, locks: boo
     """Convert the keys and values of the events to Seatrial's conventions, in place.
 
     With `transactions`, any operation whose value looks like a transaction is treated as one, whatever its `f`.
-    With `locks`, the operations of a lock keep their names if any of them has a value, such as a token.
+    The operations of a lock keep their names if one has a value, such as a token. With `locks`, all locks then do.
     Return a warning if values that were read were converted.
     """
     _take_transactions(ops, any_name=transactions)
     others = [op for op in ops if op.f != TRANSACTION]
     _take_keys_from_values(others)
-    if not (locks and any(op.f in _LOCKS and op.value is not None for op in others)):
-        _take_locks(others)
+    keys_with_tokens = {op.key for op in others if op.f in _LOCKS and op.value is not None}
+    if not (locks and keys_with_tokens):
+        _take_locks([op for op in others if op.key not in keys_with_tokens])
     _take_swaps(others)
     converted = [*_take_values_from_text(others), *_take_elements_from_text(others), *_take_lists_from_text(ops)]
     if not converted:

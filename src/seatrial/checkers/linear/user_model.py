@@ -8,6 +8,7 @@ from __future__ import annotations
 import math
 import reprlib
 import time
+from collections import defaultdict
 from collections.abc import Callable, Collection, Hashable, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, Final, NamedTuple, TypeAlias
@@ -15,7 +16,7 @@ from typing import Any, Final, NamedTuple, TypeAlias
 from seatrial.checkers.base import Anomaly, Checker, Evidence, Verdict
 from seatrial.checkers.findings import Findings
 from seatrial.checkers.notation import shown
-from seatrial.history import Json, OpType
+from seatrial.history import Json, Op, OpType
 
 # (state, operation name, value, result) -> the next state, or None if the model does not allow the result.
 Step: TypeAlias = Callable[[Any, str, Json, Json], Hashable]
@@ -95,7 +96,8 @@ class Model:
 
     Operations named in `reads` never change the state, so the search takes them as soon as they are possible. `refute`
     may find a few operations of a key that contradict each other, the unexplained one last, before the search begins.
-    `ignores_values` states that `step` does not use its argument `value`.
+    `ignores_values` states that `step` uses neither `value` nor `answer`. An operation whose answer `is_refusal`
+    counts as failed.
     """
 
     step: Step
@@ -104,11 +106,12 @@ class Model:
     reads: Collection[str] = ()
     refute: Callable[[Sequence[Operation]], Sequence[Operation]] = lambda _: ()
     ignores_values: bool = False
+    is_refusal: Callable[[Json], bool] = lambda _: False
 
     def check(self, evidence: Evidence) -> Verdict:
         by_key: dict[str | None, list[Operation]] = {}
         for begun, ended in evidence.history.pairs():
-            if ended is not None and ended.type is OpType.FAIL:
+            if ended is not None and self._had_no_effect(ended):
                 continue
             known = ended is not None and ended.type is OpType.OK
             by_key.setdefault(begun.key, []).append(
@@ -137,6 +140,9 @@ class Model:
         if not any(operation.answer is not ... for operations in by_key.values() for operation in operations):
             found.undecided.append("nothing to check: no operation succeeded")
         return found.verdict({})
+
+    def _had_no_effect(self, ended: Op) -> bool:
+        return self.is_refusal(ended.value) if ended.type is OpType.OK else ended.type is OpType.FAIL
 
 
 def _anomaly_of(blocked: Operation, cited: Sequence[Operation], key: str | None) -> Anomaly:
@@ -195,16 +201,24 @@ def _text_of(state: Hashable) -> str:
     return limits.repr(state)
 
 
+def _lowest_bit(mask: int) -> int:
+    return (mask & -mask).bit_length() - 1
+
+
 class _Search:
     def __init__(self, model: Model, operations: Sequence[Operation], deadline: float) -> None:
         self._step, self._reads = model.step, model.reads
+        self._ignores_values = model.ignores_values
         self._deadline = deadline
         ordered = sorted(operations, key=lambda operation: operation.start)
         self._certain = [operation for operation in ordered if operation.answer is not ...]
         self._unknown = [
             operation for operation in ordered if operation.answer is ... and operation.f not in model.reads
         ]
-        self._effects = [(one.f, "" if model.ignores_values else repr(one.value)) for one in self._unknown]
+        # Equal operations that have begun and never end are interchangeable. Each group of them has a bit mask.
+        self._equal_unknown: dict[tuple[str, str], int] = defaultdict(int)
+        for number, one in enumerate(self._unknown):
+            self._equal_unknown[one.f, "" if model.ignores_values else repr(one.value)] |= 1 << number
 
     def run(self, initial: Hashable) -> _DeadEnd | str | None:
         """Search for a linearization, starting from the model state `initial`.
@@ -233,6 +247,8 @@ class _Search:
             candidates = self._candidates(at)
             if (depth := at.low + at.done.bit_count()) > furthest:
                 furthest, dead_end = depth, _DeadEnd(order, [self._certain[one] for one in candidates if one >= 0])
+            if self._ignores_values:
+                candidates = self._first_of_each_name(candidates)
             following = [(one, found) for one in candidates if (found := self._taken(at, one)) is not None]
             reads = [(one, found) for one, found in following if one >= 0 and self._certain[one].f in self._reads]
             for one, found in reads[:1] or reversed(following):
@@ -257,11 +273,16 @@ class _Search:
             place += 1
         found = [place for place in open_places if self._certain[place].start <= bound]
         found.sort(key=lambda place: self._certain[place].end)
-        unknown: dict[tuple[str, str], int] = {}  # Equal operations that have begun and never end are interchangeable.
-        for number, operation in enumerate(self._unknown):
-            if operation.start <= bound and not at.used >> number & 1:
-                unknown.setdefault(self._effects[number], ~number)
-        return [*found, *unknown.values()]
+        unused = (group & ~at.used for group in self._equal_unknown.values())
+        earliest = sorted(_lowest_bit(group) for group in unused if group)
+        return [*found, *(~number for number in earliest if self._unknown[number].start <= bound)]
+
+    def _first_of_each_name(self, candidates: Sequence[int]) -> list[int]:
+        """Among operations with the same effect, keep the one that ends first, because the others can still wait."""
+        first: dict[str, int] = {}
+        for item in candidates:
+            first.setdefault(self._operation(item).f, item)
+        return [*first.values()]
 
     def _taken(self, at: _Configuration, item: int) -> _Configuration | None:
         operation = self._operation(item)
