@@ -81,7 +81,7 @@ MAY_IMPORT = {
     "harness.faults": "harness.proxy harness.cluster harness.workloads.kafka",
     "harness.output.assertion_files": "harness.output.rundir",
     "harness.output.explain": "harness.cluster.status harness.faults.base harness.faults.process "
-    "harness.output.report.summary checkers",
+    "harness.output.report.summary harness.output.report.life checkers",
     "harness.output.record_file": "",
     "harness.output.report": "harness.environments.registry harness.output.record_file harness.output.rundir "
     "harness.workloads.kv_api checkers",

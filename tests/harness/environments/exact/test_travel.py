@@ -132,7 +132,7 @@ def test_gdb_finds_the_lost_write_with_the_libraries_of_the_bundle(laptop):
     commands = ["break *write", "continue", "x/s $rsi", "info sharedlibrary libc.so"]
     done = seatrial(laptop, "debug", "found", "--", "-nx", "-batch", *(f"-ex={command}" for command in commands))
     assert done.returncode == 0, done.stdout
-    expected = r'before op \d+ \(write (set\S+)\).*Breakpoint 1, .*"\1.*/sysroot/\S+/libc.*replayed exactly'
+    expected = r'acknowledged (set\S+) = .*Breakpoint 1, .*"\1.*/sysroot/\S+/libc.*replayed exactly'
     assert re.search(expected, done.stdout, re.DOTALL), done.stdout
 
 

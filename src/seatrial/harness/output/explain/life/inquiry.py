@@ -325,4 +325,4 @@ def _onset_ns(breach: Observation, timeline: Timeline) -> int:
         return (event or breach).time_ns
     received = timeline.events(breach.node, Kind.RECEIVE, event.time_ns - HANDLING_NS, event.time_ns)
     requests = [one for one in received if one.channel == event.channel] if event.kind is Kind.SEND else []
-    return (requests or received or [event])[-1].time_ns
+    return min((requests or received or [event])[-1].time_ns, breach.onset_ns or event.time_ns)

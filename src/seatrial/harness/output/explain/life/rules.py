@@ -142,7 +142,8 @@ def _acknowledged_early(value: Value) -> Iterator[Observation]:
         event = value.first_write(node) if node in written else hasty[node]
         yield Observation(Rule.SYNC, node, time_ns, text, event, is_breach)
     elif value.is_enough(written) and leader.node in unsynced:
-        yield Observation(Rule.SYNC, leader.node, time_ns, text, value.first_write(leader.node), is_breach)
+        event = value.first_write(leader.node)
+        yield Observation(Rule.SYNC, leader.node, time_ns, text, event, is_breach, leader.begin_ns)
     else:
         is_replicated = value.is_enough({leader.node, *synced, *hasty})
         rule = Rule.SYNC if is_replicated else Rule.REPLICATE
