@@ -30,7 +30,7 @@ def search(out: Path, mistakes: str, seed: int, budget: str, findings: Path | No
         command += [f"--findings={findings}"] if findings else []
         with out.with_suffix(".log").open("w") as log:
             printed = subprocess.run(command, stdout=subprocess.PIPE, stderr=log, text=True, check=False).stdout
-        if not printed or "error" in json.loads(printed):
+        if not printed or "code" in json.loads(printed):
             sys.exit(f"the search did not finish: see {log.name}")
         stored.write_text(printed)
     result: dict[str, Any] = json.loads(stored.read_text())
