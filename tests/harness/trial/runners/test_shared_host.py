@@ -20,7 +20,9 @@ HANG, LOSS = Signature("no-recovery"), Signature("lost-write")
 def run_twenty(root, problems=lambda seed, others: [], jobs=None, cpu_s=3.5, busy=1.0, memory=1, shared=""):
     """Return the results on a host with two cores, and the number of clusters over time."""
     usage = Usage(cpu_s=cpu_s, wall_s=10, busy_share=busy, footprint=Footprint(memory, shared))
-    pool = SimulatedPool(width=99, spoils=lambda job, run: replace(run, usage=usage))
+    pool = SimulatedPool(
+        width=99, spoils=lambda job, run: replace(run, usage=replace(usage, wall_s=10 + len(pool.running)))
+    )
     pool.rule = lambda trial, kinds: problems(trial.seed, len(pool.running))
     capacity = Capacity(TRIAL, jobs)
     capacity.cores, capacity.memory_bytes = 2, 100

@@ -12,6 +12,7 @@ import sys
 from collections import deque
 from collections.abc import Callable, Collection, Hashable
 from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
@@ -74,9 +75,18 @@ class Capacity:
             return self._ceiling
         if not self._usages:  # The first cluster shows whether its ports are fixed.
             return 1
-        cores_each = sum(usage.cpu_s for usage in self._usages) / sum(usage.wall_s for usage in self._usages)
         by_memory = MEMORY_SHARE * self.memory_bytes / max(usage.footprint.memory_bytes for usage in self._usages)
-        return max(1, min(self._ceiling, round(CPU_SHARE * self.cores / cores_each), int(by_memory)))
+        return max(1, min(self._ceiling, round(CPU_SHARE * self.cores / self._cores_each), int(by_memory)))
+
+    @property
+    def _cores_each(self) -> float:
+        return sum(usage.cpu_s for usage in self._usages) / sum(usage.wall_s for usage in self._usages)
+
+    def _add_usage(self, usage: Usage) -> None:
+        """Overload stretches a run, which must not make it look cheaper than the earlier ones."""
+        if self._usages and usage.busy_share >= OVERLOADED:
+            usage = replace(usage, wall_s=min(usage.wall_s, usage.cpu_s / self._cores_each))
+        self._usages.append(usage)
 
     def admits(self, trial: Trial, running: Collection[Trial]) -> bool:
         """Return whether a run can start beside these."""
@@ -92,7 +102,7 @@ class Capacity:
         if was_alone:
             self._seen_alone |= _symptoms_of(run.summary)
         if run.usage.footprint.memory_bytes:  # Otherwise the cluster did not start.
-            self._usages.append(run.usage)
+            self._add_usage(run.usage)
         if run.usage.footprint.shared:
             self._lower_to(1, run.usage.footprint.shared)
 

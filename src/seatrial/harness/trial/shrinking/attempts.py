@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import islice
@@ -89,8 +90,11 @@ class Bench:
     width: Callable[[], int] = lambda: 1
     has_time: Callable[[], bool] = lambda: True
 
-    def attempts(self, trials: Iterable[Trial]) -> Iterator[Attempt]:
-        """Yield an attempt for each trial while there is time. Their order does not depend on `width`."""
+    def attempts(self, trials: Iterable[Trial], needed: Callable[[], int] = lambda: sys.maxsize) -> Iterator[Attempt]:
+        """Yield an attempt for each trial while there is time. Their order does not depend on `width`.
+
+        `needed` returns how many more the caller expects to use. A batch is no larger than that.
+        """
         remaining = iter(trials)
-        while self.has_time() and (batch := list(islice(remaining, self.width()))):
+        while self.has_time() and (batch := list(islice(remaining, min(self.width(), max(1, needed()))))):
             yield from self.run(batch)

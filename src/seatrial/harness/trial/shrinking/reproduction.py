@@ -26,6 +26,7 @@ from seatrial.text.surrogates import encode_json
 FORMAT: Final = 1
 FAILURES_ENOUGH: Final = 8
 FEW_PASSES: Final = 10  # A further run of the old build would save at most one run of the new one.
+RUNS_MIN: Final = 4  # If all of them fail, `FEW_PASSES` suffice.
 RUNS_MAX: Final = 150
 PASSES_AFFORDABLE: Final = 20
 PASSES_MAX: Final = 1000
@@ -108,7 +109,11 @@ def measure(
     A run fails if it has a problem that `counts`. Its verification must count those too.
     """
     after_used_seeds = structs.replace(trial, seed=trial.seed + RUNS_MAX * so_far.runs)
-    for tried, attempt in enumerate(bench.attempts(with_new_seeds(after_used_seeds)), start=1):
+
+    def needed() -> int:
+        return RUNS_MIN - so_far.runs if so_far.failed == so_far.runs else RUNS_MAX
+
+    for tried, attempt in enumerate(bench.attempts(with_new_seeds(after_used_seeds), needed), start=1):
         so_far = structs.replace(so_far, runs=so_far.runs + attempt.summary.was_checked)
         if any(map(counts, attempt.problems)):
             so_far = structs.replace(so_far.including(attempt.summary), failed=so_far.failed + 1)

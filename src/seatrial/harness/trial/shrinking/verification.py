@@ -122,6 +122,11 @@ class Verification:
     def is_hopeless(self) -> bool:
         return self.inconclusive > self.passes + self.variations + INCONCLUSIVE_RUNS_MAX
 
+    def missing_runs(self) -> int:
+        """Return how many more runs must pass."""
+        passes_needed = self.before.passes_needed or self.variations_needed
+        return max(0, passes_needed - self.passes) + max(0, self.variations_needed - self.variations)
+
     def add(self, run: RunSummary, *, is_variation: bool) -> None:
         """Count a run that had no problem that counts. A variation has another load, so its counts may be lower."""
         if run.validity != "VALID" or run.problems:
@@ -245,7 +250,7 @@ def verify(
 
     effort = _effort_for(trial)
     evidence = Verification(before=before, variations_needed=effort.variations, repeats=repeats_of(trial))
-    for attempt in bench.attempts(_trials(trial, evidence, draw)):
+    for attempt in bench.attempts(_trials(trial, evidence, draw), evidence.missing_runs):
         variation = attempt.trial.seed - trial.seed - VARIED_SEEDS
         is_variation = variation >= 0
         is_drawn = is_variation and draw is not None and effort.is_drawn(variation)
