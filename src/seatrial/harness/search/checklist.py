@@ -83,7 +83,7 @@ class Checklist:
         self.items = list(items)
         self.failover_s = 0.0
         self._outcomes: dict[str, Outcome] = {}
-        self._cpu_s: defaultdict[str, float] = defaultdict(float)
+        self.cpu_s: defaultdict[str, float] = defaultdict(float)
 
     def item_with(self, seed: int) -> PlannedItem | None:
         return next((item for item in self.items if item.seed == seed and not item.obstacle), None)
@@ -94,7 +94,7 @@ class Checklist:
         return self._outcomes.get(name, without_run)
 
     def add(self, name: str, outcome: Outcome, cpu_s: float = 0.0) -> None:
-        self._cpu_s[name] += cpu_s
+        self.cpu_s[name] += cpu_s
         self.failover_s = max(self.failover_s, outcome.failover_s)
         self._outcomes[name] = max(outcome, self.outcome_of(name), key=lambda one: list(State).index(one.state))
 
@@ -123,7 +123,7 @@ class Checklist:
                     detail=outcome.detail,
                     is_accepted=outcome.state is State.FAILED and not reported,
                     replay=next(iter(reported), ""),
-                    cpu_s=round(self._cpu_s[name], 1),
+                    cpu_s=round(self.cpu_s[name], 1),
                 )
             )
         return shown

@@ -178,7 +178,7 @@ def outcome_of(summary: RunSummary, examination: Examination) -> Outcome:
     if outsiders := outsiders_in(summary.not_tested):
         reasons.append(describe_outsiders(outsiders))
     reasons += [f"its trial had no verdict: {doubt.text}" for doubt in doubts_of(summary)]
-    reasons += [f"with {Edition.newest().line} it would fail: {one.message}" for one in summary.edition_warnings]
+    reasons += [f"its trial had a warning: {one.message}" for one in summary.edition_warnings]
     return Outcome(State.NOT_TESTED, reasons[0][:REASON_CHARACTERS], shown.failover_s) if reasons else shown
 
 

@@ -26,6 +26,7 @@ from seatrial.harness.search.checklist import Checklist, Lack, PlannedItem
 from seatrial.harness.search.checklist_evidence import examine_item
 from seatrial.harness.search.time_limit import TimeLimit
 from seatrial.harness.search.trials import Space
+from seatrial.harness.search.workloads import OPERATIONS
 from seatrial.harness.trial.runners.repeat import Job, Repeats
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.trial.settings.planned import with_plan
@@ -37,6 +38,11 @@ SEED_STEP: Final = 1_000_000  # The drawn trials keep the seeds that they have w
 BUDGET_S_MIN: Final = 10.0
 LONG_BUDGET_S: Final = 60.0  # From this budget on, a search can afford thousands of writes for a snapshot.
 TIME_S_MIN: Final = 120.0
+# Real processes are cheaper than the engine. They run the rest of a list that has used this much CPU time, and the long
+# trial of snapshots if the short one has used that much.
+ENGINE_CPU_S_MAX: Final = 25.0
+SNAPSHOT_CPU_S_MAX: Final = 2.5
+LATER_S: Final = 60.0  # of the budget
 LIMIT_SHARE: Final = 0.25  # of --time-limit, which the checklist takes from the drawn trials
 
 
@@ -91,6 +97,7 @@ class Opening:
         self._waiting.sort(key=lambda item: item.name == ItemName.SNAPSHOT)  # Its long trial must delay no other.
         self._started: list[Trial] = []
         self._may_write_more = min(budget_s, LIMIT_SHARE * limit.left_for_runs_s) >= LONG_BUDGET_S
+        self._waited_us = 0  # in the last long trial
         self._has_time: Callable[[], bool] | None = None
 
     @property
@@ -115,31 +122,43 @@ class Opening:
         if self._has_time is None:
             seconds = min(max(TIME_S_MIN, self._budget_s), LIMIT_SHARE * self._limit.left_for_runs_s)
             self._has_time = self._limit.for_seconds(seconds)
+        space = self._affordable(space)
         while self._waiting and self._has_time():
             if trial := self._start(self._waiting.pop(0), space, Effort()):
                 return trial
         self._waiting.clear()
         return None
 
-    def long_trial(self, space: Space) -> Trial | None:
-        """Return a trial with thousands of writes, once, if the item of snapshots has had too few."""
+    def long_trial(self, space: Space, searched_s: float) -> Trial | None:
+        """Return a trial with thousands of writes, if the item of snapshots needs one now. Its last must have ended."""
         lack = self._checklist.outcome_of(ItemName.SNAPSHOT).lack
         if lack is None or not self._may_write_more:
             return None
-        self._may_write_more = False
+        is_first, space = not self._waited_us, self._affordable(space)
+        if searched_s < LATER_S and (OPERATIONS in space.base.workloads or not is_first):
+            return None
+        # Minutes of real time are spent only if the writes alone have shown nothing.
+        awaits_timer = space.base.runs_in.has_engine or (not is_first and self._can_wait_for_timer(space))
+        wait_us = TIMER_US if awaits_timer and lack is not Lack.TRANSFER else PATIENCE_US
+        if wait_us <= self._waited_us:
+            return None
+        self._waited_us = wait_us
         item = next(item for item in self._checklist.items if item.name == ItemName.SNAPSHOT)
-        effort = Effort(
-            writes=MANY_WRITES if lack is Lack.TRANSFER else FEW_WRITES,
-            writes_max=MANY_WRITES,
-            wait_us=TIMER_US if self._can_wait_for_timer(space) else PATIENCE_US,
-        )
-        return self._start(item, space, effort)
+        writes = MANY_WRITES if lack is Lack.TRANSFER else FEW_WRITES
+        return self._start(item, space, Effort(writes=writes, writes_max=MANY_WRITES, wait_us=wait_us))
+
+    def _affordable(self, space: Space) -> Space:
+        if "environment" in space.fixed or not space.base.runs_in.has_engine:
+            return space
+        cpu_s = self._checklist.cpu_s
+        is_costly = sum(cpu_s.values()) > ENGINE_CPU_S_MAX or cpu_s[ItemName.SNAPSHOT] > SNAPSHOT_CPU_S_MAX
+        return space.without_engine if is_costly else space
 
     def _can_wait_for_timer(self, space: Space) -> bool:
         """In real time, such a long absence needs the edition, and must not take most of the search's time."""
         setting = _scope_of(space).setting
         is_affordable = self._budget_s * SECOND_US >= 2 * TIMER_US
-        return setting.has_engine or (setting.tests_any_minority and is_affordable)
+        return setting.tests_any_minority and is_affordable
 
 
 def _obstacle_to(name: ItemName, scope: Scope) -> str:

@@ -42,7 +42,6 @@ from seatrial.harness.search.schedule import next_trial
 from seatrial.harness.search.time_limit import OutOfTime, TimeLimit
 from seatrial.harness.search.trials import Space
 from seatrial.harness.search.work_queue import Purpose, Task, WorkQueue
-from seatrial.harness.search.workloads import OPERATIONS
 from seatrial.harness.trial.judge.checking import HOST, PROCESSES
 from seatrial.harness.trial.judge.verdict import write_with_report
 from seatrial.harness.trial.runners.benches import Benches
@@ -58,7 +57,6 @@ RETRYING_SHARE: Final = 0.5  # of the time limit, for all stored findings togeth
 # A trial that the time limit ends may hang if it has run this long, and this many times as long as any other.
 STUCK_S: Final = 30.0
 STUCK_FACTOR: Final = 3
-OPERATIONS_FIRST_S: Final = 60.0  # Declared operations get this much of the budget before the checklist's long trial.
 UNCONFIRMED: Final = "a trial failed under the engine, and --time-limit left no time to repeat it on real processes"
 
 
@@ -232,9 +230,9 @@ class Coordinator:
         return self._first_run(self._benches.job_of(trial), Purpose.CHECKLIST)
 
     def _queue_long_item(self) -> None:
-        if OPERATIONS in self._space.base.workloads and self._queue.searched_s < OPERATIONS_FIRST_S:
+        if self._is_on_checklist():
             return
-        if trial := self._opening.long_trial(self._space):
+        if trial := self._opening.long_trial(self._space, self._queue.searched_s):
             self._progress.note("writing until a snapshot is seen")
             self._queue.waiting.append(self._item_task(trial))
 

@@ -91,6 +91,8 @@ class LiveRun(Observer):
         collected.activity.add(op)
         if op.type is OpType.INVOKE and op.f.startswith(DECLARED_CHANGE):
             self.cluster.cues.emit(Cue(CueKind.OPERATION, op.node, f"was sent {op.f.removeprefix(DECLARED_CHANGE)}"))
+        if op.type is OpType.OK and op.f.startswith(DECLARED_CHANGE) and len(self.run.workloads) == 1:
+            self.cluster.cues.observe_write(op.node)  # No other write can show that the cluster serves.
         if not (collected.shape.is_held and op.type is OpType.INVOKE):  # The reads of a check are not part of the load.
             collected.recovery.add(op)
 
