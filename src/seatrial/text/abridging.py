@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import zlib
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping, Set
 from typing import Final
+
+from msgspec import msgpack
 
 CHARACTERS_MAX: Final = 24
 ITEMS_MAX: Final = 8
@@ -16,7 +18,7 @@ def abridged(value: str | bytes | Iterable[object]) -> str:
     Such text is cheap to store and to compare. Unlike a list in an answer, it also shows a change of order.
 
     Args:
-        value: Text, bytes, or a sequence of such values, numbers and further sequences.
+        value: Text, bytes, or a collection of such values, numbers and further collections.
     """
     if isinstance(value, str):
         value = value.encode(errors="surrogatepass")
@@ -24,11 +26,29 @@ def abridged(value: str | bytes | Iterable[object]) -> str:
         if len(value) <= CHARACTERS_MAX:
             return _escaped(value)
         return f"{_escaped(value[:6])}...({len(value)} bytes, {zlib.crc32(value):08x})"
-    items = list(value.items() if isinstance(value, dict) else value)
-    shown = [abridged(item) if isinstance(item, Iterable) else str(item) for item in items[:ITEMS_MAX]]
+    items = _in_order(value)
+    shown = list(map(_shown, items[:ITEMS_MAX]))
     if len(items) > ITEMS_MAX:
-        shown.append(f"...({len(items)} items, {zlib.crc32(repr(items).encode()):08x})")
+        shown.append(f"...({len(items)} items, {_checksum(items):08x})")
     return f"[{' '.join(shown)}]"
+
+
+def _in_order(values: Iterable[object]) -> list[object]:
+    """Sort a mapping or a set, whose order means nothing."""
+    if isinstance(values, Mapping):
+        values = values.items()
+    return sorted(values, key=repr) if isinstance(values, Set) else list(values)
+
+
+def _checksum(items: list[object]) -> int:
+    try:
+        return zlib.crc32(msgpack.encode(items, order="deterministic"))
+    except (TypeError, ValueError, OverflowError):  # This way is slower, but accepts any item.
+        return zlib.crc32(" ".join(map(_shown, items)).encode())
+
+
+def _shown(item: object) -> str:
+    return abridged(item) if isinstance(item, Iterable) else str(item)
 
 
 def _escaped(data: bytes) -> str:

@@ -2,6 +2,7 @@
 
 import asyncio
 import sys
+from dataclasses import replace
 from functools import partial
 
 import httpx
@@ -10,6 +11,7 @@ import pytest
 from seatrial.api import Node, Request, Rng
 from seatrial.harness.drivers.toml_driver import TomlDriver
 from seatrial.harness.search.trials import Space
+from seatrial.harness.workloads.operations import operations_of
 from seatrial.harness.workloads.registry import by_names
 from seatrial.history import OpType
 
@@ -42,7 +44,7 @@ def file_with(text, tmp_path):
     return file
 
 
-def outcomes(file, respond=None):
+def outcomes(file, respond=None, requests=(ADD, DESCRIBE)):
     def open_http():
         return httpx.AsyncClient(transport=httpx.MockTransport(respond))
 
@@ -50,7 +52,7 @@ def outcomes(file, respond=None):
         (workload,) = by_names("operations", clients=TomlDriver(file).clients, open_http=open_http)
         client = workload.client([Node(id=1, http="http://127.0.0.1:8000")], 0, Rng(0), 60)
         try:
-            return [await client.perform(request) for request in (ADD, DESCRIBE)]
+            return [await client.perform(request) for request in requests]
         finally:
             await client.close()
 
@@ -58,7 +60,9 @@ def outcomes(file, respond=None):
 
 
 def echo(status, request):
-    return httpx.Response(status, json={"got": f"{request.method} {request.url.path} {request.content.decode()}"})
+    return httpx.Response(
+        status, json={"got": f"{request.method} {request.url.raw_path.decode()} {request.content.decode()}"}
+    )
 
 
 def test_a_request_is_filled_in_and_its_answer_has_the_status(tmp_path):
@@ -82,6 +86,47 @@ def test_an_operation_without_a_path_goes_to_the_client(client, tmp_path):
     assert [completion.value for completion in ended] == [["n1", 3], ["n1", None]]
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("client", "received"),
+    [('python = "tables.py:Tables"', 70), (f'command = ["{sys.executable}", "program.py"]', {"value": 70})],
+    ids=["class", "program"],
+)
+def test_a_client_receives_the_arguments(client, received, tmp_path):
+    (tmp_path / "tables.py").write_text(CLASS)
+    (tmp_path / "program.py").write_text(PROGRAM)
+    file = file_with(f'client.{client}\n[operations]\nadd-row.arguments.value = "1..99"', tmp_path)
+    assert outcomes(file, requests=[replace(ADD, value={"value": 70})])[0].value == ["n1", received]
+
+
+@pytest.mark.parametrize(
+    ("optional", "sent"),
+    [
+        ({}, '/t/n1?tags=a%26%2Ctrue {"tags": ["a&", true], "more": []}'),
+        ({"n": 0}, '/t/n1?n=0&tags=a%26%2Ctrue {"n": 0, "tags": ["a&", true], "more": ["0s", "30"]}'),
+    ],
+)
+def test_arguments_keep_their_types_and_an_absent_one_takes_its_field_along(optional, sent, tmp_path):
+    text = """[operations.add-row]
+    path = "/t/{key}?n={n}&tags={tags}"
+    json = { n = "{n}", tags = "{tags}", more = ["{n}s", "{n:hex}"] }
+    arguments = { n = "optional 0..9", tags = "list 2 of a&|true" }
+    """
+    request = replace(ADD, value={"tags": ["a&", True], **optional})
+    assert outcomes(file_with(text, tmp_path), partial(echo, 200), [request])[0].value["got"] == f"POST {sent}"
+
+
+def test_an_id_that_the_server_chose_takes_the_place_of_the_key(tmp_path):
+    text = """[operations]
+    add-row = { method = "POST", path = "/t" }
+    describe = { path = "/t/{id}", arguments = { id = "{add-row.http_status}" } }
+    compact = { method = "POST", path = "/compact/{keys}", arguments = { keys = "{add-row.got}" } }
+    """
+    file = file_with(text, tmp_path)
+    assert outcomes(file, partial(echo, 201))[1].value["got"] == "GET /t/201 "
+    assert [one.has_key for one in operations_of(TomlDriver(file).clients["operations"])] == [True, True, False]
+
+
 def test_a_search_sends_the_operations_beside_the_registers(tmp_path):
     space = Space.of({"system": str(file_with(HTTP, tmp_path)), "environment": "local", "faults": ("kill",), "seed": 1})
     assert space.trial(1).workloads == ("kv", "operations")
@@ -94,6 +139,13 @@ def test_a_search_sends_the_operations_beside_the_registers(tmp_path):
         ("a = {}", "a needs a path"),
         ('a = { path = "/{name}" }', "no placeholder '{name}'"),
         ('a = { path = "/", read = true }', "did you mean 'reads'"),
+        ('a = { path = "/", body = "{n}", arguments = { n = "1-9" } }', "a: argument n: cannot parse '1-9'"),
+        ('a = { path = "/", body = "", arguments = { n = "1..9" } }', "n is not used"),
+        ('a = { path = "/{n}", body = "", arguments = { n = "optional 1..9" } }', "the path needs it"),
+        ('a = { path = "/{n}", body = "{number}", arguments = { n = "1..9" } }', "no placeholder '{number}'"),
+        ('a = { path = "/", body = "{n}", arguments = { n = "{b.id}" } }', "no operation 'b'"),
+        ('a = { path = "/", after = ["b"] }', "no operation 'b'"),
+        ('a = { path = "/", weight = 0 }', "above 0"),
         ('add_member = { path = "/" }', "add_member must be a URL or a command"),
     ],
 )

@@ -38,7 +38,7 @@ class _Unread(Exception):
 
 @dataclass(slots=True)
 class _Memory:
-    """What one object has been sent, and what it has returned.
+    """The requests and the responses of one object, as far as later requests depend on them.
 
     Attributes:
         sent: For each operation, the number of requests that may have taken effect.

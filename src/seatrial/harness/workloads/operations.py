@@ -128,7 +128,7 @@ def operation(
         expires: Whether the result of a change disappears or changes by itself.
         resets: Whether a change may lower a counter. Old keys also get it.
         arguments: The values to draw for each parameter, such as `{"size": "1..65536", "id": "optional {add.id}"}`.
-            `seatrial docs operations` describes the notation.
+            `seatrial docs operation-arguments` describes the notation.
         weight: How often a change is sent, relative to the others.
         deferred: Whether the system stores a change only some time after its response, so that a crash may undo it.
         after: The changes that an object should get before this operation. Until then, a read is not sent.
