@@ -59,6 +59,7 @@ class Kafka(Driver):
     tunables = {
         "log.segment.bytes": (None, 1 << 20),
         "log.roll.ms": (None, 5000),
+        "log.cleaner.backoff.ms": (None, 500),
         "metadata.log.max.record.bytes.between.snapshots": (None, 4096),
         "replica.lag.time.max.ms": (None, 5000),
         "authorizer.class.name": (None, "org.apache.kafka.metadata.authorizer.StandardAuthorizer"),

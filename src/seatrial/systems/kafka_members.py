@@ -13,7 +13,7 @@ from kafka.errors import for_code
 from kafka.protocol.metadata import MetadataRequest
 
 from seatrial.api import Node, NotReady
-from seatrial.systems.kafka_operations import LENGTH, SERVER_TIMEOUT_MS, exchange, send_in_turn, without_errors
+from seatrial.systems.kafka_requests import LENGTH, SERVER_TIMEOUT_MS, exchange, send_in_turn, without_errors
 
 HEADER = struct.Struct(">hhih")  # API key, version, correlation id, length of the client id
 ERROR_CODE = struct.Struct(">h")

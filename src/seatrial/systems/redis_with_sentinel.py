@@ -6,7 +6,7 @@ seatrial run --system redis --faults kill
 import asyncio
 import hashlib
 import shlex
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -15,7 +15,8 @@ from redis.asyncio import Sentinel
 from redis.exceptions import ResponseError
 
 from seatrial.api import Address, Client, Driver, Node, Service, Status
-from seatrial.systems.documented import FAILOVERS, lost_in
+from seatrial.systems.documented import FAILOVERS, RESTARTS, lost_in
+from seatrial.systems.redis_operations import DataOperations
 
 OPTIONS = {
     "appendfsync": "everysec",  # Redis's own default
@@ -23,6 +24,17 @@ OPTIONS = {
     "repl_backlog_size": "1mb",  # A replica that has missed more than this receives a snapshot.
     "down_after_ms": "500",  # how long a primary may be unreachable before a failover
 }
+# Each of these options sets some lines of redis.conf. Every release accepts the names with "ziplist".
+SETTINGS = {
+    "compact_entries": (  # the size above which a value changes its encoding, or gets another node
+        *("hash-max-ziplist-entries", "zset-max-ziplist-entries", "set-max-intset-entries"),
+        *("list-max-ziplist-size", "stream-node-max-entries"),
+    ),
+    "list_compress_depth": ("list-compress-depth",),
+    "aof_use_rdb_preamble": ("aof-use-rdb-preamble",),
+}
+# After the other restarts, a server has its whole append-only file.
+FILE_LOSSES = RESTARTS - {"kill", "kill-all", "terminate", "restart"}
 READ_WHOLE: dict[str, tuple[Any, ...]] = {"string": ("GET",), "list": ("LRANGE", 0, -1), "stream": ("XRANGE", "-", "+")}
 
 
@@ -115,7 +127,12 @@ class Redis(Driver):
     links = "per_destination"
     clients = {"kv": Registers, "txn": Lists, "queue": Queue, "stream": Stream}
     search_workloads = ("txn", "queue", "stream")
-    tunables = {"repl_backlog_size": (None, "16kb")}
+    tunables = {
+        "repl_backlog_size": (None, "16kb"),
+        "compact_entries": (None, 4),
+        "list_compress_depth": (None, 1),
+        "aof_use_rdb_preamble": (None, "no"),
+    }
     log_events = {"snapshot-transfer": "REPLICA sync: receiving", "snapshot-installed": "sync: Finished with success"}
     maintenance = ("rewrite-aof",)
     explore_options = {"appendfsync": "always"}
@@ -123,6 +140,8 @@ class Redis(Driver):
     def __init__(self, version: str | None = None, options: Mapping[str, Any] | None = None) -> None:
         super().__init__(version, options)
         self.critical_processes = (Path(self.program).name,)  # The server is a child of the sentinel.
+        if type(self) is Redis or hasattr(self, "edition"):  # A user's subclass gets new requests only with an edition.
+            self.clients = {**self.clients, "operations": self.clients.get("operations", DataOperations)}
 
     def packages(self) -> dict[str, Any]:
         if self.is_user_build:
@@ -143,6 +162,7 @@ class Redis(Driver):
             f"appendonly {self.option('appendonly')}\nappendfsync {self.option('appendfsync')}\n"
             f"repl-diskless-sync-delay 0\nrepl-backlog-size {self.option('repl_backlog_size')}\n"
             f"replica-announce-ip {known_as.host}\nreplica-announce-port {known_as.port}\n"
+            + "".join(self.optional_lines())
             + (f"replicaof {first.host} {first.port}\n" if node.id > 1 else "")
         )
         announced = node.peer(node.id, "sentinel")
@@ -150,6 +170,11 @@ class Redis(Driver):
             f"bind {sentinel.host}\nport {sentinel.port}\ndir {node.directory}\nprotected-mode no\n"
             f"sentinel announce-ip {announced.host}\nsentinel announce-port {announced.port}\n"
         )
+
+    def optional_lines(self) -> Iterator[str]:
+        for option, settings in SETTINGS.items():
+            if option in self.options:
+                yield from (f"{setting} {self.options[option]}\n" for setting in settings)
 
     def option(self, name: str) -> Any:
         return self.options.get(name, OPTIONS[name])
@@ -190,7 +215,11 @@ class Redis(Driver):
 
     async def maintain(self, operation: str, node: Node) -> None:
         async with connected(node.address("peer")) as redis:
-            await redis.bgrewriteaof()
+            try:
+                await redis.bgrewriteaof()
+            except ResponseError as error:
+                if "already in progress" not in str(error):
+                    raise
             while (await redis.info("persistence"))["aof_rewrite_in_progress"]:
                 await asyncio.sleep(0.02)
 
@@ -218,6 +247,8 @@ class Redis(Driver):
             await sentinel.execute_command("SENTINEL FAILOVER", "main")
 
     def documented(self, anomaly: str, faults: Collection[str]) -> str | None:
-        if lost_in(FAILOVERS, anomaly, faults):
+        # A declared operation counts as acknowledged only once every node has it.
+        is_on_all_nodes = anomaly == "answer-changed" and self.option("appendonly") == "yes"
+        if lost_in(FILE_LOSSES if is_on_all_nodes else FAILOVERS, anomaly, faults):
             return "Redis replicates asynchronously, so acknowledged writes can be lost in a failover or a crash"
         return None

@@ -108,6 +108,7 @@ class ZooKeeper(Driver):
         "snapshotSizeFactor": (None, -1, 100),
         "autopurge.purgeInterval": (None, 1),  # In hours. A node also deletes old logs and snapshots at each start.
         SASL: (None, None, True),
+        "extendedTypesEnabled": (None, "true", "true"),  # allows znodes with a TTL
     }
     options_for = {"membership": {RECONFIG: "true"}}
     log_events = dict.fromkeys(("snapshot-transfer", "snapshot-installed"), "Getting a snapshot from leader")

@@ -197,8 +197,9 @@ def test_an_operation_of_etcd_succeeds_only_if_its_whole_response_says_so(operat
     client = EtcdOperations()
     client.node = Node(id=1, http="http://127.0.0.1")
     client.http = httpx.AsyncClient(transport=httpx.MockTransport(lambda _: httpx.Response(status, text=body)))
+    arguments = {"renew_lease": [1], "back_up": [], "put": [1, "value"]}[operation]
     with pytest.raises(raised) if raised else nullcontext():
-        asyncio.run(getattr(client, operation)("n2", 1))
+        asyncio.run(getattr(client, operation)("n2", *arguments))
 
 
 @pytest.mark.parametrize(
@@ -226,6 +227,6 @@ def test_a_client_is_replaced_after_a_definite_failure_only_if_it_is_unusable(wh
 
 @pytest.mark.parametrize(("code", "raised"), [(0, None), (3, None), (42, Failed), (7, TimeoutError), (6, RuntimeError)])
 def test_kafka_takes_only_an_unknown_topic_for_a_missing_one(code: int, raised: type[Exception] | None) -> None:
-    kafka = pytest.importorskip(f"{BUILT_IN}.kafka_operations", exc_type=ImportError)
-    with pytest.raises(raised) if raised else nullcontext(), kafka.tolerating(kafka.UNKNOWN_TOPIC):
+    kafka = pytest.importorskip(f"{BUILT_IN}.kafka_requests", exc_type=ImportError)
+    with pytest.raises(raised) if raised else nullcontext(), kafka.Tolerating(kafka.UNKNOWN_TOPIC):
         kafka.without_errors({"results": [{"error_code": code, "configs": []}]})

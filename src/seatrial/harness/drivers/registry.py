@@ -98,7 +98,10 @@ BUILT_IN: Mapping[str, BuiltIn] = {
         "redis_with_sentinel:Redis",
         "Redis with Sentinel (PATH, Debian or a conda-forge version); options: appendonly, appendfsync, down_after_ms.",
         ("redis>=6.0",),
-        ("appendfsync", "appendonly", "down_after_ms", "repl_backlog_size"),
+        (
+            *("appendfsync", "appendonly", "down_after_ms", "repl_backlog_size"),
+            *("aof_use_rdb_preamble", "compact_entries", "list_compress_depth"),
+        ),
     ),
     "zookeeper": BuiltIn(
         "zookeeper:ZooKeeper",
