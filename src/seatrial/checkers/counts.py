@@ -8,7 +8,10 @@ from enum import StrEnum
 
 import msgspec
 
+from seatrial.checkers.access import DECLARED_CHANGE
 from seatrial.text.wording import plural
+
+LISTED_FAULTS_MAX = 4
 
 
 class CountKind(StrEnum):
@@ -27,6 +30,8 @@ class CountKind(StrEnum):
     ANSWER_FIELDS = "answer-fields"  # values in the answers to declared reads that were compared, by read and field
     ANSWERS_COMPARED = "answers-compared"  # objects that were compared between nodes, by declared read
     ANSWERS_RECALLED = "answers-recalled"  # objects that were compared across a restart, by declared read
+    OBJECTS_RECALLED = "objects-recalled"  # changed objects that were compared across any fault
+    OBJECTS_ACROSS = "objects-across"  # those objects, by the kind of the fault
 
 
 class Count(msgspec.Struct, frozen=True, order=True):
@@ -59,12 +64,27 @@ def total(counts: Iterable[Count], kind: CountKind, subject: str | None = None) 
     return sum(one.count for one in counts if one.kind is kind and subject in (None, one.subject))
 
 
+def _changes(counts: Iterable[Count], kind: CountKind) -> int:
+    return total((one for one in counts if one.subject.startswith(DECLARED_CHANGE)), kind)
+
+
+def _faults(counts: Iterable[Count]) -> str:
+    """Return the kinds of fault across which the most objects were compared, as in "kill 240, terminate 120"."""
+    objects = Counter({one.subject: one.count for one in counts if one.kind is CountKind.OBJECTS_ACROSS})
+    return ", ".join(f"{kind} {count:,}" for kind, count in objects.most_common(LISTED_FAULTS_MAX))
+
+
 def describe_counts(counts: Sequence[Count]) -> str:
     """Return the few counts that say most about a run or a search, or "" if all of them are zero."""
     figures = [
         (total(counts, CountKind.READ_AFTER_CRASH), "write", "read back after a crash"),
         (total(counts, CountKind.FAILOVERS), "failover", "with writes on both sides"),
-        (total(counts, CountKind.ANSWERS_RECALLED), "object", "compared across a restart"),
+        (
+            _changes(counts, CountKind.ACKNOWLEDGED),
+            "change",
+            f"accepted of {_changes(counts, CountKind.REQUESTED):,} sent",
+        ),
+        (total(counts, CountKind.OBJECTS_RECALLED), "changed object", f"compared across a fault ({_faults(counts)})"),
         (total(counts, CountKind.ANSWERS_COMPARED), "answer", "compared between nodes"),
         (total(counts, CountKind.STATUS_FIELDS, "term"), "term", "compared"),
         (total(counts, CountKind.STATUS_FIELDS, "digest"), "digest", "compared"),

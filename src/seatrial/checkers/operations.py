@@ -57,6 +57,8 @@ class OperationsRecord:
     Attributes:
         origin_ns: The time in the history at which the log begins.
         expects_replication: Whether the run waited for differences that had also arisen before any fault.
+        has_cohort: Whether the trial has `objects` or `sequences`.
+        script: The name of the trial's sequence, if it has only one. It is the place in the signature of each problem.
         survives: The crashes that the system claims to survive on all nodes.
         advice: The words that tell the user how to give a request more time.
         anomalies, compared, recalled, repeated, ignored: The conclusions that release 0.6.0 stored instead of a log.
@@ -66,6 +68,8 @@ class OperationsRecord:
     log: Sequence[Entry] = ()
     origin_ns: int = 0
     expects_replication: bool = False
+    has_cohort: bool = False
+    script: str = ""
     repetitions: Sequence[Repetition] = ()
     survives: Sequence[str] = ()
     allows_slow_operations: bool = False
@@ -86,8 +90,11 @@ class Operations:
 
     @cached_property
     def _comparison(self) -> Comparison:
-        comparison = Comparison(self.record.declared, expects_replication=self.record.expects_replication)
-        for entry in self.record.log:
+        record = self.record
+        comparison = Comparison(
+            record.declared, expects_replication=record.expects_replication, has_cohort=record.has_cohort
+        )
+        for entry in record.log:
             comparison.add(entry)
         return comparison
 
@@ -127,7 +134,7 @@ class Operations:
     def check(self, evidence: Evidence) -> Verdict:
         record, tally = self.record, self._comparison.tally
         hangs = [self._hang(one) for one in record.repetitions if one.has_ended is False]
-        anomalies = [*record.anomalies, *anomalies_of(self._comparison, record.origin_ns), *hangs]
+        anomalies = [*record.anomalies, *anomalies_of(self._comparison, record.origin_ns, record.script), *hangs]
         stats = {
             "compared": record.compared + tally.compared,
             "recalled": record.recalled + tally.recalled,
@@ -162,9 +169,27 @@ class Operations:
             yield from habits.omissions()
             yield from self._comparison.tally.account(habits)
         yield from self._across_restarts(evidence)
+        yield from self._across_faults(evidence)
         yield from self._undecided()
         yield from self._refused_since_timeout(evidence)
         yield from self._untried(evidence)
+
+    def _across_faults(self, evidence: Evidence) -> Iterator[Count]:
+        """Count the changed objects that were compared across each kind of fault that took effect."""
+        if not self.record.log or self._survival(evidence).objection():
+            return
+        comparison = self._comparison
+        effective = {event.id for event in evidence.faults if event.bit}
+        moments_ns: dict[str, list[int]] = {}
+        for event in evidence.faults:
+            if event.type == "inject" and event.targets and event.id in effective:
+                moments_ns.setdefault(event.fault, []).append(event.time_ns - self.record.origin_ns)
+        across_any: set[str] = set()
+        for kind, of_kind in moments_ns.items():
+            keys = set(filter(comparison.objects.changes, comparison.tally.keys_across(of_kind, comparison.may_expire)))
+            across_any |= keys
+            yield Count(CountKind.OBJECTS_ACROSS, kind, len(keys))
+        yield Count(CountKind.OBJECTS_RECALLED, "", len(across_any))
 
     def _across_restarts(self, evidence: Evidence) -> Iterator[Count | Omission]:
         stops = [event for event in evidence.faults if event.type == "inject" and event.has(Trait.STOPS_PROCESS)]

@@ -8,6 +8,7 @@ from typing import Final
 
 import msgspec
 
+from seatrial.checkers.answers.sequences import FailedObject
 from seatrial.checkers.base import Validity
 
 PROCESS_CRASHED: Final = "process-crashed"
@@ -22,6 +23,9 @@ VALIDITY_OF_A_RUN: Final[Mapping[str, Validity]] = {
     THREAD_DIED: Validity.VALID,
     STOP_HANGS: Validity.VALID,
 }
+# The keys of an anomaly's details that give `Problem.keys` and `Problem.objects`.
+FAILED_KEYS: Final = "failed_object_keys"
+FAILED_OBJECTS: Final = "failed_object_sequences"
 SPECIFIC_ERROR_WORDS_MIN: Final = 3  # "AssertionError" or "exit status" fits many bugs.
 
 
@@ -56,7 +60,8 @@ class Signature(msgspec.Struct, frozen=True, order=True):
     Attributes:
         anomaly: The name of the anomaly, such as "lost-write".
         error: The words of a crash's or a dead thread's message, without its numbers and paths.
-        place: The innermost function of the program in a stack trace, or else the source line that failed.
+        place: The innermost function of the program in a stack trace, or else the source line that failed. For a
+            trial with a single sequence of changes, it is the name of that sequence.
     """
 
     anomaly: str
@@ -102,6 +107,9 @@ class Problem(msgspec.Struct, frozen=True, kw_only=True):
         written_ns: The time at which the write that it misses was acknowledged.
         documented: The statement of the system's manual that permits every occurrence, or "".
         threads: For a hang, a sentence for each place at which threads waited.
+        keys: For a problem of declared operations, the keys of all objects that showed it.
+        lost_keys: Those of them that seem to have lost data.
+        objects: Those of them with the shortest sequences of changes.
     """
 
     signature: Signature
@@ -113,6 +121,9 @@ class Problem(msgspec.Struct, frozen=True, kw_only=True):
     documented: str = ""
     threads: tuple[str, ...] = ()
     former: Signature | None = None
+    keys: tuple[str, ...] = ()
+    lost_keys: tuple[str, ...] = ()
+    objects: tuple[FailedObject, ...] = ()
 
     @property
     def signatures(self) -> tuple[Signature, ...]:
@@ -126,6 +137,8 @@ class Problem(msgspec.Struct, frozen=True, kw_only=True):
 
     def describe(self) -> str:
         """Return the message, followed by the place in the program if that is known."""
+        if self.objects:  # Their changes are in the message.
+            return self.message
         if not self.location and f" in {self.signature.place} (" in self.message:  # It gives the line too.
             return self.message
         places = dict.fromkeys(filter(None, (self.signature.place, self.location)))

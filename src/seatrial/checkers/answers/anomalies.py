@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections import Counter
+from collections.abc import Collection, Iterator, Sequence
+from dataclasses import replace
 from typing import Final
 
+import msgspec
+
 from seatrial.checkers.answers.comparison import Comparison, Finding
-from seatrial.checkers.answers.fields import describe_differences
+from seatrial.checkers.answers.fields import Answer, describe_differences
 from seatrial.checkers.answers.habits import EXISTENCE, HTTP_STATUS
 from seatrial.checkers.answers.log import PREFIX
 from seatrial.checkers.answers.rules import (
@@ -17,24 +21,63 @@ from seatrial.checkers.answers.rules import (
     Mismatch,
     refusal_by_one_node,
 )
+from seatrial.checkers.answers.sequences import FailedObject, without_repeats
 from seatrial.checkers.answers.tally import speakers
 from seatrial.checkers.base import Anomaly
+from seatrial.checkers.problems import FAILED_KEYS, FAILED_OBJECTS
 from seatrial.history import Json
 
-LISTED_MAX: Final = 3  # for each signature
+LISTED_MAX: Final = 3  # for each signature and episode
+OBJECTS_MAX: Final = 16  # whose sequences an anomaly lists
 
 
-def anomalies_of(comparison: Comparison, origin_ns: int) -> Iterator[Anomaly]:
-    """Yield the first finding for each signature and set of fields. `origin_ns` is the log's start in the history."""
+def anomalies_of(comparison: Comparison, origin_ns: int, script: str = "") -> Iterator[Anomaly]:
+    """Yield the first finding for each signature, episode and set of fields.
+
+    `origin_ns` is the log's start in the history, and `script` is the name of the trial's only sequence.
+    """
     implied = {refusal_by_one_node(one.error) for one in comparison.found if one.anomaly == UNREADABLE}
+    losses = _keys_with_losses(comparison)
     for signature, findings in comparison.found.items():
         if signature in implied:
             continue
-        by_paths: dict[frozenset[str], Finding] = {}
+        by_episode: dict[int, dict[frozenset[str], Finding]] = {}
         for finding in findings.values():
+            by_paths = by_episode.setdefault(finding.episodes, {})
             by_paths.setdefault(frozenset(finding.mismatch.differences), finding)
-        for finding in list(by_paths.values())[:LISTED_MAX]:
-            yield _anomaly(finding, origin_ns)
+        failed = [FailedObject(key, one.sequence, key in losses) for (_, key), one in findings.items() if one.sequence]
+        shared = _objects_in_detail(failed, script)
+        for by_paths in by_episode.values():
+            for finding in list(by_paths.values())[:LISTED_MAX]:
+                anomaly = _anomaly(finding, origin_ns)
+                yield replace(anomaly, detail={**anomaly.detail, **shared})
+
+
+def _keys_with_losses(comparison: Comparison) -> set[str]:
+    """Return the objects in which most differing values became smaller. Lost and returning data are different bugs."""
+    balance: Counter[str] = Counter()
+    for findings in comparison.found.values():
+        for mismatch in (one.mismatch for one in findings.values()):
+            if mismatch.signature.anomaly == ANSWER_CHANGED and mismatch.actual is not None:
+                before, after = (_size(one, mismatch.differences) for one in (mismatch.expected, mismatch.actual))
+                balance[mismatch.question.key] += (after < before) - (after > before)
+    return {key for key, count in balance.items() if count > 0}
+
+
+def _size(answer: Answer, paths: Collection[str]) -> tuple[int, int]:
+    characters = sum(len(text) for path in paths for text in answer.fields.get(path, ()))
+    return characters, sum(answer.counter(path) or 0 for path in paths)
+
+
+def _objects_in_detail(failed: Sequence[FailedObject], script: str) -> dict[str, Json]:
+    """Return the keys of all objects with one signature, and the shortest sequences that contain no other."""
+    listed: list[FailedObject] = []
+    for one in sorted(failed, key=lambda one: len(one.sequence.changes)):
+        alike = [other.sequence for other in listed if other.has_lost == one.has_lost]
+        if len(alike) < OBJECTS_MAX and not any(map(one.sequence.contains, alike)):
+            listed.append(one)
+    detail = {FAILED_KEYS: {one.key: one.has_lost for one in failed}, FAILED_OBJECTS: msgspec.to_builtins(listed)}
+    return detail | {"place": script} if script else detail
 
 
 def summary_of(mismatch: Mismatch) -> str:
@@ -65,10 +108,11 @@ def _anomaly(finding: Finding, origin_ns: int) -> Anomaly:
         detail |= {"first_ns": max(0, origin_ns + expected.time_ns), "last_ns": time_ns}
     if mismatch.former_error not in ("", mismatch.signature.error):
         detail["former_signature"] = {"error": mismatch.former_error}
-    accepted = ", ".join(change.operation for change in finding.changes if change.is_acknowledged)
+    accepted = ", ".join(without_repeats(change.operation for change in finding.changes if change.is_acknowledged))
+    accepted = accepted or "none"
     return Anomaly(
         name=name,
-        message=f"{summary_of(mismatch)}: {_circumstances(finding)}; the accepted changes were: {accepted or 'none'}",
+        message=f"{summary_of(mismatch)}: {_circumstances(finding)}; the accepted changes were: {accepted:.400}",
         key=PREFIX + mismatch.question.key,
         node=failing_node,
         time_ns=time_ns,

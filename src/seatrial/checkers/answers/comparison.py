@@ -22,19 +22,24 @@ from seatrial.checkers.answers.log import (
     Declaration,
     Entry,
     Failure,
+    Faulted,
     Peak,
     Purpose,
     Question,
     Reading,
+    Sent,
     Survey,
     Surveyed,
 )
 from seatrial.checkers.answers.objects import Objects
 from seatrial.checkers.answers.rules import UNREADABLE, UNREPLICATED_CHANGE, UNSTABLE_ANSWER, Mismatch, Replies
+from seatrial.checkers.answers.sequences import ChangeSequence
 from seatrial.checkers.answers.tally import Tally
 from seatrial.checkers.problems import Signature
 
 CHANGES_MAX: Final = 3  # A field that changes more often on one node is not merely catching up.
+KNOWN_PATIENCE_SHARE: Final = 0.2  # for further objects with a signature that has had all of it
+WIDESPREAD_SHARE: Final = 0.5
 
 
 class Finding(NamedTuple):
@@ -43,6 +48,8 @@ class Finding(NamedTuple):
     mismatch: Mismatch
     lasted_ns: int
     changes: Sequence[Change]
+    sequence: ChangeSequence | None
+    episodes: int  # that had begun
 
 
 class _Suspect(NamedTuple):
@@ -84,19 +91,25 @@ class Comparison:
 
     Attributes:
         expects_replication: Whether `unreplicated-change` fails the run. Only then is it worth waiting for.
+        has_cohort: Whether the trial tests many objects. Each episode then decides again, because another object with a
+            known signature may show another bug.
         found: The findings by signature, at most one for each question.
         relapses: A mismatch for each signature that disappeared during a check, and came back.
     """
 
-    def __init__(self, declared: Iterable[Declaration], *, expects_replication: bool = False) -> None:
+    def __init__(
+        self, declared: Iterable[Declaration], *, expects_replication: bool = False, has_cohort: bool = False
+    ) -> None:
         self.declared = {one.name: one for one in declared}
         self.expects_replication = expects_replication
+        self.has_cohort = has_cohort
         self.habits = {name: Habits(one) for name, one in self.declared.items() if one.reads}
         self.objects = Objects()
         self.tally = Tally()
         self.found: dict[Signature, dict[Question, Finding]] = {}
         self.relapses: dict[Signature, Mismatch] = {}
         self._position = 0
+        self._decided: set[Signature] = set()  # Further mismatches with these are not worth any time.
         self._survey = _OpenSurvey(Survey(Purpose.BASELINE, 0), 0)
         self._remembered: dict[Question, Replies] = {}
         self._keyless_answers: dict[Question, Replies] = {}
@@ -111,6 +124,12 @@ class Comparison:
                     self._unconfirmed |= self._cut_short()
                     self._survey.has_met_change = True
                 self.objects.add_change(entry, self.declared[entry.operation], self._position)
+            case Sent():
+                self.objects.add_step(entry, self.declared[entry.step.operation], self._position)
+            case Faulted():
+                self.objects.add_fault(entry, self._position)
+                if self.has_cohort:
+                    self._decided.clear()
             case Peak():
                 self.objects.add_peak(entry, self._position)
             case Survey():
@@ -154,7 +173,22 @@ class Comparison:
 
     def earlier(self, question: Question) -> Replies | None:
         """Return the replies that the next ones must equal, if there are any."""
-        return self._since_last_change(question) if self.objects.is_settled(question.key) else None
+        replies = self._since_last_change(question)
+        if replies is None or self.objects.may_be_undone_since(question.key, replies.position):
+            return None
+        return replies if self.objects.is_settled(question.key) else None
+
+    def is_unread(self, key: str) -> bool:
+        """Return whether no read has been answered since the object's last change."""
+        return not any(self._since_last_change(Question(read, key)) for read in self.habits)
+
+    def failed_keys(self) -> set[str]:
+        """Return the objects with a finding, unless most have it. A harmless counter must not retire them all."""
+        keys: set[str] = set()
+        for findings in self.found.values():
+            if len(findings) <= max(1, WIDESPREAD_SHARE * self.tally.objects):
+                keys.update(question.key for question in findings)
+        return keys
 
     def may_expire(self, question: Question) -> bool:
         return self.habits[question.read].may_expire(self.objects.operations(question.key))
@@ -172,19 +206,23 @@ class Comparison:
         return replies if replies and self.objects.is_unchanged_since(question.key, replies.position) else None
 
     def _is_open(self, mismatch: Mismatch) -> bool:
-        return mismatch.signature not in self.found and not self._is_explained(mismatch)
+        return not (self._is_decided(mismatch.question, mismatch.signature) or self._is_explained(mismatch))
+
+    def _is_decided(self, question: Question, signature: Signature) -> bool:
+        return signature in self._decided or question in self.found.get(signature, ())
 
     def _needs_time(self, question: Question, signature: Signature) -> bool:
         survey = self._survey
         # Most restless fields are clocks, which the experiment shows sooner. Any other mismatch gets its time first.
         waits_as_suspect = signature.anomaly == UNSTABLE_ANSWER
         is_suspect = signature in self._suspects.get(question, ())
-        if signature in self.found or is_suspect != waits_as_suspect:
+        if self._is_decided(question, signature) or is_suspect != waits_as_suspect:
             return False
         awaits_replication = self.expects_replication and survey.entry.purpose is Purpose.CHECK
         if signature.anomaly == UNREPLICATED_CHANGE and not awaits_replication:
             return False
-        return survey.lasted_ns(question, signature) < survey.entry.patience_ns
+        share = KNOWN_PATIENCE_SHARE if signature in self.found else 1
+        return survey.lasted_ns(question, signature) < share * survey.entry.patience_ns
 
     def _cut_short(self) -> dict[Question, list[Mismatch]]:
         """Return the mismatches of a check that has not ended."""
@@ -393,17 +431,20 @@ class Comparison:
             signature = mismatch.signature
             unconfirmed.pop(signature, None)
             lasted_ns = survey.lasted_ns(question, signature)
-            finding = Finding(mismatch, lasted_ns, tuple(self.objects.changes(question.key)))
+            changes = tuple(self.objects.changes(question.key))
+            finding = Finding(mismatch, lasted_ns, changes, self.objects.sequence(question.key), self.objects.episodes)
             if mismatch.may_be_lag and self._needs_time(question, signature):
                 unconfirmed[signature] = mismatch
             elif signature in former:
                 suspects[signature] = _Suspect(former[signature].finding, is_repeated=True)
             elif mismatch.may_be_expiry:
                 suspects[signature] = _Suspect(finding, is_repeated=False)
-            elif signature not in self.found or lasted_ns >= survey.entry.patience_ns:
+            elif signature not in self._decided or lasted_ns >= KNOWN_PATIENCE_SHARE * survey.entry.patience_ns:
                 self._report(finding, habits)
         self._suspects.pop(question, None)
-        if suspects := {signature: one for signature, one in suspects.items() if signature not in self.found}:
+        if suspects := {
+            signature: one for signature, one in suspects.items() if not self._is_decided(question, signature)
+        }:
             self._suspects[question] = suspects
         if unconfirmed:
             self._unconfirmed[question] = list(unconfirmed.values())
@@ -422,7 +463,12 @@ class Comparison:
             if habits.is_declared_ignored(HTTP_STATUS):
                 return
             mismatch = replace(mismatch, signature=rules.refusal_by_one_node(read))
-        self.found.setdefault(mismatch.signature, {}).setdefault(mismatch.question, finding._replace(mismatch=mismatch))
+        self._add_finding(finding._replace(mismatch=mismatch))
+
+    def _add_finding(self, finding: Finding) -> None:
+        mismatch = finding.mismatch
+        self.found.setdefault(mismatch.signature, {}).setdefault(mismatch.question, finding)
+        self._decided.add(mismatch.signature)
 
     def _can_refute(self, replies: Replies, mismatch: Mismatch) -> bool:
         """Return whether these replies would show an earlier mismatch, if it still existed."""
@@ -448,11 +494,16 @@ class Comparison:
 
     def _convict(self, keys: frozenset[str]) -> None:
         for question in [question for question in self._suspects if question.key in keys]:
-            for signature, (finding, is_repeated) in self._suspects.pop(question).items():
+            for finding, is_repeated in self._suspects.pop(question).values():
                 if not is_repeated:
                     self._unconfirmed.setdefault(question, []).append(finding.mismatch)
                 elif not self._is_explained(finding.mismatch):
-                    self.found.setdefault(signature, {}).setdefault(question, finding)
+                    self._add_finding(finding)
+        for suspects in self._suspects.values():  # The experiment also speaks for the objects that were not copied.
+            for signature in [one for one in suspects if one in self._decided]:
+                finding, is_repeated = suspects.pop(signature)
+                if is_repeated and not self._is_explained(finding.mismatch):
+                    self._add_finding(finding)
 
 
 def _of_same_nodes(older: Replies, newer: Replies) -> list[tuple[Answer, Answer]]:

@@ -11,6 +11,8 @@ from typing import Any, Final, NamedTuple, TypeAlias
 
 from msgspec import Struct
 
+from seatrial.checkers.answers.sequences import Step
+
 PREFIX: Final = "operations."  # of the keys in the history. The log and the system know them without it.
 UNUSED_KEY: Final = "n1"  # No change names it, so its answers show how the system describes a missing object.
 
@@ -25,6 +27,7 @@ class Declaration(Struct, frozen=True, kw_only=True, omit_defaults=True):
     expires: bool = False
     resets: bool = False
     has_key: bool = True
+    deferred: bool = False
 
 
 class Question(NamedTuple):
@@ -81,6 +84,20 @@ class Change(_Entry, frozen=True):
     is_acknowledged: bool = True
 
 
+class Sent(_Entry, frozen=True):
+    """A step of a cohort's object, which is about to be sent. A `Change` follows unless it is rejected."""
+
+    key: str
+    step: Step
+
+
+class Faulted(_Entry, frozen=True):
+    """The injection of a fault, when so many `episodes` had begun."""
+
+    episodes: int
+    is_graceful: bool = False
+
+
 class Peak(_Entry, frozen=True):
     """A value of a declared counter, which is higher than in any earlier response about this object."""
 
@@ -116,7 +133,7 @@ class Controlled(_Entry, frozen=True):
     keys: tuple[str, ...]
 
 
-Entry: TypeAlias = Change | Peak | Survey | Reading | Surveyed | Controlled
+Entry: TypeAlias = Change | Sent | Faulted | Peak | Survey | Reading | Surveyed | Controlled
 
 
 class Repetition(Struct, frozen=True, kw_only=True):

@@ -8,7 +8,8 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import Final
 
-from seatrial.checkers.answers.log import Change, Declaration, Peak
+from seatrial.checkers.answers.log import Change, Declaration, Faulted, Peak, Sent
+from seatrial.checkers.answers.sequences import ChangeSequence, Step
 
 NEVER: Final = -1
 
@@ -22,6 +23,8 @@ class _Changes:
     last_at: int = NEVER
     unsettled_at: int = NEVER  # Such a change may arrive late, or its result may expire.
     reset_at: int = NEVER
+    deferred_at: int = NEVER
+    steps: dict[int, Step] = field(default_factory=dict)  # by position
     peaks: dict[str, Peak] = field(default_factory=dict)
 
 
@@ -32,6 +35,8 @@ class Objects:
         self._by_key: dict[str, _Changes] = {}
         self._keyless = _Changes()
         self._last_keyless: dict[str, tuple[int, Change]] = {}  # by operation, with its position
+        self._crashed_at = NEVER
+        self.episodes = 0
 
     def add_change(self, change: Change, declared: Declaration, position: int) -> None:
         if declared.has_key:
@@ -45,6 +50,32 @@ class Objects:
             changes.unsettled_at = position
         if declared.resets:
             changes.reset_at = position
+        if declared.deferred:
+            changes.deferred_at = position
+
+    def add_step(self, sent: Sent, declared: Declaration, position: int) -> None:
+        changes = self._by_key.setdefault(sent.key, _Changes(position)) if declared.has_key else self._keyless
+        changes.steps[position] = sent.step
+
+    def add_fault(self, fault: Faulted, position: int) -> None:
+        self.episodes = fault.episodes
+        if not fault.is_graceful:
+            self._crashed_at = position
+
+    def sequence(self, key: str) -> ChangeSequence | None:
+        """Return the life of an object so far, with the changes without a key that it has met."""
+        own = self._of(key)
+        if own.steps:
+            keyless = {position: step for position, step in self._keyless.steps.items() if position > own.created_at}
+            steps = [step for _, step in sorted((own.steps | keyless).items())]
+        else:  # It is not part of a cohort.
+            steps = [Step(change.operation, change.value) for change in own.sent]
+        return ChangeSequence(tuple(steps), self.episodes) if steps else None
+
+    def may_be_undone_since(self, key: str, position: int) -> bool:
+        """Return whether a fault since then may have undone a change that the system stores only later."""
+        own = self._of(key)
+        return self._crashed_at > position and max(own.deferred_at, self._keyless.deferred_at) >= own.created_at
 
     def add_peak(self, peak: Peak, position: int) -> None:
         self._by_key.setdefault(peak.key, _Changes(position)).peaks[peak.path] = peak

@@ -37,11 +37,17 @@ class Tally:
         self.compared = self.recalled = 0
         self._between_nodes: set[Question] = set()
         self._spans: list[Span] = []
+        self._keys: set[str] = set()
         # The next three are by the name of the read.
         self._values: defaultdict[str, Counter[str]] = defaultdict(Counter)
         self._errors: defaultdict[str, dict[int | None, str]] = defaultdict(dict)
         self._last_error: dict[str, str] = {}
         self._answered: set[str] = set()
+
+    @property
+    def objects(self) -> int:
+        """The number of existing objects that have been compared in any way."""
+        return len(self._keys)
 
     def add(self, replies: Replies, habits: Habits, earlier: Replies | None, floors: Sequence[Peak]) -> None:
         """Count the last replies of a check, which were compared with `earlier` ones and with the counters' peaks."""
@@ -58,6 +64,7 @@ class Tally:
         answer = (earlier or replies).answers[0]
         if not (has_several or earlier) or not habits.exists(answer):
             return
+        self._keys.add(question.key)
         if has_several:
             self._between_nodes.add(question)
         for path, values in answer.fields.items():
@@ -86,6 +93,16 @@ class Tally:
             steps[spanned.start] += 1
             steps[spanned.stop] -= 1
         return len(keys), list(accumulate(steps[:-1])).count(0)
+
+    def keys_across(self, moments_ns: Sequence[int], may_expire: Callable[[Question], bool]) -> set[str]:
+        """Return the objects of which any read was compared across any of these sorted moments."""
+        keys = set()
+        for question, begin_ns, end_ns in self._spans:
+            if question.key in keys or bisect_left(moments_ns, begin_ns) == bisect_left(moments_ns, end_ns):
+                continue
+            if not may_expire(question):
+                keys.add(question.key)
+        return keys
 
     def account(self, habits: Habits) -> Iterator[Count | Omission]:
         """Yield the objects and the fields of one read that were compared, and the nodes that did not answer it."""

@@ -252,7 +252,7 @@ class _Nemesis:
         tested_kinds: set[str] = set()
         for healed in self._past:
             turn = healed.turn
-            is_idle_by_design = turn.planned.load in BACKLOGS
+            is_idle_by_design = turn.planned.load in (*BACKLOGS, Load.COHORT)
             if not is_idle_by_design and self._observer.were_clients_idle(turn.began_ns, healed.end_ns):
                 is_from_storm = turn.strike is not None
                 if not is_from_storm:  # A storm's faults have no plan that could be repeated.

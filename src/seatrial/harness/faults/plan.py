@@ -47,6 +47,7 @@ class Load(StrEnum):
     SERVED = "served"  # They send throughout, and the nodes that are up must acknowledge their writes.
     BACKLOG = "backlog"  # They send rapidly until the fault's `until` has counted its writes, and rest until it ends.
     BACKLOG_THEN_QUIET = "backlog-then-quiet"  # They also rest while its target catches up.
+    COHORT = "cohort"  # They have changed and read many objects before it, and may be idle during it.
 
 
 BACKLOGS = (Load.BACKLOG, Load.BACKLOG_THEN_QUIET)

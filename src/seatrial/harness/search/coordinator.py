@@ -38,7 +38,7 @@ from seatrial.harness.search.progress import Progress, Status
 from seatrial.harness.search.reports import Reports
 from seatrial.harness.search.result import SearchResult
 from seatrial.harness.search.resuming import Earlier, copy_journals
-from seatrial.harness.search.schedule import next_trial
+from seatrial.harness.search.schedule import is_cohort_due, next_cohort, next_trial
 from seatrial.harness.search.time_limit import OutOfTime, TimeLimit
 from seatrial.harness.search.trials import Space
 from seatrial.harness.search.work_queue import Purpose, Task, WorkQueue
@@ -133,6 +133,8 @@ class Coordinator:
                 self._follow_up_failures()
                 while self._queue.advance():
                     self._follow_up_failures()
+                self._follow_up.is_last_turn = True
+                self._follow_up_failures()
         except OutOfTime:
             return self._end_at_limit()
         return Ended()
@@ -159,8 +161,8 @@ class Coordinator:
         return self._opening.has_quick_trials or any(self._opening.item_of(task.job.trial) for task in tasks)
 
     def _follow_up_failures(self) -> None:
-        """Shrink the findings, but only once the checklist is complete. One bug often fails several items."""
-        while self._follow_up.is_due() and not self._is_on_checklist():
+        """Shrink the findings. Faults wait until the checklist is complete, because one bug may fail several items."""
+        while self._follow_up.is_due(only_objects=self._is_on_checklist()):
             with self._queue.reserving():
                 self._follow_up.step()
                 self._save()
@@ -212,9 +214,14 @@ class Coordinator:
 
     def _trials(self) -> Iterator[Task]:
         """Yield the checklist's trials, and then drawn ones until the budget is spent. The first always runs."""
-        while item_trial := self._opening.next_quick_trial(self._space):
-            yield self._item_task(item_trial)
+        items = map(self._item_task, iter(lambda: self._opening.next_quick_trial(self._space), None))
+        yield from islice(items, 1)
+        if self._repeats.runs is None and (cohort := self._next_cohort()):
+            yield cohort
+        yield from items
         for number in islice(count(), self._repeats.runs):
+            if number > 0:
+                yield from self._due_cohorts()
             if number > 0 and self._budget_left_s <= 0:
                 return
             trial = next_trial(self._space, self.campaign, self._earlier.memory)
@@ -235,6 +242,22 @@ class Coordinator:
         if trial := self._opening.long_trial(self._space, self._queue.searched_s):
             self._progress.note("writing until a snapshot is seen")
             self._queue.waiting.append(self._item_task(trial))
+
+    def _due_cohorts(self) -> Iterator[Task]:
+        """Yield cohorts until they have had their share. They are not among the trials that `--repeat` counts."""
+        while self._budget_left_s > 0:
+            running = [task.job.trial for task in self._queue.running]
+            cohort = self._next_cohort() if is_cohort_due(self.campaign, running) else None
+            if cohort is None:
+                return
+            yield cohort
+
+    def _next_cohort(self) -> Task | None:
+        trial = next_cohort(self._space, self.campaign, self._earlier.memory)
+        if trial is None:
+            return None
+        self._save_memory()
+        return Task(self._job_of(trial), Purpose.SEARCH, self._add_unless_spoiled)
 
     def _save_memory(self) -> None:
         for file in filter(None, (self._earlier.memory_file, self._root / MEMORY)):

@@ -18,6 +18,7 @@ from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.trial.shrinking.attempts import Attempt
 from seatrial.harness.trial.shrinking.parts import FEW_FAULTS
 from seatrial.harness.trial.shrinking.reproduction import Reproduction
+from seatrial.harness.trial.shrinking.sequences import Case, is_explained
 
 KINDS_IN_TITLE_MAX: Final = 3
 
@@ -35,6 +36,7 @@ class Finding:
         reproduction: How often the example's script fails, once it has been shrunk and measured.
         companions: The signatures that the script gave while it was measured.
         tunables: The values that all of them had.
+        cohorts: The runs in which it was a problem of some among many objects.
     """
 
     failure: Failure
@@ -46,6 +48,17 @@ class Finding:
     reproduction: Reproduction | None = None
     is_minimal: bool = False
     companions: frozenset[Signature] = frozenset()
+    cohorts: list[Attempt] = field(default_factory=list)
+
+    @property
+    def failed_objects(self) -> int:
+        return sum(len(run.problem(self.signature).keys) for run in self.cohorts)
+
+    @property
+    def case(self) -> Case | None:
+        """Its sequence of changes, if it has been shrunk to one."""
+        sequence = self.example.trial.only_sequence
+        return Case(self.signature, sequence) if sequence and self.failure.problem.objects else None
 
     @property
     def signature(self) -> Signature:
@@ -85,9 +98,19 @@ class Finding:
     def add(self, failure: Failure, example: Attempt) -> None:
         """Keep another run if it is the smallest so far."""
         self.tunables &= tunables_of(example.trial)
+        if _is_of_cohort(failure, example.trial):
+            self.cohorts.append(example)
         if example.size < self.example.size:
             self.failure, self.example = failure, example
             self.reproduction, self.is_minimal, self.companions = None, False, frozenset()
+
+
+def _is_of_cohort(failure: Failure, trial: Trial) -> bool:
+    return bool(failure.problem.objects) and trial.has_cohort and not trial.only_sequence
+
+
+def _cases_of(failure: Failure) -> list[Case]:
+    return [Case(failure.problem.signature, one.sequence) for one in failure.problem.objects]
 
 
 def tunables_of(trial: Trial) -> set[Tunable]:
@@ -95,11 +118,15 @@ def tunables_of(trial: Trial) -> set[Tunable]:
 
 
 class _Key(NamedTuple):
-    """The faults of a run split its signature only by the accepted entry that covers them."""
+    """The faults of a run split its signature only by the accepted entry that covers them.
+
+    The runs of cohorts are apart from the others, because the sequences that they shrink to replace only them.
+    """
 
     signature: Signature
     cover: Cover
     entry_index: int | None = None
+    is_of_cohort: bool = False
 
 
 class FindingSet:
@@ -115,6 +142,7 @@ class FindingSet:
     def add(self, failure: Failure, example: Attempt, cpu_s: float) -> Finding:
         """Add one problem of a run, and return the finding to which it belongs."""
         key = self._key_of(failure, example.trial.nodes)
+        key = key._replace(is_of_cohort=key.cover is Cover.NONE and _is_of_cohort(failure, example.trial))
         entry = None if key.entry_index is None else self.stored[key.entry_index]
         tunables = tunables_of(example.trial)
         first = Finding(failure=failure, example=example, entry=entry, first_cpu_s=cpu_s, tunables=tunables)
@@ -128,7 +156,25 @@ class FindingSet:
         for cover in (Cover.CERTAIN, Cover.POSSIBLE):
             if cover in covers:
                 return _Key(signature, cover, covers.index(cover))
+        accepting = [self._entry_that_accepts(case) for case in _cases_of(failure)]
+        if accepting and None not in accepting:
+            return _Key(signature, Cover.CERTAIN, accepting[0])
         return _Key(signature, Cover.NONE)
+
+    def _entry_that_accepts(self, case: Case) -> int | None:
+        """Return the index of an accepted entry whose sequence explains a failed object."""
+        accepting = (
+            index for index, entry in enumerate(self.stored) if entry.accepted and is_explained(case, entry.cases)
+        )
+        return next(accepting, None)
+
+    def known_sequences(self) -> list[Case]:
+        accepted = [case for entry in self.stored if entry.accepted for case in entry.cases]
+        return [*accepted, *filter(None, (finding.case for finding in self))]
+
+    def of_cohorts(self) -> list[Finding]:
+        """Return the findings that have failed objects to shrink, including those that a sequence has replaced."""
+        return [finding for key, finding in self._findings.items() if finding.cohorts and not self._is_accepted(key)]
 
     def accepted_faults_of(self, failure: Failure, among: Collection[str], nodes: int) -> frozenset[str]:
         """Return the faults under which a failure's weak signature is accepted, if the failure had others too."""
@@ -148,6 +194,8 @@ class FindingSet:
         """Return one finding for each signature that is not accepted, the most harmful first."""
         unaccepted = [key for key in self._findings if not self._is_accepted(key)]
         unaccepted.sort(key=lambda key: -1 if key.entry_index is None else key.entry_index)
+        shrunk = [case for key in unaccepted if (case := self._findings[key].case)]
+        unaccepted = [key for key in unaccepted if not _is_replaced(self._findings[key], shrunk)]
         by_signature: dict[Signature, Finding] = {}
         for key in unaccepted:  # A run that no entry can cover shows a new bug best.
             by_signature.setdefault(key.signature, self._findings[key])
@@ -182,6 +230,16 @@ class FindingSet:
         if entry.accepted:
             return Cover.CERTAIN in (_cover_of(entry, one.failure, one.example.trial.nodes) for one in self.accepted())
         return any(entry.describes(finding.failure.problem) for finding in self)
+
+
+def _is_replaced(finding: Finding, shrunk: Sequence[Case]) -> bool:
+    """Return whether reported sequences stand for a finding that has none."""
+    cases = _cases_of(finding.failure)
+    if finding.case or not cases:
+        return False
+    if finding.cohorts:
+        return any(case.signature.error == finding.signature.error for case in shrunk)
+    return all(is_explained(case, shrunk) for case in cases)
 
 
 def _cover_of(entry: StoredFinding, failure: Failure, nodes: int) -> Cover:

@@ -8,7 +8,7 @@ from typing import Final
 
 import msgspec
 
-from seatrial.checkers.problems import Doubt, DoubtKind, Problem
+from seatrial.checkers.problems import Doubt, DoubtKind, Harm, Problem
 from seatrial.harness.cluster.logs import LINE_MAX, message_of
 from seatrial.harness.environments.exact.coverage import Coverage
 from seatrial.harness.environments.exact.departures import ENGINE
@@ -85,11 +85,14 @@ def examine(run: RunDirectory, summary: RunSummary) -> Examination:
     """Read the records of a finished run."""
     if not summary.was_checked:
         return Examination()
-    plan = FaultPlan.from_data(Trial.load(run.trial).plan)
+    trial = Trial.load(run.trial)
+    plan = FaultPlan.from_data(trial.plan)
     events = run.load_faults()
     logs = read_logs(run)
     first_lines = first_of_each_template(logs)
     problems = [problem for problem in summary.problems if not problem.documented]
+    if trial.is_hasty:
+        problems = [problem for problem in problems if problem.signature.harm is Harm.CRASH]
     failures = [_with_context(failure_of(problem, plan, events), first_lines, summary) for problem in problems]
     is_inconclusive = len(problems) < len(summary.problems) or bool(doubts_of(summary) and not problems)
     coverage = Coverage.of_run(run.root)

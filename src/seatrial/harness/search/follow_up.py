@@ -15,6 +15,7 @@ from seatrial.harness.faults.generators.plain import has_many_writes
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.search.campaign import Campaign
+from seatrial.harness.search.failed_objects import Batch, FailedObjects
 from seatrial.harness.search.finding_set import Finding, FindingSet
 from seatrial.harness.search.findings import Failure
 from seatrial.harness.search.stored_findings import StoredFinding
@@ -24,6 +25,7 @@ from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.trial.shrinking.attempts import Attempt, Bench
 from seatrial.harness.trial.shrinking.reproduction import Reproduction, measure, store_reproductions
 from seatrial.harness.trial.shrinking.script import Script, without_kinds
+from seatrial.harness.trial.shrinking.sequences import shrink_sequences
 from seatrial.harness.trial.shrinking.shrink import shrink
 from seatrial.harness.trial.shrinking.verification import verify
 from seatrial.text.surrogates import encode_json
@@ -44,6 +46,8 @@ MINOR_SHARE: Final = 0.2
 TOTAL_S: Final = 150.0
 TOTAL_PER_BUDGET_MAX: Final = 3
 GRACE_S: Final = 60.0
+# Failed objects wait while shrinking them has taken more than this share of the CPU time.
+SEQUENCES_SHARE: Final = 0.3
 UNMEASURED_RUNS: Final = 5  # of an entry that cannot be shown to be fixed
 RUNS_WITHOUT_ACCEPTED_FAULTS: Final = 2
 NO_BASELINE: Final = (
@@ -66,13 +70,39 @@ class FollowUp:
         self._note = note
         self._attempts: dict[bytes, Attempt] = {}  # by their encoded trials
         self._shrunk: set[Signature] = set()
+        self._failed_objects = FailedObjects(campaign.findings)
+        self._sequences_cpu_s = self._sequences_s = 0.0
+        self.is_last_turn = False  # Until then, the findings of cohorts are not measured, because they can be many.
 
-    def is_due(self) -> bool:
-        return self._unshrunk() is not None
+    def is_due(self, *, only_objects: bool = False) -> bool:
+        if self._due_batch():
+            return True
+        return not only_objects and self._unshrunk() is not None
+
+    def _due_batch(self) -> Batch | None:
+        if self._sequences_cpu_s <= SEQUENCES_SHARE * self._campaign.totals.cpu_s:
+            return self._failed_objects.next_batch()
+        if not self.is_last_turn or self._sequences_s > TOTAL_S:
+            return None
+        batch = self._failed_objects.next_batch()
+        return batch if batch and batch.is_new else None
+
+    def _shrink_objects(self, batch: Batch) -> None:
+        self._note(f"shrinking the changes of {plural(len(batch.cases), 'object')}")
+        self._failed_objects.take(batch)
+        cpu_s, spent_s = self._campaign.totals.cpu_s, self._benches.spent_s
+        bench = self._benches.bench(Budget(SHRINKING_OVERTIME * SHRINKING_S, RUNS_MIN))
+        shrink_sequences(
+            batch.trial, batch.cases, bench, self._space.base.environment, self._findings.known_sequences()
+        )
+        self._sequences_cpu_s += self._campaign.totals.cpu_s - cpu_s
+        self._sequences_s += self._benches.spent_s - spent_s
 
     def _unshrunk(self) -> Finding | None:
         """Return the next finding to shrink. Those that lead their groups come first."""
         findings = [*self._leading(), *self._findings.reported()]
+        if not self.is_last_turn:
+            findings = [finding for finding in findings if not (finding.case or finding.cohorts)]
         return next((finding for finding in findings if finding.reproduction is None), None)
 
     def _leading(self) -> list[Finding]:
@@ -80,11 +110,13 @@ class FollowUp:
 
     def step(self) -> None:
         """Shrink and measure the worst finding."""
-        if finding := self._unshrunk():
+        if batch := self._due_batch():
+            self._shrink_objects(batch)
+        elif finding := self._unshrunk():
             share = self._share_of(finding)
             if not share:
                 self._campaign.amend(finding, reproduction=Reproduction())
-            elif self._shrink(finding, share):
+            elif finding.case or self._shrink(finding, share):
                 self._measure(finding, _budget(share, MEASURING_S, MEASURED_RUNS_MIN))
         if not self.is_due():
             self._attempts.clear()
@@ -130,11 +162,12 @@ class FollowUp:
         if has_many_writes(FaultPlan.from_data(finding.example.trial.plan)):  # It is short, and each run is costly.
             return 0
         total_s = max(TOTAL_S, self._budget_s / 2)
-        if self._benches.spent_s > total_s + GRACE_S:
+        spent_s = self._benches.spent_s - self._sequences_s
+        if spent_s > total_s + GRACE_S:
             return 0
         if self._budget_s:
             total_s = min(total_s, TOTAL_PER_BUDGET_MAX * self._budget_s)
-        is_overdrawn = self._benches.spent_s > total_s
+        is_overdrawn = spent_s > total_s
         if finding not in self._leading():
             return 0 if is_overdrawn else MINOR_SHARE
         if is_overdrawn or finding.signature in self._shrunk:

@@ -2,13 +2,44 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+from typing import Final
+
 from msgspec.structs import replace
 
 from seatrial.env import Rng
 from seatrial.harness.search.campaign import Campaign
+from seatrial.harness.search.cohorts import cohort_trial
 from seatrial.harness.search.memory import Memory
 from seatrial.harness.search.trials import Space, Unusable
 from seatrial.harness.trial.settings.model import Trial
+
+COHORT_SHARE: Final = 0.5  # of the CPU time of all trials
+
+
+def is_cohort_due(campaign: Campaign, running: Sequence[Trial]) -> bool:
+    """Return whether the cohorts have had less than their share, counting running trials at the usual cost."""
+    totals = campaign.totals
+    cohorts = sum(trial.has_cohort for trial in running)
+    of_cohorts = _projected(totals.cohorts_cpu_s, totals.cohorts, cohorts)
+    of_others = _projected(
+        totals.trials_cpu_s - totals.cohorts_cpu_s, totals.trials - totals.cohorts, len(running) - cohorts
+    )
+    return of_cohorts < COHORT_SHARE * (of_cohorts + of_others)
+
+
+def _projected(cpu_s: float, ended: int, running: int) -> float:
+    """A trial counts as a second at least, because a worker may be unable to measure it."""
+    return max(1, cpu_s / max(1, ended)) * (ended + running)
+
+
+def next_cohort(space: Space, campaign: Campaign, memory: Memory) -> Trial | None:
+    """Draw the next cohort and count it in `memory`, or return None if the search can have none."""
+    number = memory.cohorts or 0
+    trial = cohort_trial(space, number, campaign.unusable)
+    if trial is not None:
+        memory.cohorts = number + 1
+    return trial
 
 
 def next_trial(space: Space, campaign: Campaign, memory: Memory) -> Trial:

@@ -14,6 +14,7 @@ from typing import Any, Final
 import msgspec
 from msgspec import structs
 
+from seatrial.checkers.answers.sequences import ChangeSequence, only_one_of
 from seatrial.checkers.problems import (
     HARMS,
     LOSSES,
@@ -31,6 +32,7 @@ from seatrial.harness.search.log_lines import template_of
 from seatrial.harness.trial.settings.model import BadTrial, Trial
 from seatrial.harness.trial.settings.prepared import Prepared
 from seatrial.harness.trial.shrinking.reproduction import Reproduction
+from seatrial.harness.trial.shrinking.sequences import Case
 from seatrial.inputs.files import toml_of
 from seatrial.inputs.structs import parse_struct
 from seatrial.text.surrogates import with_encodable_texts
@@ -136,6 +138,12 @@ class StoredFinding(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fi
     def signature(self) -> Signature:
         """The stored signature. If the anomaly is unknown, the usual one of its harm stands in for it."""
         return Signature(self._anomaly or _USUAL_ANOMALY[self.cause.harm], self.cause.error, self.cause.place)
+
+    @property
+    def cases(self) -> list[Case]:
+        """Its sequence of changes with each of its signatures, if it has been shrunk to one."""
+        sequence = only_one_of(msgspec.convert(self.trial.get("sequences", ()), list[ChangeSequence]))
+        return [Case(signature, sequence) for signature in (self.signature, *self.also)] if sequence else []
 
     @property
     def identity(self) -> Hashable:

@@ -27,6 +27,9 @@ class Totals:
     operations: int = 0
     elections: int = 0
     cpu_s: float = 0.0
+    cohorts: int = 0
+    cohorts_cpu_s: float = 0.0
+    trials_cpu_s: float = 0.0  # including the cohorts, and without the runs that only varied a failure
     novel_cpu_s: float = 0.0  # when the system last ran new code or logged a new message
     established: tuple[Count, ...] = ()
     effective: Counter[str] = field(default_factory=Counter)
@@ -40,6 +43,10 @@ class Totals:
             return
         summary, examination = ran.summary, ran.examination
         self.trials += 1
+        self.trials_cpu_s += ran.cpu_s
+        if ran.trial.has_cohort:
+            self.cohorts += 1
+            self.cohorts_cpu_s += ran.cpu_s
         self.episodes += examination.episodes
         self.operations += summary.acknowledged
         self.elections += summary.reached.elections or 0

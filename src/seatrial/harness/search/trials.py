@@ -344,7 +344,7 @@ def similar_trials(trial: Trial, kinds: Collection[str]) -> Callable[[int], Tria
     """Return a function that draws a search's trial by its number, with these faults and a trial's settings."""
     driver = systems.by_name(trial.system, trial.version, trial.options)
     faults = _possible_in(trial, driver, [kind for kind in kinds if kind != UPGRADE.kind])
-    if not faults or trial.runs_in.is_simulated:
+    if not faults or trial.runs_in.is_simulated or trial.has_cohort:
         return None
     base = replace(trial, faults=faults, plan=())
     space = Space(base=base, driver=driver, fixed=set(Trial.__struct_fields__) - {"faults"})

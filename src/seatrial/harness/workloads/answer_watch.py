@@ -7,7 +7,8 @@ from __future__ import annotations
 
 import asyncio
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from typing import Final
 
@@ -27,11 +28,13 @@ from seatrial.checkers.answers.log import (
     Survey,
     Surveyed,
 )
+from seatrial.checkers.answers.sequences import ChangeSequence
 from seatrial.checkers.problems import Signature
 from seatrial.env import Rng
 from seatrial.harness.workloads.base import Client, Completion, Request
 from seatrial.harness.workloads.operation_log import OperationLog
 from seatrial.harness.workloads.operation_requests import OperationRequests
+from seatrial.harness.workloads.operations import Operation
 from seatrial.history import OpType
 
 CALIBRATION_S: Final = 5.0
@@ -44,6 +47,8 @@ EXPIRY_S_MIN: Final = 2.0  # A clock that counts whole seconds must move.
 EXPIRY_S_MAX: Final = 120.0
 COPIES_PER_SIGNATURE: Final = 4
 KEPT_KEYS: Final = 6
+SETTLE_S: Final = 0.25  # A system may finish a change in the background, just after its response.
+WATCHED_MAX: Final = 24  # While the nodes differ on more questions than this, only so many are repeated.
 
 
 class AnswerWatch:
@@ -59,39 +64,69 @@ class AnswerWatch:
         self._request_s = request_s
         self._rng = Rng(0)
         self._now = asyncio.get_running_loop().time
-        self._discarded = 0  # the number of the oldest keys
+        self._discarded: set[str] = set()
 
-    async def calibrate(self) -> None:
-        """Try every operation, one at a time, and read the results. No other request may be sent."""
+    async def calibrate(self, sequences: Sequence[ChangeSequence] = ()) -> None:
+        """Try every operation, or those of a trial's sequences, and read the results. No other request may be sent."""
         requests = self._requests
+        scripted = {requests.new_key() for _ in sequences}
+        used = {step.operation for sequence in sequences for step in sequence.changes}
+        changes = [change for change in requests.changes if change.name in used] or requests.changes
         await self._survey(Purpose.UNTOUCHED, [], UNTOUCHED_S)
-        keys = []
+        first = changes[:1]
+        if self._comparison.has_cohort and (creators := await self._creators_among(changes)):
+            requests.choice.creators, first = creators, creators[:1]
         # A change without a key comes first, because it could erase the results of the others.
-        for change in sorted(requests.changes, key=lambda change: change.has_key):
-            keys.append(key := requests.new_key())
-            for step in dict.fromkeys((requests.changes[0].f, change.f)):
-                await self._send_to_any(requests.request(requests.operations[step], key, self._rng))
+        ordered = sorted(changes, key=lambda change: change.has_key)
+        keys = await self._new_objects([self._after_needs([*first, change]) for change in ordered])
         await self._survey(Purpose.CALIBRATION, keys, CALIBRATION_S)
         if disputed := self._undecided_keys():  # Only a second object shows whether a field merely names its node.
             copies = [await self._copy(key) for key in disputed]
             await self._survey(Purpose.CALIBRATION, [*disputed, *copies], CALIBRATION_S)
         await self._survey(Purpose.REPETITION, keys)
-        await self.discard_old_keys()
+        await self.discard_old_keys(scripted)
 
-    async def discard_old_keys(self) -> None:
+    async def _creators_among(self, changes: Sequence[Operation]) -> list[Operation]:
+        """Return the changes after which a new object exists."""
+        candidates = [change for change in changes if change.has_key and not (change.expires or change.needs)]
+        keys = await self._new_objects([[change] for change in candidates])
+        await self.take_baseline(keys)
+        return [change for change, key in zip(candidates, keys, strict=True) if self._comparison.remembers(key)]
+
+    def _after_needs(self, changes: Iterable[Operation]) -> list[Operation]:
+        """Return each change once, after those to whose responses it refers."""
+        ordered: dict[str, Operation] = {}
+        for change in changes:
+            needed = [other for other in self._requests.changes if other.name in change.needs]
+            ordered |= {one.name: one for one in (*self._after_needs(needed), change)}
+        return list(ordered.values())
+
+    async def _new_objects(self, sequences: Sequence[Sequence[Operation]]) -> list[str]:
+        """Send each sequence to a new key, and return the keys."""
+        requests = self._requests
+        by_key = {requests.new_key(): changes for changes in sequences}
+        await self._send_to_any(requests.request(change, key, self._rng) for key in by_key for change in by_key[key])
+        return list(by_key)
+
+    async def discard_old_keys(self, living: Collection[str]) -> None:
         """Reset all but the newest keys, if a change can. Each may have a log and a leader, which cost CPU time."""
         requests = self._requests
         resets = [change for change in requests.changes if change.resets and change.has_key]
         if not resets:
             return
-        undecided = set(self._undecided_keys())
-        for key in requests.keys[self._discarded : -KEPT_KEYS]:
-            self._discarded += 1
-            if key not in undecided:
-                await self._send_to_any(requests.request(resets[-1], key, self._rng))
+        kept = {*living, *self._undecided_keys(), *self._discarded}
+        old = [key for key in requests.keys[:-KEPT_KEYS] if key not in kept and self._comparison.objects.changes(key)]
+        self._discarded.update(old)
+        with suppress(TimeoutError):
+            async with asyncio.timeout(ROUND_S_MAX):
+                await self._send_to_any(requests.request(resets[-1], key, self._rng) for key in old)
+
+    async def settle(self) -> None:
+        await asyncio.sleep(SETTLE_S)
 
     async def take_baseline(self, keys: Sequence[str]) -> None:
         """Read these retired keys once, so that the next check has answers to compare with. The load may go on."""
+        await self.settle()
         await self._survey(Purpose.BASELINE, keys)
 
     async def check(self, keys: Sequence[str], timeout: float) -> None:
@@ -130,33 +165,37 @@ class AnswerWatch:
             await self._watch_copies(list(dict.fromkeys(remaining)), keyless.values(), timeout)
 
     async def _watch_copies(self, keys: Sequence[str], keyless: Iterable[Change], timeout: float) -> None:
-        """Copy some objects, and read the copies before and after as much time as the run has taken."""
+        """Copy some objects, and read the copies before and after as much time as the objects have had."""
+        age_s = max(map(self._log.age_s, keys)) if self._comparison.has_cohort else self._log.now_ns() / 1e9
         copies = []
         for key in keys:
             copies.append(await self._copy(key))
+            if self._comparison.has_cohort:
+                await self.settle()
             await self._survey(Purpose.CONTROL, copies[-1:], timeout)
         for change in keyless:
-            await self._repeat(change, change.key)
+            await self._send_to_any([_repetition(change, change.key)])
             await self._survey(Purpose.CONTROL, copies, timeout)
-        await asyncio.sleep(min(max(self._log.now_ns() / 1e9, EXPIRY_S_MIN), EXPIRY_S_MAX))
+        await asyncio.sleep(min(max(age_s, EXPIRY_S_MIN), EXPIRY_S_MAX))
         await self._survey(Purpose.CONTROL, copies, timeout)
 
     async def _copy(self, key: str) -> str:
         """Repeat a key's changes on a new key, and return that."""
         copy = self._requests.new_key()
-        for change in self._comparison.objects.changes(key):
-            await self._repeat(change, copy)
+        await self._send_to_any(_repetition(change, copy) for change in self._comparison.objects.changes(key))
         return copy
 
-    async def _repeat(self, change: Change, key: str) -> None:
-        await self._send_to_any(Request(DECLARED_CHANGE + change.operation, PREFIX + key, change.value))
-
-    async def _send_to_any(self, request: Request) -> None:
-        """Send a change to one node after another until one accepts it, because only a leader may do so."""
-        for node in self._requests.nodes:
-            (completion,) = await self._send([replace(request, node=node)], self._request_s)
-            if completion.type is OpType.OK:
-                return
+    async def _send_to_any(self, requests: Iterable[Request]) -> None:
+        """Send each change to one node after another until one accepts it, because only a leader may do so."""
+        client = self._new_client(self._request_s)
+        try:
+            for request in requests:
+                for node in self._requests.nodes:
+                    completion = await client.perform(replace(request, node=node))
+                    if completion.type is OpType.OK:
+                        break
+        finally:
+            await client.close()
 
     # -- surveys
 
@@ -166,11 +205,14 @@ class AnswerWatch:
         # Each round ends with the unused key, which shows whether a node serves reads at all.
         closing = [Question(read.name, UNUSED_KEY) for read in reads]
         questions = [Question(read.name, key) for read in reads if read.has_key for key in dict.fromkeys(keys)]
+        if purpose is not Purpose.UNTOUCHED:
+            questions, closing = list(filter(self._applies, questions)), list(filter(self._applies, closing))
         slow: set[Question] = set()
         self._log.add(Survey(purpose, self._log.now_ns(), round(patience_s * 1e9)))
         # A node that is catching up may agree only because it still lacks an object, so a check then reads all again.
         second_look = questions if purpose is Purpose.CHECK else []
         rounds = 0
+        watched: list[Question] = []
         while True:
             questions = [*(one for one in questions if one.key != UNUSED_KEY), *closing]
             questions.sort(key=slow.__contains__)  # A read that hangs must not keep the others from being asked.
@@ -179,13 +221,22 @@ class AnswerWatch:
                 request_s = max(request_s, min(2 * request_s, patience_s))
             rounds += 1
             questions, waited_s = self._comparison.pending(), self._now() - began
-            if rounds > 1 and not questions:
+            if is_second_look := rounds > 1 and not questions:
                 questions, second_look = second_look, []
             is_overdue = waited_s > SURVEY_PATIENCES_MAX * patience_s and rounds > 1
             if is_overdue or not questions:
                 break
+            # Once the watched questions are settled, the others have had the same time, and are all asked again.
+            watched = list(filter(set(questions).__contains__, watched)) if watched else questions[:WATCHED_MAX]
+            if watched and not is_second_look:
+                questions = watched
             await asyncio.sleep(max(PAUSE_S_MIN, min(waited_s, patience_s / 4, PAUSE_S_MAX)))
         self._log.add(Surveyed())
+
+    def _applies(self, question: Question) -> bool:
+        """Return whether the object has had the changes that a read needs. If not, no request would be sent."""
+        needs = self._requests.operations[DECLARED_READ + question.read].needs
+        return not needs or self._comparison.objects.operations(question.key).issuperset(needs)
 
     async def _ask(self, questions: Sequence[Question], request_s: float) -> set[Question]:
         """Ask every node once, and log the readings. Return the questions that timed out."""
@@ -214,6 +265,10 @@ class AnswerWatch:
         finally:
             await client.close()
         return completions
+
+
+def _repetition(change: Change, key: str) -> Request:
+    return Request(DECLARED_CHANGE + change.operation, PREFIX + key, change.value)
 
 
 def _reply(node: int | None, completion: Completion | None) -> Reply:

@@ -1,24 +1,39 @@
-"""Generates the requests of the workload `operations`.
+"""Generates the requests that the clients of the workload `operations` send throughout the faults.
 
 A few keys are in use at a time, so that operations collide. Keys then retire, so that no later operation erases their
-damage. Each run uses its own subset of the changes.
+damage. Each run uses its own subset of the changes, so that a crash in one of them does not end every run.
 """
 
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import dataclass
 from typing import Final
 
 from seatrial.checkers.answers.log import PREFIX
 from seatrial.env import Rng
 from seatrial.harness.workloads.base import Completion, Request
+from seatrial.harness.workloads.change_choice import ChangeChoice, Profile
 from seatrial.harness.workloads.operations import Operation
+from seatrial.history import OpType
 
 ACTIVE_KEYS: Final = 2
-CHANGES_PER_KEY: Final = (3, 12)
+CHANGES_PER_KEY: Final = (4, 13)
+OPERATIONS_PER_KEY: Final = 10
 READ_CHANCE: Final = 0.15
 ALL_CHANGES_CHANCE: Final = 0.4
 KEPT_CHANCE: Final = 0.7  # for each change but the first, if a run does not use them all
+
+
+def key_of(number: int) -> str:
+    """Return the key of a run's object, counted from 0. The objects of a trial's `sequences` come first."""
+    return f"n{number + 2}"  # n1 stays unused.
+
+
+@dataclass(slots=True)
+class _ActiveKey:
+    profile: Profile
+    changes_left: int
 
 
 class OperationRequests:
@@ -26,7 +41,9 @@ class OperationRequests:
 
     Attributes:
         keys: The keys that have been used, without their prefix.
-        withholds_keyless: Whether to omit the changes that name no key. No answer can be compared across one of those.
+        keyless: The changes that name no key. No answer can be compared across one of those.
+        withholds_keyless: Whether to omit them for now.
+        is_silent: Whether the clients send nothing, because the trial tests only its cohort.
         nodes: The nodes that a request can name, or only None if the client hides them.
     """
 
@@ -34,44 +51,61 @@ class OperationRequests:
         self.operations = {one.f: one for one in operations}
         self.reads = [one for one in self.operations.values() if one.reads]
         self.changes = [one for one in self.operations.values() if not one.reads]
+        self.choice = ChangeChoice([one for one in self.changes if one.has_key])
+        self.keyless = [one for one in self.changes if not one.has_key]
         self.keys: list[str] = []
         self.withholds_keyless = False
+        self.is_silent = False
         self.nodes: Sequence[int | None] = (None,)
-        self._subset = self.changes
-        self._active: dict[str, int] = {}  # the number of changes that each key gets before it retires
+        self._active: dict[str, _ActiveKey] = {}
         self._rng = Rng(0)
 
     def begin(self, rng: Rng) -> None:
-        """Choose the run's changes. The first one is always among them, because it usually creates its key."""
+        """Choose the run's changes. It keeps those that create objects, and those that the system weights higher."""
         self._rng = rng
-        if not rng.chance(ALL_CHANGES_CHANCE):
-            self._subset = [*self.changes[:1], *(one for one in self.changes[1:] if rng.chance(KEPT_CHANCE))]
+        if rng.chance(ALL_CHANGES_CHANCE):
+            return
+        essential = self.choice.creators[:1] or self.changes[:1]
+        kept = [one for one in self.changes if one in essential or rng.chance(KEPT_CHANCE * max(1, one.weight))]
+        self.enable(kept)
 
-    def next(self, client: int) -> Request:
-        rng = self._rng
-        changes = [one for one in self._subset if one.has_key or not self.withholds_keyless]
-        self._active = {key: left for key, left in self._active.items() if left}
+    def enable(self, changes: Sequence[Operation]) -> None:
+        self.choice.enabled = [one for one in changes if one.has_key]
+        self.keyless = [one for one in changes if not one.has_key]
+
+    def next(self, client: int) -> Request | None:
+        if self.is_silent:
+            return None
+        rng, keyed = self._rng, self.choice.enabled
+        keyless = [] if self.withholds_keyless else self.keyless
+        self._active = {key: active for key, active in self._active.items() if active.changes_left}
         if len(self._active) < ACTIVE_KEYS:
-            key = self.new_key()
-            self._active[key] = rng.integer(*CHANGES_PER_KEY)
-            if changes:
-                return self.request(changes[0], key, rng)
-        key = rng.choice(list(self._active))
+            self._active[self.new_key()] = _ActiveKey(
+                self.choice.new_profile(rng, size=min(2 * len(keyed), OPERATIONS_PER_KEY)),
+                rng.integer(*CHANGES_PER_KEY),
+            )
+        key, active = rng.choice(list(self._active.items()))
+        changes = [*keyed, *keyless]
         if self.reads and (not changes or rng.chance(READ_CHANCE)):
             return self.request(rng.choice(self.reads), key, rng)
-        self._active[key] -= 1
-        return self.request(rng.choice(changes), key, rng)
+        active.changes_left -= 1
+        change = rng.choice(changes)
+        return self.request(self.choice.next(active.profile, rng) if change.has_key else change, key, rng)
 
     def request(self, operation: Operation, key: str, rng: Rng) -> Request:
         """Return a request to a random node."""
         return Request(operation.f, PREFIX + key, operation.draw(rng), rng.choice(self.nodes))
 
     def new_key(self) -> str:
-        self.keys.append(f"n{len(self.keys) + 2}")  # n1 stays unused.
+        self.keys.append(key_of(len(self.keys)))
         return self.keys[-1]
 
     def retire_keys(self) -> None:
         self._active.clear()
 
     def completed(self, request: Request, completion: Completion) -> None:
-        """Do nothing, because no request depends on an earlier outcome."""
+        operation, active = self.operations[request.f], self._active.get((request.key or "").removeprefix(PREFIX))
+        if active is None or operation.reads or not operation.has_key:
+            return
+        if completion.type is OpType.OK or completion.is_refusal:
+            self.choice.learn(active.profile, operation, is_accepted=completion.type is OpType.OK)

@@ -6,7 +6,7 @@ import inspect
 import math
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from functools import wraps
+from functools import cached_property, wraps
 from typing import Any, Final, TypeVar
 
 from seatrial.checkers.access import DECLARED_CHANGE, DECLARED_READ
@@ -22,7 +22,7 @@ NUMBERS: Final = Integers(1, 8)  # for a change that declares no arguments
 _MARK: Final = "declared_operation"
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@dataclass(frozen=True, kw_only=True, eq=False)
 class Operation:
     """One declared operation. `operation` describes most of its fields.
 
@@ -78,7 +78,7 @@ class Operation:
         """The fields to which its arguments may refer."""
         return self.arguments.fields() if self.arguments else []
 
-    @property
+    @cached_property
     def needs(self) -> list[str]:
         """The operations that should precede it. The reads among them are sent for it."""
         fields = self.arguments.required_fields() if self.arguments else []
@@ -97,7 +97,8 @@ class Operation:
             reads=bool(self.reads),
             ignore=tuple(self.ignore),
             grows=tuple(self.grows),
-            expires=bool(self.expires or self.deferred),
+            expires=bool(self.expires),
+            deferred=bool(self.deferred),
             resets=bool(self.resets),
             has_key=self.has_key,
         )

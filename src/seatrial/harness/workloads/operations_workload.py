@@ -10,12 +10,14 @@ from typing import Any, Final
 import httpx
 
 from seatrial.checkers.answers.log import PREFIX
+from seatrial.checkers.answers.sequences import ChangeSequence, only_one_of
 from seatrial.checkers.base import Checker
 from seatrial.checkers.operations import AcceptedChanges
 from seatrial.env import Rng
 from seatrial.harness.workloads.answer_watch import AnswerWatch
 from seatrial.harness.workloads.argument_resolver import Resolver
 from seatrial.harness.workloads.base import Completion, Endpoint, Request, Unsupported
+from seatrial.harness.workloads.cohort import check_sequences
 from seatrial.harness.workloads.described_client import DescribedClient
 from seatrial.harness.workloads.etcd.operations import EtcdOperations
 from seatrial.harness.workloads.http_outcomes import CONNECT_S, open_client
@@ -49,6 +51,20 @@ class OperationsWorkload:
         self.log = OperationLog(self.requests.operations.values())
         self.resolver = Resolver(self.requests.operations.values())
         self.watch: AnswerWatch | None = None
+        self.objects: int | None = None
+        self.sequences: Sequence[ChangeSequence] = ()
+
+    def use_cohort(self, objects: int | None, sequences: Sequence[ChangeSequence]) -> None:
+        """Send only the changes of a trial's `objects` and `sequences`. Raises ValueError."""
+        check_sequences(sequences, self.requests)
+        self.objects, self.sequences, self.clients = objects, sequences, 1
+        self.requests.is_silent = self.log.comparison.has_cohort = True
+
+    @property
+    def script(self) -> str:
+        """The name of its sequence, if it sends nothing else."""
+        sequence = None if self.objects else only_one_of(self.sequences)
+        return sequence.name if sequence else ""
 
     async def setup(self, endpoints: Sequence[Endpoint], *, timeout: float) -> None:
         if self.kind is None or not self.requests.operations:
@@ -62,7 +78,7 @@ class OperationsWorkload:
         connect = partial(session.prepare, _do_nothing)
         await prepared(session, connect, self.name, timeout=timeout, schema=self.creates_schema)
         self.watch = AnswerWatch(self.requests, self.log, partial(self.client, endpoints, 0, Rng(0)), self.kind.timeout)
-        await self.watch.calibrate()
+        await self.watch.calibrate(self.sequences)
 
     def generator(self, rng: Rng) -> OperationRequests:
         self.requests.begin(rng)

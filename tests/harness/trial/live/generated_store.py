@@ -86,6 +86,7 @@ class Case:
     episode: int = 0
     deadline: tuple[int, float] | None = None
     seed: int = 1
+    objects: int | None = None
 
     @classmethod
     def drawn(cls, seed):
@@ -95,7 +96,7 @@ class Case:
         can_differ = nodes > 1 and "leader-only" not in habits
         damages = [*OF_ALL_NODES, *OF_ONE_NODE, *WITHOUT_A_FAULT] if can_differ else OF_ALL_NODES
         problems = [name for name in ACCEPTED if can_differ or name != "one-shouts"]
-        return cls(
+        case = cls(
             damage=rng.choice(damages) if rng.random() < 0.6 else "",
             habits=habits,
             accepted=rng.choice(problems) if rng.random() < 0.4 else "",
@@ -105,6 +106,7 @@ class Case:
             deadline=(rng.randrange(EPISODES + 1), 10 ** rng.uniform(-3, 1.6)) if rng.random() < 0.5 else None,
             seed=seed,
         )
+        return replace(case, objects=8) if case.edition is Edition.V0_7 and rng.random() < 0.5 else case
 
 
 def now():
@@ -302,6 +304,8 @@ async def _run(store):
     case = store.case
     nodes = [Node(id=node) for node in range(1, case.nodes + 1)]
     workload = OperationsWorkload(kind=store.client_class(), open_http=LeanHttp)
+    if case.objects:
+        workload.use_cohort(case.objects, ())
     await workload.setup(nodes, timeout=5)
     workload.generator(Rng(case.seed))
     collected = Collected(recorder=Recorder(RealClock()))
@@ -315,6 +319,7 @@ async def _run(store):
         await asyncio.sleep(1)
         kill = FaultEvent(time_ns=collected.recorder.now_ns(), type="inject", id=episode, fault="kill", description="")
         faults += [kill, replace(kill, type="heal", bit=True)]
+        checks.operations.on_fault(kill)
         store.restart()
         await asyncio.sleep(0.1)
         try:

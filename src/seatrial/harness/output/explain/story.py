@@ -8,10 +8,12 @@ from __future__ import annotations
 import json
 import math
 from collections.abc import Iterable, Iterator, Sequence
-from itertools import takewhile
+from itertools import groupby, takewhile
 from typing import Final, NamedTuple
 
 from seatrial.checkers.access import DECLARED_CHANGE, DECLARED_READ, is_particular
+from seatrial.checkers.answers.drawn import describe
+from seatrial.checkers.answers.log import PREFIX
 from seatrial.checkers.base import Anomaly, Evidence, Verdict
 from seatrial.checkers.problems import NO_RECOVERY, Problem
 from seatrial.harness.output.explain.affected import Affected, Fate, affected_groups, cited_operations
@@ -24,6 +26,8 @@ from seatrial.history import History, Op, OpType, StatusSample
 from seatrial.text.wording import plural
 
 FAULTS_MAX: Final = 12
+CHANGES_MAX: Final = 16
+OUTCOMES: Final = {OpType.OK: "", OpType.FAIL: ", rejected", OpType.INFO: ", with an unknown outcome"}
 STATUSES_MAX: Final = 8
 VALUE_CHARACTERS: Final = 24
 BEFORE_STATUS_NS: Final = 1_000_000_000  # A status shows an event at most this late.
@@ -62,11 +66,14 @@ def _story_of(
     told = sorted(earlier, key=lambda span: abs(span.begin_ns - focus_ns))[:FAULTS_MAX]
     changes = [*_elections(evidence.statuses), *_truncations(evidence.statuses)] if told else []
     changes = [step for step in changes if step.time_ns <= end_ns]
+    # The other fields and objects of the declared reads are findings of their own, and no steps towards this one.
+    others = [other for other in problems if other is not problem and not (problem.keys and other.keys)]
     steps = [
         *(_step_of_fault(span, end_ns, evidence.history) for span in told),
         *sorted(changes, key=lambda step: abs(step.time_ns - focus_ns))[:STATUSES_MAX],
         *(_step_of_operation(fate, operation) for fate, operation in onset.operations),
-        *(_step_of_problem(other) for other in problems if other is not problem and _seen_ns(other) < end_ns),
+        *_changes_of_object(problem, evidence.history, end_ns),
+        *(_step_of_problem(other) for other in others if _seen_ns(other) < end_ns),
     ]
     return Story(
         signature=problem.signature,
@@ -78,6 +85,23 @@ def _story_of(
         omitted_faults=len(earlier) - len(told),
         seen_ns=None if end_ns == math.inf else int(end_ns),
     )
+
+
+def _changes_of_object(problem: Problem, history: History, end_ns: float) -> list[Step]:
+    """Return the last changes that were sent to the object of a problem. Equal neighbors share a step."""
+    if not problem.keys:
+        return []
+    changes = []
+    for response, request in history.answered():
+        if request is None or request.key != PREFIX + problem.keys[0] or request.time_ns > end_ns:
+            continue
+        if request.f.startswith(DECLARED_CHANGE):
+            text = f"{request.f.removeprefix(DECLARED_CHANGE)}({describe(request.value)}){OUTCOMES[response.type]}"
+            changes.append(Step(time_ns=request.time_ns, text=text))
+    steps = []
+    for text, (first, *others) in groupby(changes, key=lambda step: step.text):
+        steps.append(Step(time_ns=first.time_ns, text=f"{text}, {1 + len(others)} times") if others else first)
+    return steps[-CHANGES_MAX:]
 
 
 def _seen_ns(problem: Problem) -> float:

@@ -95,6 +95,7 @@ def faults_took_effect(claims: Claims, evidence: Evidence) -> Iterator[str]:
     idle = Idleness(evidence.history if claims.kinds else ())
     began_ns = {event.id: event.time_ns for event in evidence.faults if event.type == "inject"}
     excused = excused_kinds(claims, evidence.faults)
+    has_cohort = claims.operations is not None and claims.operations.has_cohort  # It is read before and afterwards.
     for kind, obstacle in claims.kinds.items():
         events = [event for event in evidence.faults if event.fault == kind]
         effective = [event for event in events if event.type == "heal" and event.bit and event.id in began_ns]
@@ -104,7 +105,7 @@ def faults_took_effect(claims: Claims, evidence: Evidence) -> Iterator[str]:
         if missing := missing_effect(kind, events, if_absent=f": {why}", if_ineffective=advice):
             if kind not in excused:
                 yield missing
-        elif all(idle.covers_most_of(began_ns[heal.id], heal.time_ns) for heal in effective):
+        elif not has_cohort and all(idle.covers_most_of(began_ns[heal.id], heal.time_ns) for heal in effective):
             yield f"the clients were idle during every {kind}: use --load-shape steady, and keep the workload sending"
 
 

@@ -8,12 +8,13 @@ from dataclasses import dataclass, field, replace
 from numbers import Integral
 from typing import Any, Final
 
-from msgspec import structs
+from msgspec import convert, structs
 
 from seatrial.checkers.access import access_of
+from seatrial.checkers.answers.sequences import FailedObject
 from seatrial.checkers.base import Anomaly, Evidence, Validity, Verdict, merge
 from seatrial.checkers.counts import Count
-from seatrial.checkers.problems import Doubt, DoubtKind, Omission, Problem, Signature
+from seatrial.checkers.problems import FAILED_KEYS, FAILED_OBJECTS, Doubt, DoubtKind, Omission, Problem, Signature
 from seatrial.harness.cluster.errors import NodeExited
 from seatrial.harness.cluster.fatal_errors import LoggedError, fatal_error_in, root_cause_in
 from seatrial.harness.cluster.stack_traces import CrashSite
@@ -116,6 +117,9 @@ def problem_of(anomaly: Anomaly, history: History) -> Problem:
         node=_integer(anomaly.node),
         time_ns=_integer(anomaly.time_ns),
         written_ns=_integer(detail.get("first_ns", max(writes_ns, default=None))),
+        keys=tuple(detail.get(FAILED_KEYS, ())),
+        lost_keys=tuple(key for key, has_lost in detail.get(FAILED_KEYS, {}).items() if has_lost),
+        objects=convert(detail.get(FAILED_OBJECTS, ()), tuple[FailedObject, ...]),
     )
 
 

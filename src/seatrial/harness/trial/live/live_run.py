@@ -186,19 +186,27 @@ class LiveRun(Observer):
                 await checks.writes.require_large_write()
         if checks.retries and self._stops_load:
             await checks.retries.prepare()
+        if first.load is Load.COHORT:
+            shape.hold()
+            await self._track_writes(first)
         with self.collected.stopping_at_bad_extension():
-            await checks.operations.prepare_episode()
+            await checks.operations.prepare_episode(first)
         shape.begin_episode(is_triggered=first.when is not None, is_loaded=first.load is not Load.ANY)
         if shape.is_quiet(self._now()):
             return
-        if "power" in first.needs and first.load is not Load.ANY and first.target is Target.ALL:
-            with suppress(ClusterError):  # The fault tries again, and records the error.
-                await self.cluster.machines.track_writes(self.cluster.running(), WRITTEN_BACK_S)
+        if first.load is not Load.ANY and first.target is Target.ALL:
+            await self._track_writes(first)
         await asyncio.sleep(max(0, self._warm_at - self._now()))
         if any(part.access == "write" for part in self.collected.recovery.parts):
             await self.collected.activity.next_write(SILENT_S)
         if self._stops_load:
             await self._follow(first.load)
+
+    async def _track_writes(self, fault: PlannedFault) -> None:
+        """Start to follow the unsynced writes, if the fault is to lose them."""
+        if "power" in fault.needs:
+            with suppress(ClusterError):  # The fault tries again, and records the error.
+                await self.cluster.machines.track_writes(self.cluster.running(), WRITTEN_BACK_S)
 
     async def _follow(self, load: Load) -> None:
         """Bring the clients into the state in which an episode with this load begins."""

@@ -7,31 +7,29 @@ sent again here, where no fault can excuse it. `checkers.operations` judges the 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import replace
 from enum import Enum, auto
 from functools import partial
-from itertools import islice
 from typing import Final
 
 from seatrial.checkers.answers.log import Repetition
 from seatrial.checkers.operations import ENDLESS_S, REPLICATION, OperationsRecord
 from seatrial.env import Rng
+from seatrial.fault_traits import Trait
 from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.driver import NoAnswer
 from seatrial.harness.cluster.driver_edition import edition_of
 from seatrial.harness.faults.operations import UNANSWERED, has_timed_out
+from seatrial.harness.faults.plan import SECOND_US, PlannedFault
+from seatrial.harness.faults.targets import Target
+from seatrial.harness.trial.live.cohort_check import CohortCheck
 from seatrial.harness.trial.live.collected import Collected
 from seatrial.harness.workloads.base import Endpoint, Request, Workload
-from seatrial.harness.workloads.operation_requests import OperationRequests
 from seatrial.harness.workloads.operations_workload import OperationsWorkload
-from seatrial.harness.workloads.runner import attempt
 from seatrial.history import FaultEvent, OpType
 
-CHANGES_BEFORE_EPISODE: Final = 24
-NEW_KEYS_MAX: Final = 30
-OLD_KEYS: Final = 10  # after an episode
-FINAL_KEYS: Final = 100
 PAUSE_S: Final = 0.1
 # One attempt may be lost although the cluster serves, for example while the shard of its key still elects a leader.
 ATTEMPTS_MIN: Final = 2
@@ -69,12 +67,12 @@ class OperationsCheck:
         self._timeout = timeout
         self._advice = advice
         self._workload = next((one for one in workloads if isinstance(one, OperationsWorkload)), None)
-        self._watch = self._workload.watch if self._workload else None
-        self.is_awaiting_request = False  # whether a request that had timed out is being repeated
-        self._checked_keys = 0
+        self._cohort: CohortCheck | None = None
+        if self._workload and self._workload.watch:
+            self._cohort = CohortCheck(self._workload, endpoints, collected.recorder, rng, timeout)
+        self.is_awaiting_request = False  # whether it does something for which the trial's time does not count
         self._unanswered: dict[str, int] = {}  # by maintenance operation: the last node on which it timed out
         self._repetitions: list[Repetition] = []
-        self._episodes = 0
         if self._workload is not None:
             self._workload.log.comparison.expects_replication = REPLICATION.applies_in(edition_of(cluster.driver))
 
@@ -85,43 +83,47 @@ class OperationsCheck:
 
     def on_fault(self, event: FaultEvent) -> None:
         self._unanswered |= (event.evidence or {}).get(UNANSWERED, {})
+        if self._cohort:
+            self._cohort.on_fault(event)
 
-    async def prepare_episode(self) -> None:
-        """Send a series of changes, so that the episode's faults find recent state even under a light load."""
-        workload, recorder = self._workload, self._collected.recorder
-        if workload is None:
+    async def prepare_episode(self, first: PlannedFault | None = None) -> None:
+        """Change and read the objects that are to meet the episode with this first fault."""
+        if self._cohort is None:
             return
-        client = workload.client(self._endpoints, 0, self._rng)
-        try:
-            for _ in range(CHANGES_BEFORE_EPISODE):
-                request = workload.requests.next(0)
-                completion = await attempt(client, request, recorder, recorder.new_client())
-                if completion.timed_out:
-                    break
-        finally:
-            await client.close()
-        self._episodes += 1
-        await self._withhold_keyless_changes(workload.requests)
+        with self._recording():
+            await self._cohort.prepare_episode(self._absence_s(first) if first else 0)
 
-    async def _withhold_keyless_changes(self, requests: OperationRequests) -> None:
-        """In every other episode, stop the changes that may alter any answer, and read the newest objects again."""
-        has_keyless = any(not change.has_key for change in requests.changes)
-        requests.withholds_keyless = has_keyless and bool(requests.reads) and self._episodes % 2 == 1
-        if requests.withholds_keyless and self._watch is not None:
-            requests.retire_keys()
-            await self._watch.take_baseline(requests.keys[-OLD_KEYS:])
+    def _absence_s(self, fault: PlannedFault) -> float:
+        """Return for how long a fault keeps some nodes away while the others can serve."""
+        is_absence = fault.has(Trait.OUTAGE) or fault.has(Trait.ERASES_DATA)
+        spares_nodes = len(self._endpoints) > 1 and fault.target is not Target.ALL
+        return fault.duration_us / SECOND_US if is_absence and spares_nodes else 0
+
+    async def close(self) -> None:
+        """Cancel the changes that are still being sent."""
+        if self._cohort:
+            await self._cohort.close()
+
+    @contextmanager
+    def _recording(self) -> Iterator[None]:
+        """Record the observations however the block ends. A large cohort has its own deadlines."""
+        self.is_awaiting_request = self._cohort is not None and not self._cohort.cohort.is_small
+        try:
+            yield
+        finally:
+            self.is_awaiting_request = False
+            self._collected.note_operations(self._record())
 
     async def check(self, *, is_final: bool = False) -> None:
         """Make the observations and record them. If this is cancelled, the next call makes those that are missing."""
         if not self.is_needed:
             return
-        try:
-            await self._read_answers(FINAL_KEYS if is_final else OLD_KEYS)
+        with self._recording():
+            if self._cohort:
+                await self._cohort.check(is_final=is_final)
             await self._repeat_unanswered()
-            if self._watch is not None and not is_final:
-                await self._watch.discard_old_keys()
-        finally:
-            self._collected.note_operations(self._record())
+            if self._cohort and self._cohort.cohort.is_small and not is_final:  # Only now is the load stopped.
+                await self._cohort.discard_retired()
 
     def _record(self) -> OperationsRecord:
         waiting = [*self._unanswered.items(), *(self._workload.log.timed_out if self._workload else ())]
@@ -140,25 +142,9 @@ class OperationsCheck:
             log=tuple(log.entries),
             origin_ns=self._collected.recorder.now_ns() - log.now_ns(),
             expects_replication=log.comparison.expects_replication,
+            has_cohort=log.comparison.has_cohort,
+            script=self._workload.script,
         )
-
-    async def _read_answers(self, old_keys: int) -> None:
-        """Retire the keys in use. Read samples of those that are new since the last check, and of the others."""
-        if self._workload is None or self._watch is None:
-            return
-        requests, sample = self._workload.requests, self._rng.sample
-        requests.retire_keys()
-        old, new = requests.keys[: self._checked_keys], requests.keys[self._checked_keys :]
-        # Only a key that has been read before can show what a fault did to all of its replicas.
-        known = filter(self._workload.log.comparison.remembers, reversed(requests.keys))
-        keys = [
-            *reversed(list(islice(known, old_keys))),
-            *sample(new, min(len(new), max(NEW_KEYS_MAX, old_keys))),
-            *sample(old, min(len(old), old_keys)),
-        ]
-        await self._watch.check(keys, self._timeout)
-        self._checked_keys = len(old) + len(new)
-        requests.withholds_keyless = False
 
     async def _repeat_unanswered(self) -> None:
         for operation, node in list(self._unanswered.items()):

@@ -154,6 +154,7 @@ async def carry_out(
     async with AsyncExitStack() as stack:
         recorder = Recorder(clock, lambda op: _record_op(live, sinks, op), keep=not sinks.are_only_copy)
         poll = StatusPoll(cluster, sinks.status, recorder.now_ns, keep=not sinks.are_only_copy)
+        poll.is_costly = trial.has_cohort
         rng = Rng(trial.seed)
         shape = load_shape_of(trial, plan, prepared.driver.failover_time or 1.0, rng.child("load"))
         collected = Collected(
@@ -183,6 +184,7 @@ async def carry_out(
         live.checks.plan(When.END)
         live.start_load(trial.value_size)
         stack.push_async_callback(cancel_and_wait, live.load)
+        stack.push_async_callback(live.checks.operations.close)
         if probes is not None:
             background.append(asyncio.ensure_future(probes.run(collected.faults)))
         if violation is not None:

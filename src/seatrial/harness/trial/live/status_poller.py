@@ -40,6 +40,7 @@ class StatusPoll:
         self, cluster: Cluster, sink: Callable[[StatusSample], None], now_ns: Callable[[], int], *, keep: bool = True
     ) -> None:
         self.is_recording = True
+        self.is_costly = False  # A status may list hundreds of objects.
         self._keep = keep
         self.samples: list[StatusSample] = []
         self._cluster = cluster
@@ -84,7 +85,7 @@ class StatusPoll:
 
         Each node is polled separately, so that an unresponsive one does not slow the others.
         """
-        interval_s = EXACT_INTERVAL_S if self._cluster.has_engine else INTERVAL_S
+        interval_s = EXACT_INTERVAL_S if self._cluster.has_engine or self.is_costly else INTERVAL_S
         with self._cluster.cues.listening(self._on_cue):
             await asyncio.gather(*(self._follow(node, interval_s) for node in self._cluster.nodes))
 

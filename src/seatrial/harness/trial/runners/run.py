@@ -108,7 +108,8 @@ async def on_processes(
         if endpoints is None:
             return _record_of_early_crash(cluster), cluster
         checking = checked_online(run, prepared.trial.duration_s)
-        violation = None if keep_going else await stack.enter_async_context(checking)
+        runs_to_end = keep_going or prepared.trial.has_cohort
+        violation = None if runs_to_end else await stack.enter_async_context(checking)
         sample_logs = await stack.enter_async_context(sampling_logs(run))
         under_way = carry_out(
             prepared,

@@ -23,8 +23,9 @@ from seatrial.harness.trial.runners.repeat import Job
 from seatrial.harness.trial.runners.shared_host import SharedHost
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.trial.settings.planned import with_stored_plan
-from seatrial.harness.trial.shrinking.attempts import Attempt
+from seatrial.harness.trial.shrinking.attempts import Attempt, Bench
 from seatrial.harness.trial.shrinking.reproduction import measure, store_reproductions
+from seatrial.harness.trial.shrinking.sequences import Case, shrink_sequences
 from seatrial.harness.trial.shrinking.shrink import shrink
 from seatrial.history import FaultEvent
 from seatrial.text.terminal import printable_line
@@ -62,7 +63,11 @@ def shrink_run(run: RunDirectory, summary: RunSummary, *, out: TextIO) -> None:
     with closing(SharedHost.of(failure.trial, None)) as runner:
         benches = Benches(runner, run.root, _job_of, attempt_of)
         try:
-            smallest = shrink(failure, signature, benches.bench(SHRINKING), on_smaller).attempt
+            if smallest := _with_one_sequence(failure, signature, benches.bench(SHRINKING)):
+                signature = min(one for one in smallest.signatures if one.error == signature.error)
+                on_smaller(smallest)
+            else:
+                smallest = shrink(failure, signature, benches.bench(SHRINKING), on_smaller).attempt
             reproduction = measure(smallest.trial, signature.recurs_as, benches.bench(MEASURING))
             kept = run if smallest is failure else keep_run(smallest, run.root / SMALLEST, signature, contrast)
             others = _keep_other_problems(benches.failures, failure.signatures | smallest.signatures, run.root)
@@ -78,6 +83,17 @@ def shrink_run(run: RunDirectory, summary: RunSummary, *, out: TextIO) -> None:
     for other, command in others.items():
         print(f"also      {printable_line(other.describe())}\n          {command}", file=out)
     print(f"verify    seatrial verify {shlex.quote(str(kept.root))}", file=out)
+
+
+def _with_one_sequence(failure: Attempt, signature: Signature, bench: Bench) -> Attempt | None:
+    """Shrink the changes of the simplest object that failed in a cohort, if there is one."""
+    trial, objects = failure.trial, failure.problem(signature).objects
+    if not (trial.has_cohort and objects):
+        return None
+    runs = shrink_sequences(
+        trial, [Case(signature, objects[0].sequence, objects[0].has_lost)], bench, trial.environment
+    )
+    return runs[0] if runs else None
 
 
 def _job_of(trial: Trial) -> Job:
@@ -106,7 +122,7 @@ def _keep_other_problems(
     kept: dict[Path, RunDirectory] = {}
     commands = {}
     for signature, attempt in failures.items():
-        if signature in known:
+        if signature in known or attempt.trial.is_hasty:
             continue
         if attempt.directory not in kept:
             kept[attempt.directory] = keep_run(attempt, root / f"also-{len(kept) + 1}")

@@ -52,7 +52,7 @@ def _shape_of(trial: Trial, plan: FaultPlan, failover_s: float, rng: Rng) -> Loa
     its target recovers.
     """
     faults = dict(enumerate(plan.faults))
-    loaded = {number for number, fault in faults.items() if fault.load is not Load.ANY}  # These ask for a certain load.
+    loaded = {number for number, fault in faults.items() if fault.load not in (Load.ANY, Load.COHORT)}
     if trial.load_shape == "bursts" and faults:
         loaded |= {number for number, fault in faults.items() if fault.has(Trait.NEEDS_LOAD)}
         long_faults = {number for number, fault in faults.items() if _outlasts(fault, failover_s)}

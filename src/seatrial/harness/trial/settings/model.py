@@ -15,6 +15,7 @@ from typing import Any, Literal, Self
 
 import msgspec
 
+from seatrial.checkers.answers.sequences import ChangeSequence, only_one_of
 from seatrial.harness.environments.registry import ENVIRONMENTS, Environment
 from seatrial.harness.trial.settings.checkout import relocation, store_places
 from seatrial.harness.trial.settings.table import SETTINGS, parse_fields
@@ -35,6 +36,7 @@ RECORDING = "exact.json"
 LOAD_SHAPES = ("steady", "varied", "bursts")
 SCRIPT_DEFAULTS: tuple[tuple[str, object], ...] = (("read_from", "leader"), ("checkers", ()), ("options", {}))
 CLIENTS_MAX = 256
+OBJECTS_MAX = 10_000
 RATE_MIN = 1.0
 VALUE_SIZE_MAX = 512 << 10  # Kafka, etcd, NATS and ZooKeeper all limit a request to about 1 MB by default
 
@@ -88,6 +90,9 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     checkers: tuple[str, ...] = ()
     options: dict[str, str] = {}
     plan: tuple[dict[str, Any], ...] = ()
+    objects: int | None = None  # the new objects that the workload `operations` changes before each episode
+    sequences: tuple[ChangeSequence, ...] | None = None  # the changes of further objects, as a finding stores them
+    is_hasty: bool | None = None  # written by the shrinker: the nodes get too little time to agree for a finding
     fault_duration_s: tuple[float, float] | None = None  # shortest and longest; None: at most 3 s
     planner: Literal[1, 2] | None = None  # 1: one fault after another; 2: episodes (the default)
     tunables: dict[str, str] | None = None  # the options that the seed picked; `options` override them
@@ -127,8 +132,18 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
             raise BadTrial(f"--rate {self.rate:g}: give at least {RATE_MIN:g} operation per second, or max")
         if self.value_size is not None and not 1 <= self.value_size <= VALUE_SIZE_MAX:
             raise BadTrial(f"--value-size {self.value_size}: give a size from 1 byte to {VALUE_SIZE_MAX >> 10}KiB")
+        if self.objects is not None and not 1 <= self.objects <= OBJECTS_MAX:
+            raise BadTrial(f"objects = {self.objects}: give a number from 1 to {OBJECTS_MAX}")
         if self.load_shape not in (None, *LOAD_SHAPES):
             raise BadTrial(f"--load-shape: {invalid_choice_message(self.load_shape, LOAD_SHAPES)}")
+
+    @property
+    def has_cohort(self) -> bool:
+        return bool(self.objects or self.sequences)
+
+    @property
+    def only_sequence(self) -> ChangeSequence | None:
+        return None if self.objects else only_one_of(self.sequences or ())
 
     @property
     def runs_in(self) -> Environment:
@@ -250,7 +265,9 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         A handwritten or stored plan cannot be expressed as options, so for such a trial the command names the
         trial file `stored`.
         """
-        if self.plan or self.stored_plan or self.runs_in.has_engine:  # Its recording is beside the file.
+        if (
+            self.plan or self.stored_plan or self.has_cohort or self.runs_in.has_engine
+        ):  # Its recording is beside the file.
             return shlex.join(["seatrial", "run", str(stored)])
         # A value is omitted if the resolver would give it anyway.
         implied = msgspec.structs.asdict(Trial()) | dict.fromkeys(("system", "workloads", "duration_s", "seed"))

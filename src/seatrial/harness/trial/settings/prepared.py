@@ -24,6 +24,7 @@ from seatrial.harness.trial.settings.sizing import plan_for, workloads_of
 from seatrial.harness.workloads.base import Workload
 from seatrial.harness.workloads.kv_register import KvWorkload
 from seatrial.harness.workloads.lean_http import LeanHttp, SpareConnections
+from seatrial.harness.workloads.operations_workload import OperationsWorkload
 from seatrial.harness.workloads.registry import by_names, check_at_level, set_load
 from seatrial.harness.workloads.user_workload import UserWorkload
 from seatrial.inputs import plugins
@@ -56,6 +57,8 @@ class Prepared:
             plan = FaultPlan.from_data([*generated.to_data(), *trial.plan]) if trial.plan else generated
             _require_possible(plan, trial, driver)
             _set_load(workloads, trial, plan)
+            if trial.has_cohort and with_workloads:
+                _set_cohort(workloads, trial, plan)
             if plan.is_from_catalogue and not trial.runs_in.is_simulated:
                 enable_probes(workloads, trial)
             if trial.load_shape == "bursts" and plan.episodes() and _has_digests(driver):
@@ -131,6 +134,15 @@ def _set_load(workloads: tuple[Workload, ...], trial: Trial, plan: FaultPlan) ->
     for workload in workloads:
         if isinstance(workload, KvWorkload):  # A seed of the simulator must keep its history.
             workload.has_spares = trial.clients is None and not trial.runs_in.is_simulated
+
+
+def _set_cohort(workloads: tuple[Workload, ...], trial: Trial, plan: FaultPlan) -> None:
+    workload = next((one for one in workloads if isinstance(one, OperationsWorkload)), None)
+    if workload is None:
+        raise BadTrial("`objects` and `sequences` require the workload `operations`")
+    if plan.faults and not plan.episodes():
+        raise BadTrial("`objects` and `sequences` require episodes: give each fault `episode` and `ordered = true`")
+    workload.use_cohort(trial.objects, trial.sequences or ())
 
 
 def _has_digests(driver: Driver) -> bool:

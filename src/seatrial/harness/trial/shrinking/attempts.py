@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import sys
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
@@ -32,6 +33,7 @@ class Size(NamedTuple):
     power_failures: int
     triggers: int
     workloads: int
+    changes: float = 0  # of a cohort
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,6 +75,7 @@ class Attempt:
             power_failures=sum(event.has(Trait.LOSES_UNSYNCED_DATA) for event in injections),
             triggers=sum("when" in fault for fault in self.trial.plan),
             workloads=len(self.trial.workloads),
+            changes=math.inf if self.trial.objects else sum(len(one.changes) for one in self.trial.sequences or ()),
         )
 
 

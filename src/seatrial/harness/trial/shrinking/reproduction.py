@@ -144,7 +144,7 @@ def repeats_of(trial: Trial) -> int:
     """Return how often one run can afford the script."""
     built = [fault.build() for fault in FaultPlan.from_data(trial.plan).faults]
     storms = [fault for fault in built if isinstance(fault, Storm)]
-    if any(storm.reactions for storm in storms):
+    if trial.has_cohort or any(storm.reactions for storm in storms):
         return 1
     faults = len(built) - len(storms) + sum(len(storm.script) for storm in storms)
     return max(1, min(REPEATS_MAX, REPEATED_FAULTS // max(1, faults)))

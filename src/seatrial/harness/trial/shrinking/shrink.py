@@ -19,9 +19,12 @@ from seatrial.checkers.problems import Harm, Signature
 from seatrial.env import Rng
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.faults.targets import Target
+from seatrial.harness.output.rundir import RunDirectory
+from seatrial.harness.trial.judge.run_record import Observations
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.trial.settings.planned import with_plan
 from seatrial.harness.trial.shrinking.attempts import Attempt, Bench
+from seatrial.harness.trial.shrinking.bisection import bisect_cohort
 from seatrial.harness.trial.shrinking.parts import (
     FEW_FAULTS,
     PART_FAULTS_MAX,
@@ -55,6 +58,11 @@ def shrink(
     failure: Attempt, signature: Signature, bench: Bench, on_smaller: Callable[[Attempt], None] = lambda _: None
 ) -> Shrunk:
     """Return the smallest run with the signature that is found while the bench has time."""
+    if failure.trial.has_cohort:
+        failure = _with_fewer_objects(failure, signature, bench)
+        on_smaller(failure)
+    if failure.trial.sequences:  # They have only the episodes that they need, and refer to those by number.
+        return Shrunk(failure, is_minimal=bench.has_time() and failure.trial.only_sequence is not None)
     progress = _Progress.of(failure, signature)
     tried: set[bytes] = set()
     turns = count()
@@ -67,6 +75,14 @@ def shrink(
             on_smaller(further.best)
         progress = further
     return Shrunk(progress.best, is_minimal=bench.has_time() or not progress.best.faults)
+
+
+def _with_fewer_objects(failure: Attempt, signature: Signature, bench: Bench) -> Attempt:
+    observed = Observations.load(RunDirectory(failure.directory))
+    if not (observed and observed.claims and observed.claims.operations):
+        return failure
+    runs = [failure, *bisect_cohort(failure.trial, observed.claims.operations, signature, bench)]
+    return min(runs, key=lambda run: run.size)
 
 
 def _advance(trials: Iterator[Trial], progress: _Progress, bench: Bench, tried: set[bytes]) -> _Progress | None:

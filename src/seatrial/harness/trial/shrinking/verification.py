@@ -14,6 +14,7 @@ from typing import Final, NamedTuple
 
 from msgspec import structs
 
+from seatrial.checkers.answers.sequences import ChangeSequence
 from seatrial.checkers.counts import Count, added_up
 from seatrial.checkers.problems import DoubtKind, Problem, Signature
 from seatrial.env import Rng
@@ -42,6 +43,7 @@ CONTROL_RUNS: Final = 3  # with power failures, and as many with kills in their 
 SHORTFALLS_SHOWN: Final = 4
 VARIED_SEEDS: Final = 500_000  # the distance of their seeds from those of the script's own runs
 TIME_SCALES: Final = (1 / 6, 6.0)
+CHANGE_REPEATS: Final = (1, 2, 4, 16)
 RATE_SCALE_MAX: Final = 3.0
 DELAYS_MS: Final = (0.5, 200.0)
 SINGLE_NODE_AIMS: Final = (Aim.NODE, Aim.LEADER, Aim.OTHER, Aim.ONE)
@@ -313,7 +315,7 @@ def _as_in_a_search(run: RunSummary) -> RunSummary:
 
 
 def _effort_for(trial: Trial) -> Effort:
-    if not trial.runs_in.is_deterministic:
+    if trial.has_cohort or not trial.runs_in.is_deterministic:
         return IN_REAL_TIME
     has_loose_faults = bool(trial.plan) and not FaultPlan.from_data(trial.plan).episodes()
     return FOR_LOOSE_FAULTS if has_loose_faults else FOR_EPISODES
@@ -343,10 +345,20 @@ def _trials(trial: Trial, evidence: Verification, draw: Callable[[int], Trial] |
 def vary(trial: Trial) -> Trial:
     """Return a trial that its seed decides, in which each repetition of a script has other times, targets and loads."""
     rng = Rng(trial.seed).child("variation")
+    if sequence := trial.only_sequence:
+        trial = structs.replace(trial, sequences=(_longer(sequence, rng),) * len(trial.sequences or ()))
     if not trial.plan:
         return structs.replace(trial, duration_s=trial.duration_s * rng.uniform(1, 4))
     trial = in_one_run([_varied_once(trial, rng) for _ in range(repeats_of(trial))])
     return structs.replace(trial, rate=trial.rate and max(1.0, trial.rate * min(_scale(rng), RATE_SCALE_MAX)))
+
+
+def _longer(sequence: ChangeSequence, rng: Rng) -> ChangeSequence:
+    """Repeat each change but the first, because a wrong fix may only raise a limit."""
+    first, *others = sequence.changes
+    repeats_max = rng.choice(CHANGE_REPEATS)
+    repeated = [step for step in others for _ in range(rng.integer(1, repeats_max))]
+    return structs.replace(sequence, changes=(first, *repeated))
 
 
 def _varied_once(trial: Trial, rng: Rng) -> Trial:

@@ -1,0 +1,76 @@
+"""Chooses which of the objects that failed in a search's cohorts are shrunk next.
+
+One bug can fail dozens of objects. An object is not shrunk if it contains a known sequence that affects the same field.
+"""
+
+from __future__ import annotations
+
+from itertools import chain, zip_longest
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from seatrial.checkers.problems import Signature
+from seatrial.harness.search.finding_set import Finding, FindingSet
+from seatrial.harness.trial.settings.model import Trial
+from seatrial.harness.trial.shrinking.attempts import Attempt
+from seatrial.harness.trial.shrinking.sequences import Case, is_explained
+
+CASES_MAX: Final = 4
+
+
+class Batch(NamedTuple):
+    """Some cases of one trial. It `is_new` if it has a signature that no batch has had, and no sequence explains."""
+
+    trial: Trial
+    cases: list[Case]
+    is_new: bool
+
+
+class FailedObjects:
+    """The failed objects of a search's findings, each of which gets at most one turn."""
+
+    def __init__(self, findings: FindingSet) -> None:
+        self._findings = findings
+        self._taken: list[Case] = []
+        self._exhausted: set[tuple[Signature, Path]] = set()
+
+    def next_batch(self) -> Batch | None:
+        """Return cases of the run with the rarest open signature. Its signatures take turns."""
+        known = [*self._findings.known_sequences(), *self._taken]
+        seen = {case.signature.error for case in known}
+        findings = self._findings.of_cohorts()
+        findings.sort(
+            key=lambda finding: (finding.signature.error in seen, finding.signature.anomaly, finding.failed_objects)
+        )
+        for finding in findings:
+            is_new = finding.signature.error not in seen
+            # The other runs are those of the shrinker, whose objects are versions of cases that have had their turn.
+            for run in (run for run in finding.cohorts if is_new or run.trial.objects):
+                if self._open_cases(finding, run, known):
+                    of_each = [self._open_cases(one, run, known) for one in findings if run in one.cohorts]
+                    in_turns = filter(None, chain(*zip_longest(*of_each)))
+                    return Batch(run.trial, _of_distinct_objects(list(in_turns)), is_new)
+        return None
+
+    def take(self, batch: Batch) -> None:
+        self._taken += batch.cases
+
+    def _open_cases(self, finding: Finding, run: Attempt, known: list[Case]) -> list[Case]:
+        if (finding.signature, run.directory) in self._exhausted:
+            return []
+        cases = [Case(finding.signature, one.sequence, one.has_lost) for one in run.problem(finding.signature).objects]
+        unexplained = [case for case in cases if not is_explained(case, known)]
+        if not unexplained:
+            self._exhausted.add((finding.signature, run.directory))
+        return unexplained
+
+
+def _of_distinct_objects(cases: list[Case]) -> list[Case]:
+    """Return one case for each of a few objects, alternating between losses and other differences."""
+    losses = [case for case in cases if case.has_lost]
+    others = [case for case in cases if not case.has_lost]
+    firsts: list[Case] = []
+    for case in filter(None, chain(*zip_longest(losses, others))):
+        if not any(case.sequence == other.sequence for other in firsts):
+            firsts.append(case)
+    return firsts[:CASES_MAX]

@@ -1,0 +1,166 @@
+"""Takes a cohort through the episodes of a run: it changes the objects, and reads them before and after each fault."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from contextlib import suppress
+from functools import partial
+from itertools import islice
+from typing import Final
+
+from seatrial.checkers.answers.log import Faulted
+from seatrial.checkers.answers.sequences import Timing
+from seatrial.env import Rng
+from seatrial.fault_traits import Trait
+from seatrial.harness.workloads.base import Endpoint
+from seatrial.harness.workloads.cohort import Cohort
+from seatrial.harness.workloads.cohort_sender import CohortSender
+from seatrial.harness.workloads.operations_workload import OperationsWorkload
+from seatrial.harness.workloads.recorder import Recorder
+from seatrial.history import FaultEvent
+from seatrial.lifetimes.cancellation import cancel_and_wait
+
+RACE_S_MAX: Final = 0.3  # after the episode
+# The sizes of the samples of the objects that the load has changed.
+NEW_KEYS_MAX: Final = 30
+OLD_KEYS: Final = 10  # after an episode
+FINAL_KEYS: Final = 100
+
+
+class CohortCheck:
+    """The cohort of one run. The nodes get `timeout` seconds to agree."""
+
+    def __init__(
+        self, workload: OperationsWorkload, endpoints: Sequence[Endpoint], recorder: Recorder, rng: Rng, timeout: float
+    ) -> None:
+        assert workload.watch is not None
+        self._watch, self._requests, self._log = workload.watch, workload.requests, workload.log
+        self._comparison = workload.log.comparison
+        self._rng = rng
+        self._timeout = timeout
+        self.cohort = Cohort(self._requests, rng.child("cohort"), workload.objects, workload.sequences)
+        new_client = partial(workload.client, endpoints, 0, rng)
+        self._sender = partial(CohortSender, self.cohort, self._requests, self._log, new_client, recorder)
+        self._checked_keys = 0
+        self._episodes = 0  # that have begun
+        self._is_unread = False  # since the last fault
+        self._absence_s = 0.0
+        self._racing: list[asyncio.Future[None]] = []
+        self._missed: list[asyncio.Future[None]] = []
+
+    async def prepare_episode(self, absence_s: float) -> None:
+        """Change the objects and read them. `absence_s` is the time for which the first fault spares other nodes."""
+        await self._end_episode()
+        if self._episodes and not self.cohort.is_small:
+            await self.discard_retired()
+        self._episodes += 1
+        self.cohort.grow()
+        await self._change()
+        if self.cohort.is_small:
+            await self._take_baseline()
+            return
+        await self._read_changed()
+        self._absence_s = absence_s
+        self.cohort.plan_late_changes(spares_nodes=absence_s > 0)
+        await self._start_race()
+
+    def on_fault(self, event: FaultEvent) -> None:
+        if event.type != "inject":
+            return
+        self._is_unread = True
+        self._log.add(Faulted(self._episodes, is_graceful=event.has(Trait.GRACEFUL)))
+        if self._absence_s:
+            self._missed.append(asyncio.ensure_future(self._change_without(event.targets, self._absence_s / 2)))
+            self._absence_s = 0
+
+    async def check(self, *, is_final: bool) -> None:
+        """Read the objects after an episode. At the end, also make the changes that no fault follows."""
+        await self._end_episode()
+        if self.cohort.is_small:
+            await self._read_with_load(FINAL_KEYS if is_final else OLD_KEYS)
+        elif self._is_unread:
+            await self._watch.check(self.cohort.keys, self._timeout)
+        self._is_unread = False
+        self._retire()
+        if is_final and not self.cohort.is_small:
+            if not self._episodes:
+                self.cohort.grow()
+            self.cohort.end()
+            await self._change()
+            await self._read_changed()
+
+    async def discard_retired(self) -> None:
+        await self._watch.discard_old_keys({member.key for member in self.cohort.members})
+
+    async def close(self) -> None:
+        await cancel_and_wait([*self._racing, *self._missed])
+
+    async def _end_episode(self) -> None:
+        """Wait for the changes of an absence. A response that the fault has cut off is not worth its timeout."""
+        racing, self._racing = self._racing, []
+        with suppress(TimeoutError):
+            await asyncio.wait_for(asyncio.gather(*racing), RACE_S_MAX)
+        missed, self._missed = self._missed, []
+        await asyncio.gather(*missed)
+        self.cohort.episode = self._episodes
+
+    async def _change(self) -> None:
+        sender = self._sender(Timing.BEFORE)
+        await sender.send(self.cohort.due(Timing.BEFORE))
+        await sender.send(self.cohort.keyless_changes())
+
+    async def _read_changed(self) -> None:
+        """Check the objects before the fault, which could repair a replica, or do damage that seems normal."""
+        await self._watch.settle()
+        await self._watch.check(list(filter(self._comparison.is_unread, self.cohort.keys)), self._timeout)
+        self._retire()
+
+    def _retire(self) -> None:
+        self.cohort.retire(self._comparison.failed_keys())
+
+    async def _start_race(self) -> None:
+        """Start the changes that race with the fault, and return when some of them have been answered."""
+        members = self.cohort.due(Timing.RACING)
+        if not members:
+            return
+        responses: asyncio.Queue[bool] = asyncio.Queue()
+        sender = self._sender(Timing.RACING, on_response=partial(responses.put_nowait, True))
+        self._racing.append(race := asyncio.ensure_future(sender.send(members)))
+        race.add_done_callback(lambda _: responses.put_nowait(False))
+        for _ in range(self._rng.integer(1, len(members))):
+            if not await responses.get():
+                return
+
+    async def _change_without(self, absent: Sequence[int], failover_s: float) -> None:
+        await asyncio.sleep(failover_s)
+        await self._sender(Timing.DURING, absent).send(self.cohort.due(Timing.DURING))
+
+    # -- beside the load of an ordinary trial
+
+    async def _take_baseline(self) -> None:
+        """Read the new objects. Every other episode also stops the load's changes that may alter any answer."""
+        requests = self._requests
+        requests.withholds_keyless = bool(requests.keyless and requests.reads) and self._episodes % 2 == 1
+        if requests.withholds_keyless:
+            requests.retire_keys()
+            await self._watch.take_baseline(requests.keys[-OLD_KEYS:])
+        elif self._comparison.expects_replication:
+            await self._watch.take_baseline(self.cohort.keys)
+
+    async def _read_with_load(self, old_keys: int) -> None:
+        """Retire the load's keys. Read the cohort, and samples of the keys since the last check and of the others."""
+        requests, sample = self._requests, self._rng.sample
+        requests.retire_keys()
+        old, new = requests.keys[: self._checked_keys], requests.keys[self._checked_keys :]
+        # Only a key that has been read before can show what a fault did to all of its replicas.
+        known = filter(self._comparison.remembers, reversed(requests.keys))
+        keys = [
+            *reversed(list(islice(known, old_keys))),
+            *self.cohort.keys,
+            *sample(new, min(len(new), max(NEW_KEYS_MAX, old_keys))),
+            *sample(old, min(len(old), old_keys)),
+        ]
+        await self._watch.check(keys, self._timeout)
+        self._checked_keys = len(old) + len(new)
+        requests.withholds_keyless = False

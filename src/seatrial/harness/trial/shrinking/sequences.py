@@ -1,0 +1,199 @@
+"""Shrinks the sequences of the objects that failed in a cohort. In each round, all candidates share one cluster.
+
+Invariant: a result is a run that had only that sequence, and showed a difference in the same field as its object did.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from itertools import chain
+from typing import Final, NamedTuple
+
+from msgspec import structs
+
+from seatrial.checkers.answers.rules import ANSWER_CHANGED
+from seatrial.checkers.answers.sequences import ChangeSequence
+from seatrial.checkers.problems import Signature
+from seatrial.harness.faults.episodes import FAILOVERS, episodes_of, plan_of
+from seatrial.harness.faults.operations import Maintenance
+from seatrial.harness.faults.plan import FaultPlan
+from seatrial.harness.trial.settings.model import Trial
+from seatrial.harness.trial.settings.planned import with_plan
+from seatrial.harness.trial.settings.prepared import Prepared
+from seatrial.harness.trial.shrinking.attempts import Attempt, Bench
+from seatrial.harness.trial.shrinking.sequence_edits import Draft, Edit, simpler_drafts
+from seatrial.harness.workloads.operation_requests import key_of
+from seatrial.harness.workloads.operations import Operation
+from seatrial.harness.workloads.operations_workload import OperationsWorkload
+
+ROUNDS_MAX: Final = 10
+ROUNDS_FOR_VALUES: Final = 2  # So many rounds in a row may pass without a shorter sequence.
+# The limits of one round for each sequence.
+CANDIDATES: Final = (10, 22)
+CHANGES_MAX: Final = 600
+HASTY_S_MIN: Final = 2.0  # for the nodes to agree in a round. Only the run of the result waits for the usual time.
+COPIES: Final = 12  # of a sequence that did not fail alone, because it may need luck
+
+
+class Case(NamedTuple):
+    """The sequence of an object, and the problem that it showed."""
+
+    signature: Signature
+    sequence: ChangeSequence
+    has_lost: bool = False
+
+
+@dataclass(slots=True, eq=False)
+class _Lineage:
+    """The simplest failing version of a case, and the combinations of edits that the next round tries first."""
+
+    case: Case
+    best: Draft
+    combinations: list[Draft] = field(default_factory=list)
+    refuted: list[frozenset[Edit]] = field(default_factory=list)  # Each of these made it pass.
+    has_recurred: bool = False
+    idle_rounds: int = 0
+
+    def candidates(self, operations: Mapping[str, Operation]) -> list[Draft]:
+        """Return the versions for the next round, or none if it is done. Each object has a cost, so they are few."""
+        if self.idle_rounds >= ROUNDS_FOR_VALUES:
+            return []
+        fewest, most = CANDIDATES
+        drafts, changes = [] if self.has_recurred else [self.best], 0
+        for draft in chain(self.combinations, simpler_drafts(self.best, operations)):
+            if len(drafts) >= (fewest if changes > CHANGES_MAX else most):
+                break
+            if self._is_promising(draft) and all(draft.sequence != other.sequence for other in drafts):
+                drafts.append(draft)
+                changes += len(draft.steps)
+        return drafts
+
+    def _is_promising(self, draft: Draft) -> bool:
+        edits = draft.edits_since(self.best)
+        return bool(edits) and draft.is_valid and not any(refuted <= edits for refuted in self.refuted)
+
+    def advance(self, tried: Sequence[Draft], failed: Sequence[Draft]) -> None:
+        base = self.best
+        self.has_recurred |= bool(failed)
+        if self.has_recurred:
+            self.refuted += [draft.edits_since(base) for draft in tried if draft not in failed and draft != base]
+        simpler = sorted((draft for draft in failed if draft != base), key=lambda draft: draft.complexity)
+        self.best = simpler[0] if simpler else base
+        deletions = [draft for draft in simpler if len(draft.steps) < len(base.steps)]
+        others = [draft for draft in simpler if len(draft.steps) == len(base.steps)]
+        # Either of two deletions is often possible, but not both. So the arguments are also combined without them.
+        with_arguments = [*self._combined(others, base)]
+        with_both = [*self._combined([*others, *deletions], base)][len(with_arguments) :]
+        with_deletions = [*self._combined(deletions, base)]
+        self.combinations = [*with_both[-2:], *with_both[:1], *with_arguments[-1:], *with_deletions[-1:]]
+        is_shorter = self.best.complexity[:-1] < base.complexity[:-1]
+        self.idle_rounds = 0 if is_shorter else self.idle_rounds + 1
+
+    def _combined(self, edited: Iterable[Draft], base: Draft) -> Iterator[Draft]:
+        """Yield the best version with more and more of the other edits."""
+        draft = self.best
+        for other in edited:
+            merged = draft.merged(other, base)
+            if merged.is_valid and merged != draft:
+                yield (draft := merged)
+
+
+def shrink_sequences(
+    trial: Trial, cases: Sequence[Case], bench: Bench, environment: str, known: Sequence[Case] = ()
+) -> list[Attempt]:
+    """Return a run for each distinct sequence that the cases of a trial shrink to, apart from the `known` ones.
+
+    Those runs are made in `environment` if they fail there, and even if the bench has no more time.
+    """
+    operations = changes_of(trial)
+    lineages = [
+        _Lineage(case, Draft(dict(enumerate(case.sequence.changes)), case.sequence.episodes or 0)) for case in cases
+    ]
+    for _ in range(ROUNDS_MAX):
+        candidates = {lineage: drafts for lineage in lineages if (drafts := lineage.candidates(operations))}
+        if not (candidates and bench.has_time()):
+            break
+        _run_round(trial, candidates, bench)
+        lineages = _distinct(lineages)
+    runs, known = [], list(known)
+    for lineage in lineages:
+        if not lineage.has_recurred or is_explained(Case(lineage.case.signature, lineage.best.sequence), known):
+            continue
+        if run := _run_alone(trial, lineage, operations, bench, environment):
+            runs.append(run)
+            known += [Case(signature, lineage.best.sequence) for signature in run.signatures]
+    return runs
+
+
+def changes_of(trial: Trial) -> dict[str, Operation]:
+    workload = next(one for one in Prepared.of(trial).workloads if isinstance(one, OperationsWorkload))
+    return {one.name: one for one in workload.requests.changes}
+
+
+def is_explained(case: Case, known: Iterable[Case]) -> bool:
+    """Return whether a sequence contains one that is known to cause a difference in the same field."""
+    alike = (one.sequence for one in known if one.signature.error == case.signature.error)
+    return any(map(case.sequence.contains, alike))
+
+
+def _run_round(trial: Trial, candidates: Mapping[_Lineage, Sequence[Draft]], bench: Bench) -> None:
+    if any(lineage.case.signature.anomaly != ANSWER_CHANGED for lineage in candidates):
+        failover_s = trial.fault_duration_s[1] / FAILOVERS if trial.fault_duration_s else 0
+        trial = structs.replace(trial, is_hasty=True, convergence_timeout_s=max(HASTY_S_MIN, failover_s))
+    (run,) = bench.run([trial_with(trial, [*chain(*candidates.values())])])
+    first = 0
+    for lineage, drafts in candidates.items():
+        keys = _failed_keys(run, lineage.case.signature)
+        if lineage.case.has_lost:  # A loss must not turn into another bug.
+            keys &= {key for problem in run.problems for key in problem.lost_keys}
+        lineage.advance(drafts, [draft for number, draft in enumerate(drafts, first) if key_of(number) in keys])
+        first += len(drafts)
+
+
+def _failed_keys(run: Attempt, signature: Signature) -> set[str]:
+    """Match only the field. The anomaly's name also depends on what the run saw before its first fault."""
+    return {key for problem in run.problems if problem.signature.error == signature.error for key in problem.keys}
+
+
+def _distinct(lineages: Iterable[_Lineage]) -> list[_Lineage]:
+    """Return the simplest of those that have come to the same operations and arguments."""
+    by_name: dict[tuple[str, str], _Lineage] = {}
+    for lineage in sorted(lineages, key=lambda lineage: (not lineage.has_recurred, lineage.best.complexity)):
+        by_name.setdefault((lineage.case.signature.error, lineage.best.sequence.name), lineage)
+    return list(by_name.values())
+
+
+def _run_alone(
+    trial: Trial, lineage: _Lineage, operations: Mapping[str, Operation], bench: Bench, environment: str
+) -> Attempt | None:
+    best = lineage.best
+    keyless = {number for number, step in best.steps.items() if not operations[step.operation].has_key}
+    drafts = [best.without(keyless), best] if keyless else [best]
+    trials = [trial_with(trial, [draft]) for draft in drafts]
+    plan = FaultPlan.from_data(trials[0].plan)
+    plainer = FaultPlan(tuple(fault for fault in plan.faults if fault.kind != Maintenance.name))
+    if plainer != plan:
+        trials.insert(0, with_plan(trials[0], plainer))
+    if environment != trial.environment:
+        trials = [*(structs.replace(one, environment=environment) for one in trials), *trials]
+    for one in (*trials, trial_with(trial, [best] * COPIES)):
+        (run,) = bench.run([one])
+        if _failed_keys(run, lineage.case.signature):
+            return run
+    return None
+
+
+def trial_with(trial: Trial, drafts: Sequence[Draft]) -> Trial:
+    """Return a trial with only these sequences, and the episodes that they meet. The effect of an upgrade lasts."""
+    episodes = episodes_of(FaultPlan.from_data(trial.plan))[: max(draft.episodes for draft in drafts)]
+    met = {number for draft in drafts for number in draft.span}
+    kept = [number for number, episode in enumerate(episodes) if number in met or episode.is_upgrade]
+    sequences = []
+    for draft in drafts:
+        steps = (structs.replace(step, episode=bisect_left(kept, step.episode)) for step in draft.steps.values())
+        end = bisect_left(kept, draft.episodes)
+        sequences.append(ChangeSequence(tuple(steps), end if end < len(kept) else None))
+    plan = plan_of([episodes[number] for number in kept])
+    return with_plan(structs.replace(trial, objects=None, sequences=tuple(sequences)), plan)

@@ -1,0 +1,122 @@
+"""Sends the changes of a cohort, for several objects at a time, and records them in the history and in the log."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Collection, Iterator, Sequence
+from dataclasses import dataclass
+from typing import Final
+
+from seatrial.checkers.access import DECLARED_CHANGE
+from seatrial.checkers.answers.log import PREFIX, Sent
+from seatrial.checkers.answers.sequences import Step, Timing
+from seatrial.harness.workloads.base import Client, Completion, Request
+from seatrial.harness.workloads.cohort import Cohort, Member
+from seatrial.harness.workloads.operation_log import OperationLog
+from seatrial.harness.workloads.operation_requests import OperationRequests
+from seatrial.harness.workloads.recorder import Recorder
+from seatrial.harness.workloads.runner import attempt
+from seatrial.history import OpType
+from seatrial.lifetimes.cancellation import cancel_and_wait
+
+WIDTH: Final = 8  # objects at a time
+DRAWING_S_MAX: Final = 15.0  # A slow system gets fewer changes in each episode.
+# A long sequence of costly changes ends once it has both this length and this time.
+LONG_ENOUGH: Final = 24
+LONG_ENOUGH_S: Final = 0.6
+TIMEOUTS_PER_CLIENT_MAX: Final = 4  # in a row
+
+
+@dataclass(slots=True)
+class _Connection:
+    """A client, and its number in the history."""
+
+    client: Client
+    number: int
+
+
+@dataclass(eq=False)
+class CohortSender:
+    """The sender of the changes with one timing in one episode. It learns which nodes accept changes by then.
+
+    Attributes:
+        absent: The nodes that a fault has hit, and that get no requests.
+        on_response: Is called after each change.
+    """
+
+    cohort: Cohort
+    requests: OperationRequests
+    log: OperationLog
+    new_client: Callable[[], Client]
+    recorder: Recorder
+    timing: Timing
+    absent: Collection[int] = ()
+    on_response: Callable[[], None] = lambda: None
+
+    def __post_init__(self) -> None:
+        self._now = asyncio.get_running_loop().time
+        self._deadline = self._now() + DRAWING_S_MAX
+        self._nodes = [node for node in self.requests.nodes if node not in self.absent] or list(self.requests.nodes)
+        self._accepting: set[int | None] = set()
+        self._declining: set[int | None] = set()  # These have refused a change that another node then accepted.
+
+    async def send(self, members: Sequence[Member]) -> None:
+        remaining = iter(members)
+        width = 1 if self.cohort.is_small else WIDTH
+        workers = [asyncio.ensure_future(self._work(remaining)) for _ in members[:width]]
+        try:
+            await asyncio.gather(*workers)
+        finally:
+            await cancel_and_wait(workers)
+
+    async def _work(self, members: Iterator[Member]) -> None:
+        pair = [_Connection(self.new_client(), self.recorder.new_client()) for _ in range(2)]
+        timeouts = 0
+        try:
+            for member in members:
+                timeouts = 0 if await self._change(member, pair) else timeouts + 1
+                if timeouts >= (1 if self.cohort.is_small else TIMEOUTS_PER_CLIENT_MAX):
+                    return
+        finally:
+            await asyncio.gather(*(connection.client.close() for connection in pair))
+
+    async def _change(self, member: Member, pair: Sequence[_Connection]) -> bool:
+        """Send the changes that are due for one object. Return false if one of them timed out."""
+        began = self._now()
+        for sent, batch in enumerate(self.cohort.batches(member, self.timing)):
+            deadline = self._deadline if sent < LONG_ENOUGH else began + LONG_ENOUGH_S
+            if member.profile and self._now() > deadline:
+                break
+            member.was_changed = True
+            for step in batch:
+                self.log.add(Sent(member.key, step))
+            sending = [self._send(member, step, connection) for step, connection in zip(batch, pair, strict=False)]
+            completions = [await sending[0]] if len(batch) == 1 else await asyncio.gather(*sending)
+            for step, completion in zip(batch, completions, strict=True):
+                self._note(member, step, completion)
+            if any(completion.timed_out for completion in completions):
+                return False
+        return True
+
+    def _note(self, member: Member, step: Step, completion: Completion) -> None:
+        is_accepted = completion.type is OpType.OK
+        if member.profile and self.timing is Timing.BEFORE:
+            operation = self.requests.operations[DECLARED_CHANGE + step.operation]
+            self.requests.choice.learn(member.profile, operation, is_accepted=is_accepted)
+        self.on_response()
+
+    async def _send(self, member: Member, step: Step, connection: _Connection) -> Completion:
+        """Send a change to a random node. If that may be a follower that accepts none, try the others."""
+        nodes = member.rng.sample(self._nodes, len(self._nodes))
+        nodes.sort(key=self._declining.__contains__)
+        for tried, node in enumerate(nodes):
+            request = Request(DECLARED_CHANGE + step.operation, PREFIX + member.key, step.arguments, node)
+            completion = await attempt(connection.client, request, self.recorder, connection.number)
+            if completion.type is OpType.INFO:
+                connection.number = self.recorder.new_client()
+            if completion.type is OpType.OK:
+                self._accepting.add(node)
+                self._declining.update(nodes[:tried])
+            if completion.timed_out or node in self._accepting:
+                break
+        return completion

@@ -1,0 +1,44 @@
+"""A search draws cohorts within its options, and only for a system with the edition."""
+
+from dataclasses import replace
+
+import pytest
+
+from seatrial.harness.search.campaign import Campaign
+from seatrial.harness.search.cohorts import cohort_trial
+from seatrial.harness.search.schedule import is_cohort_due
+from seatrial.harness.search.totals import Totals
+from seatrial.harness.search.trials import Space
+from seatrial.harness.trial.settings.model import Trial
+from seatrial.harness.trial.settings.prepared import Prepared
+
+
+def space_of(**options):
+    return Space.of({"system": "etcd", "seed": 1, "environment": "local", **options})
+
+
+@pytest.mark.slow
+def test_cohorts_begin_on_one_node_and_then_rebuild_state_in_every_way():
+    space = space_of()
+    trials = [cohort_trial(space, number) for number in range(30)]
+    assert [trial.nodes for trial in trials[:3]] == [1, 1, 3]
+    names = {fault.episode_name for trial in trials for fault in Prepared.of(trial).plan.faults}
+    assert names >= {"kill of all nodes", "terminate of all nodes", "new leader", "new member", "catch-up"}
+
+
+def test_a_cohort_keeps_the_size_and_the_faults_that_the_user_has_chosen():
+    trial = cohort_trial(space_of(nodes=5, faults=("terminate",)), 0)
+    assert (trial.nodes, {fault["kind"] for fault in trial.plan}) == (5, {"terminate"})
+
+
+def test_there_is_no_cohort_without_the_edition_the_operations_or_a_suitable_fault():
+    space = space_of()
+    without_edition = replace(space, driver=type(space.driver)())
+    for other in (without_edition, space_of(workloads=("kv",)), space_of(faults=("latency",))):
+        assert cohort_trial(other, 0) is None
+
+
+@pytest.mark.parametrize(("running", "is_due"), [(0, True), (2, True), (3, False)])
+def test_cohorts_get_half_of_the_cpu_time_on_any_number_of_workers(running, is_due):
+    campaign = Campaign(kinds=(), totals=Totals(trials=2, cohorts=1, trials_cpu_s=25, cohorts_cpu_s=5))
+    assert is_cohort_due(campaign, [Trial(objects=1)] * running) == is_due

@@ -1,0 +1,70 @@
+"""The objects that fail in a cohort become one finding for each sequence that they shrink to."""
+
+from itertools import count
+
+import pytest
+from msgspec import structs
+from tests.harness.search.made_up import BASE
+from tests.harness.trial.live.carts import Store, counts_loads, drops_wrapped_items_if_locked, keeps_16_items, trial_of
+
+from seatrial.harness.output.report.summary import RunSummary
+from seatrial.harness.search.failed_objects import FailedObjects
+from seatrial.harness.search.finding_set import FindingSet
+from seatrial.harness.search.findings import Failure
+from seatrial.harness.search.stored_findings import Cause, StoredFinding
+from seatrial.harness.trial.shrinking.attempts import Attempt, Bench
+from seatrial.harness.trial.shrinking.reproduction import Reproduction
+from seatrial.harness.trial.shrinking.sequences import shrink_sequences
+
+pytestmark = [pytest.mark.slow, pytest.mark.full]
+COHORT = trial_of("kill", "terminate", objects=40)
+MISTAKES = (counts_loads, keeps_16_items, drops_wrapped_items_if_locked)
+LONG, WRAPPED = "create + add(price)", "create + add(price, wrapped) + lock"
+
+
+def search(store, stored=()):
+    """Return the reported findings by their sequences' names, and the number of runs."""
+    findings, numbers = FindingSet(stored), count()
+
+    def run(trials):
+        (trial,) = trials
+        problems = tuple(store.run(trial).problems.values())
+        attempt = Attempt(trial, RunSummary(problems=problems, run_directory=str(next(numbers))))
+        for problem in problems:
+            findings.add(Failure(problem=problem), attempt, 0)
+        return [attempt]
+
+    run([COHORT])
+    failed = FailedObjects(findings)
+    while batch := failed.next_batch():
+        failed.take(batch)
+        shrink_sequences(batch.trial, batch.cases, Bench(run=run), "local", findings.known_sequences())
+    return {group[0].signature.place: group[0] for group in findings.grouped()}, next(numbers)
+
+
+@pytest.fixture(scope="module")
+def found():
+    return search(Store(*MISTAKES))
+
+
+def accepting(finding):
+    cause = Cause.of(finding.failure, (), is_minimal=True)
+    return structs.replace(StoredFinding.of("", cause, finding.example.trial, BASE, Reproduction()), accepted="known")
+
+
+def test_two_bugs_in_one_field_and_a_counter_are_three_findings_after_few_runs(found):
+    findings, runs = found
+    lengths = {name: len(finding.case.sequence.changes) for name, finding in findings.items()}
+    assert lengths == {"create": 1, LONG: 18, WRAPPED: 3}
+    assert {step.arguments["price"] for step in findings[LONG].case.sequence.changes[1:]} == {1}
+    assert [fault["kind"] for fault in findings[WRAPPED].example.trial.plan] == ["terminate"]
+    assert runs <= 20
+
+
+def test_an_accepted_sequence_excuses_its_objects_without_any_shrinking(found):
+    assert search(Store(*MISTAKES), [*map(accepting, found[0].values())]) == ({}, 1)
+
+
+def test_an_accepted_sequence_does_not_excuse_another_in_the_same_field(found):
+    findings, _ = search(Store(*MISTAKES), [accepting(found[0]["create"]), accepting(found[0][LONG])])
+    assert list(findings) == [WRAPPED]

@@ -1,0 +1,84 @@
+"""A cohort builds many states with changes that are accepted, and compares each across the faults."""
+
+from collections import Counter
+
+import pytest
+from tests.harness.trial.live.carts import Store, counts_loads, keeps_16_items, trial_of
+
+from seatrial.checkers.answers.sequences import ChangeSequence, Step
+from seatrial.checkers.counts import CountKind, total
+from seatrial.harness.trial.settings.model import BadTrial, Trial
+from seatrial.harness.trial.settings.prepared import Prepared
+from seatrial.history import OpType
+
+CREATE, ADD = Step("create", {}), Step("add", {"price": 1})
+
+
+def errors_of(result):
+    return {signature.error for signature in result.problems}
+
+
+def script(*steps):
+    return (ChangeSequence(steps),)
+
+
+@pytest.mark.slow
+def test_a_sound_store_accepts_most_changes_and_most_objects_are_compared_across_each_fault():
+    store = Store()
+    assert not store.run(trial_of("kill", "terminate", objects=30)).problems
+    outcomes = Counter(op.type for op in store.evidence.history)
+    assert outcomes[OpType.OK] > 0.9 * outcomes[OpType.INVOKE]
+    assert any(cart["paid"] for cart in store.replicas[1].values())
+    assert 15 <= total(store.account, CountKind.OBJECTS_ACROSS, "kill") <= 30
+    assert 30 < total(store.account, CountKind.OBJECTS_ACROSS, "terminate") <= 60
+
+
+def test_a_counter_that_fails_every_object_does_not_hide_what_a_second_restart_does():
+    def forgets_at_second_load(cart, kind):
+        if cart["loads"] == 2:
+            cart["items"] = []
+
+    result = Store(counts_loads, forgets_at_second_load).run(trial_of("terminate", "terminate", objects=10))
+    assert errors_of(result) == {"describe: loads", "describe: items"}
+
+
+@pytest.mark.parametrize(("catches_up", "anomalies"), [(True, set()), (False, {"different-answers"})])
+def test_an_absent_node_must_get_the_changes_that_it_missed(catches_up, anomalies):
+    result = Store(catches_up=catches_up).run(trial_of("kill", target=(3,), nodes=3, objects=3))
+    assert {signature.anomaly for signature in result.problems} == anomalies
+
+
+@pytest.mark.parametrize(("kind", "errors"), [("kill", set()), ("terminate", {"describe: seen"})])
+def test_a_deferred_change_must_survive_only_a_graceful_stop(kind, errors):
+    store = Store(lambda cart, _: cart.update(seen=False))
+    assert errors_of(store.run(trial_of(kind, sequences=script(CREATE, Step("view", {}))))) == errors
+
+
+@pytest.mark.parametrize(("items", "places"), [(16, []), (17, ["create + add(price)"])])
+def test_a_stored_sequence_is_sent_as_written_and_names_its_problem(items, places, tmp_path):
+    trial_of("kill", sequences=script(CREATE, *[ADD] * items)).save(tmp_path / "script.toml")
+    result = Store(keeps_16_items).run(Trial.load(tmp_path / "script.toml"))
+    assert [signature.place for signature in result.problems] == places
+
+
+def test_without_a_cohort_an_episode_has_few_objects_with_few_changes():
+    store = Store()
+    store.run(trial_of("kill", "kill", "kill"))
+    changes = Counter(op.key for op in store.evidence.history if op.type is OpType.INVOKE)
+    assert len(changes) == 12
+    assert max(changes.values()) <= 13
+
+
+@pytest.mark.parametrize(
+    ("settings", "message"),
+    [
+        ({"sequences": script(Step("ad", {}))}, "no change 'ad'"),
+        ({"sequences": script(Step("add", {"price": 0}))}, "add: .*price"),
+        ({"sequences": script(Step("create", {}, episode=1), ADD)}, "in the order"),
+        ({"objects": 0}, "from 1 to 10000"),
+        ({"objects": 5, "workloads": ("kv",), "client": None}, "require the workload"),
+    ],
+)
+def test_a_bad_cohort_is_rejected_before_any_node_starts(settings, message):
+    with pytest.raises(BadTrial, match=message):
+        Prepared.of(trial_of("kill", **settings))

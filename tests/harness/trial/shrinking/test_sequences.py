@@ -1,0 +1,29 @@
+"""A failed object shrinks to the changes and the episodes that it needs."""
+
+import pytest
+from tests.harness.trial.live.carts import Store, counts_loads, trial_of
+
+from seatrial.checkers.answers.sequences import ChangeSequence, Step
+from seatrial.checkers.problems import Signature
+from seatrial.harness.trial.shrinking.attempts import Bench
+from seatrial.harness.trial.shrinking.sequences import Case, shrink_sequences
+
+STEPS = (Step("create", {}, 1), Step("lock", {}, 1), Step("add", {"price": 700, "wrapped": True}, 2))
+CASE = Case(Signature("answer-changed", "describe: items"), ChangeSequence(STEPS, 3))
+TRIAL = trial_of("kill", "terminate", "kill", "kill", objects=9)
+
+
+def forgets_at_second_load(cart, kind):
+    if cart["loads"] == 2:
+        cart["items"] = []
+
+
+@pytest.mark.slow
+def test_a_bug_of_the_second_restart_keeps_both_although_one_shows_another_problem():
+    (run,) = shrink_sequences(TRIAL, [CASE], Bench(run=Store(counts_loads, forgets_at_second_load).attempts), "local")
+    assert [fault["kind"] for fault in run.trial.plan] == ["terminate", "kill"]
+    assert run.trial.only_sequence.changes == (Step("create", {}), Step("add", {"price": 1}, 1))
+
+
+def test_an_object_that_does_not_fail_again_gives_no_script():
+    assert not shrink_sequences(TRIAL, [CASE], Bench(run=Store().attempts), "local")
