@@ -1,5 +1,6 @@
 """The reads of NATS JetStream: a stream's settings and counts, its messages, its consumers and each replica."""
 
+import asyncio
 import json
 from base64 import b64decode
 from collections.abc import Iterable
@@ -12,7 +13,7 @@ from seatrial.systems.nats_requests import PREFIX, JetStreamClient, Rejected, pa
 SUBJECTS = ("a", "b", "c")
 DURABLES = ("reader", "worker")
 COPY = "_copy"  # After a key, this names the stream's mirror.
-SAMPLED_MAX = 3  # messages from each end of a stream
+SAMPLED_MAX = 2  # messages from each end of a stream
 WRONG_SEQUENCE = "wrong last sequence: "
 STREAM_SETTINGS = (
     *("subjects", "retention", "discard", "discard_new_per_subject", "compression", "description", "sealed"),
@@ -65,10 +66,12 @@ class StreamReads(JetStreamClient):
         if (info := await self.find("STREAM.INFO", key, {"deleted_details": True})) is None:
             return None
         get = self.get_from_replica if info["config"].get("allow_direct") else self.get_from_leader
-        sample = [await get(key, {"seq": seq}) for seq in sampled_sequences(info["state"])]
-        newest = [await get(key, {"last_by_subj": subject_of(key, subject)}) for subject in SUBJECTS]
+        newest = await asyncio.gather(*(get(key, {"last_by_subj": subject_of(key, one)}) for one in SUBJECTS))
+        known = {seq for seq, _ in filter(None, newest)}
+        others = [seq for seq in sampled_sequences(info["state"]) if seq not in known]
+        sample = await asyncio.gather(*(get(key, {"seq": seq}) for seq in others))
         expected = await self.expected_sequence(key, info["state"]["last_seq"])
-        return {"sample": abridged(sample), "newest_by_subject": abridged(newest), "expected_seq": expected}
+        return {"older": abridged(sample), "newest_by_subject": abridged(newest), "expected_seq": expected}
 
     async def get_from_leader(self, key: str, query: Any) -> tuple[int, bytes] | None:
         found = await self.find("STREAM.MSG.GET", key, query)

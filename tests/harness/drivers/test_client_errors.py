@@ -133,7 +133,7 @@ def test_a_closed_nats_connection_is_not_an_answer(nats_server) -> None:
         await client.create_stream("n1")
         assert await client.publish("n1", ["a", "b", "a"], "x") == {"last_seq": 3}
         assert await client.messages("n1") == {
-            "sample": "[[1 x] [2 x] [3 x]]",
+            "older": "[[1 x]]",
             "newest_by_subject": "[[3 x] [2 x] None]",
             "expected_seq": 3,
         }

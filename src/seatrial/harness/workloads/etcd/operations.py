@@ -23,7 +23,6 @@ REJECTED: Final = (3, 5, 6, 9, 11)
 TIMEOUTS: Final = ("request timed out", "context deadline exceeded")  # etcd gives up on a request after about 7 s.
 LEASES: Final = (1, 2)
 ROLES: Final = ("reader", "writer")
-FUTURE: Final = 1 << 60  # a revision
 COMPARED_FIELDS: Final = {"VERSION": "version", "CREATE": "create_revision", "MOD": "mod_revision", "LEASE": "lease"}
 
 CHILD: Final = "0..3|0..3|0..200"
@@ -61,7 +60,7 @@ def _revision(response: Json) -> Json:
 
 
 def _step(kind: str, key: str, child: int, value: str) -> Json:
-    """Return one request of a transaction. The last three kinds are invalid, or may be."""
+    """Return one request of a transaction."""
     one = {"key": _child(key, child)}
     put = {"request_put": one | {"value": encode(value)}}
     return {
@@ -69,9 +68,6 @@ def _step(kind: str, key: str, child: int, value: str) -> Json:
         "delete": {"request_delete_range": one},
         "range": {"request_range": _children(key) | {"count_only": True}},
         "nested": {"request_txn": {"success": [put]}},
-        "future-range": {"request_range": one | {"revision": FUTURE}},
-        "first-range": {"request_range": one | {"revision": 1}},
-        "missing-lease": {"request_put": one | {"lease": FUTURE}},
     }[kind]
 
 
@@ -160,9 +156,11 @@ class EtcdOperations(Client):
         response = await self._post("kv/txn", compare=[comparison], **requests)
         return {"succeeded": response.get("succeeded", False)} | _revision(response)
 
-    @operation(arguments={"first": STEP, "then": "future-range|first-range|missing-lease"}, weight=0.4)
-    async def transact_invalidly(self, key: str, first: str, then: str) -> Json:
-        steps = [_step(first, key, 0, "invalid"), _step(then, key, 1, "")]
+    @operation(arguments={"first": STEP, "lease": LEASES}, after=["grant-lease"], weight=0.4)
+    async def transact_with_lease(self, key: str, first: str, lease: int) -> Json:
+        """If the lease does not exist, the first step must have no effect either."""
+        leased = {"request_put": {"key": _child(key, 1), "lease": _lease_id(key, lease)}}
+        steps = [_step(first, key, 0, "first"), leased]
         return _revision(await self._post("kv/txn", success=steps))
 
     @operation(
