@@ -1,15 +1,18 @@
 """An accepted finding covers the faults with the same effect, and no others."""
 
 import pytest
+from msgspec import structs
+from tests.harness.search.made_up import accepting, failure, finished, searched
 
 from seatrial.checkers.problems import Harm, Signature
 from seatrial.harness.faults.registry import FAULTS
-from seatrial.harness.search.effects import SAME_EFFECT
+from seatrial.harness.search.effects import DEPOSING, SAME_EFFECT, has_deposed_leader
 from seatrial.harness.search.stored_findings import Cause, Cover, StoredFinding
+from seatrial.history import StatusSample
 
 
 def test_the_table_names_only_faults_that_exist():
-    assert {kind for row in SAME_EFFECT for kind in row} <= set(FAULTS)
+    assert {kind for row in (*SAME_EFFECT, DEPOSING) for kind in row} <= set(FAULTS)
 
 
 @pytest.mark.parametrize(
@@ -29,3 +32,37 @@ def test_faults_are_compared_by_their_effect_on_a_cluster_of_that_size(accepted,
     cause = Cause(harm=Harm.DATA, anomaly="lost", faults=accepted[:1], is_minimal=True)
     entry = StoredFinding(title="", accepted="known", cause=cause, trial={"nodes": accepted[1]})
     assert entry.cover(Signature("lost"), seen[0].split(), seen[1]) is cover
+
+
+@pytest.mark.parametrize(
+    ("accepted", "seen", "validity"),
+    [
+        (("isolate", True), ("pause slow-disk", True), "VALID"),
+        (("pause", True), ("cut", True), "VALID"),
+        (("isolate", True), ("pause", False), "INVALID"),
+        (("isolate", False), ("pause", True), "INVALID"),
+        (("isolate", True), ("kill", True), "INVALID"),
+        (("kill", True), ("pause", True), "INVALID"),
+        (("cut reorder", True), ("pause latency", True), "VALID"),
+        (("cut reorder", True), ("pause cut", True), "INVALID"),
+    ],
+)
+def test_faults_that_were_seen_to_depose_a_leader_stand_in_for_each_other(accepted, seen, validity):
+    known, new = (structs.replace(failure(kinds), has_deposed_leader=deposed) for kinds, deposed in (accepted, seen))
+    assert searched(finished(known), finished(new), stored=accepting(known)).result().validity == validity
+
+
+@pytest.mark.parametrize(
+    ("role", "term", "incarnation", "is_deposed"),
+    [
+        ("follower", 2, 1, True),
+        ("leader", 3, 1, True),
+        ("leader", 1, 1, False),
+        ("follower", 2, 2, False),
+        (None, None, 1, False),
+    ],
+)
+def test_a_leader_that_restarts_or_is_silent_was_not_deposed(role, term, incarnation, is_deposed):
+    first = StatusSample(time_ns=0, node=1, group="g", role="leader", term=1, incarnation=1)
+    later = StatusSample(time_ns=1, node=1, group="g", role=role, term=term, incarnation=incarnation)
+    assert has_deposed_leader([first, later]) is is_deposed

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
+from seatrial.history import StatusSample
+
 # The faults of a row have the same effect. Any other fault has an effect of its own.
 SAME_EFFECT: Final = (
     ("partition", "isolate", "cut", "timeout", "reset", "flapping", "bridge", "majorities-ring"),  # Links are down.
@@ -12,6 +14,11 @@ SAME_EFFECT: Final = (
     ("terminate", "restart"),  # Nodes stop gracefully.
     ("power-failure", "ext4-power-failure"),  # Nodes lose what they have not synced.
     ("clock-skew", "clock-jump"),
+)
+# Each of these effects can make a leader lose its office while it keeps running. The plainest come first.
+DEPOSING: Final = (
+    *("partition", "pause", "latency", "packet-loss", "slow-disk", "delay-call", "stall-output", "cpu", "preempt"),
+    "transfer-leadership",
 )
 _EFFECTS: Final = {kind: row[0] for row in SAME_EFFECT for kind in row}
 _EFFECTS_ON_ONE_NODE: Final = _EFFECTS | {"kill-all": "kill"}
@@ -27,3 +34,28 @@ def like(kinds: Iterable[str], among: Iterable[str], nodes: int) -> frozenset[st
     """Return those of `among` that have the effect of one of `kinds`."""
     effects = effects_of(kinds, nodes)
     return frozenset(kind for kind in among if effects_of([kind], nodes) <= effects)
+
+
+def stand_ins(kinds: Iterable[str], among: Iterable[str]) -> dict[str, str]:
+    """Map the faults of `among` that can depose a leader in another way than `kinds` do, to the effect they replace.
+
+    They replace only one effect, so a bug that needs both a partition and late messages still needs both.
+    """
+    effects = {_EFFECTS.get(kind, kind) for kind in kinds}
+    replaced = next((effect for effect in DEPOSING if effect in effects), None)
+    if replaced is None:
+        return {}
+    others = set(DEPOSING) - effects
+    return {kind: replaced for kind in among if _EFFECTS.get(kind, kind) in others}
+
+
+def has_deposed_leader(statuses: Iterable[StatusSample]) -> bool:
+    """Return whether a leader's term of office ended without a restart of its process."""
+    terms: dict[tuple[str, int, int | None], int | None] = {}
+    for sample in (sample for sample in statuses if sample.role is not None):
+        process = sample.group, sample.node, sample.incarnation
+        if process in terms and (sample.role, sample.term) != ("leader", terms[process]):
+            return True
+        if sample.role == "leader":
+            terms[process] = sample.term
+    return False

@@ -181,7 +181,12 @@ class FindingSet:
         if self._key_of(failure, nodes).cover is not Cover.POSSIBLE:
             return frozenset()
         entries = [entry for entry in self.stored if _cover_of(entry, failure, nodes) is Cover.POSSIBLE]
-        return frozenset().union(*(like(entry.cause.faults, among, entry.fewest_nodes(nodes)) for entry in entries))
+        kinds: set[str] = set()
+        for entry in entries:
+            kinds.update(
+                like(entry.cause.faults, among, entry.fewest_nodes(nodes)), entry.stand_ins_for(failure, among)
+            )
+        return frozenset(kinds)
 
     def _is_accepted(self, key: _Key) -> bool:
         """A run that also had other faults counts as the accepted bug only if that bug is seen to still exist."""
@@ -243,7 +248,9 @@ def _is_replaced(finding: Finding, shrunk: Sequence[Case]) -> bool:
 
 
 def _cover_of(entry: StoredFinding, failure: Failure, nodes: int) -> Cover:
-    return entry.cover(entry.signature_for(failure.problem), failure.kinds, nodes)
+    replaced = entry.stand_ins_for(failure, failure.kinds)
+    kinds = [replaced.get(kind, kind) for kind in failure.kinds]
+    return entry.cover(entry.signature_for(failure.problem), kinds, nodes)
 
 
 def _worst_first(findings: list[Finding]) -> list[Finding]:

@@ -16,6 +16,7 @@ from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.output.report.summary import RunSummary, Story
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.search.checklist import Outcome
+from seatrial.harness.search.effects import has_deposed_leader
 from seatrial.harness.search.log_lines import (
     LoggedError,
     LogLine,
@@ -45,6 +46,7 @@ class Failure(msgspec.Struct, frozen=True, kw_only=True):
     lines: Mapping[str, LogLine] = {}
     explanation: str = ""
     story: Story | None = None
+    has_deposed_leader: bool = False
 
     @property
     def faults(self) -> list[FaultEvent]:
@@ -94,6 +96,8 @@ def examine(run: RunDirectory, summary: RunSummary) -> Examination:
     if trial.is_hasty:
         problems = [problem for problem in problems if problem.signature.harm is Harm.CRASH]
     failures = [_with_context(failure_of(problem, plan, events), first_lines, summary) for problem in problems]
+    if failures and trial.nodes > 1 and has_deposed_leader(run.load_statuses()):
+        failures = [msgspec.structs.replace(failure, has_deposed_leader=True) for failure in failures]
     is_inconclusive = len(problems) < len(summary.problems) or bool(doubts_of(summary) and not problems)
     coverage = Coverage.of_run(run.root)
     return Examination(

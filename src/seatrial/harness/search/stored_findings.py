@@ -26,7 +26,7 @@ from seatrial.checkers.problems import (
     Signature,
 )
 from seatrial.harness.cluster.logs import COMPLAINT, pattern_of
-from seatrial.harness.search.effects import effects_of
+from seatrial.harness.search.effects import effects_of, stand_ins
 from seatrial.harness.search.findings import Failure
 from seatrial.harness.search.log_lines import template_of
 from seatrial.harness.trial.settings.model import BadTrial, Trial
@@ -75,6 +75,7 @@ class Cause(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         log: The templates of the first log lines that passing runs lack.
         is_minimal: Whether the failure was seen to need each fault.
         in_storm: Whether a storm showed it.
+        has_deposed_leader: Whether a leader lost its office while it kept running.
         is_root_cause: Whether `error` and `place` follow an error to its root cause, which release 0.6 did not.
     """
 
@@ -87,6 +88,7 @@ class Cause(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     log: tuple[str, ...] = ()
     is_minimal: bool = False
     in_storm: bool = False
+    has_deposed_leader: bool = False
     is_root_cause: bool = False
 
     @classmethod
@@ -103,6 +105,7 @@ class Cause(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
             log=tuple(template for template in failure.lines if template not in routine)[:LOG_LINES_MAX],
             is_minimal=is_minimal,
             in_storm=any(event.struck for event in failure.faults),
+            has_deposed_leader=failure.has_deposed_leader,
             is_root_cause=True,
         )
 
@@ -197,6 +200,11 @@ class StoredFinding(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fi
         if accepted and seen.isdisjoint(accepted):
             return Cover.NONE
         return Cover.CERTAIN if seen < accepted else Cover.POSSIBLE
+
+    def stand_ins_for(self, failure: Failure, among: Collection[str]) -> dict[str, str]:
+        """Map the faults that count as one of this entry's, because both runs were seen to depose a leader."""
+        is_alike = self.cause.has_deposed_leader and failure.has_deposed_leader
+        return stand_ins(self.cause.faults, among) if is_alike else {}
 
     def fewest_nodes(self, nodes: int) -> int:
         """Return the size at which the effects of its faults are compared with those in a run with so many nodes."""
