@@ -41,6 +41,8 @@ def test_real_processes_decide(summary, seed, rule, validity, environment, tmp_p
     assert (result.validity, result.trials, result.environment) == (validity, 3, environment)
     assert [job.trial.environment for job in pool.started if not job.place][-1] == environment
     assert (summary.reason in result.why_not_exact) is (environment == "local")
+    if summary is EXCUSED:
+        assert ("rare bug" in str(result.not_tested)) is (tmp_path / "out/seed-1").exists() is (rule is sound)
 
 
 @pytest.mark.parametrize("options", [{"fixed": ["environment"]}, {"limit_s": 20}])

@@ -80,6 +80,8 @@ from seatrial.text.terminal import printable
 REQUEST_TIMEOUT_S: Final = 20.0
 LOAD_S: Final = 1.0  # The nodes need some load to open the connections and files that a trial would see.
 TRIAL_S: Final = 2.0
+PATIENT_TRIAL_S: Final = 12.0  # for a node that seems to take no part, because it may copy data at intervals
+PATIENT_RATE: Final = 10.0
 FILE_LINES_MAX: Final = 40
 COULD_NOT: Final = (ClusterError, ValueError, OSError)
 WEAKER_LEVEL: Final = (
@@ -227,7 +229,10 @@ def _try_a_trial(trial: Trial, run: RunDirectory, report: Report) -> list[str]:
     except CouldNotRun as error:
         return [f"{name} could not run: {error}"]
     if outsiders := outsiders_in(summary.not_tested):
-        return [describe_outsiders(outsiders)]
+        if trial.duration_s >= PATIENT_TRIAL_S:
+            return [describe_outsiders(outsiders)]
+        longer = replace(trial, duration_s=PATIENT_TRIAL_S, rate=PATIENT_RATE)
+        return _try_a_trial(longer, RunDirectory(run.root.with_name(f"longer-{run.root.name}")), report)
     if report.has_one_server:
         report.add("observed", "only the leader serves clients; the followers refuse requests")
         report.settings.append('serves = "leader"')

@@ -30,7 +30,7 @@ from seatrial.harness.search.checklist_evidence import outcome_of
 from seatrial.harness.search.directory import remove_run
 from seatrial.harness.search.effects import like
 from seatrial.harness.search.finding_set import Finding, FindingSet, Tunable, tunables_of
-from seatrial.harness.search.findings import Examination, Failure, doubts_of
+from seatrial.harness.search.findings import Examination, Failure, doubts_of, may_be_due_to_engine
 from seatrial.harness.search.journal import Ended, Moved, Ran, Record, Retried, Studied
 from seatrial.harness.search.log_lines import template_of
 from seatrial.harness.search.result import SearchResult, ShownFinding, ShownGroup, Verified
@@ -46,6 +46,7 @@ from seatrial.harness.trial.shrinking.verification import Answer, Verification
 from seatrial.text.wording import plural
 
 KNOWN_SHARE_MAX: Final = 0.25  # While a finding has occurred in more of the trials, the next ones avoid its cause.
+UNVOUCHED_KEPT: Final = 3
 AVOIDANCE_MAX: Final = 0.9  # Other bugs may need the same value of a tunable.
 # A search does not list a trial's omission if another trial has this count for the same subject.
 MADE_UP_BY: Final = {
@@ -124,6 +125,7 @@ class Campaign:
     _has_drawn_trial: bool = False
     _established: set[tuple[CountKind, str]] = field(default_factory=set)
     _outsiders: set[int] = field(default_factory=set)  # the nodes that took no part in a trial of the usual size
+    _unvouched: list[Attempt] = field(default_factory=list)  # the first failures after a call that the engine refused
     moved: Moved | None = None
     directories: set[Path] = field(default_factory=set)
 
@@ -202,6 +204,8 @@ class Campaign:
         self.routine.update(ran.examination.routine)
         if ran.is_spoiled:
             self.spoiled.append(ran.summary.reason)
+            if ran.summary.was_checked and may_be_due_to_engine(ran.summary):
+                self._unvouched = [*self._unconfirmed, example][:UNVOUCHED_KEPT]
         item = self.checklist.item_with(ran.trial.seed)
         if item and (not ran.is_attempt or (failures and ran.examination.item)):
             self.checklist.add(item.name, outcome_of(ran.summary, ran.examination), ran.cpu_s)
@@ -306,7 +310,14 @@ class Campaign:
 
     @property
     def examples(self) -> list[Attempt]:
-        return [keeper.example for keeper in (*self.findings, *self._doubts.values(), *self.exceptions.values())]
+        keepers: list[Finding | Group] = [*self.findings, *self._doubts.values(), *self.exceptions.values()]
+        return [*(keeper.example for keeper in keepers), *self._unconfirmed]
+
+    @property
+    def _unconfirmed(self) -> list[Attempt]:
+        """The failures under the engine that have not recurred on real processes. Each may still be a rare bug."""
+        failed = {seed for finding in self.findings for seed in finding.seeds}
+        return [run for run in self._unvouched if run.trial.seed not in failed]
 
     def _prune(self, newest: Path) -> None:
         """Delete this run directory and the earlier ones, unless they are examples."""
@@ -372,6 +383,8 @@ class Campaign:
             yield f"{self.cut_repeats} of them would have shown whether a failure needs its accepted faults"
         if self.spoiled:
             yield f"the first run of {plural(len(self.spoiled), 'trial')} that had to run again: {self.spoiled[0]:.200}"
+        for run in self._unconfirmed:
+            yield f"a failure that only the engine showed, which may still be a rare bug: {run.summary.replay}"
         if self.effective[Preempt.name] and self.totals.coverage.programs:
             yield WITHIN_BLOCKS
 

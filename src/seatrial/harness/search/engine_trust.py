@@ -4,9 +4,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from seatrial.harness.environments.exact.departures import ENGINE
 from seatrial.harness.output.report.summary import RunSummary
-from seatrial.harness.search.findings import doubts_of
+from seatrial.harness.search.findings import may_be_due_to_engine
 from seatrial.harness.search.trials import Space
 from seatrial.harness.trial.runners.finished import Finished
 from seatrial.harness.trial.settings.model import Trial
@@ -42,7 +41,7 @@ class EngineTrust:
         if run.lost or not self._may_leave(trial):
             return 0
         self._completed += summary.was_checked
-        if any(doubt.subject == ENGINE for doubt in doubts_of(summary)):
+        if may_be_due_to_engine(summary):
             return REAL_TRIES if summary.was_checked else 1
         if self._completed or self._has_tried_to_start or trial.nodes != self._space.base.nodes:
             return 0

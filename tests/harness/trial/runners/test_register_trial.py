@@ -24,7 +24,10 @@ socketserver.ThreadingTCPServer((sys.argv[1], 7000), Handler).serve_forever()
 
 @pytest.mark.slow
 @pytest.mark.full
-@pytest.mark.parametrize(("put", "served"), [("200", ("kv", "set", "operations")), ("501", ("operations",))])
+@pytest.mark.parametrize(
+    ("put", "served"),
+    [("200", ("kv", "set", "operations")), ("409", ("kv", "set", "operations")), ("501", ("operations",))],
+)
 def test_a_write_decides(put, served, tmp_path):
     (tmp_path / "store.py").write_text(STORE)
     (system := tmp_path / "store.toml").write_text(f"""

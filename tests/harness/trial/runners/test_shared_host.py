@@ -1,6 +1,7 @@
 """Real clusters share a host as far as it allows, and never cause each other's findings."""
 
 from dataclasses import replace
+from itertools import cycle
 
 import pytest
 from msgspec import structs
@@ -12,14 +13,19 @@ from seatrial.harness.trial.runners.capacity import Capacity
 from seatrial.harness.trial.runners.finished import Usage
 from seatrial.harness.trial.runners.repeat import Job
 from seatrial.harness.trial.runners.shared_host import SharedHost
+from seatrial.harness.trial.shrinking.attempts import Attempt, Bench
+from seatrial.harness.trial.shrinking.reproduction import Reproduction
+from seatrial.harness.trial.shrinking.verification import verify
 
 TRIAL = structs.replace(PAUSES, environment="local")
 HANG, LOSS = Signature("no-recovery"), Signature("lost-write")
 
 
-def run_twenty(root, problems=lambda seed, others: [], jobs=None, cpu_s=3.5, busy=1.0, memory=1, shared=""):
+def run_twenty(
+    root, problems=lambda seed, others: [], jobs=None, cpu_s=3.5, busy=1.0, memory=1, shared="", stores=True
+):
     """Return the results on a host with two cores, and the number of clusters over time."""
-    usage = Usage(cpu_s=cpu_s, wall_s=10, busy_share=busy, footprint=Footprint(memory, shared))
+    usage = Usage(cpu_s=cpu_s, wall_s=10, busy_share=busy, footprint=Footprint(memory, shared, stores))
     pool = SimulatedPool(
         width=99, spoils=lambda job, run: replace(run, usage=replace(usage, wall_s=10 + len(pool.running)))
     )
@@ -34,7 +40,14 @@ def run_twenty(root, problems=lambda seed, others: [], jobs=None, cpu_s=3.5, bus
 
 @pytest.mark.parametrize(
     ("cluster", "first", "most"),
-    [({}, 1, 4), ({"cpu_s": 15}, 1, 1), ({"memory": 20}, 1, 2), ({"shared": "a port"}, 1, 1), ({"jobs": 7}, 7, 7)],
+    [
+        ({}, 1, 4),
+        ({"cpu_s": 15}, 1, 1),
+        ({"memory": 20}, 1, 2),
+        ({"shared": "a port"}, 1, 1),
+        ({"stores": False}, 1, 1),
+        ({"jobs": 7}, 7, 7),
+    ],
 )
 def test_the_first_cluster_shows_how_many_fit(cluster, first, most, tmp_path):
     _, clusters = run_twenty(tmp_path, **cluster)
@@ -46,6 +59,12 @@ def test_a_failure_that_needs_company_is_mentioned_but_no_problem(problem, clust
     runs, clusters = run_twenty(tmp_path, lambda seed, others: [problem] * (others > 0), **cluster)
     assert not any(run.problems for run in runs) and set(clusters[-10:]) == {1}
     assert any("did not recur alone" in omission.text for run in runs for omission in run.not_tested)
+    assert (tmp_path / "beside-others-1").is_dir()
+    results = cycle(runs)
+    bench = Bench(run=lambda trials: [Attempt(trial, next(results)) for trial in trials])
+    assert verify(TRIAL, Reproduction(4, 4), bench, anomalies=["another"]).answer == "fixed"
+    results = cycle(runs)
+    assert verify(TRIAL, Reproduction(4, 4), bench, anomalies=[problem.anomaly]).answer == "cannot tell"
 
 
 @pytest.mark.parametrize(

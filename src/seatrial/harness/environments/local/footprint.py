@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
@@ -24,6 +25,7 @@ class Footprint:
 
     memory_bytes: int = 0
     shared: str = ""
+    has_own_data: bool = False  # whether a node has stored anything in its data directory
 
     def observe(self, cluster: ProcessCluster) -> None:
         """Add what the run's processes use now. This blocks briefly."""
@@ -33,6 +35,15 @@ class Footprint:
                 memory_bytes += process.memory_info().rss
         self.memory_bytes = max(self.memory_bytes, memory_bytes)
         self.shared = self.shared or next(_shared_by(cluster), "")
+        self.has_own_data = self.has_own_data or _has_own_data(cluster)
+
+
+def _has_own_data(cluster: ProcessCluster) -> bool:
+    for node in cluster.nodes:
+        for parent, _, names in os.walk(cluster.data_directory(node)):
+            if any(Path(parent, name) not in cluster.configuration.paths for name in names):
+                return True
+    return False
 
 
 def _shared_by(cluster: ProcessCluster) -> Iterator[str]:

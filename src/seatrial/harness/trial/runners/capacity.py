@@ -9,11 +9,13 @@ import math
 import os
 import re
 import sys
-from collections import deque
+import time
+from collections import Counter, deque
 from collections.abc import Callable, Collection, Hashable
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
+from statistics import fmean
 from typing import Final
 
 import psutil
@@ -28,6 +30,7 @@ CLUSTERS_PER_CORE_MAX: Final = 4
 CPU_SHARE: Final = 0.7  # of the cores. The rest absorbs starts and bursts.
 MEMORY_SHARE: Final = 0.5
 OVERLOADED: Final = 0.9  # the share of a run's time in which the cores were busy
+THROTTLED_SHARE: Final = 0.5
 RECENT_RUNS: Final = 4
 CGROUP: Final = Path("/sys/fs/cgroup")
 _COLLISION: Final = re.compile(r"address (already )?in use|EADDRINUSE", re.IGNORECASE)
@@ -48,6 +51,35 @@ def usable_memory(cgroup: Path = CGROUP) -> int:
     with suppress(OSError, ValueError):  # There is no limit.
         available = min(available, int((cgroup / "memory.max").read_text()))
     return available
+
+
+class Load:
+    """Measures how busy the cores are from now on. A container whose quota often runs out counts as fully busy."""
+
+    def __init__(self, cgroup: Path = CGROUP) -> None:
+        self._cgroup = cgroup
+        self._began_s, self._idle_s, self._periods = time.monotonic(), _idle_s(), self._read_periods()
+
+    def busy_share(self) -> float:
+        periods = self._read_periods() - self._periods
+        if periods["nr_throttled"] > THROTTLED_SHARE * periods["nr_periods"]:
+            return 1.0
+        return 1 - (_idle_s() - self._idle_s) / (time.monotonic() - self._began_s)
+
+    def _read_periods(self) -> Counter[str]:
+        try:
+            rows = map(str.split, (self._cgroup / "cpu.stat").read_text().splitlines())
+        except OSError:
+            return Counter()
+        return Counter({name: int(number) for name, number in rows})
+
+
+def _idle_s() -> float:
+    """Return the mean time for which the cores that this process may use have been idle."""
+    cores = psutil.cpu_times(percpu=True)
+    allowed = os.sched_getaffinity(0) if sys.platform == "linux" else ()
+    own = [core for number, core in enumerate(cores) if number in allowed]
+    return fmean(core.idle for core in own or cores)
 
 
 class Capacity:
@@ -73,7 +105,8 @@ class Capacity:
     def _clusters(self) -> int:
         if self._jobs:
             return self._ceiling
-        if not self._usages:  # The first cluster shows whether its ports are fixed.
+        # The first cluster shows whether its ports are fixed. Nodes with empty directories may store data elsewhere.
+        if not any(usage.footprint.has_own_data for usage in self._usages):
             return 1
         by_memory = MEMORY_SHARE * self.memory_bytes / max(usage.footprint.memory_bytes for usage in self._usages)
         return max(1, min(self._ceiling, round(CPU_SHARE * self.cores / self._cores_each), int(by_memory)))

@@ -8,18 +8,21 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from seatrial.checkers.counts import CountKind, total
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.drivers import registry as systems
 from seatrial.harness.output.report.summary import RunSummary
+from seatrial.harness.output.rundir import RunDirectory
+from seatrial.harness.trial.runners.finished import Finished
 from seatrial.harness.trial.runners.repeat import Job, Repeats, run_jobs
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.workloads.registry import Settings
+from seatrial.history import OpType
 
 OF_REGISTERS: Final = ("kv", "set")
+UNKNOWN_REQUEST: Final = ("HTTP 400", "HTTP 404", "HTTP 405", "HTTP 501")
 BRIEF_S: Final = 0.3
 PATIENT_S: Final = 3.0  # and two failovers, because a system that reports no status may still be electing
-WITHOUT_REGISTERS: Final = "not tested: the workloads kv and set, because the system acknowledged no write of a key"
+WITHOUT_REGISTERS: Final = "not tested: the workloads kv and set, because the system does not know their requests"
 
 
 def served_workloads(trial: Trial, driver: Driver, on: str | None = None) -> tuple[str, ...]:
@@ -33,20 +36,27 @@ def served_workloads(trial: Trial, driver: Driver, on: str | None = None) -> tup
         return trial.workloads
     if client := Settings(client=trial.client, clients=driver.clients).client_of("kv"):
         return trial.workloads if hasattr(client, "write") else others
-    if _has_written(_run(trial, "set", BRIEF_S, on)) or not _run(trial, others[0], BRIEF_S, on).was_checked:
-        return trial.workloads
-    patient = _run(trial, "set", PATIENT_S + 2 * (driver.failover_time or 0), on)
-    return trial.workloads if _has_written(patient) else others
+    brief = _run(trial, "set", BRIEF_S, on)
+    if not brief.summary.was_checked:  # Either no node speaks the protocol of kv, or the system does not start.
+        return others if _run(trial, others[0], BRIEF_S, on).summary.was_checked else trial.workloads
+    patient_s = PATIENT_S + 2 * (driver.failover_time or 0)
+    has_no_keys = brief.examination and _run(trial, "set", patient_s, on).examination
+    return others if has_no_keys else trial.workloads
 
 
-def _has_written(run: RunSummary) -> bool:
-    return total(run.established, CountKind.ACKNOWLEDGED, "write") > 0
+def _knows_no_writes(run: RunDirectory, summary: RunSummary) -> bool:
+    """Return whether each write was rejected as an unknown request. Another error may be a bug, or an election."""
+    history = run.load_history() if summary.was_checked else ()
+    errors = [op.error or "" for op in history if op.f == "write" and op.type is not OpType.INVOKE]
+    return bool(errors) and all(error.startswith(UNKNOWN_REQUEST) for error in errors)
 
 
-def _run(base: Trial, workload: str, duration_s: float, on: str | None) -> RunSummary:
+def _run(base: Trial, workload: str, duration_s: float, on: str | None) -> Finished:
     trial = replace(base, workloads=(workload,), faults=(), duration_s=duration_s, convergence_timeout_s=1)
     trial = replace(trial, rate=20, load_shape="steady", consistency=None, deletions="never", bundle=False)
     with tempfile.TemporaryDirectory(prefix="seatrial-registers-", ignore_cleanup_errors=True) as directory:
         Path(directory).chmod(0o711)  # A node may run as another user.
-        ((_, run),) = run_jobs([Job(trial, trial.seed, completes=False)], Repeats(runs=1, on=on), Path(directory))
-    return run.summary
+        ((_, run),) = run_jobs(
+            [Job(trial, trial.seed, _knows_no_writes, completes=False)], Repeats(runs=1, on=on), Path(directory)
+        )
+    return run

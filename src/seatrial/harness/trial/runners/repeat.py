@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import dataclasses
 import json as json_library
-import os
 import resource
 import shlex
 import shutil
@@ -22,10 +21,8 @@ from dataclasses import dataclass
 from functools import partial
 from itertools import count, islice, takewhile
 from pathlib import Path
-from statistics import fmean
 from typing import Any, Final, Protocol
 
-import psutil
 from msgspec.structs import asdict, replace
 
 from seatrial.env import RealClock
@@ -38,6 +35,7 @@ from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.judge.verdict import relocate
 from seatrial.harness.trial.live.phases import EngineFailed
+from seatrial.harness.trial.runners.capacity import Load
 from seatrial.harness.trial.runners.coverage_command import require_coverage, write_lcov
 from seatrial.harness.trial.runners.dask_runner import COUNT_EVERY_S, DaskWorkers, NoWorkers
 from seatrial.harness.trial.runners.dispatch import complete_run, describe_failure, run_in_environment
@@ -294,7 +292,7 @@ def _directory(root: Path, seed: int) -> RunDirectory:
 def _run_here(root: Path, keep_going: bool, job: Job) -> Finished:
     """Run a job, and measure its CPU time."""
     run = _directory(root, job.seed)
-    before_s, began_s, idle_before_s = _cpu_s(), time.monotonic(), _idle_s()
+    before_s, began_s, load = _cpu_s(), time.monotonic(), Load()
     footprint = Footprint()
     summary = _result_of(job, run, keep_going, footprint)
     examination = None if job.examine is None else job.examine(run, summary)
@@ -303,16 +301,8 @@ def _run_here(root: Path, keep_going: bool, job: Job) -> Finished:
     elif job.completes and (verdict := complete_run(run)):
         summary = RunSummary.of(verdict)
     cpu_s, wall_s = round(_cpu_s() - before_s, 3), time.monotonic() - began_s
-    usage = Usage(cpu_s=cpu_s, wall_s=wall_s, busy_share=1 - (_idle_s() - idle_before_s) / wall_s, footprint=footprint)
+    usage = Usage(cpu_s=cpu_s, wall_s=wall_s, busy_share=load.busy_share(), footprint=footprint)
     return Finished(summary, cpu_s, examination, usage=None if job.trial.runs_in.is_deterministic else usage)
-
-
-def _idle_s() -> float:
-    """Return the mean time for which the cores that this process may use have been idle."""
-    cores = psutil.cpu_times(percpu=True)
-    allowed = os.sched_getaffinity(0) if sys.platform == "linux" else ()
-    own = [core for number, core in enumerate(cores) if number in allowed]
-    return fmean(core.idle for core in own or cores)
 
 
 def _cpu_s() -> float:

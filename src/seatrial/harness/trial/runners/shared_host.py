@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import shutil
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
 from dataclasses import dataclass, replace
+from itertools import count
 from pathlib import Path
 
 from msgspec import structs
@@ -72,10 +74,11 @@ class SharedHost:
         self._running.remove(turn)
         self._capacity.learn_from(run, was_alone=turn.was_alone)
         if self._capacity.is_suspect(run):
-            shutil.rmtree(run.summary.run_directory, ignore_errors=True)
-            self._held.insert(0, _Turn(job, turn.root, run.summary))
+            self._held.insert(0, _Turn(job, turn.root, _set_aside(run.summary, turn.root)))
             return None
-        if turn.suspect and not self._capacity.compare(turn.suspect, run.summary):
+        if turn.suspect and self._capacity.compare(turn.suspect, run.summary):
+            shutil.rmtree(turn.suspect.run_directory, ignore_errors=True)
+        elif turn.suspect:
             run = _mentioning(turn.suspect, run)
         return job, run
 
@@ -99,8 +102,19 @@ class SharedHost:
             self._workers.start(turn.job, turn.root)
 
 
+def _set_aside(run: RunSummary, root: Path) -> RunSummary:
+    """Move a run's directory out of the way. Its logs may show a rare bug."""
+    places = (root / f"beside-others-{number}" for number in count(1))
+    place = next(place for place in places if not place.exists())
+    place.mkdir()
+    with suppress(FileNotFoundError):  # The run did not start.
+        Path(run.run_directory).rename(place)
+    return structs.replace(run, run_directory=str(place))
+
+
 def _mentioning(suspect: RunSummary, run: Finished) -> Finished:
     failure = suspect.problems[0].describe() if suspect.problems else suspect.reason
-    text = f"a run beside other trials did not count, because its failure did not recur alone: {failure:.200}"
-    omissions = (*run.summary.not_tested, Omission(text, OmissionKind.CHECK, "shared-host"))
+    text = f"the run in {suspect.run_directory} did not count, because its failure did not recur alone: {failure:.200}"
+    anomaly = suspect.problems[0].signature.anomaly if suspect.problems else ""
+    omissions = (*run.summary.not_tested, Omission(text, OmissionKind.UNCONFIRMED, anomaly))
     return replace(run, summary=structs.replace(run.summary, not_tested=omissions))

@@ -16,7 +16,7 @@ from msgspec import structs
 
 from seatrial.checkers.answers.sequences import ChangeSequence
 from seatrial.checkers.counts import Count, added_up
-from seatrial.checkers.problems import DoubtKind, Problem, Signature
+from seatrial.checkers.problems import DoubtKind, OmissionKind, Problem, Signature
 from seatrial.env import Rng
 from seatrial.fault_traits import Trait
 from seatrial.harness.faults.base import log_uniform
@@ -263,6 +263,8 @@ def verify(
             evidence.problem = problems[0]
             evidence.failure, evidence.is_failure_a_variation = attempt, is_variation
             break
+        if unconfirmed := _unconfirmed_among(anomalies, attempt.summary):
+            evidence.obstacle = f"{unconfirmed}; try --jobs 1"
         if warnings := [one for one in attempt.summary.edition_warnings if one.signature.anomaly in anomalies]:
             evidence.obstacle = f"it has recurred as a warning: {warnings[0].describe()}"
             break
@@ -271,6 +273,12 @@ def verify(
             break
         on_progress(evidence)
     return evidence
+
+
+def _unconfirmed_among(anomalies: Collection[str], run: RunSummary) -> str:
+    """Describe a recurrence that an overloaded host may have caused, or return ""."""
+    unconfirmed = (one for one in run.not_tested if one.kind is OmissionKind.UNCONFIRMED)
+    return next((one.text for one in unconfirmed if one.subject in anomalies), "")
 
 
 def _is_another_bug(drawn: Attempt, script: Trial, bench: Bench, recurs: Callable[[Attempt], bool]) -> bool:
