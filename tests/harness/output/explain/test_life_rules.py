@@ -216,7 +216,7 @@ def test_a_forwarding_follower_is_not_blamed(store):
     store.elect(3, 2, voter=2)
     store.read(3, asking=2)
     assert store.breach() == (Rule.REPLICATE, 1)
-    assert store.life().breach.text.startswith("node 2, after forwarding the request to node 1, acknowledged")
+    assert store.life().breach.text.startswith("node 2, after an exchange about the key with node 1, ack")
 
 
 @pytest.mark.parametrize(
@@ -257,6 +257,44 @@ def test_an_undone_rename_counts_only_for_the_file_with_the_write(store, file, r
         store.event(Kind.UNDO_RENAME, 1, channel=file, process=0)
     store.read(1, asking=2)
     assert store.breach() == (rule, 1)
+
+
+def test_values_that_the_history_lacks_do_not_hide_the_layout(store):
+    store.commit(2, 3)
+    store.read(1, asking=2)
+    for number in range(5):
+        store.record = f"put kv.{number} {24 - number}7\n".encode()
+        store.store(1)
+    assert store.breach() == (Rule.APPLY, 1)
+
+
+@pytest.mark.parametrize("record", [b"put k\0\7\1v.9 42\n", b"put 8f3a 42\n", random.Random(0).randbytes(40)])
+def test_one_record_in_disguise_is_not_said_to_be_absent(store, record):
+    with store.writing(1):
+        store.store(1)
+        store.encode = lambda _: record
+        store.replicate(1, 2)
+    store.read(1, asking=2)
+    life = store.life()
+    assert not any("had synced" in fact.text for fact in life.facts)
+    assert life.limits[0].startswith("node 2 may also have stored")
+
+
+@pytest.mark.parametrize(("on_leader", "blamed"), [(42, 2), (None, 1)])
+def test_a_leader_that_was_asked_is_blamed_only_if_it_lacks_the_value_too(store, on_leader, blamed):
+    store.commit(2, 3)
+    with store.request(2, "read", "kv.9", None):
+        store.send(2, 1, b"kv.9?")
+        store.send(1, 2)
+    store.read(1, on_leader)
+    assert store.breach() == (Rule.APPLY, blamed)
+
+
+def test_a_round_trip_is_not_demanded_if_every_node_misses_the_value(store):
+    store.commit(2)
+    for node in (3, 2, 1):
+        store.read(node)
+    assert store.breach() is None
 
 
 def test_an_encrypted_log_gives_only_the_facts_that_need_no_bytes():

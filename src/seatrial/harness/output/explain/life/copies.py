@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import math
+import re
 from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from itertools import pairwise
+from itertools import pairwise, takewhile
 from typing import Final, NamedTuple
 
 from seatrial.harness.output.explain.life.events import ALL_FILES, CannotFollow, Event, Kind, Write
@@ -133,6 +134,7 @@ class Disks:
         self._recognized = Recognizer(keys, writes, first_seen_ns).recognize(_incomplete(changes))
         self._expected = self._expected_values(changes)
         self._follow(changes)
+        self._appends = [change.event for change in changes if change.fills_gap and change.event.position]
         self._opaque = _opaque_files(changes)
         self.mapped = next((event for event in events if self._may_map_values(event)), None)
 
@@ -198,6 +200,30 @@ class Disks:
                 copies.append(Copy(first, self._syncs.time_of(first), is_certain=False))
         return copies
 
+    def unrecognized(self, write: Write, node: int, begin_ns: int, end_ns: float) -> Iterator[Copy]:
+        """Yield what a node appended to each file after it received a write, if that may be the write in disguise.
+
+        The key may be hashed, the header of a block may split it, or this one record may be compressed.
+        """
+        with_copy = {copy.written.channel for copy in self._copies[write]}
+        explained = {copy.written for copies in self._copies.values() for copy in copies}
+        by_file = defaultdict(list)
+        for event in self._appends:
+            if event.node == node and begin_ns <= event.time_ns <= end_ns and event.channel not in with_copy:
+                by_file[event.channel].append(event)
+        for events in by_file.values():
+            data = b"".join(event.data for event in events)
+            other = b"".join(event.data for event in takewhile(lambda event: event not in explained, events))
+            is_split = _has_split(write.key.encode(), data) and holds_number(data, write.value)
+            if is_split or (len(other) > len(write.key) and (holds_number(other, write.value) or _is_dense(other))):
+                yield Copy(events[0], self._syncs.time_of(events[0]), is_certain=False)
+
+
+def _has_split(key: bytes, data: bytes) -> bool:
+    """Return whether the data has a key with a few bytes inserted, which do not continue it as another key."""
+    halves = ((re.escape(key[:cut]), re.escape(key[cut:])) for cut in range(1, len(key)))
+    return any(re.search(rb"(?s)%b(?![\w.]*\d).{1,32}%b" % pair, data) for pair in halves)
+
 
 def _remove(copy: Copy, event: Event) -> None:
     copy.removed = event
@@ -241,7 +267,8 @@ def _opaque_files(changes: Sequence[_Change]) -> list[list[Event]]:
 
 def _looks_compressed(writes: Sequence[Event]) -> bool:
     size = max(write.position + len(write.data) for write in writes)
-    data = b"".join(write.data.strip(b"\0") for write in writes)
-    return size >= OPAQUE_BYTES_MIN and len(data.translate(None, ASCII)) > OPAQUE_SHARE_MIN * max(
-        len(data), OPAQUE_BYTES_MIN
-    )
+    return size >= OPAQUE_BYTES_MIN and _is_dense(b"".join(write.data.strip(b"\0") for write in writes))
+
+
+def _is_dense(data: bytes) -> bool:
+    return len(data.translate(None, ASCII)) > OPAQUE_SHARE_MIN * max(len(data), OPAQUE_BYTES_MIN)

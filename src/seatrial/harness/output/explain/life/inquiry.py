@@ -22,7 +22,7 @@ from seatrial.harness.output.explain.life.mentions import Keys
 from seatrial.harness.output.explain.life.rules import Value, observe, read_without_contact
 from seatrial.harness.output.explain.life.subjects import Registers, Subject
 from seatrial.harness.output.explain.life.timeline import TIME, Timeline
-from seatrial.harness.output.explain.life.traffic import exchange_of, first_receipts, forwarded
+from seatrial.harness.output.explain.life.traffic import Exchange, exchange_of, first_receipts, forwarded
 from seatrial.harness.output.explain.timing import FaultSpan
 from seatrial.harness.output.report.life import Fact, Life, Mark, Rule, Stage
 from seatrial.harness.output.report.summary import Story
@@ -125,8 +125,10 @@ class Inquiry:
             promise=promise,
             miss=miss,
             promised_by=forwarded(promise, write.key, timeline, keys),
-            missed_by=forwarded(miss, write.key, timeline, keys),
-            receipts=first_receipts(events, keys, self._registers.operations, write),
+            missed_by=self._source_of_miss(subject, forwarded(miss, write.key, timeline, keys)),
+            receipts=first_receipts(
+                (one for one in events if one.time_ns <= end_ns), keys, self._registers.operations, write
+            ),
         )
         try:
             disks = self._legible_disks(events, begin_ns, end_ns)
@@ -135,12 +137,28 @@ class Inquiry:
             return _outcome(list(_without_copies(value)), timeline, value.name, _marks(value), limits)
         return self._with_copies(value, disks)
 
+    def _source_of_miss(self, subject: Subject, asked: Exchange | None) -> Exchange | None:
+        """Return the exchange on the leader, unless that had the value. A follower may only ask it for permission."""
+        reads = self._registers.reads[subject.write.key]
+        right = [read for read in reads if read.response.value == subject.write.value]
+        on_leader = [read for read in right if asked and read.node == asked.node]
+        if not on_leader:
+            return asked
+        has_recovered = any(read.node == subject.miss.node for read in right)
+        return asked if has_recovered and on_leader[0].response.index > subject.miss.response.index else None
+
     def _legible_disks(self, events: Sequence[Event], begin_ns: float, end_ns: int) -> Disks:
         """Raises CannotFollow unless nearly all writes are recognized. Only then does an absence count."""
-        disks = Disks(events, self._keys, self._registers.operations)
+        last_ns = max(op.time_ns for op in self.history)  # Later checks write values that the history lacks.
+        disks = Disks(
+            [one for one in events if one.time_ns <= last_ns or one.kind is not Kind.WRITE],
+            self._keys,
+            self._registers.operations,
+        )
         if disks.mapped:
             raise CannotFollow(f"node {disks.mapped.node} writes {disks.mapped.name} through a memory mapping")
-        traced = [write for write in self._registers.acknowledged if begin_ns <= write.sent_ns <= end_ns]
+        sent = [write for write in self._registers.acknowledged if begin_ns <= write.sent_ns]
+        traced = [write for write in sent if self._registers.operations[write].response.time_ns <= end_ns]
         unseen = [write for write in traced if not disks.is_recognized(write)]
         seen = len(traced) - len(unseen)
         unexcused = sum(not self._may_be_unwritten(write) for write in unseen)
@@ -165,6 +183,9 @@ class Inquiry:
             value, copies=disks.certain(write), replacements=self._replacements(write, disks), needs_majority=not limits
         )
         doubtful = disks.doubtful(write)
+        for node, received_ns in _received_ns(value).items():
+            synced_ns = [copy.synced_ns for copy in value.copies if copy.node == node]
+            doubtful += disks.unrecognized(write, node, received_ns, min([received_ns + HANDLING_NS, *synced_ns]))
         if self._serves_removed_values(value, disks):
             doubtful += [replace(copy, removed=None) for copy in value.copies if copy.removed and copy.removed.process]
         observed = observe(value)
@@ -199,9 +220,13 @@ class Inquiry:
     def _serves_removed_values(self, value: Value, disks: Disks) -> bool:
         """Return whether the reader later returned a value whose copies it had removed. It must then have others."""
         miss = value.subject.miss
+        # A value that was removed after this one may have been served from memory.
+        removed_ns = max(
+            (one.time_ns for one in value.losses if one.node == value.reader.node), default=value.miss.end_ns
+        )
         for write in self._registers.acknowledged:
             own = [copy for copy in disks.certain(write) if copy.node == value.reader.node]
-            if not own or any(copy.removed_ns > value.miss.end_ns for copy in own):
+            if not own or any(copy.removed_ns > removed_ns for copy in own):
                 continue
             later = (read for read in self._registers.reads[write.key] if read.request.index > miss.request.index)
             if any(
@@ -259,14 +284,18 @@ def _without_copies(value: Value) -> Iterator[Observation]:
         yield alone
 
 
-def _marks(value: Value) -> list[Mark]:
+def _received_ns(value: Value) -> dict[int, int]:
     received_ns = {node: event.time_ns for node, event in value.receipts.items()}
-    is_acknowledged = value.subject.promise.is_acknowledged_write
-    if is_acknowledged and value.promise.request:
+    if value.subject.promise.is_acknowledged_write and value.promise.request:
         node = value.promise.node
         received_ns[node] = min(value.promise.begin_ns, received_ns.get(node, value.promise.begin_ns))
+    return received_ns
+
+
+def _marks(value: Value) -> list[Mark]:
+    is_acknowledged = value.subject.promise.is_acknowledged_write
     marks = [
-        *(Mark(time_ns, node, Stage.RECEIVED) for node, time_ns in received_ns.items()),
+        *(Mark(time_ns, node, Stage.RECEIVED) for node, time_ns in _received_ns(value).items()),
         *_marks_of_copies(value.copies),
         Mark(value.promise.end_ns, value.promise.node, Stage.ACKNOWLEDGED if is_acknowledged else Stage.RETURNED),
         Mark(value.miss.end_ns, value.miss.node, Stage.MISSED),

@@ -60,12 +60,13 @@ class Value:
 
     def describe_promise(self) -> str:
         verb = "acknowledged" if self.subject.promise.is_acknowledged_write else "answered a read with"
-        through = f", after forwarding the request to node {self.leader.node}," if self.promised_by else ""
+        through = f", after an exchange about the key with node {self.leader.node}," if self.promised_by else ""
         return f"node {self.promise.node}{through} {verb} {self.name}"
 
     def describe_miss(self) -> str:
-        through = f", forwarded by node {self.miss.node}," if self.missed_by else ""
-        return f"node {self.reader.node} answered a read{through} that missed {self.name}"
+        """Return a clause whose last subject is the reader."""
+        text = f"node {self.miss.node} answered a read that missed {self.name}"
+        return f"{text} after asking node {self.reader.node}, which replied" if self.missed_by else text
 
     def holders(self, time_ns: float) -> set[int]:
         return {copy.node for copy in self.copies if copy.exists(time_ns)}
@@ -134,7 +135,9 @@ def _acknowledged_early(value: Value) -> Iterator[Observation]:
     if unsynced := sorted(written - synced):
         text += f"; {node_names(unsynced)} had written it without a completed sync"
     elif not written:
-        text = f"{value.describe_promise()} when no node had written it to a file"
+        text = f"{value.describe_promise()} when no node had written it to its data directory"
+    if not value.needs_majority:
+        text += ", as far as the files can be read"
     hasty = _hasty_answers(value)
     if leader.node in synced and value.is_enough({*synced, *hasty}):
         node = min(hasty, key=lambda node: (node not in lost_unsynced, hasty[node].time_ns))
@@ -318,21 +321,22 @@ def _read(value: Value) -> Iterator[Observation]:
     reader, timeline = value.reader, value.timeline
     node, time_ns = reader.node, reader.end_ns
     alone = read_without_contact(value)
-    held = [copy.written for copy in value.copies if copy.node == node and copy.exists(time_ns)]
-    written = value.first_write(node)
-    if not held or written is None:
+    held = [copy for copy in value.copies if copy.node == node and copy.exists(time_ns)]
+    if not held:
         is_elsewhere = value.is_enough(value.holders(time_ns))
+        is_breach = value.subject.returns or not value.holders(time_ns) <= value.subject.missed_on
         if any(one.node == node for one in value.elections_without) and not value.subject.returns:
             return
         if alone and is_elsewhere:
-            yield alone._replace(is_breach=True)
+            yield alone._replace(is_breach=is_breach)
         elif is_elsewhere:
             text = f"{value.describe_miss()} when it had no copy, but {node_names(sorted(value.holders(time_ns)))} did"
-            yield Observation(Rule.APPLY, node, time_ns, text, reader.response)
+            yield Observation(Rule.APPLY, node, time_ns, text, reader.response, is_breach)
         return
+    written = min(held, key=lambda copy: copy.synced_ns).written
     text = f"{value.describe_miss()}, although it had written that value to {written.name}"
     text += f" at {written.time_ns / 1e9:.3f} s"
-    starts = timeline.events(node, Kind.START, written.time_ns, time_ns)
+    starts = timeline.events(node, Kind.START, (value.first_write(node) or written).time_ns, time_ns)
     if starts and not value.subject.returns:
         text += f", and had restarted at {starts[-1].time_ns / 1e9:.3f} s"
         yield Observation(Rule.RECOVER, node, time_ns, text, starts[-1])

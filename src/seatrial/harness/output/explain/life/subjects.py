@@ -20,14 +20,16 @@ class Subject(NamedTuple):
 
     Attributes:
         promise: Its acknowledgement, or else the first read that returned it.
-        miss: The first read that began after that, and returned an older value.
+        miss: A read that began after that, and returned an older value: the cited one, or else the first.
         returns: Whether a read that began after the miss returned it.
+        missed_on: The nodes of all reads that missed it.
     """
 
     write: Write
     promise: Affected
     miss: Affected
     returns: bool = False
+    missed_on: frozenset[int | None] = frozenset()
 
 
 def _write_of(request: Op) -> Write | None:
@@ -98,7 +100,7 @@ class Registers:
         possible = (other for other in others if self.operations[other].response.type is not OpType.FAIL)
         return [other for other in possible if self._known_ns(other) > write.sent_ns]
 
-    def subjects(self, key: str | None) -> Iterator[Subject]:
+    def subjects(self, key: str | None, cited: Op | None = None) -> Iterator[Subject]:
         """Yield each write of a key that a read has missed."""
         if key in self._repeating:
             return
@@ -113,9 +115,12 @@ class Registers:
         for write in known_ns:
             for promise in filter(None, (self.promise_of(write), self._first_read_of(write))):
                 later = [read for read in self.reads[key] if read.request.index > promise.response.index]
-                if miss := next((read for read in later if is_older(read, write)), None):
+                if misses := [read for read in later if is_older(read, write)]:
+                    miss = next((read for read in misses if read.request == cited), misses[0])
                     afterwards = {read.response.value for read in later if read.request.index > miss.response.index}
-                    yield Subject(write, promise, miss, returns=write.value in afterwards)
+                    yield Subject(
+                        write, promise, miss, write.value in afterwards, frozenset(read.node for read in misses)
+                    )
                     break
 
     def subject_of(self, cited: Op) -> Subject | None:
@@ -125,4 +130,4 @@ class Registers:
             is_cited = self.operations[subject.write].request.index == cited.index
             return not is_cited, abs(subject.miss.request.index - cited.index)
 
-        return min(self.subjects(cited.key), key=distance, default=None)
+        return min(self.subjects(cited.key, cited), key=distance, default=None)
