@@ -1,6 +1,7 @@
 """An item passes on the records of a sound run, and is not tested if any part of its evidence is missing."""
 
 from dataclasses import replace
+from itertools import product
 
 import pytest
 
@@ -9,7 +10,8 @@ from seatrial.harness.faults.catalogue import CHECKLIST
 from seatrial.harness.faults.episodes import Scope, Setting, plan_of
 from seatrial.harness.faults.plan import parse_kinds
 from seatrial.harness.search.checklist import Lack, State
-from seatrial.harness.search.checklist_evidence import Records, shown_by
+from seatrial.harness.search.checklist_evidence import Records, receipt_in, shown_by
+from seatrial.harness.search.log_lines import LogLine
 from seatrial.history import FaultEvent, History, Op, OpType, StatusSample
 
 S = 10**9
@@ -42,12 +44,12 @@ def outcome(name, writes=(BEFORE, REFUSED, DURING, LATER), readers=NODES, last=9
         faults.append(FaultEvent(time_ns=at_ns + 5 * S, type="heal", bit=bit, evidence={"snapshot": sign}, **fields))
     indexes = [(0, 1, 1), (0, 2, 1), (0, 3, 1), (14, 1, 9), (14, 2, 9), (30, 3, last)] if last else []
     statuses = [StatusSample(time_ns=at * S, node=node, group="", last_applied=index) for at, node, index in indexes]
+    statuses = [replace(sample, digest=str(sample.last_applied)) for sample in statuses]
     evidence = Evidence(history=history_of(writes, readers), faults=faults, statuses=statuses, nodes=NODES)
     return shown_by(name, Records(plan, evidence, lambda node: receipt))
 
 
-@pytest.mark.parametrize("last", [9, None])
-@pytest.mark.parametrize("name", CHECKLIST)
+@pytest.mark.parametrize(("name", "last"), [one for one in product(CHECKLIST, [9, None]) if one != ("snapshot", None)])
 def test_a_sound_run_passes_but_not_without_writes(name, last):
     assert outcome(name, last=last).state is State.PASSED
     assert outcome(name, last=last, writes=[REFUSED]).state is State.NOT_TESTED
@@ -69,6 +71,7 @@ def test_a_sound_run_passes_but_not_without_writes(name, last):
         ("minority", {"writes": [BEFORE, (12, 3, True)], "readers": []}, "only 0 were read later"),
         ("restart", {"writes": [LATER]}, "no write from before"),
         ("snapshot", {"readers": []}, "no write from before"),
+        ("snapshot", {"last": None}, "the contents of node 3 were not seen"),
         ("member-replaced", {"last": 2}, "nothing showed that node 3 caught up"),
     ],
 )
@@ -81,6 +84,13 @@ def test_the_item_of_snapshots_says_what_it_lacks():
     assert outcome("snapshot", receipt="").lack is Lack.SNAPSHOT
     assert outcome("snapshot", receipt="", sign="node 1 wrote 1.snap").lack is Lack.TRANSFER
     assert outcome("snapshot", writes=[BEFORE]).lack is Lack.WRITES
+
+
+def test_a_line_of_every_start_shows_no_snapshot():
+    starts = [LogLine(at, "3", "", "serving InstallSnapshot") for at in (0, 20)]
+    assert not receipt_in(starts, "", node=3, since_ns=10)
+    assert receipt_in(starts[1:], "", node=3, since_ns=10)
+    assert not receipt_in(starts[:1], "serving", node=3, since_ns=10)
 
 
 def test_a_failover_lasts_until_another_node_acknowledges_a_write():

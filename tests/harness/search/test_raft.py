@@ -9,7 +9,12 @@ from pathlib import Path
 import pytest
 import tomli_w
 
+from seatrial.cli.doctor.checklist import run_checklist
+from seatrial.harness.faults.catalogue import CHECKLIST
 from seatrial.harness.output.rundir import RunDirectory
+from seatrial.harness.search.checklist import Checklist
+from seatrial.harness.search.checklist_trials import planned_items
+from seatrial.harness.search.trials import Space
 from seatrial.history import OpType
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
@@ -109,3 +114,19 @@ def test_an_episode_keeps_its_execution_when_the_later_ones_are_cut_off(raft, re
 @pytest.mark.parametrize("variant", ["none", "late-noop"])
 def test_a_default_search_passes_a_sound_raft(raft, result_of, variant):
     assert result_of("search", *raft(variant), "--repeat", 12)["validity"] == "VALID"
+
+
+@pytest.mark.full
+@pytest.mark.parametrize(("has_mistake", "snapshot"), [(False, "passed"), (True, "failed")])
+def test_the_checklist_reads_the_receiver_of_a_snapshot(engine, tmp_path, has_mistake, snapshot):
+    """The status has no digest, and the mistake drops the contents of a received snapshot."""
+    source, call = (RAFT / "raftkv.c").read_text(), "on_snapshot(m, body)"
+    emptied = "on_snapshot(&(Message){.index = m->index, .index_term = m->index_term}, body)"
+    assert call in source
+    (tmp_path / "raftkv.c").write_text(source.replace(call, emptied) if has_mistake else source)
+    subprocess.run([shutil.which("cc") or "gcc", "-o", "raftkv", "raftkv.c"], cwd=tmp_path, check=True)
+    (system := tmp_path / "raftkv.toml").write_text((RAFT / "raftkv.toml").read_text().replace('digest = "digest"', ""))
+    space = Space.of({"system": str(system), "environment": "exact", "seed": 1, "bundle": False, "deletions": "never"})
+    items = run_checklist(Checklist(planned_items(space, 1)), space, tmp_path / "runs")
+    states = {item.name: item.state for item in items}
+    assert states == dict.fromkeys(CHECKLIST, "passed") | {"snapshot": snapshot, "member-replaced": "not tested"}

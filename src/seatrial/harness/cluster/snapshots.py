@@ -18,20 +18,25 @@ LINE_CHARACTERS: Final = 600
 _UNFINISHED_SUFFIXES: Final = (".tmp", ".temp", ".part", ".lock")
 _CAMEL_CASE: Final = re.compile(r"(?<=[a-z])(?=[A-Z])")
 _DENIAL: Final = re.compile(
-    r"\b(no|not|cannot|unable|fail\w*|error|skip\w*|ignor\w*|reject\w*|if|whether|none|false|disabled|will)\b"
+    r"\b(no|not|cannot|unable|fail\w*|error(?! n[iu]l)|skip\w*|ignor\w*|reject\w*|if|whether|none|false|disabled"
+    r"|will|unimplemented|send\w*|post|put)\b"
 )
 
 
 def _action(verbs: str) -> re.Pattern[str]:
     """Return a pattern for one of the verbs within a few words of "snapshot", unless that names a setting."""
-    snapshot = r"snapshot\b(?! (?:threshold|interval|policy|dir|directory|store|count|timer|timeout|size|handler)\b)"
-    return re.compile(rf"\b(?:{verbs}) (?:\w+ ){{0,3}}{snapshot}|\b{snapshot} (?:\w+ ){{0,3}}(?:{verbs})\b")
+    snapshot = (
+        r"snapshot\b(?! (?:threshold|interval|policy|dir|directory|store|count|timer|timeout|size|handler|manager)\b)"
+    )
+    return re.compile(
+        rf"\b(?:{verbs}) (?:\w+ ){{0,3}}{snapshot}|\b{snapshot} (?:\w+ ){{0,3}}(?:{verbs})\b(?! total| count)"
+    )
 
 
 _TAKEN: Final = _action(
     "took|taken?|taking|creat(?:e|ed|ing)|sav(?:e|ed|ing)|buil[dt]|building|wrote|written|completed?"
 )
-_RECEIVED: Final = _action("install(?:ed|ing)?|receiv(?:ed|ing)|from (?:the )?leader")
+_RECEIVED: Final = _action("install(?:ed|ing)?|receiv(?:ed|ing)|appl(?:ied|ying)|from (?:the )?leader")
 
 
 def _reports(action: re.Pattern[str], line: str) -> bool:

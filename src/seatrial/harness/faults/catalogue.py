@@ -102,7 +102,7 @@ class Item:
     without_spare_node: str = ""
 
     def title_for(self, setting: Setting) -> str:
-        if self.without_state and not setting.tells_state:
+        if self.without_state and setting.tells_state is False:
             return self.without_state
         return self.without_spare_node if self.without_spare_node and setting.nodes < 3 else self.title
 

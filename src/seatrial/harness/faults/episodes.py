@@ -74,7 +74,8 @@ class Setting:
         majority_wait_us: The time in which a majority must serve without a node, or 0 if that is not expected.
         tests_any_minority: Whether that is also tested with pauses and cuts, and for each node.
         may_spare_a_node: False if the system says that it does not serve without all its nodes.
-        tells_state: Whether the statuses may have a position or a digest.
+        tells_state: Whether the statuses have a position or a digest, or None if only a run can show that.
+        tells_digest: Whether they are known to have a digest.
     """
 
     nodes: int
@@ -91,7 +92,8 @@ class Setting:
     majority_wait_us: int = 30 * SECOND_US
     tests_any_minority: bool = True
     may_spare_a_node: bool = True
-    tells_state: bool = True
+    tells_state: bool | None = True
+    tells_digest: bool = True
 
     @property
     def failover_us(self) -> int:

@@ -44,6 +44,7 @@ class Load(StrEnum):
     OVERWRITING_VOLLEYS = "overwriting-volleys"  # Those use few keys, so that the garbage starts compactions.
     AT_TRIGGERS = "at-triggers"  # They send a burst whenever a trigger has been armed.
     QUIET_RECOVERY = "quiet-recovery"  # They stop during the last fault, so that no new write repairs its target.
+    READ_BACK = "read-back"  # They send throughout, and all registers are read afterwards.
     SERVED = "served"  # They send throughout, and the nodes that are up must acknowledge their writes.
     BACKLOG = "backlog"  # They send rapidly until the fault's `until` has counted its writes, and rest until it ends.
     BACKLOG_THEN_QUIET = "backlog-then-quiet"  # They also rest while its target catches up.

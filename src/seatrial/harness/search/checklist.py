@@ -72,6 +72,7 @@ class ShownItem(msgspec.Struct, frozen=True, kw_only=True):
     state: State
     detail: str
     is_accepted: bool = False  # whether it has failed only with accepted findings
+    has_stalled: bool = False  # whether writes stopped while a node was away, which the system may intend
     replay: str = ""  # of its finding
     cpu_s: float = 0.0
 
@@ -122,6 +123,7 @@ class Checklist:
                     state=outcome.state,
                     detail=outcome.detail,
                     is_accepted=outcome.state is State.FAILED and not reported,
+                    has_stalled=outcome.lack is Lack.WRITES,
                     replay=next(iter(reported), ""),
                     cpu_s=round(self.cpu_s[name], 1),
                 )

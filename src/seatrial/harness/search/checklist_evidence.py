@@ -10,12 +10,11 @@ import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from functools import cached_property, partial
+from functools import cached_property
 from typing import Final, NamedTuple
 
 from msgspec import structs
 
-from seatrial.assumptions import Edition
 from seatrial.checkers.access import DECLARED_CHANGE, access_of, is_read_name
 from seatrial.checkers.base import Evidence
 from seatrial.checkers.txn.ops import Identity, identity
@@ -23,13 +22,15 @@ from seatrial.checkers.weak_registers import LINEARIZABLE, REGISTER_LEVELS
 from seatrial.harness.cluster.snapshots import quoted, reports_receiving
 from seatrial.harness.faults.base import node_names
 from seatrial.harness.faults.catalogue import ItemName
-from seatrial.harness.faults.generators.plain import WITNESS, has_many_writes
+from seatrial.harness.faults.generators.plain import PROMOTION, WITNESS, has_many_writes
 from seatrial.harness.faults.plan import FaultPlan, PlannedFault
+from seatrial.harness.faults.targets import Target
 from seatrial.harness.faults.triggers import SNAPSHOT_SEEN
 from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.search.checklist import Lack, Outcome, State
 from seatrial.harness.search.findings import Examination, doubts_of, examine
+from seatrial.harness.search.log_lines import LogLine, read_logs
 from seatrial.harness.search.workloads import REGISTER_WORKLOADS
 from seatrial.harness.trial.judge.established import accesses_of
 from seatrial.harness.trial.judge.participation import describe_outsiders, outsiders_in
@@ -83,14 +84,14 @@ class Records:
     """The records of an item's run.
 
     Attributes:
-        receipt_at: Returns the line in which a node logged that it received a snapshot, or "".
+        receipt_at: Returns the line in which the target of an outage then logged that it received a snapshot, or "".
         is_weak: Whether reads may be stale. A node then answers from its own state, and writes need no majority.
         has_registers: False if only the workload's own checker knows what its reads must return.
     """
 
     plan: FaultPlan
     evidence: Evidence
-    receipt_at: Callable[[int], str]
+    receipt_at: Callable[[Span], str]
     is_weak: bool = False
     has_registers: bool = True
 
@@ -122,7 +123,7 @@ class Records:
             yield Span(planned, events["inject"], events["heal"])
 
     def outages(self) -> list[Span]:
-        return [*self.spans(lambda fault: fault.until is not None and fault.episode_name != WITNESS)]
+        return [*self.spans(lambda fault: fault.until is not None and fault.episode_name not in (WITNESS, PROMOTION))]
 
     def served_during(self, outage: Span) -> list[Exchange]:
         return [write for write in self.writes if outage.encloses(write) and write.response.node not in outage.nodes]
@@ -152,7 +153,11 @@ def examine_item(name: ItemName, installed: str, run: RunDirectory, summary: Run
     is_weak = trial.consistency in set(REGISTER_LEVELS) - {LINEARIZABLE}
     has_registers = not REGISTER_WORKLOADS.keys().isdisjoint(trial.workloads)
     records = Records(
-        FaultPlan.from_data(trial.plan), evidence, partial(_receipt, run, installed), is_weak, has_registers
+        FaultPlan.from_data(trial.plan),
+        evidence,
+        lambda away: receipt_in(read_logs(run), installed, away.nodes[0], away.begin_ns),
+        is_weak,
+        has_registers,
     )
     return structs.replace(examination, item=shown_by(name, records))
 
@@ -173,13 +178,16 @@ def outcome_of(summary: RunSummary, examination: Examination) -> Outcome:
     shown = examination.item or Outcome(State.NOT_TESTED, "its trial left no records")
     if examination.failures:
         failed = Outcome.of_problems([failure.problem for failure in examination.failures])
-        return structs.replace(failed, failover_s=shown.failover_s)
+        is_loss = any(failure.problem.signature.anomaly == "lost-write" for failure in examination.failures)
+        also = f" (the trial also showed: {shown.detail})" if shown.state is State.PASSED and not is_loss else ""
+        return structs.replace(failed, detail=failed.detail + also, failover_s=shown.failover_s)
     reasons = [f"the system documents its {one.signature.anomaly}: {one.documented}" for one in summary.problems]
     if outsiders := outsiders_in(summary.not_tested):
         reasons.append(describe_outsiders(outsiders))
     reasons += [f"its trial had no verdict: {doubt.text}" for doubt in doubts_of(summary)]
     reasons += [f"its trial had a warning: {one.message}" for one in summary.edition_warnings]
-    return Outcome(State.NOT_TESTED, reasons[0][:REASON_CHARACTERS], shown.failover_s) if reasons else shown
+    stall = Lack.WRITES if shown.lack is Lack.WRITES else None
+    return Outcome(State.NOT_TESTED, reasons[0][:REASON_CHARACTERS], shown.failover_s, stall) if reasons else shown
 
 
 # -- the items
@@ -231,20 +239,23 @@ def _minority(records: Records) -> str:
 
 
 def _crash_of_all(records: Records) -> str:
-    crash = next(records.spans(lambda fault: fault.over_budget), None)
+    crash = next(records.spans(lambda fault: fault.over_budget and fault.target is Target.ALL), None)
     if crash is None:
-        raise NotShown("a restart of all nodes requires kill in --faults and in survives_on_all_nodes")
-    return f"{_kept(records, crash)} after a {crash.injection.fault} of all nodes"
+        raise NotShown("the nodes were not restarted, because either --faults or survives_on_all_nodes lacks kill")
+    return f"{_kept(records, crash)} after a {crash.injection.fault.replace('-', ' ')} of all nodes"
 
 
 def _snapshot(records: Records) -> str:
     filling = next(records.spans(lambda fault: fault.snapshot_wait is not None))
     is_absence = filling.planned.until is not None
-    receipt = records.receipt_at(filling.nodes[0]) if is_absence else ""
+    receipt = records.receipt_at(filling) if is_absence else ""
     writes = sum(write.response.time_ns < filling.end_ns for write in records.writes)
     sign = f"{node_names(filling.nodes)} logged {quoted(receipt)}" if receipt else _snapshot_taken(records)
     if is_absence and not records.served_during(filling):
         raise NotShown(_stall(filling), Lack.WRITES)
+    for outage in records.spans(lambda fault: fault.episode_name == PROMOTION and fault.when is None):
+        if not records.served_during(outage):
+            raise NotShown(f"after the return of {node_names(filling.nodes)}, {_stall(outage)}", Lack.WRITES)
     if not sign:
         longer = "" if has_many_writes(records.plan) else "search with a --budget of 1m or more, or "
         raise NotShown(
@@ -262,7 +273,8 @@ def _snapshot(records: Records) -> str:
     if not is_absence and len(records.evidence.nodes) >= 3:
         raise NotShown(f"{seen}, but no follower could be away; that requires kill in --faults, and majority_serves")
     try:
-        return f"{seen}; {_crash_of_all(records)}"
+        restarted = _crash_of_all(records)
+        return f"{seen}; {restarted}; {_contents(records, filling)}" if is_absence else f"{seen}; {restarted}"
     except NotShown as missing:
         raise NotShown(f"{seen}, but {missing}") from None
 
@@ -296,7 +308,9 @@ def _majority_served(records: Records) -> str:
         if not _has_kept_serving(records, outage):
             raise NotShown(_stall(outage), Lack.WRITES)
     writes = plural(sum(len(records.served_during(outage)) for outage in outages), "write")
-    return f"{writes} without {_subject(outages)}, the first after {records.failover_s():.1f} s"
+    return (
+        f"{writes} without {_subject(outages)}, the first within {math.ceil(10 * records.failover_s()) / 10 or 0.1} s"
+    )
 
 
 def _has_kept_serving(records: Records, outage: Span) -> bool:
@@ -308,7 +322,7 @@ def _has_kept_serving(records: Records, outage: Span) -> bool:
 def _stall(outage: Span) -> str:
     return (
         f"writes stalled for the {(outage.end_ns - outage.begin_ns) / 1e9:.0f} s without {node_names(outage.nodes)}; "
-        f"if that is a bug, set majority_serves = true and {Edition.newest().line}, or else raise failover_time"
+        f"if that is a bug, set majority_serves = true, or else raise failover_time"
     )
 
 
@@ -335,6 +349,24 @@ def _caught_up(records: Records, outage: Span, so_far: str) -> str:
     raise NotShown(f"{so_far}, but nothing showed that node {node} caught up; {ADD_POSITION}")
 
 
+def _contents(records: Records, absence: Span) -> str:
+    """Describe how a node was seen to hold the writes that it had missed. Its position does not show that."""
+    node = absence.nodes[0]
+    if _has_same_digest(records, node):
+        return "the digests agree"
+    rivals = [*records.spans(lambda fault: fault.episode_name == PROMOTION and fault.when is not None)]
+    has_led = bool(rivals) and _has_kept_serving(records, rivals[-1])
+    if has_led and not records.has_registers:
+        return f"node {node} then served as the only current replica"
+    if has_led or records.is_weak:
+        since_ns = rivals[-1].begin_ns if has_led else absence.end_ns
+        reads = [read for read in records.reads if read.request.time_ns > since_ns]
+        own = [read for read in reads if read.response.node in (node, None)]
+        if count := _read_back(records.served_during(absence), own):
+            return f"node {node} returned {plural(count, 'write')} that it had missed"
+    raise NotShown(f"the contents of node {node} were not seen; add a digest to the status")
+
+
 def _has_states(records: Records) -> bool:
     return any(sample.last_applied is not None or sample.digest for sample in records.evidence.statuses)
 
@@ -352,11 +384,15 @@ def _state_reached(records: Records, node: int, *, since_ns: int, until_ns: floa
         due = [sample for sample in records.last_statuses(until_ns) if sample.node != node and sample.group in reached]
         if reached != before and all(reached[sample.group] >= (sample.last_applied or 0) for sample in due):
             return f"index {max(reached.values()):,}"
-    digests = {sample.group: sample.digest for sample in last}
-    replicas = [sample for sample in records.last_statuses() if sample.group in digests]
-    if len(replicas) > len(last) and all(one.digest and one.digest == digests[one.group] for one in replicas):
-        return "the same digest"
-    return ""
+    return "the same digest" if _has_same_digest(records, node) else ""
+
+
+def _has_same_digest(records: Records, node: int) -> bool:
+    """Only some statuses have a digest, so each replica's last one is compared."""
+    digests = {(sample.node, sample.group): sample.digest for sample in records.evidence.statuses if sample.digest}
+    own = {group: digest for (holder, group), digest in digests.items() if holder == node}
+    matches = [digest == own[group] for (_, group), digest in digests.items() if group in own]
+    return len(matches) > len(own) and all(matches)
 
 
 def _kept(records: Records, fault: Span) -> str:
@@ -378,13 +414,15 @@ def _snapshot_taken(records: Records) -> str:
     return ""
 
 
-def _receipt(run: RunDirectory, installed: str, node: int) -> str:
+def receipt_in(logs: Sequence[LogLine], installed: str, node: int, since_ns: int) -> str:
+    """Return a node's first line since a time that reports a received snapshot, or "".
+
+    Without the pattern `installed`, a kind of line that it had logged before, such as a list of routes, does not count.
+    """
     is_receipt = re.compile(installed).search if installed else reports_receiving
-    for path in sorted(run.node(node).glob("std*.log")):
-        with path.open(errors="replace") as lines:
-            if line := next(filter(is_receipt, lines), ""):
-                return line
-    return ""
+    lines = [line for line in logs if line.node == str(node) and is_receipt(line.text)]
+    routine = set() if installed else {line.template for line in lines if line.time_ns <= since_ns}
+    return next((line.text for line in lines if line.time_ns > since_ns and line.template not in routine), "")
 
 
 def _has_redirected(records: Records, cut: Span) -> bool:

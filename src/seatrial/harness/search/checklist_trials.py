@@ -37,11 +37,11 @@ RATE: Final = 20.0
 SEED_STEP: Final = 1_000_000  # The drawn trials keep the seeds that they have without a checklist.
 BUDGET_S_MIN: Final = 10.0
 LONG_BUDGET_S: Final = 60.0  # From this budget on, a search can afford thousands of writes for a snapshot.
-TIME_S_MIN: Final = 120.0
+TIME_S_MIN: Final = 300.0
 # Real processes are cheaper than the engine. They run the rest of a list that has used this much CPU time, and the long
 # trial of snapshots if the short one has used that much.
 ENGINE_CPU_S_MAX: Final = 25.0
-SNAPSHOT_CPU_S_MAX: Final = 2.5
+SNAPSHOT_CPU_S_MAX: Final = 4.0
 LATER_S: Final = 60.0  # of the budget
 LIMIT_SHARE: Final = 0.25  # of --time-limit, which the checklist takes from the drawn trials
 

@@ -20,6 +20,7 @@ WIDTH: Final = 100
 WIDTH_MIN: Final = 40
 LABEL_WIDTH: Final = 9
 STATE_WIDTH: Final = 12
+STALLED: Final = "writes stopped while one node was away, which is a bug in a system that needs only a majority"
 MESSAGE_CHARACTERS: Final = 360
 
 
@@ -46,6 +47,8 @@ def format_summary(system: str, result: SearchResult) -> str:
         lines.append(format_row("", entry.doubt or entry.evidence))
     for warning in result.edition_warnings:
         lines += ["", format_row("warning", warning)]
+    if stalled := [item.name for item in result.checklist if item.has_stalled]:
+        lines += ["", format_row("warning", f"{STALLED} ({', '.join(stalled)})")]
     for group in result.unknown:
         lines += _group("unknown", group.message, group)
     for group in result.exceptions:

@@ -280,7 +280,7 @@ class Space:
     def smallest_limits(self, plan: FaultPlan) -> dict[str, str]:
         """Return the option values under which the plan's writes are likeliest to cause snapshots."""
         numbers = {name: _numbers_among(values) for name, values in self.driver.tunables.items()}
-        smallest = {name: min(values) for name, values in numbers.items() if values}
+        smallest = {name: _smallest_limit(name, values) for name, values in numbers.items() if values}
         written = written_bytes(plan, RATE, self.base.value_size)
         return self._as_texts(within_quotas(smallest, self.driver.explore_options, written))
 
@@ -319,6 +319,12 @@ class _Lazy(Generic[T]):
         missing = max(0, index + 1 - len(self._generated))
         self._generated.extend(islice(self._items, missing))
         return self._generated[index]
+
+
+def _smallest_limit(name: str, values: Sequence[float]) -> float:
+    """Zero usually turns a feature off, unless it is the number of entries to keep."""
+    counts_kept = any(word in name.lower() for word in ("trailing", "keep", "retain"))
+    return min(values, key=lambda value: (value < 0 if counts_kept else value <= 0, value))
 
 
 def _numbers_among(values: Sequence[object]) -> list[float]:

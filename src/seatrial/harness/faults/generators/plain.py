@@ -33,6 +33,7 @@ from seatrial.harness.faults.targets import Target
 from seatrial.harness.faults.triggers import SnapshotWait, Trigger
 
 WITNESS: Final = "witness"
+PROMOTION: Final = "promotion"
 WRITES: Final = 10  # before a fault, and again during it
 PATIENCE_US: Final = 15 * SECOND_US  # for writes that the system has not promised
 MARGIN: Final = 1.1
@@ -108,7 +109,8 @@ def member_replaced(scope: Scope) -> list[Episode]:
     if kind is None:
         raise Impossible("it requires the operations add_member and remove_member, and the fault replace-node")
     replacement = _outage(scope, kind, _follower(scope), _patience_us(scope))
-    return [Episode(faults=[_after_writes(scope, replacement)], load=Load.STEADY), *_witness(scope)]
+    episode = Episode(faults=[_after_writes(scope, replacement)], load=Load.STEADY)
+    return [episode, *(_promotion(scope) or _witness(scope))]
 
 
 def snapshot_used(scope: Scope, effort: Effort | None = None) -> list[Episode]:
@@ -128,7 +130,8 @@ def snapshot_used(scope: Scope, effort: Effort | None = None) -> list[Episode]:
         restart = replace(_restart(scope), at_us=ARMED_US, when=when)
         return [Episode(faults=[*_snapshot_operations(scope), restart], load=Load.BACKLOG)]
     absence = PlannedFault(at_us=ARMED_US, duration_us=limit_us, kind=kind, target=_follower(scope), until=seen)
-    return [Episode(faults=[*_snapshot_operations(scope), without_delivery(absence)], load=Load.BACKLOG), *restarts]
+    episode = Episode(faults=[*_snapshot_operations(scope), without_delivery(absence)], load=Load.BACKLOG)
+    return [episode, *_promotion(scope), *restarts, *_promotion(scope)]
 
 
 def has_many_writes(plan: FaultPlan) -> bool:
@@ -154,6 +157,26 @@ def _witness(scope: Scope) -> list[Episode]:
         return []
     outage = _outage(scope, kind, Target.LEADER if setting.tells_leader else (1,), _patience_us(scope))
     return [Episode(name=WITNESS, faults=[outage], load=Load.STEADY)]
+
+
+def _promotion(scope: Scope) -> list[Episode]:
+    """Make the last of three nodes lead and answer reads, if no digest can show its contents.
+
+    Node 1 misses writes, and returns only when node 2 is down. So only node 3 can win the election.
+    """
+    setting = scope.setting
+    kind = next(iter(untargeted(scope.choices, is_crash)), None)
+    if setting.tells_digest or setting.nodes != 3:
+        return []
+    if kind is None or not setting.may_crash_all(kind):
+        return []
+    wait_us, missed = _patience_us(scope), Trigger(writes=WRITES, patient=True)
+    until = structs.replace(missed, elsewhere=True, delay_us=min(setting.failover_us, SECOND_US))
+    stale = PlannedFault(at_us=0, duration_us=wait_us, kind=kind, target=(1,), until=until)
+    rival = replace(
+        _outage(scope, kind, (2,), wait_us), at_us=ARMED_US, when=structs.replace(missed, within_us=wait_us)
+    )
+    return [Episode(name=PROMOTION, faults=[stale, beyond_budget(rival)], load=Load.READ_BACK)]
 
 
 def _outages(scope: Scope, kind: str, targets: Sequence[Nodes]) -> list[Episode]:
@@ -192,7 +215,8 @@ def _patience_us(scope: Scope) -> int:
 
 
 def _follower(scope: Scope) -> Nodes:
-    return Target.FOLLOWER if scope.setting.tells_leader else (scope.setting.nodes,)
+    """Return a follower, or the last node if the leader is unknown or a promotion must know the node."""
+    return Target.FOLLOWER if scope.setting.tells_leader and not _promotion(scope) else (scope.setting.nodes,)
 
 
 def _leaders(scope: Scope) -> list[Nodes]:

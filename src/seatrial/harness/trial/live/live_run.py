@@ -179,6 +179,7 @@ class LiveRun(Observer):
         """Return just after a write has been acknowledged, when that write is most likely to be lost."""
         checks, shape = self.checks, self.collected.shape
         self._do_checks_follow = self._stops_load
+        checks.reads.are_all_due = first.load is Load.READ_BACK
         self._must_serve = first.load is Load.SERVED
         if not self.collected.faults:
             await checks.writes.find_writers()

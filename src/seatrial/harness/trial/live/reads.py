@@ -22,9 +22,10 @@ READS_MAX: Final = 20  # for each workload and node
 
 
 class Reads:
-    """The reads of one run."""
+    """The reads of one run. `are_all_due` is whether the current episode is followed by reads of all registers."""
 
     def __init__(self, run: RunContext) -> None:
+        self.are_all_due = False
         self._run = run
         self._activity = run.collected.activity
         self._have_disagreed = False
@@ -48,6 +49,8 @@ class Reads:
         outcomes = []
         for workload in self._run.workloads:
             reads = self._reads_of(workload, keys)[-READS_MAX * len(self._run.endpoints) :]
+            if self.are_all_due and linearizable([workload]):
+                reads = workload.final(self._run.endpoints)
             outcomes.append(await self._read_briefly(workload, reads, stream="quiet"))
         if not any(outcome.complete or outcome.missing for outcome in outcomes):
             return Nothing.TO_EXAMINE

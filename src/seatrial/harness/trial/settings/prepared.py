@@ -12,7 +12,6 @@ from seatrial.harness.cluster.driver import Driver, options_needed
 from seatrial.harness.cluster.machine_faults import WITHOUT_SITES
 from seatrial.harness.cluster.survival import declares_survival
 from seatrial.harness.drivers import registry as systems
-from seatrial.harness.drivers.toml_driver import TomlDriver
 from seatrial.harness.environments.local.cluster import ProcessCluster
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.faults.registry import by_name
@@ -20,7 +19,7 @@ from seatrial.harness.faults.roles import unknown_service
 from seatrial.harness.trial.settings.deletions import allow_deletions
 from seatrial.harness.trial.settings.episode_load import enable_probes
 from seatrial.harness.trial.settings.model import BadTrial, Trial
-from seatrial.harness.trial.settings.sizing import plan_for, workloads_of
+from seatrial.harness.trial.settings.sizing import has_digests, plan_for, workloads_of
 from seatrial.harness.workloads.base import Workload
 from seatrial.harness.workloads.kv_register import KvWorkload
 from seatrial.harness.workloads.lean_http import LeanHttp, SpareConnections
@@ -61,7 +60,7 @@ class Prepared:
                 _set_cohort(workloads, trial, plan)
             if plan.is_from_catalogue and not trial.runs_in.is_simulated:
                 enable_probes(workloads, trial)
-            if trial.load_shape == "bursts" and plan.episodes() and _has_digests(driver):
+            if trial.load_shape == "bursts" and plan.episodes() and has_digests(driver):
                 _sample_reads(workloads)
             allow_deletions(workloads, trial, driver)
             options = options_of(trial, plan, driver)
@@ -143,10 +142,6 @@ def _set_cohort(workloads: tuple[Workload, ...], trial: Trial, plan: FaultPlan) 
     if plan.faults and not plan.episodes():
         raise BadTrial("`objects` and `sequences` require episodes: give each fault `episode` and `ordered = true`")
     workload.use_cohort(trial.objects, trial.sequences or ())
-
-
-def _has_digests(driver: Driver) -> bool:
-    return driver.gives_digests or (isinstance(driver, TomlDriver) and driver.status_has_digest)
 
 
 def _sample_reads(workloads: tuple[Workload, ...]) -> None:

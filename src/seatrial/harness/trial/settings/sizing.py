@@ -159,14 +159,21 @@ def setting_of(trial: Trial, driver: Driver) -> Setting:
         tests_any_minority=not ANY_MINORITY.obstacle(edition_of(driver)),
         may_spare_a_node=declared_by(driver, "majority_serves", bool) is not False,
         tells_state=_tells_state(driver),
+        tells_digest=has_digests(driver),
         majority_wait_us=round(majority_wait_s * SECOND_US) if _majority_may_serve(driver) else 0,
     )
 
 
-def _tells_state(driver: Driver) -> bool:
+def has_digests(driver: Driver) -> bool:
+    return driver.gives_digests or (isinstance(driver, TomlDriver) and driver.status_has_digest)
+
+
+def _tells_state(driver: Driver) -> bool | None:
+    if has_digests(driver):
+        return True
     if isinstance(driver, TomlDriver):
-        return driver.status_has_position or driver.status_has_digest or driver.gives_digests
-    return driver.implements("status")
+        return driver.status_has_position
+    return None if driver.implements("status") else False
 
 
 def omitted_minorities(trial: Trial, driver: Driver) -> list[Omission]:
