@@ -80,3 +80,10 @@ def test_a_long_search_writes_more_if_it_saw_no_snapshot(tmp_path, budget_s, tri
     search_in(tmp_path / "a", pool, budget_s=budget_s)
     waits = [job.trial.plan[0]["until"]["snapshot"] for job in pool.started if job.seed == 8_000_000]
     assert [wait["writes_max"] for wait in waits] == [200, 12_000][:trials]
+
+
+def test_a_follower_that_ends_the_trial_does_not_hide_the_restart(tmp_path):
+    pool = pool_of(shown=Outcome(State.NOT_TESTED, "ended", lack=Lack.RESTART))
+    search_in(tmp_path / "a", pool, budget_s=70)
+    _, (restart,) = (job.trial.plan for job in pool.started if job.seed == 8_000_000)
+    assert (restart["target"], restart["when"]["snapshot"]["writes_max"]) == ("all", 12_000)

@@ -13,6 +13,7 @@ from textwrap import shorten
 from typing import Final
 
 import msgspec
+from msgspec import structs
 
 from seatrial.checkers.problems import Problem, Signature
 
@@ -36,6 +37,7 @@ class Lack(StrEnum):
 
     SNAPSHOT = "snapshot"
     TRANSFER = "transfer"
+    RESTART = "restart"  # The return of the follower ended the trial.
     WRITES = "writes"  # They stalled while a node was away.
 
 
@@ -97,7 +99,11 @@ class Checklist:
     def add(self, name: str, outcome: Outcome, cpu_s: float = 0.0) -> None:
         self.cpu_s[name] += cpu_s
         self.failover_s = max(self.failover_s, outcome.failover_s)
-        self._outcomes[name] = max(outcome, self.outcome_of(name), key=lambda one: list(State).index(one.state))
+        known = self.outcome_of(name)
+        if known.signatures - outcome.signatures and outcome.signatures:
+            both = known.signatures | outcome.signatures
+            outcome = structs.replace(outcome, detail=f"{outcome.detail} Also {known.detail}", signatures=both)
+        self._outcomes[name] = max(outcome, known, key=lambda one: list(State).index(one.state))
 
     def end(self) -> None:
         """Note that no more runs follow."""
@@ -123,7 +129,7 @@ class Checklist:
                     state=outcome.state,
                     detail=outcome.detail,
                     is_accepted=outcome.state is State.FAILED and not reported,
-                    has_stalled=outcome.lack is Lack.WRITES,
+                    has_stalled=outcome.lack is Lack.WRITES and outcome.state is State.NOT_TESTED,
                     replay=next(iter(reported), ""),
                     cpu_s=round(self.cpu_s[name], 1),
                 )

@@ -20,6 +20,7 @@ from seatrial.checkers.base import Evidence
 from seatrial.checkers.txn.ops import Identity, identity
 from seatrial.checkers.weak_registers import LINEARIZABLE, REGISTER_LEVELS
 from seatrial.harness.cluster.snapshots import quoted, reports_receiving
+from seatrial.harness.cluster.survival import NOT_TESTED
 from seatrial.harness.faults.base import node_names
 from seatrial.harness.faults.catalogue import ItemName
 from seatrial.harness.faults.generators.plain import PROMOTION, WITNESS, has_many_writes
@@ -176,18 +177,18 @@ def shown_by(name: ItemName, records: Records) -> Outcome:
 def outcome_of(summary: RunSummary, examination: Examination) -> Outcome:
     """Return the outcome of an item from its run's verdict, and from the evidence that the worker has found."""
     shown = examination.item or Outcome(State.NOT_TESTED, "its trial left no records")
+    lack = shown.lack if shown.lack in (Lack.WRITES, Lack.RESTART) else None
     if examination.failures:
         failed = Outcome.of_problems([failure.problem for failure in examination.failures])
         is_loss = any(failure.problem.signature.anomaly == "lost-write" for failure in examination.failures)
         also = f" (the trial also showed: {shown.detail})" if shown.state is State.PASSED and not is_loss else ""
-        return structs.replace(failed, detail=failed.detail + also, failover_s=shown.failover_s)
+        return structs.replace(failed, detail=failed.detail + also, failover_s=shown.failover_s, lack=lack)
     reasons = [f"the system documents its {one.signature.anomaly}: {one.documented}" for one in summary.problems]
     if outsiders := outsiders_in(summary.not_tested):
         reasons.append(describe_outsiders(outsiders))
     reasons += [f"its trial had no verdict: {doubt.text}" for doubt in doubts_of(summary)]
     reasons += [f"its trial had a warning: {one.message}" for one in summary.edition_warnings]
-    stall = Lack.WRITES if shown.lack is Lack.WRITES else None
-    return Outcome(State.NOT_TESTED, reasons[0][:REASON_CHARACTERS], shown.failover_s, stall) if reasons else shown
+    return Outcome(State.NOT_TESTED, reasons[0][:REASON_CHARACTERS], shown.failover_s, lack) if reasons else shown
 
 
 # -- the items
@@ -239,7 +240,7 @@ def _minority(records: Records) -> str:
 
 
 def _crash_of_all(records: Records) -> str:
-    crash = next(records.spans(lambda fault: fault.over_budget and fault.target is Target.ALL), None)
+    crash = next(records.spans(_is_crash_of_all), None)
     if crash is None:
         raise NotShown("the nodes were not restarted, because either --faults or survives_on_all_nodes lacks kill")
     return f"{_kept(records, crash)} after a {crash.injection.fault.replace('-', ' ')} of all nodes"
@@ -247,6 +248,8 @@ def _crash_of_all(records: Records) -> str:
 
 def _snapshot(records: Records) -> str:
     filling = next(records.spans(lambda fault: fault.snapshot_wait is not None))
+    if _has_ended_before_restart(records):
+        raise NotShown("its trial ended before the restart of all nodes", Lack.RESTART)
     is_absence = filling.planned.until is not None
     receipt = records.receipt_at(filling) if is_absence else ""
     writes = sum(write.response.time_ns < filling.end_ns for write in records.writes)
@@ -405,6 +408,17 @@ def _kept(records: Records, fault: Span) -> str:
     if writes and later and not records.has_registers:  # A user's read that has an argument looks like a write.
         return f"{plural(len(later), 'response')} checked against {plural(len(writes), 'earlier write')}"
     raise NotShown(f"no write from before the {fault.injection.fault} was read after it; use --workload set")
+
+
+def _is_crash_of_all(fault: PlannedFault) -> bool:
+    return fault.over_budget and fault.target is Target.ALL
+
+
+def _has_ended_before_restart(records: Records) -> bool:
+    """A restart that was skipped because the system may not survive it has been reached."""
+    events = records.evidence.faults
+    reached = {event.id for event in events if event.type == "inject" or NOT_TESTED in (event.evidence or {})}
+    return any(_is_crash_of_all(fault) and number not in reached for number, fault in enumerate(records.plan.faults))
 
 
 def _snapshot_taken(records: Records) -> str:

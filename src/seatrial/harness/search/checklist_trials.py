@@ -40,7 +40,7 @@ LONG_BUDGET_S: Final = 60.0  # From this budget on, a search can afford thousand
 TIME_S_MIN: Final = 300.0
 # Real processes are cheaper than the engine. They run the rest of a list that has used this much CPU time, and the long
 # trial of snapshots if the short one has used that much.
-ENGINE_CPU_S_MAX: Final = 25.0
+ENGINE_CPU_S_MAX: Final = 20.0
 SNAPSHOT_CPU_S_MAX: Final = 4.0
 LATER_S: Final = 60.0  # of the budget
 LIMIT_SHARE: Final = 0.25  # of --time-limit, which the checklist takes from the drawn trials
@@ -97,7 +97,8 @@ class Opening:
         self._waiting.sort(key=lambda item: item.name == ItemName.SNAPSHOT)  # Its long trial must delay no other.
         self._started: list[Trial] = []
         self._may_write_more = min(budget_s, LIMIT_SHARE * limit.left_for_runs_s) >= LONG_BUDGET_S
-        self._waited_us = 0  # in the last long trial
+        self._efforts: list[Effort] = []  # of the long trials
+        self._can_follower_be_away = True
         self._has_time: Callable[[], bool] | None = None
 
     @property
@@ -110,8 +111,6 @@ class Opening:
         return self._checklist.item_with(trial.seed) if is_whole else None
 
     def _start(self, item: PlannedItem, space: Space, effort: Effort) -> Trial | None:
-        lacks = [self._checklist.outcome_of(name).lack for name in (ItemName.FOLLOWER_DOWN, ItemName.SNAPSHOT)]
-        effort = replace(effort, has_absence=Lack.WRITES not in lacks)
         try:
             self._started.append(trial_of(item, space, effort))
         except Impossible:  # The search has moved to an environment without its fault.
@@ -124,7 +123,7 @@ class Opening:
             self._has_time = self._limit.for_seconds(seconds)
         space = self._affordable(space)
         while self._waiting and self._has_time():
-            if trial := self._start(self._waiting.pop(0), space, Effort()):
+            if trial := self._start(self._waiting.pop(0), space, Effort(has_absence=self._has_absence())):
                 return trial
         self._waiting.clear()
         return None
@@ -134,18 +133,26 @@ class Opening:
         lack = self._checklist.outcome_of(ItemName.SNAPSHOT).lack
         if lack is None or not self._may_write_more:
             return None
-        is_first, space = not self._waited_us, self._affordable(space)
-        if searched_s < LATER_S and (OPERATIONS in space.base.workloads or not is_first):
+        space = self._affordable(space)
+        has_absence = self._has_absence()
+        earlier_waits_us = [effort.wait_us for effort in self._efforts if effort.has_absence == has_absence]
+        if searched_s < LATER_S and (OPERATIONS in space.base.workloads or earlier_waits_us):
             return None
         # Minutes of real time are spent only if the writes alone have shown nothing.
-        awaits_timer = space.base.runs_in.has_engine or (not is_first and self._can_wait_for_timer(space))
-        wait_us = TIMER_US if awaits_timer and lack is not Lack.TRANSFER else PATIENCE_US
-        if wait_us <= self._waited_us:
+        is_last_resort = bool(earlier_waits_us) and lack is Lack.SNAPSHOT and self._can_wait_for_timer(space)
+        wait_us = TIMER_US if space.base.runs_in.has_engine or is_last_resort else PATIENCE_US
+        if wait_us <= max(earlier_waits_us, default=0):
             return None
-        self._waited_us = wait_us
-        item = next(item for item in self._checklist.items if item.name == ItemName.SNAPSHOT)
         writes = MANY_WRITES if lack is Lack.TRANSFER else FEW_WRITES
-        return self._start(item, space, Effort(writes=writes, writes_max=MANY_WRITES, wait_us=wait_us))
+        self._efforts.append(Effort(writes=writes, writes_max=MANY_WRITES, wait_us=wait_us, has_absence=has_absence))
+        item = next(item for item in self._checklist.items if item.name == ItemName.SNAPSHOT)
+        return self._start(item, space, self._efforts[-1])
+
+    def _has_absence(self) -> bool:
+        """Once a follower's absence or return has stopped a trial, snapshots are tested by a restart alone."""
+        lacks = {self._checklist.outcome_of(name).lack for name in (ItemName.FOLLOWER_DOWN, ItemName.SNAPSHOT)}
+        self._can_follower_be_away &= lacks.isdisjoint((Lack.WRITES, Lack.RESTART))
+        return self._can_follower_be_away
 
     def _affordable(self, space: Space) -> Space:
         if "environment" in space.fixed or not space.base.runs_in.has_engine:
