@@ -18,7 +18,7 @@ from typing import Final
 
 from msgspec import structs
 
-from seatrial.checkers.problems import DoubtKind, Signature
+from seatrial.checkers.problems import DoubtKind
 from seatrial.harness.environments.exact.trial.run import has_postponed
 from seatrial.harness.faults.generators.plain import has_many_writes
 from seatrial.harness.faults.plan import FaultPlan
@@ -112,7 +112,7 @@ class Coordinator:
         self._queue = WorkQueue(pool, root, limit, self._trials(), self._tick)
         self._benches = Benches(self._queue, root, self._job_of, self._add_attempt)
         self._follow_up = FollowUp(space, self.campaign, self._benches, repeats.budget_s or 0, progress.note)
-        self._announced: set[Signature] = set()
+        self._announced: set[str] = set()
         self._saved_s = 0.0
         self._saved_runs: set[Path] = set()
 
@@ -342,8 +342,8 @@ class Coordinator:
         if self.campaign.directories != self._saved_runs:
             self._save()
         for finding in self.campaign.findings.reported():
-            if finding.signature not in self._announced and finding.entry is None:
-                self._announced.add(finding.signature)
+            if finding.signature.describe() not in self._announced and finding.entry is None:
+                self._announced.add(finding.signature.describe())
                 self._progress.note(f"found {finding.signature.describe()} with seed {trial.seed}")
 
     def _save(self) -> None:

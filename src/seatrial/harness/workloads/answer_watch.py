@@ -46,6 +46,7 @@ ROUND_S_MAX: Final = 60.0  # for one node's answers to all questions
 EXPIRY_S_MIN: Final = 2.0  # A clock that counts whole seconds must move.
 EXPIRY_S_MAX: Final = 120.0
 COPIES_PER_SIGNATURE: Final = 4
+COPIES_IN_COHORT: Final = 2
 KEPT_KEYS: Final = 6
 SETTLE_S: Final = 0.25  # A system may finish a change in the background, just after its response.
 WATCHED_MAX: Final = 24  # While the nodes differ on more questions than this, only so many are repeated.
@@ -152,10 +153,17 @@ class AnswerWatch:
         for suspect in self._comparison.suspects():
             by_signature[suspect.signature].append(suspect.question.key)
         simplest = []
-        for keys in by_signature.values():
+        for of_signature in by_signature.values():
+            keys = self._youngest(of_signature) if self._comparison.has_cohort else of_signature
             keys.sort(key=lambda key: len(self._comparison.objects.operations(key)))
             simplest += keys[:COPIES_PER_SIGNATURE]
         return list(dict.fromkeys(simplest))
+
+    def _youngest(self, keys: Sequence[str]) -> list[str]:
+        """Return those whose copies need the shortest watch, the cheapest first."""
+        age_s_max = min(map(self._log.age_s, keys)) + EXPIRY_S_MIN
+        young = [key for key in keys if self._log.age_s(key) <= age_s_max]
+        return sorted(young, key=lambda key: len(self._comparison.objects.changes(key)))[:COPIES_IN_COHORT]
 
     async def _watch_keyless_changes(self, keys: Sequence[str], timeout: float) -> None:
         """Repeat the experiment with the changes without a key that the suspects have met, which may act late."""
@@ -166,18 +174,27 @@ class AnswerWatch:
 
     async def _watch_copies(self, keys: Sequence[str], keyless: Iterable[Change], timeout: float) -> None:
         """Copy some objects, and read the copies before and after as much time as the objects have had."""
-        age_s = max(map(self._log.age_s, keys)) if self._comparison.has_cohort else self._log.now_ns() / 1e9
+        age_s = self._log.now_ns() / 1e9
         copies = []
-        for key in keys:
-            copies.append(await self._copy(key))
-            if self._comparison.has_cohort:
-                await self.settle()
-            await self._survey(Purpose.CONTROL, copies[-1:], timeout)
+        if self._comparison.has_cohort:  # Its objects are made together, and read after a pause.
+            age_s = self._age_of_new_suspects(keys)
+            copies = [await self._copy(key) for key in keys]
+            await self.settle()
+            await self._survey(Purpose.CONTROL, copies, timeout)
+        else:
+            for key in keys:
+                copies.append(await self._copy(key))
+                await self._survey(Purpose.CONTROL, copies[-1:], timeout)
         for change in keyless:
             await self._send_to_any([_repetition(change, change.key)])
             await self._survey(Purpose.CONTROL, copies, timeout)
         await asyncio.sleep(min(max(age_s, EXPIRY_S_MIN), EXPIRY_S_MAX))
         await self._survey(Purpose.CONTROL, copies, timeout)
+
+    def _age_of_new_suspects(self, keys: Collection[str]) -> float:
+        """Return the age of the oldest of these objects that has a signature which has not been found yet."""
+        new = {one.question.key for one in self._comparison.suspects() if one.signature not in self._comparison.found}
+        return max(map(self._log.age_s, new.intersection(keys)), default=0)
 
     async def _copy(self, key: str) -> str:
         """Repeat a key's changes on a new key, and return that."""
