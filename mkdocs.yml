@@ -71,6 +71,7 @@ nav:
       - guides/broken-rules.md
       - guides/exact-replay.md
       - guides/inject-faults.md
+      - guides/operations.md
       - guides/operation-arguments.md
       - guides/load.md
       - guides/pytest.md

@@ -65,6 +65,8 @@ class AnswerWatch:
         self._request_s = request_s
         self._rng = Rng(0)
         self._now = asyncio.get_running_loop().time
+        self._checked_ns = 0  # the start of the last check
+        self._round_s = 0.0  # the duration of the longest round of reads
         self._discarded: set[str] = set()
 
     async def calibrate(self, sequences: Sequence[ChangeSequence] = ()) -> None:
@@ -132,6 +134,7 @@ class AnswerWatch:
 
     async def check(self, keys: Sequence[str], timeout: float) -> None:
         """Read these retired keys, and those that are still undecided. The nodes get `timeout` seconds to agree."""
+        self._checked_ns = self._log.now_ns()
         await self._survey(Purpose.CHECK, [*self._undecided_keys(), *keys], timeout)
         is_first = True
         while suspects := self._simplest_suspects():
@@ -161,8 +164,8 @@ class AnswerWatch:
 
     def _youngest(self, keys: Sequence[str]) -> list[str]:
         """Return those whose copies need the shortest watch, the cheapest first."""
-        age_s_max = min(map(self._log.age_s, keys)) + EXPIRY_S_MIN
-        young = [key for key in keys if self._log.age_s(key) <= age_s_max]
+        age_s_max = min(map(self._age_s, keys)) + EXPIRY_S_MIN
+        young = [key for key in keys if self._age_s(key) <= age_s_max]
         return sorted(young, key=lambda key: len(self._comparison.objects.changes(key)))[:COPIES_IN_COHORT]
 
     async def _watch_keyless_changes(self, keys: Sequence[str], timeout: float) -> None:
@@ -194,7 +197,11 @@ class AnswerWatch:
     def _age_of_new_suspects(self, keys: Collection[str]) -> float:
         """Return the age of the oldest of these objects that has a signature which has not been found yet."""
         new = {one.question.key for one in self._comparison.suspects() if one.signature not in self._comparison.found}
-        return max(map(self._log.age_s, new.intersection(keys)), default=0)
+        return max(map(self._age_s, new.intersection(keys)), default=0)
+
+    def _age_s(self, key: str) -> float:
+        """Return the time from an object's first change until the check had read it."""
+        return (self._checked_ns - self._log.created_ns.get(key, 0)) / 1e9 + self._round_s
 
     async def _copy(self, key: str) -> str:
         """Repeat a key's changes on a new key, and return that."""
@@ -260,6 +267,7 @@ class AnswerWatch:
         nodes, asked_ns = self._requests.nodes, self._log.now_ns()
         series = ([Request(DECLARED_READ + read, PREFIX + key, node=node) for read, key in questions] for node in nodes)
         completions = await asyncio.gather(*(self._send(requests, request_s) for requests in series))
+        self._round_s = max(self._round_s, (self._log.now_ns() - asked_ns) / 1e9)
         by_node = dict(zip(nodes, map(iter, completions), strict=True))
         timed_out = set()
         for question in questions:

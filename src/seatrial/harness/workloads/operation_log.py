@@ -18,6 +18,7 @@ class OperationLog:
 
     Attributes:
         comparison: The conclusions from the entries so far. They only decide which requests are sent next.
+        created_ns: The time of each object's first change.
         timed_out: The last request that got no response, for each operation and node.
         outcomes: For each operation, a completion to show: if possible, the first successful one on a key in use.
     """
@@ -27,7 +28,7 @@ class OperationLog:
         self._counters = list(dict.fromkeys(path for one in self._declared.values() for path in one.grows))
         self._began_s: float | None = None
         self._ranks: dict[str, tuple[bool, bool]] = {}  # of the outcomes
-        self._created_ns: dict[str, int] = {}
+        self.created_ns: dict[str, int] = {}
         self.entries: list[Entry] = []
         self.comparison = Comparison(self._declared.values())
         self.timed_out: dict[tuple[str, int | None], Request] = {}
@@ -39,10 +40,6 @@ class OperationLog:
         if self._began_s is None:
             self._began_s = now_s
         return round((now_s - self._began_s) * 1e9)
-
-    def age_s(self, key: str) -> float:
-        """Return the time since an object's first change."""
-        return (self.now_ns() - self._created_ns.get(key, 0)) / 1e9
 
     def add(self, entry: Entry) -> None:
         self.entries.append(entry)
@@ -57,7 +54,7 @@ class OperationLog:
         if request.f not in self.outcomes or rank > self._ranks[request.f]:
             self.outcomes[request.f], self._ranks[request.f] = completion, rank
         if not declared.reads and completion.type is not OpType.FAIL:
-            self._created_ns.setdefault(key, self.now_ns())
+            self.created_ns.setdefault(key, self.now_ns())
             self.add(Change(declared.name, key, request.value, is_acknowledged=is_ok))
         if is_ok and declared.has_key:
             self._add_peaks(Answer(completion.value, key))

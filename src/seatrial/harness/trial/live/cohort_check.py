@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
-from contextlib import suppress
 from functools import partial
 from itertools import islice
 from typing import Final
@@ -21,7 +20,7 @@ from seatrial.harness.workloads.recorder import Recorder
 from seatrial.history import FaultEvent
 from seatrial.lifetimes.cancellation import cancel_and_wait
 
-RACE_S_MAX: Final = 0.3  # after the episode
+RACE_S_MAX: Final = 0.3  # after the fault
 # The sizes of the samples of the objects that the load has changed.
 NEW_KEYS_MAX: Final = 30
 OLD_KEYS: Final = 10  # after an episode
@@ -66,6 +65,9 @@ class CohortCheck:
         await self._start_race()
 
     def on_fault(self, event: FaultEvent) -> None:
+        if event.type == "heal":  # A response that the fault has cut off is not worth its timeout.
+            for race in self._racing:
+                asyncio.get_running_loop().call_later(RACE_S_MAX, race.cancel)
         if event.type != "inject":
             return
         self._is_unread = True
@@ -97,12 +99,11 @@ class CohortCheck:
         await cancel_and_wait([*self._racing, *self._missed])
 
     async def _end_episode(self) -> None:
-        """Wait for the changes of an absence. A response that the fault has cut off is not worth its timeout."""
-        racing, self._racing = self._racing, []
-        with suppress(TimeoutError):
-            await asyncio.wait_for(asyncio.gather(*racing), RACE_S_MAX)
-        missed, self._missed = self._missed, []
-        await asyncio.gather(*missed)
+        for task in (*self._racing, *self._missed):
+            await asyncio.wait([task])
+            if not task.cancelled():
+                task.result()
+        self._racing, self._missed = [], []
         self.cohort.episode = self._episodes
 
     async def _change(self) -> None:
