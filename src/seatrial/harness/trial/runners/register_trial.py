@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import tempfile
 from pathlib import Path
 from typing import Final
@@ -19,7 +20,8 @@ from seatrial.harness.workloads.registry import Settings
 from seatrial.history import OpType
 
 OF_REGISTERS: Final = ("kv", "set")
-UNKNOWN_REQUEST: Final = ("HTTP 400", "HTTP 404", "HTTP 405", "HTTP 501")
+UNKNOWN_REQUEST: Final = frozenset({400, 404, 405, 501})
+_STATUS: Final = re.compile(r"\bHTTP (\d{3})")  # A history keeps only the text of an error.
 BRIEF_S: Final = 0.3
 PATIENT_S: Final = 3.0  # and two failovers, because a system that reports no status may still be electing
 WITHOUT_REGISTERS: Final = "not tested: the workloads kv and set, because the system does not know their requests"
@@ -45,10 +47,13 @@ def served_workloads(trial: Trial, driver: Driver, on: str | None = None) -> tup
 
 
 def _knows_no_writes(run: RunDirectory, summary: RunSummary) -> bool:
-    """Return whether each write was rejected as an unknown request. Another error may be a bug, or an election."""
+    """Return whether writes were rejected only as unknown requests. Another status may be a bug, or an election."""
     history = run.load_history() if summary.was_checked else ()
-    errors = [op.error or "" for op in history if op.f == "write" and op.type is not OpType.INVOKE]
-    return bool(errors) and all(error.startswith(UNKNOWN_REQUEST) for error in errors)
+    writes = [op for op in history if op.f == "write"]
+    if any(op.type is OpType.OK for op in writes):
+        return False
+    statuses = {int(status) for op in writes for status in _STATUS.findall(op.error or "")}
+    return bool(statuses) and statuses <= UNKNOWN_REQUEST
 
 
 def _run(base: Trial, workload: str, duration_s: float, on: str | None) -> Finished:
