@@ -132,7 +132,7 @@ class LogOperations(BrokerClient):
         if not others:
             raise Failed("the partition has one replica")
         topics = [(PREFIX + key, [(0, [*others, first])])]
-        async with self.until_shown(self.topic, key):
+        async with self.until_shown(self.partition, key):
             await self.send(admin.AlterPartitionReassignmentsRequest(topics=topics, timeout_ms=SERVER_TIMEOUT_MS), 0)
         election = admin.ElectLeadersRequest(topic_partitions=[(PREFIX + key, [0])], timeout_ms=SERVER_TIMEOUT_MS)
         with after_a_change(), Tolerating(ELECTION_NOT_NEEDED):
@@ -156,7 +156,7 @@ class LogOperations(BrokerClient):
         topic = await self.metadata(key)
         if not topic["partitions"]:
             return None
-        replicas = abridged(partition["replica_nodes"] for partition in topic["partitions"])
+        replicas = abridged(sorted(partition["replica_nodes"]) for partition in topic["partitions"])
         return {"id": str(topic["topic_id"]), "replicas": replicas, "settings": await self.settings(key)}
 
     # -- records

@@ -132,6 +132,10 @@ class BrokerClient(Client):
 
     async def exchange(self, request: Any, version: int, to: Node | None = None) -> Any:
         node = to or self.node
+        reader, writer = self.connections.get(node.id, (None, None))
+        if reader and writer and reader.at_eof():  # The broker has restarted since the last request.
+            writer.close()
+            del self.connections[node.id]
         if node.id not in self.connections:
             self.connections[node.id] = await asyncio.open_connection(*Address.of(node.kafka or ""))
         return decoded(request, await round_trip(*self.connections[node.id], encoded(request, version)))

@@ -16,7 +16,8 @@ from seatrial.api import Address, Client, Failed
 
 DATABASE = 1  # The other workloads use the database 0.
 REPLICATION_MS = 1000
-POLL_S = 0.02
+RECONNECTION_S = 1.5  # A replica tries to reach its primary once a second.
+POLL_S = 0.05
 UNWRITTEN = re.compile(rb"aof_(buffer_length|rewrite_in_progress|rewrite_scheduled):[1-9]")
 
 Command = Sequence[Any]
@@ -35,6 +36,7 @@ def option(name: str, value: object) -> list[object]:
 
 
 class CommandClient(Client):
+    timeout = 4
     # The major release on which each cluster began. The fields that an upgrade adds must not look like changes.
     first_releases: ClassVar[dict[Address, int]] = {}
 
@@ -88,9 +90,21 @@ class CommandClient(Client):
             raise Failed(f"not connected: {error}", reconnect=True) from error
         raise Failed("no node is the primary")
 
+    async def primary_with_replicas(self) -> tuple[Address, int]:
+        """Like `primary`, but wait for missing replicas if they were first missed only a moment ago."""
+        now = asyncio.get_running_loop().time
+        while True:
+            address, replicas = await self.primary()
+            if replicas == len(self.nodes) - 1:
+                self.session_state.pop("incomplete_since", None)
+                return address, replicas
+            if now() - self.session_state.setdefault("incomplete_since", now()) > RECONNECTION_S:
+                return address, replicas
+            await asyncio.sleep(POLL_S)
+
     async def change_all(self, *commands: Command) -> list[Any]:
         """Send commands to the primary, and return their replies. This has failed only if all were rejected."""
-        address, replicas = await self.primary()
+        address, replicas = await self.primary_with_replicas()
         *replies, confirmations = await self.exchange(address, *commands, ["WAIT", replicas, REPLICATION_MS])
         if all(isinstance(reply, Exception) for reply in replies):
             raise Failed(str(replies[0]).partition(", with args")[0])

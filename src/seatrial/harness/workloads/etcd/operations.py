@@ -1,7 +1,7 @@
 """etcd's operations on keys, leases, users, roles and backups, for the workload `operations`.
 
-Source: the KV, Lease, Auth and Maintenance services of etcd's API reference. No read names an old revision, so a
-compaction changes no answer.
+Source: the KV, Lease, Auth and Maintenance services of etcd's API reference. No read names a revision that a later
+compaction could remove, so a compaction changes no other object's answers.
 """
 
 from __future__ import annotations
@@ -168,8 +168,17 @@ class EtcdOperations(Client):
         after=["delete"],
         weight=0.3,
     )
-    async def compact(self, key: str, revision: int, physical: bool = False) -> None:
+    async def compact(self, key: str, revision: int, physical: bool = False) -> Json:
         await self._post("kv/compaction", revision=revision, physical=physical)
+        return {"revision": revision}
+
+    @operation(reads=True, arguments={"revision": "{compact.revision}"}, after=["compact"])
+    async def before_compaction(self, key: str, revision: int) -> Json:
+        try:
+            await self._post("kv/range", key=_child(key, 0), revision=revision - 1, serializable=True)
+        except Failed as rejection:
+            return {"error": str(rejection)}
+        return {"error": None}
 
     @operation(arguments={}, weight=0.05)
     async def back_up(self, key: str) -> None:
