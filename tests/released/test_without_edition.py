@@ -28,7 +28,7 @@ HOOKS = {
 @pytest.mark.parametrize(
     ("command", "more"),
     [
-        ("doctor", {"looked for edition"}),
+        ("doctor", {"looked for edition", "called documented"}),  # It syncs nothing, so a power failure loses writes.
         ("run --faults kill --duration 3s --rate 40 --seed 1", set()),
         (
             "search --env local --faults kill --budget 1s --jobs 1 --seed 1",
