@@ -30,7 +30,7 @@ def search(store, stored=()):
         (trial,) = trials
         problems = tuple(store.run(trial).problems.values())
         attempt = Attempt(trial, RunSummary(problems=problems, run_directory=str(next(numbers))))
-        for problem in problems:
+        for problem in () if trial.is_hasty else problems:
             findings.add(Failure(problem=problem), attempt, 0)
         return [attempt]
 

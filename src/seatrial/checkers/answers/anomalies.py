@@ -41,13 +41,14 @@ def anomalies_of(comparison: Comparison, origin_ns: int, script: str = "") -> It
     for signature, findings in comparison.found.items():
         if signature in implied:
             continue
-        by_episode: dict[int, dict[frozenset[str], Finding]] = {}
+        by_episode: dict[int, list[Finding]] = {}  # A system's manual may excuse the faults of only some episodes.
         for finding in findings.values():
-            by_paths = by_episode.setdefault(finding.episodes, {})
-            by_paths.setdefault(frozenset(finding.mismatch.differences), finding)
-        failed = [FailedObject(key, one.sequence, key in losses) for (_, key), one in findings.items() if one.sequence]
-        shared = _objects_in_detail(failed, script)
-        for by_paths in by_episode.values():
+            by_episode.setdefault(finding.episodes, []).append(finding)
+        for of_episode in by_episode.values():
+            shared = _objects_in_detail(of_episode, losses) | ({"place": script} if script else {})
+            by_paths: dict[frozenset[str], Finding] = {}
+            for finding in of_episode:
+                by_paths.setdefault(frozenset(finding.mismatch.differences), finding)
             for finding in list(by_paths.values())[:LISTED_MAX]:
                 anomaly = _anomaly(finding, origin_ns)
                 yield replace(anomaly, detail={**anomaly.detail, **shared})
@@ -69,15 +70,16 @@ def _size(answer: Answer, paths: Collection[str]) -> tuple[int, int]:
     return characters, sum(answer.counter(path) or 0 for path in paths)
 
 
-def _objects_in_detail(failed: Sequence[FailedObject], script: str) -> dict[str, Json]:
-    """Return the keys of all objects with one signature, and the shortest sequences that contain no other."""
+def _objects_in_detail(findings: Sequence[Finding], losses: Collection[str]) -> dict[str, Json]:
+    """Return the keys of these objects, and the shortest of their sequences that contain no other."""
+    sequences = {one.mismatch.question.key: one.sequence for one in findings if one.sequence}
+    failed = [FailedObject(key, sequence, key in losses) for key, sequence in sequences.items()]
     listed: list[FailedObject] = []
     for one in sorted(failed, key=lambda one: len(one.sequence.changes)):
         alike = [other.sequence for other in listed if other.has_lost == one.has_lost]
         if len(alike) < OBJECTS_MAX and not any(map(one.sequence.contains, alike)):
             listed.append(one)
-    detail = {FAILED_KEYS: {one.key: one.has_lost for one in failed}, FAILED_OBJECTS: msgspec.to_builtins(listed)}
-    return detail | {"place": script} if script else detail
+    return {FAILED_KEYS: {one.key: one.has_lost for one in failed}, FAILED_OBJECTS: msgspec.to_builtins(listed)}
 
 
 def summary_of(mismatch: Mismatch) -> str:

@@ -32,13 +32,20 @@ from seatrial.checkers.answers.log import (
     Surveyed,
 )
 from seatrial.checkers.answers.objects import Objects
-from seatrial.checkers.answers.rules import UNREADABLE, UNREPLICATED_CHANGE, UNSTABLE_ANSWER, Mismatch, Replies
+from seatrial.checkers.answers.rules import (
+    ANSWER_CHANGED,
+    UNREADABLE,
+    UNREPLICATED_CHANGE,
+    UNSTABLE_ANSWER,
+    Mismatch,
+    Replies,
+)
 from seatrial.checkers.answers.sequences import ChangeSequence
 from seatrial.checkers.answers.tally import Tally
 from seatrial.checkers.problems import Signature
 
 CHANGES_MAX: Final = 3  # A field that changes more often on one node is not merely catching up.
-KNOWN_PATIENCE_SHARE: Final = 0.2  # for further objects with a signature that has had all of it
+BRIEF_PATIENCE_SHARE: Final = 0.2  # mainly for further objects with a signature that has had all of it
 WIDESPREAD_SHARE: Final = 0.5
 
 
@@ -221,7 +228,9 @@ class Comparison:
         awaits_replication = self.expects_replication and survey.entry.purpose is Purpose.CHECK
         if signature.anomaly == UNREPLICATED_CHANGE and not awaits_replication:
             return False
-        share = KNOWN_PATIENCE_SHARE if signature in self.found else 1
+        # The fallen counter of a single node is asked about again after the experiment, like any changed answer.
+        is_alone = self.has_cohort and len(survey.served_ns) == 1 and signature.anomaly == ANSWER_CHANGED
+        share = BRIEF_PATIENCE_SHARE if is_alone or signature in self.found else 1
         return survey.lasted_ns(question, signature) < share * survey.entry.patience_ns
 
     def _cut_short(self) -> dict[Question, list[Mismatch]]:
@@ -439,7 +448,7 @@ class Comparison:
                 suspects[signature] = _Suspect(former[signature].finding, is_repeated=True)
             elif mismatch.may_be_expiry:
                 suspects[signature] = _Suspect(finding, is_repeated=False)
-            elif signature not in self._decided or lasted_ns >= KNOWN_PATIENCE_SHARE * survey.entry.patience_ns:
+            elif signature not in self._decided or lasted_ns >= BRIEF_PATIENCE_SHARE * survey.entry.patience_ns:
                 self._report(finding, habits)
         self._suspects.pop(question, None)
         if suspects := {

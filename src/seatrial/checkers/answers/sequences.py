@@ -64,6 +64,10 @@ class ChangeSequence(Struct, frozen=True, omit_defaults=True, forbid_unknown_fie
             names.setdefault(step.operation, set()).update(step.argument_names)
         return " + ".join(f"{name}({', '.join(sorted(some))})" if some else name for name, some in names.items())
 
+    @property
+    def ends_in_race(self) -> bool:
+        return self.changes[-1].timing is Timing.RACING
+
     def contains(self, other: ChangeSequence) -> bool:
         """Return whether it uses each operation and each argument of another sequence, at least as often."""
         return self._uses() >= other._uses()

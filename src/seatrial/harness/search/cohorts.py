@@ -53,7 +53,7 @@ def cohort_trial(space: Space, number: int, unusable_nodes: Collection[int] = ()
     trial = _without_plan(space, number)
     rng = Rng(trial.seed).child("cohort")
     has_fixed_size = "nodes" in space.fixed or driver.node_count or 1 in unusable_nodes
-    is_single = not has_fixed_size and number % CLUSTER_PERIOD != CLUSTER_PERIOD - 1
+    is_single = not has_fixed_size and number % CLUSTER_PERIOD != 1
     for nodes in (1, base.nodes) if is_single else (base.nodes,):
         objects = OBJECTS_ON_ONE_NODE if nodes == 1 else OBJECTS_ON_CLUSTER
         trial = replace(trial, nodes=nodes, objects=objects * (COSTLY_START_FACTOR if driver.start_timeout else 1))
@@ -72,6 +72,7 @@ def _without_plan(space: Space, number: int) -> Trial:
     seed = base.seed + SEEDS + number
     trial = replace(base, seed=seed, faults=(), workloads=(OPERATIONS,), load_shape="bursts", rate=RATE)
     trial = replace(trial, checkers=(), consistency=None, value_size=None, clients=None, unavailability_max_s=None)
+    trial = replace(trial, read_from="leader")
     if base.runs_in.has_engine and "environment" not in space.fixed:
         trial = replace(trial, environment=driver.required_environment or "local")
     if driver.failover_time:
@@ -110,4 +111,6 @@ def _episodes(scope: Scope, rng: Rng) -> list[Episode]:
         rng.shuffle(of_all_nodes)
     episodes = rng.sample(of_cluster, min(len(of_cluster), EPISODES // 2))
     episodes += islice(cycle(of_all_nodes or of_cluster), EPISODES - len(episodes))
-    return episodes[:1] + rng.sample(episodes[1:], len(episodes[1:]))
+    episodes[1:] = rng.sample(episodes[1:], len(episodes[1:]))
+    # Power failures come last, because damage that a system excuses could otherwise first show after another fault.
+    return sorted(episodes, key=lambda episode: any(fault.has(Trait.LOSES_UNSYNCED_DATA) for fault in episode.faults))

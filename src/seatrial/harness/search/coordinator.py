@@ -57,6 +57,7 @@ RETRYING_SHARE: Final = 0.5  # of the time limit, for all stored findings togeth
 # A trial that the time limit ends may hang if it has run this long, and this many times as long as any other.
 STUCK_S: Final = 30.0
 STUCK_FACTOR: Final = 3
+COHORT_PERIOD: Final = 3  # One in so many of the trials that `--repeat` counts is a cohort.
 UNCONFIRMED: Final = "a trial failed under the engine, and --time-limit left no time to repeat it on real processes"
 
 
@@ -220,10 +221,14 @@ class Coordinator:
             yield cohort
         yield from items
         for number in islice(count(), self._repeats.runs):
-            if number > 0:
+            if number > 0 and self._repeats.runs is None:
                 yield from self._due_cohorts()
             if number > 0 and self._budget_left_s <= 0:
                 return
+            is_cohorts_turn = self._repeats.runs and number % COHORT_PERIOD == COHORT_PERIOD - 1
+            if is_cohorts_turn and (cohort := self._next_cohort()):
+                yield cohort
+                continue
             trial = next_trial(self._space, self.campaign, self._earlier.memory)
             self._save_memory()  # A resumed search must not count this seed again.
             yield self._first_run(self._job_of(trial), Purpose.SEARCH)
@@ -244,7 +249,7 @@ class Coordinator:
             self._queue.waiting.append(self._item_task(trial))
 
     def _due_cohorts(self) -> Iterator[Task]:
-        """Yield cohorts until they have had their share. They are not among the trials that `--repeat` counts."""
+        """Yield cohorts until they have had their share."""
         while self._budget_left_s > 0:
             running = [task.job.trial for task in self._queue.running]
             cohort = self._next_cohort() if is_cohort_due(self.campaign, running) else None

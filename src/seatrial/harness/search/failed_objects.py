@@ -44,8 +44,7 @@ class FailedObjects:
         )
         for finding in findings:
             is_new = finding.signature.error not in seen
-            # The other runs are those of the shrinker, whose objects are versions of cases that have had their turn.
-            for run in (run for run in finding.cohorts if is_new or run.trial.objects):
+            for run in finding.cohorts:
                 if self._open_cases(finding, run, known):
                     of_each = [self._open_cases(one, run, known) for one in findings if run in one.cohorts]
                     in_turns = filter(None, chain(*zip_longest(*of_each)))
@@ -67,6 +66,7 @@ class FailedObjects:
 
 def _of_distinct_objects(cases: list[Case]) -> list[Case]:
     """Return one case for each of a few objects, alternating between losses and other differences."""
+    cases = [case for case in cases if not case.is_slow] or cases
     losses = [case for case in cases if case.has_lost]
     others = [case for case in cases if not case.has_lost]
     firsts: list[Case] = []

@@ -15,6 +15,7 @@ from typing import Final
 from msgspec import structs
 
 from seatrial.checkers.access import DECLARED_CHANGE, DECLARED_READ
+from seatrial.checkers.answers.comparison import WIDESPREAD_SHARE
 from seatrial.checkers.answers.log import (
     PREFIX,
     UNUSED_KEY,
@@ -47,6 +48,7 @@ EXPIRY_S_MIN: Final = 2.0  # A clock that counts whole seconds must move.
 EXPIRY_S_MAX: Final = 120.0
 COPIES_PER_SIGNATURE: Final = 4
 COPIES_IN_COHORT: Final = 2
+MANY_OBJECTS: Final = 5
 KEPT_KEYS: Final = 6
 SETTLE_S: Final = 0.25  # A system may finish a change in the background, just after its response.
 WATCHED_MAX: Final = 24  # While the nodes differ on more questions than this, only so many are repeated.
@@ -139,11 +141,33 @@ class AnswerWatch:
         is_first = True
         while suspects := self._simplest_suspects():
             await self._watch_copies(suspects, [], timeout)
-            if is_first:  # All nodes may have been replaying their logs, so they are asked again.
-                await self._survey(Purpose.CHECK, self._undecided_keys(), timeout)
+            if is_first:
+                await self._await_recovery(len(keys), timeout)
                 is_first = False
             await self._watch_keyless_changes(suspects, timeout)
             self._log.add(Controlled(tuple(suspects)))
+
+    async def _await_recovery(self, objects: int, timeout: float) -> None:
+        """Read the undecided objects again, because all nodes may have been replaying their logs.
+
+        No other load shows when the nodes of a cohort serve again. So they get more time while objects return, or while
+        most objects are affected.
+        """
+        deadline_ns = self._checked_ns + timeout * 1e9
+        while True:
+            undecided = self._undecided_keys()
+            await self._survey(Purpose.CHECK, undecided, timeout)
+            remaining = len(self._new_suspects())
+            is_returning = bool(remaining) and len(self._undecided_keys()) < len(undecided)
+            is_widespread = objects >= MANY_OBJECTS and remaining > WIDESPREAD_SHARE * objects
+            has_time = self._comparison.has_cohort and self._log.now_ns() < deadline_ns
+            if not (has_time and (is_returning or is_widespread)):
+                return
+            await asyncio.sleep(max(PAUSE_S_MAX, timeout / 6))
+
+    def _new_suspects(self) -> set[str]:
+        """Return the suspect objects with a signature that has not been found yet."""
+        return {one.question.key for one in self._comparison.suspects() if one.signature not in self._comparison.found}
 
     def _undecided_keys(self) -> list[str]:
         return list(dict.fromkeys(one.question.key for one in self._comparison.undecided()))
@@ -180,7 +204,7 @@ class AnswerWatch:
         age_s = self._log.now_ns() / 1e9
         copies = []
         if self._comparison.has_cohort:  # Its objects are made together, and read after a pause.
-            age_s = self._age_of_new_suspects(keys)
+            age_s = max(map(self._age_s, self._new_suspects().intersection(keys)), default=0)
             copies = [await self._copy(key) for key in keys]
             await self.settle()
             await self._survey(Purpose.CONTROL, copies, timeout)
@@ -193,11 +217,6 @@ class AnswerWatch:
             await self._survey(Purpose.CONTROL, copies, timeout)
         await asyncio.sleep(min(max(age_s, EXPIRY_S_MIN), EXPIRY_S_MAX))
         await self._survey(Purpose.CONTROL, copies, timeout)
-
-    def _age_of_new_suspects(self, keys: Collection[str]) -> float:
-        """Return the age of the oldest of these objects that has a signature which has not been found yet."""
-        new = {one.question.key for one in self._comparison.suspects() if one.signature not in self._comparison.found}
-        return max(map(self._age_s, new.intersection(keys)), default=0)
 
     def _age_s(self, key: str) -> float:
         """Return the time from an object's first change until the check had read it."""

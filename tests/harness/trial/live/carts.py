@@ -73,6 +73,7 @@ class Store:
     """Each of the `mistakes` is called for each cart that a node loads, with the kind of the fault."""
 
     has_engine = True
+    timeout_s = 2
     driver = type("Carts", (Driver,), {"survives_on_all_nodes": ("kill",), "edition": "0.7"})()
 
     def __init__(self, *mistakes, catches_up=True):
@@ -103,7 +104,7 @@ class Store:
         if trial.has_cohort:
             workload.use_cohort(trial.objects, trial.sequences or ())
         await workload.setup(nodes, timeout=5)
-        check = OperationsCheck(self, [workload], nodes, collected, Rng(trial.seed), timeout=2, advice="")
+        check = OperationsCheck(self, [workload], nodes, collected, Rng(trial.seed), timeout=self.timeout_s, advice="")
         for number, fault in enumerate(FaultPlan.from_data(trial.plan).faults):
             await check.prepare_episode(fault)
             await asyncio.sleep(0.001)

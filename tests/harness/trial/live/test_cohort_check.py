@@ -1,5 +1,6 @@
 """A cohort builds many states with changes that are accepted, and compares each across the faults."""
 
+import asyncio
 from collections import Counter
 
 import pytest
@@ -82,3 +83,14 @@ def test_without_a_cohort_an_episode_has_few_objects_with_few_changes():
 def test_a_bad_cohort_is_rejected_before_any_node_starts(settings, message):
     with pytest.raises(BadTrial, match=message):
         Prepared.of(trial_of("kill", **settings))
+
+
+@pytest.mark.parametrize(("loading_s", "errors"), [(20, set()), (100, {"describe: loads"})])
+def test_a_node_may_answer_before_it_has_loaded_its_objects(loading_s, errors):
+    def loads_slowly(cart, kind):
+        cart["loads"] = -1
+        asyncio.get_running_loop().call_later(loading_s, cart.update, {"loads": 0})
+
+    store = Store(loads_slowly)
+    store.timeout_s = 30
+    assert errors_of(store.run(trial_of("terminate", objects=6))) == errors

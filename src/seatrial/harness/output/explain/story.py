@@ -142,6 +142,8 @@ def _onset_on_node(problem: Problem, anomaly: Anomaly, evidence: Evidence, spans
     nodes, since_ns = [problem.node], max(0, problem.time_ns - BEFORE_STATUS_NS)
     if anomaly.name == REPLICA_DIVERGENCE and (divergence := divergence_of(anomaly, evidence.statuses)):
         nodes, since_ns = list(divergence.nodes), divergence.agreed_ns
+    if problem.keys:  # Either of the two nodes whose answers differ may be the wrong one.
+        nodes, since_ns = list(reversed(anomaly.detail["nodes"])), anomaly.detail.get("first_ns", 0)
     for span in reversed(spans):
         stopped = [node for node in nodes if node in span.injected.targets]
         if span.is_crash and stopped and since_ns <= span.end_ns <= problem.time_ns:

@@ -49,9 +49,7 @@ class Result:
     @classmethod
     def of(cls, verdicts: Sequence[Verdict], history: History) -> Result:
         """Return the result that consists of these verdicts alone."""
-        problems: dict[Signature, Problem] = {}
-        for anomaly in defects_of(verdicts):
-            problems.setdefault(signature_of(anomaly), problem_of(anomaly, history))
+        problems = {signature: _problem_of_all(some, history) for signature, some in _occurrences(verdicts).items()}
         undecided = [verdict for verdict in verdicts if verdict.validity is Validity.UNKNOWN]
         doubts = [Doubt(DoubtKind.UNDECIDED, verdict.reason, str(verdict.checker)) for verdict in undecided]
         if merge(verdicts) is Validity.UNKNOWN and not doubts:
@@ -74,9 +72,7 @@ class Result:
 
         A problem with any other occurrence is represented by the first such one.
         """
-        occurrences: dict[Signature, list[Anomaly]] = {}
-        for anomaly in defects_of(self.verdicts):
-            occurrences.setdefault(signature_of(anomaly), []).append(anomaly)
+        occurrences = _occurrences(self.verdicts)
         problems = {}
         for signature, problem in self.problems.items():
             anomalies = occurrences.get(signature) or [_anomaly_of(problem)]
@@ -84,7 +80,8 @@ class Result:
             if all(statements):
                 problem = structs.replace(problem, documented=statements[0])
             elif any(statements):
-                problem = problem_of(anomalies[statements.index("")], evidence.history)
+                unexcused = [one for one, statement in zip(anomalies, statements, strict=True) if not statement]
+                problem = _problem_of_all(unexcused, evidence.history)
             problems[signature] = problem
         return replace(self, problems=problems)
 
@@ -94,6 +91,28 @@ def defects_of(verdicts: Iterable[Verdict]) -> Iterator[Anomaly]:
     for verdict in verdicts:
         if verdict.validity is Validity.INVALID:
             yield from [one for one in verdict.anomalies if "caused_by" not in _detail_of(one)] or verdict.anomalies
+
+
+def _occurrences(verdicts: Iterable[Verdict]) -> dict[Signature, list[Anomaly]]:
+    occurrences: dict[Signature, list[Anomaly]] = {}
+    for anomaly in defects_of(verdicts):
+        occurrences.setdefault(signature_of(anomaly), []).append(anomaly)
+    return occurrences
+
+
+def _problem_of_all(anomalies: Sequence[Anomaly], history: History) -> Problem:
+    """Describe the first of some anomalies with one signature, and add the failed objects of all."""
+    has_lost: dict[str, bool] = {}
+    objects: dict[str, FailedObject] = {}
+    for detail in map(_detail_of, anomalies):
+        has_lost |= detail.get(FAILED_KEYS, {})
+        objects |= {one.key: one for one in convert(detail.get(FAILED_OBJECTS, ()), list[FailedObject])}
+    return structs.replace(
+        problem_of(anomalies[0], history),
+        keys=tuple(has_lost),
+        lost_keys=tuple(filter(has_lost.get, has_lost)),
+        objects=tuple(sorted(objects.values(), key=lambda one: len(one.sequence.changes))),
+    )
 
 
 def signature_of(anomaly: Anomaly) -> Signature:
@@ -117,9 +136,6 @@ def problem_of(anomaly: Anomaly, history: History) -> Problem:
         node=_integer(anomaly.node),
         time_ns=_integer(anomaly.time_ns),
         written_ns=_integer(detail.get("first_ns", max(writes_ns, default=None))),
-        keys=tuple(detail.get(FAILED_KEYS, ())),
-        lost_keys=tuple(key for key, has_lost in detail.get(FAILED_KEYS, {}).items() if has_lost),
-        objects=convert(detail.get(FAILED_OBJECTS, ()), tuple[FailedObject, ...]),
     )
 
 

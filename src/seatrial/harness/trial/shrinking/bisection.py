@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 
+from msgspec import structs
+
 from seatrial.checkers.answers.log import Faulted, Sent
 from seatrial.checkers.answers.sequences import Step
 from seatrial.checkers.operations import OperationsRecord
@@ -17,6 +19,8 @@ from seatrial.harness.workloads.operations import Operation
 
 def bisect_cohort(trial: Trial, record: OperationsRecord, signature: Signature, bench: Bench) -> Iterator[Attempt]:
     """Yield ever smaller runs with the signature: first with half of the objects, and then with fewer changes."""
+    if trial.is_hasty:
+        trial = structs.replace(trial, is_hasty=None, convergence_timeout_s=None)
     operations, drafts = changes_of(trial), _drafts_in(record)
     guesses = _guesses(drafts, operations)
     tried: list[Trial] = []

@@ -16,7 +16,7 @@ from msgspec import structs
 from seatrial.checkers.answers.rules import ANSWER_CHANGED
 from seatrial.checkers.answers.sequences import ChangeSequence
 from seatrial.checkers.problems import Signature
-from seatrial.harness.faults.episodes import FAILOVERS, episodes_of, plan_of
+from seatrial.harness.faults.episodes import FAILOVERS, Episode, episodes_of, plan_of
 from seatrial.harness.faults.operations import Maintenance
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.trial.settings.model import Trial
@@ -33,7 +33,7 @@ ROUNDS_FOR_VALUES: Final = 2  # So many rounds in a row may pass without a short
 # The limits of one round for each sequence.
 CANDIDATES: Final = (10, 22)
 CHANGES_MAX: Final = 600
-HASTY_S_MIN: Final = 2.0  # for the nodes to agree in a round. Only the run of the result waits for the usual time.
+HASTY_S_MIN: Final = 3.0  # for the nodes to agree in a round. Only the run of the result waits for the usual time.
 COPIES: Final = 12  # of a sequence that did not fail alone, because it may need luck
 
 
@@ -43,6 +43,11 @@ class Case(NamedTuple):
     signature: Signature
     sequence: ChangeSequence
     has_lost: bool = False
+
+    @property
+    def is_slow(self) -> bool:
+        """Whether its problem counts only after the nodes have had time to catch up."""
+        return self.signature.anomaly != ANSWER_CHANGED or self.sequence.ends_in_race
 
 
 @dataclass(slots=True, eq=False)
@@ -139,9 +144,8 @@ def is_explained(case: Case, known: Iterable[Case]) -> bool:
 
 
 def _run_round(trial: Trial, candidates: Mapping[_Lineage, Sequence[Draft]], bench: Bench) -> None:
-    if any(lineage.case.signature.anomaly != ANSWER_CHANGED for lineage in candidates):
-        failover_s = trial.fault_duration_s[1] / FAILOVERS if trial.fault_duration_s else 0
-        trial = structs.replace(trial, is_hasty=True, convergence_timeout_s=max(HASTY_S_MIN, failover_s))
+    failover_s = trial.fault_duration_s[1] / FAILOVERS if trial.fault_duration_s and trial.nodes > 1 else 0
+    trial = structs.replace(trial, is_hasty=True, convergence_timeout_s=max(HASTY_S_MIN, failover_s))
     (run,) = bench.run([trial_with(trial, [*chain(*candidates.values())])])
     first = 0
     for lineage, drafts in candidates.items():
@@ -185,9 +189,20 @@ def _run_alone(
     return None
 
 
+def _at_first_equal_episode(draft: Draft, episodes: Sequence[Episode]) -> Draft:
+    """Move a sequence that meets one episode to the first with the same faults, so that more sequences share it."""
+    if len(draft.span) != 1 or any(episode.is_upgrade for episode in episodes):
+        return draft
+    faults = [[(one.kind, one.target, one.settings, one.duration_us) for one in episode.faults] for episode in episodes]
+    distance = draft.span[0] - faults.index(faults[draft.span[0]])
+    steps = {number: structs.replace(step, episode=step.episode - distance) for number, step in draft.steps.items()}
+    return Draft(steps, draft.episodes - distance)
+
+
 def trial_with(trial: Trial, drafts: Sequence[Draft]) -> Trial:
     """Return a trial with only these sequences, and the episodes that they meet. The effect of an upgrade lasts."""
     episodes = episodes_of(FaultPlan.from_data(trial.plan))[: max(draft.episodes for draft in drafts)]
+    drafts = [_at_first_equal_episode(draft, episodes) for draft in drafts]
     met = {number for draft in drafts for number in draft.span}
     kept = [number for number, episode in enumerate(episodes) if number in met or episode.is_upgrade]
     sequences = []
