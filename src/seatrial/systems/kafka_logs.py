@@ -35,12 +35,11 @@ PARTITIONS_MAX = 4
 SETTINGS = {
     "cleanup_policy": "optional delete|compact,delete",
     "segment_ms": "optional 1..100_000",
-    "segment_index_bytes": "optional 24..4096",
-    "index_interval_bytes": "optional 0..4096",
     "compression_type": "optional uncompressed|gzip",
     "message_timestamp_type": "optional CreateTime|LogAppendTime",
     "delete_retention_ms": "optional 0..100_000",
 }
+INDEX_SETTINGS = {"segment_index_bytes": "optional 24..4096", "index_interval_bytes": "optional 0..4096"}
 RECORDS = {"keys": "list 1..40 of 0..1000", "value": "text 0..20|text 0..5000"}
 
 
@@ -99,7 +98,7 @@ class LogOperations(BrokerClient):
         topic: tuple[Any, ...] = (name, partitions, min(3, len(self.nodes)), [], dotted(settings))
         await self.send(admin.CreateTopicsRequest(topics=[topic], timeout_ms=SERVER_TIMEOUT_MS), 4)
 
-    @operation(arguments=SETTINGS, weight=0.3)
+    @operation(arguments=SETTINGS | INDEX_SETTINGS, weight=0.3)
     async def create_topic(self, key: str, **settings: Any) -> None:
         await self.add_topic(PREFIX + key, **settings)
         await self.wait_for_leader(key)
@@ -111,6 +110,11 @@ class LogOperations(BrokerClient):
     @operation(arguments=SETTINGS | {"max_message_bytes": "500_000..2_000_000"})
     async def configure_topic(self, key: str, **settings: Any) -> None:
         await self.alter(key, [(name, SET, value) for name, value in dotted(settings)])
+
+    # This is rare, because a broker that cannot rebuild one index does not start, which ends the test of all objects.
+    @operation(arguments={"size": "24..4096", "interval": "0..4096"}, after=["produce"], weight=0.1)
+    async def configure_indexes(self, key: str, size: int, interval: int) -> None:
+        await self.configure_topic(key, segment_index_bytes=size, index_interval_bytes=interval)
 
     @operation(arguments={"setting": "{topic.settings.*}"}, after=["configure-topic"], weight=0.5)
     async def reset_setting(self, key: str, setting: str) -> None:
@@ -146,7 +150,8 @@ class LogOperations(BrokerClient):
             await self.send(admin.DeleteTopicsRequest(topic_names=[PREFIX + key], timeout_ms=SERVER_TIMEOUT_MS), 3)
 
     async def settings(self, key: str) -> list[str]:
-        names = [name.replace("_", ".") for name in (*SETTINGS, "max_message_bytes", "retention_ms", "retention_bytes")]
+        known = (*SETTINGS, *INDEX_SETTINGS, "max_message_bytes", "retention_ms", "retention_bytes")
+        names = [name.replace("_", ".") for name in known]
         request = admin.DescribeConfigsRequest(resources=[(TOPIC, PREFIX + key, names)])
         configs = (await self.send(request, 1))["results"][0]["configs"]
         return sorted(f"{one['name']}={one['value']}" for one in configs if one["config_source"] == SET_FOR_TOPIC)
