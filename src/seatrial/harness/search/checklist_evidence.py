@@ -17,6 +17,7 @@ from msgspec import structs
 
 from seatrial.checkers.access import DECLARED_CHANGE, access_of, is_read_name
 from seatrial.checkers.base import Evidence
+from seatrial.checkers.problems import OmissionKind
 from seatrial.checkers.txn.ops import Identity, identity
 from seatrial.checkers.weak_registers import LINEARIZABLE, REGISTER_LEVELS
 from seatrial.harness.cluster.snapshots import quoted, reports_receiving
@@ -86,7 +87,7 @@ class Records:
 
     Attributes:
         receipt_at: Returns the line in which the target of an outage then logged that it received a snapshot, or "".
-        is_weak: Whether reads may be stale. A node then answers from its own state, and writes need no majority.
+        is_weak: Whether a node serves by itself, because reads may be stale or the nodes exchanged no traffic.
         has_registers: False if only the workload's own checker knows what its reads must return.
     """
 
@@ -151,7 +152,8 @@ def examine_item(name: ItemName, installed: str, run: RunDirectory, summary: Run
         history=run.load_history(), faults=run.load_faults(), statuses=run.load_statuses(), nodes=summary.node_ids
     )
     trial = Trial.load(run.trial)
-    is_weak = trial.consistency in set(REGISTER_LEVELS) - {LINEARIZABLE}
+    is_silent = any(omission.kind is OmissionKind.TRAFFIC for omission in summary.not_tested)
+    is_weak = is_silent or trial.consistency in set(REGISTER_LEVELS) - {LINEARIZABLE}
     has_registers = not REGISTER_WORKLOADS.keys().isdisjoint(trial.workloads)
     records = Records(
         FaultPlan.from_data(trial.plan),
