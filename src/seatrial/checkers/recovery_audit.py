@@ -8,9 +8,10 @@ from typing import Final
 
 from seatrial.checkers.base import Anomaly, Verdict
 from seatrial.checkers.findings import Findings
-from seatrial.history import Json
+from seatrial.history import Json, Op
 
 AUDIT: Final = "recovery-audit"
+INVISIBLE_WRITE: Final = "invisible-write"
 READ_ONLY_NODES: Final = "read_only_nodes"  # a key of the verdict's statistics
 
 
@@ -53,6 +54,7 @@ class AuditRecord:
         refusals: A sentence for each step at which requests failed until the timeout.
         retries: The late retries, or None if the system has no sessions.
         advice: The words that tell the user how to raise the timeout.
+        events: If a read was stale, the operations of the audit. They serve only to explain it.
     """
 
     keys: int = 0
@@ -62,6 +64,7 @@ class AuditRecord:
     read_only_nodes: Sequence[int] = ()
     retries: Sequence[LateRetry] | None = None
     advice: str = ""
+    events: Sequence[Op] = ()
 
 
 def verdict_of_audit(record: AuditRecord) -> Verdict:
@@ -80,7 +83,7 @@ def _invisible_write(stale: StaleRead, advice: str) -> Anomaly:
     seen = "no value" if stale.read is None else repr(stale.read)
     when = f"{stale.waited_s:g} s later ({advice})" if stale.waited_s else "afterwards"
     return Anomaly(
-        name="invisible-write",
+        name=INVISIBLE_WRITE,
         message=f"while no fault was active, {_named(stale.writer)} acknowledged the value {stale.written} for key "
         f"{stale.key}, but {_named(stale.reader)} returned {seen} {when}",
         key=stale.key,

@@ -423,6 +423,8 @@ class Campaign:
             also=[other.signature.anomaly for other in related],
             related=[self._described(other) for other in related],
             story=story_of(failure, self.routine),
+            life=failure.story.life if failure.story else None,
+            suspects=failure.story.suspects if failure.story else (),
             debug=shlex.join(["seatrial", "debug", str(example.directory)]) if can_debug else "",
             shrink=shlex.join(["seatrial", "run", trial_file, "--shrink"]) if can_shrink else "",
             reproduction=finding.reproduction and finding.reproduction.rate,

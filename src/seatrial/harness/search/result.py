@@ -7,6 +7,7 @@ from typing import Any, Final
 import msgspec
 
 from seatrial.checkers.counts import Count
+from seatrial.harness.output.report.life import Life
 from seatrial.harness.search.checklist import ShownItem
 from seatrial.harness.trial.shrinking.reproduction import Reproduction
 from seatrial.harness.trial.shrinking.verification import Answer
@@ -40,6 +41,8 @@ class ShownFinding(ShownGroup, frozen=True, kw_only=True):
     also: list[str]
     related: list[ShownFinding]
     story: list[str]
+    life: Life | None = None
+    suspects: tuple[str, ...] = ()
     debug: str
     shrink: str
     reproduction: Reproduction | None

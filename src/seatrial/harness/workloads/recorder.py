@@ -52,6 +52,10 @@ class Recorder:
         """Convert a clock reading in microseconds to nanoseconds since the run began."""
         return (clock_us - self._begin_us) * 1000
 
+    def aside(self) -> Recorder:
+        """Return a recorder with the same times, for operations that are not part of the history."""
+        return Recorder(self._clock, begin_us=self._begin_us)
+
     def new_client(self) -> int:
         """Return an unused client number."""
         with self._lock:

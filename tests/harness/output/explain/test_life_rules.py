@@ -7,6 +7,7 @@ from contextlib import contextmanager
 import pytest
 
 from seatrial.checkers.problems import Signature
+from seatrial.checkers.recovery_audit import AuditRecord, StaleRead
 from seatrial.harness.output.explain.life.events import CLIENT, Event, Kind
 from seatrial.harness.output.explain.life.inquiry import Inquiry
 from seatrial.harness.output.explain.timing import spans_of
@@ -25,6 +26,7 @@ class Store:
     def __init__(self, storing=NODES, encode=bytes):
         self.now, self.events, self.ops, self.statuses, self.faults = 0, [], [], [], []
         self.sizes, self.encode = Counter(), encode
+        self.audit = None
         self.report(1, 1, *NODES)
         for number in range(5):
             with self.writing(1, f"kv.{number}", 20 + number):
@@ -118,7 +120,7 @@ class Store:
     def life(self, anomaly="lost-write", node=None):
         story = Story(signature=Signature(anomaly), node=node, op=None if node else self.cited, harm_ns=self.now)
         records = {"history": History(self.ops), "statuses": self.statuses, "faults": spans_of(self.faults)}
-        return Inquiry(nodes=NODES, trace=lambda *_: self.events, **records).explain(story).life
+        return Inquiry(nodes=NODES, audit=self.audit, trace=lambda *_: self.events, **records).explain(story).life
 
     def breach(self, *arguments):
         fact = self.life(*arguments).breach
@@ -295,6 +297,23 @@ def test_a_round_trip_is_not_demanded_if_every_node_misses_the_value(store):
     for node in (3, 2, 1):
         store.read(node)
     assert store.breach() is None
+
+
+def test_a_quorum_of_one_explains_a_stale_read_although_the_copies_follow(store):
+    store.commit()
+    store.replicate(1, 2, 3)
+    store.read(2, asking=1)
+    store.read(2, 42)
+    assert store.breach("nonlinearizable") == (Rule.REPLICATE, 1)
+
+
+def test_a_write_of_the_audit_is_followed_although_the_history_lacks_it(store):
+    history, store.ops = store.ops, []
+    store.commit()
+    store.read(1, asking=2)
+    stale = StaleRead(key="kv.9", written=42, writer=1, read=None, reader=1)
+    store.audit, store.ops = AuditRecord(stale_reads=[stale], events=store.ops), history
+    assert store.breach("invisible-write", 1) == (Rule.REPLICATE, 1)
 
 
 def test_an_encrypted_log_gives_only_the_facts_that_need_no_bytes():

@@ -20,6 +20,7 @@ from seatrial.harness.faults.base import node_names
 from seatrial.harness.trial.live.retries import RetryCheck
 from seatrial.harness.workloads.base import Client, Completion, Endpoint, Request, Workload
 from seatrial.harness.workloads.kv_register import KvWorkload
+from seatrial.harness.workloads.recorder import Recorder
 from seatrial.history import Json, OpType
 from seatrial.lifetimes.cancellation import cancel_and_wait
 
@@ -54,6 +55,7 @@ async def audit_recovery(
     advice: str,
     shards: int,
     retries: RetryCheck | None = None,
+    recorder: Recorder | None = None,
 ) -> AuditRecord:
     """Audit a sample of the keys in use, after the final reads. Raises BadExtension.
 
@@ -62,22 +64,25 @@ async def audit_recovery(
         advice: The words that tell the user how to raise the timeout.
         shards: The number of groups that the nodes report.
         retries: The retries between the episodes, whose results are added.
+        recorder: A recorder for the audit's own operations.
     """
-    audits = [Audit(one, endpoints, rng.child(one.name), timeout, advice) for one in auditable(workloads)]
+    audits = [Audit(one, endpoints, rng.child(one.name), timeout, advice, recorder) for one in auditable(workloads)]
     size = min(max(KEYS_MIN, KEYS_PER_SHARD * shards), KEYS_MAX)
     for audit in audits:
         await audit.check_keys_in_use(size)
         if audit.stale_reads or audit.refusals:
             break
     read_only = {node for audit in audits for node in audit.read_only if node is not None}
+    stale_reads = [read for audit in audits for read in audit.stale_reads]
     return AuditRecord(
         keys=sum(audit.keys for audit in audits),
         requests=sum(audit.requests for audit in audits),
-        stale_reads=[read for audit in audits for read in audit.stale_reads],
+        stale_reads=stale_reads,
         refusals=[text for audit in audits for text in audit.refusals],
         read_only_nodes=sorted(read_only),
         retries=None if retries is None else tuple(retries.observed),
         advice=advice,
+        events=tuple(recorder.history) if recorder and stale_reads else (),
     )
 
 
@@ -85,7 +90,13 @@ class Audit:
     """One audit of one workload. Its results are `stale_reads`, and a sentence in `refusals` for each failure."""
 
     def __init__(
-        self, workload: KvWorkload, endpoints: Sequence[Endpoint], rng: Rng, timeout: float, advice: str
+        self,
+        workload: KvWorkload,
+        endpoints: Sequence[Endpoint],
+        rng: Rng,
+        timeout: float,
+        advice: str,
+        recorder: Recorder | None = None,
     ) -> None:
         self.stale_reads: list[StaleRead] = []
         self.refusals: list[str] = []
@@ -98,6 +109,7 @@ class Audit:
         self._rng = rng
         self._timeout = timeout
         self._advice = advice
+        self._recorder = recorder
         self._nodes = workload.addressed_nodes(endpoints)
         self._sent: defaultdict[str | None, list[Json]] = defaultdict(list)  # the fresh values of each key
         self._accepted: defaultdict[str | None, dict[int | None, Json]] = defaultdict(dict)  # by key and node
@@ -263,13 +275,22 @@ class Audit:
         if request.f == "write":
             request = Request("write", request.key, self._registers.fresh_value(), request.node)
             self._sent[request.key].append(request.value)
-        outcome = await client.perform(request)
+        outcome = await self._perform(client, request)
         if outcome.type is not OpType.OK:
             await client.reconnect()
         elif request.f == "write":
             self._accepted[request.key][request.node] = request.value
             self._registers.writers.add(request.node)
             self._was_redirected |= request.node is not None and outcome.node not in (None, request.node)
+        return outcome
+
+    async def _perform(self, client: Client, request: Request) -> Completion:
+        if self._recorder is None:
+            return await client.perform(request)
+        number = self._recorder.new_client()
+        self._recorder.invoke(number, request)
+        outcome = await client.perform(request)
+        self._recorder.complete(number, outcome)
         return outcome
 
     def _client(self, node: int | None, number: int) -> Client:

@@ -153,6 +153,7 @@ class Writes:
             advice=run.advice,
             shards=shards,
             retries=retries,
+            recorder=run.collected.recorder.aside(),
         )
         run.collected.note_audit(record, audited=tuple(run.collected.recovery.audited))
         if record.refusals and run.seconds_since_heal():

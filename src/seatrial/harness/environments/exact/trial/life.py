@@ -20,6 +20,7 @@ from seatrial.harness.output.explain.timing import spans_of
 from seatrial.harness.output.report.life import Fact, Life
 from seatrial.harness.output.report.summary import Story
 from seatrial.harness.output.rundir import RunDirectory
+from seatrial.harness.trial.judge.run_record import Observations
 
 ACTIONS: Final = {
     Kind.SEND: "answered",
@@ -32,7 +33,9 @@ ACTIONS: Final = {
 
 def life_of(story: Story, run: RunDirectory, nodes: Sequence[int], replay: Replay, *, is_sharded: bool) -> Life | None:
     """Return what a traced replay shows about a story, or None if that is about neither a value nor a term."""
+    observed = Observations.load(run)
     inquiry = Inquiry(
+        audit=observed.claims.audit_record if observed and observed.claims else None,
         history=run.load_history(),
         statuses=run.load_statuses(),
         faults=spans_of(run.load_faults()),

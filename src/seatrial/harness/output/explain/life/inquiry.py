@@ -12,6 +12,7 @@ from functools import cached_property
 from typing import Final, NamedTuple
 
 from seatrial.checkers.problems import LOSSES
+from seatrial.checkers.recovery_audit import INVISIBLE_WRITE, AuditRecord
 from seatrial.fault_traits import Trait
 from seatrial.harness.faults.base import node_names
 from seatrial.harness.output.explain.divergence import REPLICA_DIVERGENCE
@@ -23,6 +24,7 @@ from seatrial.harness.output.explain.life.rules import Value, observe, read_with
 from seatrial.harness.output.explain.life.subjects import Registers, Subject
 from seatrial.harness.output.explain.life.timeline import TIME, Timeline
 from seatrial.harness.output.explain.life.traffic import Exchange, exchange_of, first_receipts, forwarded
+from seatrial.harness.output.explain.sentence import NONLINEARIZABLE
 from seatrial.harness.output.explain.timing import FaultSpan
 from seatrial.harness.output.report.life import Fact, Life, Mark, Rule, Stage
 from seatrial.harness.output.report.summary import Story
@@ -35,6 +37,7 @@ AFTER_NS: Final = 500_000_000
 BUFFERED_NS: Final = 1_000_000_000  # A write that is acknowledged this soon before a fault may never reach a file.
 RECOGNIZED_SHARE_MIN: Final = 0.9
 HANDLING_NS: Final = 50_000_000  # A node is taken to act on the last message that it received within this time.
+NO_OLDER_VALUE: Final = "no read of its key returned a value that is known to be outdated"
 
 Tracer = Callable[[float, int], Sequence[Event]]  # It returns the events between two times.
 
@@ -56,6 +59,7 @@ class Inquiry:
     nodes: Sequence[int]
     trace: Tracer
     is_sharded: bool = False
+    audit: AuditRecord | None = None
 
     @cached_property
     def _registers(self) -> Registers:
@@ -68,6 +72,8 @@ class Inquiry:
     def explain(self, story: Story) -> Outcome | None:
         """Return None if the story is about neither a value nor a term."""
         try:
+            if story.signature.anomaly == INVISIBLE_WRITE and self.audit:
+                return self._of_audit(self.audit)
             if story.op is not None:
                 return self._of_operation(story)
             if story.harm_ns is not None:
@@ -80,9 +86,22 @@ class Inquiry:
         cited = next(op for op in self.history if op.index == story.op)
         if subject := self._registers.subject_of(cited):
             return self.follow(subject)
+        if story.signature.anomaly in (*LOSSES, NONLINEARIZABLE) and self._registers.reads[cited.key]:
+            raise CannotFollow(NO_OLDER_VALUE)
         if story.signature.anomaly in LOSSES:
-            raise CannotFollow("it is not a number that was written to a register once and then missed by a read")
+            raise CannotFollow("only numbers in registers can be recognized")
         return None
+
+    def _of_audit(self, audit: AuditRecord) -> Outcome:
+        """Follow a write that was sent after the history had ended."""
+        events = list(self.history)
+        first, clients = len(events), 1 + max((op.client for op in events), default=0)
+        events += [replace(op, index=first + op.index, client=clients + op.client) for op in audit.events]
+        whole, stale = replace(self, history=History(events)), audit.stale_reads[0]
+        for subject in Registers(whole.history).subjects(stale.key):
+            if subject.write.value == stale.written:
+                return whole.follow(subject)
+        raise CannotFollow(NO_OLDER_VALUE)
 
     def _of_status(self, story: Story, seen_ns: int) -> Outcome | None:
         anomaly = story.signature.anomaly

@@ -150,7 +150,8 @@ def _acknowledged_early(value: Value) -> Iterator[Observation]:
     else:
         is_replicated = value.is_enough({leader.node, *synced, *hasty})
         rule = Rule.SYNC if is_replicated else Rule.REPLICATE
-        yield Observation(rule, leader.node, time_ns, text, leader.response, is_breach)
+        # A read may miss a write that was not yet committed, even if its copies are made in time.
+        yield Observation(rule, leader.node, time_ns, text, leader.response, is_breach or not is_replicated)
 
 
 def _is_lost_unsynced(event: Event, value: Value) -> bool:
