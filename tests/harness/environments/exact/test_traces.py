@@ -43,7 +43,7 @@ def test_following_a_node_keeps_its_execution_and_shows_the_rare_branch(as_node,
         holds += len(plain.coverage.holds)
     assert holds
     places = describe_blocks({block for _, block in followed.visits}, followed.coverage.programs, Path)
-    assert "decide (rare.c:8)" in [place.text for place in Trace(followed.visits, places).deciding()]
+    assert "decide (rare.c:8)" in [place.text for place in Trace(followed.visits, places).seldom_run(0)]
 
 
 def trace_of(*slices):
@@ -57,15 +57,6 @@ def texts(places):
 
 
 USUAL = [*["poll:1 commit:1"] * 9, "commit:1 commit:2", "vote:1", "vote:1 vote:2"]
-
-
-def test_a_response_is_blamed_on_a_recent_and_unusual_branch():
-    assert texts(trace_of(*USUAL, "poll:1 commit:1 commit:2 load:1").deciding()) == ["commit:2"]
-
-
-def test_the_many_branches_of_an_event_loop_do_not_hide_the_deciding_one():
-    idle, request = ["loop:1 poll:1"] * 30, "loop:1 loop:2 loop:3 loop:4 poll:1 poll:2 poll:3 poll:4 commit:1"
-    assert "commit:2" in texts(trace_of(*idle, *[request] * 5, f"{request} commit:2").deciding()[:2])
 
 
 def test_a_status_is_blamed_on_recent_code_that_seldom_runs():

@@ -316,6 +316,32 @@ def test_a_write_of_the_audit_is_followed_although_the_history_lacks_it(store):
     assert store.breach("invisible-write", 1) == (Rule.REPLICATE, 1)
 
 
+def test_a_read_too_soon_after_a_restart_is_no_faulty_recovery(store):
+    store.commit(2)
+    cited = store.cited
+    with store.writing(1, value=43):
+        store.store(1)
+        store.replicate(1, 2)
+    store.cited = cited
+    store.event(Kind.START, 1)
+    store.read(1, asking=2)
+    store.read(1, 43)
+    assert store.breach("nonlinearizable") == (Rule.APPLY, 1)
+
+
+def test_a_follower_that_skips_a_write_is_named_instead_of_its_voter(store):
+    store.commit(2)
+    store.send(1, 3, store.record)
+    cited = store.cited
+    with store.writing(1, "kv.10", 43):
+        store.store(1)
+        store.replicate(1, 2, 3)
+    store.cited = cited
+    store.elect(3, 2, voter=2)
+    store.read(3, asking=2)
+    assert store.breach() == (Rule.SAME_WRITES, 3)
+
+
 def test_an_encrypted_log_gives_only_the_facts_that_need_no_bytes():
     store = Store(encode=lambda record: random.Random(record).randbytes(30))
     with store.writing(1):

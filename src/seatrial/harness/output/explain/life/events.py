@@ -79,7 +79,7 @@ class Observation(NamedTuple):
     text: str
     event: Event | None = None
     is_breach: bool = True
-    onset_ns: int | None = None  # the arrival of the request that led to the event, if the rule knows it
+    onset_ns: int | None = None  # the time of the request or the restart that led to the event, if the rule knows it
 
 
 class CannotFollow(Exception):

@@ -197,9 +197,14 @@ class Inquiry:
 
     def _with_copies(self, value: Value, disks: Disks) -> Outcome:
         write = value.subject.write
+        later = [other for other in self._registers.acknowledged if other.sent_ns > value.promise.end_ns]
         limits = list(self._quorum_limits(value, disks))
         value = replace(
-            value, copies=disks.certain(write), replacements=self._replacements(write, disks), needs_majority=not limits
+            value,
+            copies=disks.certain(write),
+            replacements=self._replacements(write, disks),
+            successors=[copy for other in later for copy in disks.certain(other)],
+            needs_majority=not limits,
         )
         doubtful = disks.doubtful(write)
         for node, received_ns in _received_ns(value).items():

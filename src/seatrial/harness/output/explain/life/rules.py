@@ -31,6 +31,7 @@ class Value:
         promise: The exchange in which a client learned of it, and `miss` the one in which a read missed it.
         promised_by: The leader's part of `promise`, if a follower forwarded that. `missed_by` is the same for `miss`.
         replacements: The copies of the writes that may have overwritten it. A node with one may rightly drop it.
+        successors: The copies of the writes to any key that were sent after a client had learned of this one.
         needs_majority: Whether a write is known to need a copy on most of `nodes`.
     """
 
@@ -44,6 +45,7 @@ class Value:
     copies: Sequence[Copy] = ()
     receipts: Mapping[int, Event] = field(default_factory=dict)
     replacements: Sequence[Copy] = ()
+    successors: Sequence[Copy] = ()
     needs_majority: bool = True
 
     @property
@@ -109,7 +111,13 @@ class Value:
 
 def observe(value: Value) -> list[Observation]:
     """Return the facts about a value. Of several breaches, the earlier in the list explains the later."""
-    afterwards = [*_removed(value), *_renamed_back(value), *_log_shortened(value), *_elected_without(value)]
+    afterwards = [
+        *_removed(value),
+        *_renamed_back(value),
+        *_log_shortened(value),
+        *_skipped(value),
+        *_elected_without(value),
+    ]
     return [
         *_acknowledged_early(value),
         *_acknowledged_by_outdated_leader(value),
@@ -238,7 +246,10 @@ def _removed(value: Value) -> Iterator[Observation]:
             )
             text = f"node {node} removed its {copy} by {verb} {event.name}"
             if value.timeline.is_starting(node, time_ns):
-                yield Observation(Rule.RECOVER, node, time_ns, f"{text} as it restarted", event, is_needed)
+                start = value.timeline.events(node, Kind.START, end_ns=time_ns)[-1]
+                yield Observation(
+                    Rule.RECOVER, node, time_ns, f"{text} as it restarted", event, is_needed, start.time_ns
+                )
             else:
                 yield Observation(Rule.KEEP, node, time_ns, text, event, is_breach)
         elif _is_power_failure(event, value) and node in value.syncers(time_ns):
@@ -282,6 +293,21 @@ def _log_shortened(value: Value) -> Iterator[Observation]:
                 rule, time_ns = (Rule.RECOVER, start.time_ns) if start else (Rule.KEEP, old.time_ns)
                 yield Observation(rule, node, time_ns, text, start, not value.subject.returns)
             break
+
+
+def _skipped(value: Value) -> Iterator[Observation]:
+    """Look for a hole in the reader's files: it received the write, but stored only later ones."""
+    node = value.reader.node
+    receipt = value.receipts.get(node)
+    if receipt is None or value.first_write(node) or not value.needs_majority:
+        return
+    later = [copy.written for copy in value.successors if copy.node == node]
+    time_ns = min((event.time_ns for event in later if event.time_ns > receipt.time_ns), default=math.inf)
+    # A leader without the write would explain the hole.
+    campaigns_ns = [campaign_ns(one, value.timeline) for one in value.elections_without]
+    if time_ns < min([value.miss.end_ns, *campaigns_ns]) and value.lacks(node, time_ns):
+        text = f"node {node} received {value.name} and did not store it, although it stored later writes"
+        yield Observation(Rule.SAME_WRITES, node, receipt.time_ns, text, receipt)
 
 
 def _elected_without(value: Value) -> Iterator[Observation]:

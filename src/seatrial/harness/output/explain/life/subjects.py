@@ -21,7 +21,7 @@ class Subject(NamedTuple):
     Attributes:
         promise: Its acknowledgement, or else the first read that returned it.
         miss: A read that began after that, and returned an older value: the cited one, or else the first.
-        returns: Whether a read that began after the miss returned it.
+        returns: Whether a read that began after the miss returned it, or a successor from before the miss.
         missed_on: The nodes of all reads that missed it.
     """
 
@@ -117,17 +117,23 @@ class Registers:
                 later = [read for read in self.reads[key] if read.request.index > promise.response.index]
                 if misses := [read for read in later if is_older(read, write)]:
                     miss = next((read for read in misses if read.request == cited), misses[0])
-                    afterwards = {read.response.value for read in later if read.request.index > miss.response.index}
-                    yield Subject(
-                        write, promise, miss, write.value in afterwards, frozenset(read.node for read in misses)
-                    )
+                    right = [read for read in later if not is_older(read, write)]
+                    returns = any(self._corrects(read, miss) for read in right)
+                    yield Subject(write, promise, miss, returns, frozenset(read.node for read in misses))
                     break
 
-    def subject_of(self, cited: Op) -> Subject | None:
-        """Return the cited write if it was missed, or else the write of its key whose miss is nearest to it."""
+    def _corrects(self, read: Affected, miss: Affected) -> bool:
+        """Return whether a read follows the miss, and returns a write that had taken effect before it."""
+        returned = self.returned_by(read)
+        if returned is None or read.request.index < miss.response.index:
+            return False
+        return self._known_ns(returned) <= miss.request.time_ns
 
-        def distance(subject: Subject) -> tuple[bool, int]:
+    def subject_of(self, cited: Op) -> Subject | None:
+        """Return the cited write if it was missed, or else the latest write that the nearest read missed."""
+
+        def distance(subject: Subject) -> tuple[bool, int, int]:
             is_cited = self.operations[subject.write].request.index == cited.index
-            return not is_cited, abs(subject.miss.request.index - cited.index)
+            return not is_cited, abs(subject.miss.request.index - cited.index), -subject.write.sent_ns
 
         return min(self.subjects(cited.key, cited), key=distance, default=None)
