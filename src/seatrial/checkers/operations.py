@@ -211,6 +211,9 @@ class Operations:
             yield Omission(text, OmissionKind.RESTART, read)
 
     def _undecided(self) -> Iterator[Omission]:
+        for read, key in dict(self._comparison.vanished).items():
+            text = f"not decided: {read} {key} lost its object in a fault, after an interrupted or deferred change"
+            yield Omission(text, OmissionKind.CHECK, f"vanished objects of {read}")
         for signature, mismatch in self._comparison.relapses.items():
             text = f"not decided: {summary_of(mismatch)}, which came and went while the cluster was quiet"
             yield Omission(text, OmissionKind.CHECK, f"intermittent {signature.anomaly} of {signature.error}")

@@ -19,7 +19,7 @@ from seatrial.harness.trial.shrinking.sequences import shrink_sequences
 pytestmark = [pytest.mark.slow, pytest.mark.full]
 COHORT = trial_of("kill", "terminate", objects=40)
 MISTAKES = (counts_loads, keeps_16_items, drops_wrapped_items_if_locked)
-LONG, WRAPPED = "create + add(price)", "create + add(price, wrapped) + lock"
+LONG, WRAPPED = "create + many add(price)", "create + add(price, wrapped) + lock"
 
 
 def search(store, stored=()):
@@ -68,3 +68,14 @@ def test_an_accepted_sequence_excuses_its_objects_without_any_shrinking(found):
 def test_an_accepted_sequence_does_not_excuse_another_in_the_same_field(found):
     findings, _ = search(Store(*MISTAKES), [accepting(found[0]["create"]), accepting(found[0][LONG])])
     assert list(findings) == [WRAPPED]
+
+
+@pytest.mark.parametrize(
+    ("kind", "kept", "is_excused"), [("kill", 16, True), ("kill", 8, False), ("terminate", 16, False)]
+)
+def test_an_accepted_sequence_excuses_neither_a_shorter_one_nor_a_milder_fault(kind, kept, is_excused):
+    def truncating(after, length):
+        return Store(lambda cart, kind: cart.update(items=cart["items"][: length if kind == after else None]))
+
+    accepted = accepting(search(truncating("kill", 16))[0][LONG])
+    assert list(search(truncating(kind, kept), [accepted])[0]) == ([] if is_excused else [LONG])

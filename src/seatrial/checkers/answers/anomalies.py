@@ -72,11 +72,13 @@ def _size(answer: Answer, paths: Collection[str]) -> tuple[int, int]:
 
 def _objects_in_detail(findings: Sequence[Finding], losses: Collection[str]) -> dict[str, Json]:
     """Return the keys of these objects, and the shortest of their sequences that contain no other."""
-    sequences = {one.mismatch.question.key: one.sequence for one in findings if one.sequence}
-    failed = [FailedObject(key, sequence, key in losses) for key, sequence in sequences.items()]
+    by_key = {one.mismatch.question.key: one for one in findings}
+    failed = [
+        FailedObject(key, one.sequence, key in losses, one.severity) for key, one in by_key.items() if one.sequence
+    ]
     listed: list[FailedObject] = []
     for one in sorted(failed, key=lambda one: len(one.sequence.changes)):
-        alike = [other.sequence for other in listed if other.has_lost == one.has_lost]
+        alike = [other.sequence for other in listed if (other.has_lost, other.severity) == (one.has_lost, one.severity)]
         if len(alike) < OBJECTS_MAX and not any(map(one.sequence.contains, alike)):
             listed.append(one)
     return {FAILED_KEYS: {one.key: one.has_lost for one in failed}, FAILED_OBJECTS: msgspec.to_builtins(listed)}

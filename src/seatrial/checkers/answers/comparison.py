@@ -40,7 +40,7 @@ from seatrial.checkers.answers.rules import (
     Mismatch,
     Replies,
 )
-from seatrial.checkers.answers.sequences import ChangeSequence
+from seatrial.checkers.answers.sequences import ChangeSequence, Severity
 from seatrial.checkers.answers.tally import Tally
 from seatrial.checkers.problems import Signature
 
@@ -57,6 +57,7 @@ class Finding(NamedTuple):
     changes: Sequence[Change]
     sequence: ChangeSequence | None
     episodes: int  # that had begun
+    severity: Severity
 
 
 class _Suspect(NamedTuple):
@@ -101,6 +102,7 @@ class Comparison:
         has_cohort: Whether the trial tests many objects. Each episode then decides again, because another object with a
             known signature may show another bug.
         found: The findings by signature, at most one for each question.
+        vanished: The objects that disappeared, although that proves nothing, because a change was in doubt.
         relapses: A mismatch for each signature that disappeared during a check, and came back.
     """
 
@@ -114,6 +116,7 @@ class Comparison:
         self.objects = Objects()
         self.tally = Tally()
         self.found: dict[Signature, dict[Question, Finding]] = {}
+        self.vanished: list[Question] = []
         self.relapses: dict[Signature, Mismatch] = {}
         self._position = 0
         self._decided: set[Signature] = set()  # Further mismatches with these are not worth any time.
@@ -441,7 +444,14 @@ class Comparison:
             unconfirmed.pop(signature, None)
             lasted_ns = survey.lasted_ns(question, signature)
             changes = tuple(self.objects.changes(question.key))
-            finding = Finding(mismatch, lasted_ns, changes, self.objects.sequence(question.key), self.objects.episodes)
+            finding = Finding(
+                mismatch,
+                lasted_ns,
+                changes,
+                self.objects.sequence(question.key),
+                self.objects.episodes,
+                self.objects.severity(question.key),
+            )
             if mismatch.may_be_lag and self._needs_time(question, signature):
                 unconfirmed[signature] = mismatch
             elif signature in former:
@@ -459,9 +469,21 @@ class Comparison:
             self._unconfirmed[question] = list(unconfirmed.values())
         may_expire = self.may_expire(question)
         earlier, floors = (None, []) if may_expire else (self.earlier(question), self._floors(question))
+        if self.has_cohort and not may_expire and self._has_vanished_in_doubt(replies, habits):
+            self.vanished.append(question)
         self.tally.add(replies, habits, earlier, floors)
         if earlier is None or not (suspects or unconfirmed):
             self._remember(replies)
+
+    def _has_vanished_in_doubt(self, replies: Replies, habits: Habits) -> bool:
+        key, before = replies.question.key, self._remembered.get(replies.question)
+        if before is None or (
+            self.objects.is_settled(key) and not self.objects.may_be_undone_since(key, before.position)
+        ):
+            return False
+        if any(self.declared[name].resets or self.declared[name].expires for name in self.objects.operations(key)):
+            return False
+        return habits.exists(before.answers[0]) and not any(map(habits.exists, replies.answers))
 
     def _report(self, finding: Finding, habits: Habits) -> None:
         """Add a finding. A node that refuses one read for every key may have become a standby, which is no damage."""

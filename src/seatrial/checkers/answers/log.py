@@ -11,7 +11,7 @@ from typing import Any, Final, NamedTuple, TypeAlias
 
 from msgspec import Struct
 
-from seatrial.checkers.answers.sequences import Step
+from seatrial.checkers.answers.sequences import Severity, Step
 
 PREFIX: Final = "operations."  # of the keys in the history. The log and the system know them without it.
 UNUSED_KEY: Final = "n1"  # No change names it, so its answers show how the system describes a missing object.
@@ -96,6 +96,7 @@ class Faulted(_Entry, frozen=True):
 
     episodes: int
     is_graceful: bool = False
+    severity: Severity = Severity.MILD
 
 
 class Peak(_Entry, frozen=True):

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from seatrial.checkers.answers.log import Change, Declaration, Faulted, Peak, Sent
-from seatrial.checkers.answers.sequences import ChangeSequence, Step
+from seatrial.checkers.answers.sequences import ChangeSequence, Severity, Step
 
 NEVER: Final = -1
 
@@ -36,6 +36,7 @@ class Objects:
         self._keyless = _Changes()
         self._last_keyless: dict[str, tuple[int, Change]] = {}  # by operation, with its position
         self._crashed_at = NEVER
+        self._faulted_at: dict[Severity, int] = {}
         self.episodes = 0
 
     def add_change(self, change: Change, declared: Declaration, position: int) -> None:
@@ -56,9 +57,11 @@ class Objects:
     def add_step(self, sent: Sent, declared: Declaration, position: int) -> None:
         changes = self._by_key.setdefault(sent.key, _Changes(position)) if declared.has_key else self._keyless
         changes.steps[position] = sent.step
+        changes.last_at = position  # A system may count even the changes that it rejects.
 
     def add_fault(self, fault: Faulted, position: int) -> None:
         self.episodes = fault.episodes
+        self._faulted_at[fault.severity] = position
         if not fault.is_graceful:
             self._crashed_at = position
 
@@ -71,6 +74,11 @@ class Objects:
         else:  # It is not part of a cohort.
             steps = [Step(change.operation, change.value) for change in own.sent]
         return ChangeSequence(tuple(steps), self.episodes) if steps else None
+
+    def severity(self, key: str) -> Severity:
+        """Return that of the harshest fault that an object has met."""
+        met = (severity for severity, position in self._faulted_at.items() if position > self._of(key).created_at)
+        return max(met, default=Severity.MILD)
 
     def may_be_undone_since(self, key: str, position: int) -> bool:
         """Return whether a fault since then may have undone a change that the system stores only later."""
@@ -110,6 +118,8 @@ class Objects:
         return self._of(key).peaks.get(path)
 
     def was_reset(self, key: str) -> bool:
-        """Return whether a change may have lowered the object's counters."""
+        """Return whether a change, or the loss of a deferred one, may have lowered the object's counters."""
         own = self._of(key)
+        if self.may_be_undone_since(key, own.created_at):
+            return True
         return max(own.reset_at, self._keyless.reset_at) >= own.created_at

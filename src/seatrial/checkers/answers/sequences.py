@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
-from enum import StrEnum
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from enum import IntEnum, StrEnum
 from itertools import groupby
-from typing import Annotated, Any
+from typing import Annotated, Any, Final
 
 from msgspec import Meta, Struct
 
+from seatrial.fault_traits import Trait
+
+MANY: Final = 8  # repetitions of one operation
 EpisodeIndex = Annotated[int, Meta(ge=0)]
 
 
@@ -19,6 +22,20 @@ class Timing(StrEnum):
     BEFORE = "before"  # to the healthy cluster, which is then read
     RACING = "racing"  # after those reads, while the fault is being injected
     DURING = "during"  # to the nodes that the fault has spared
+
+
+class Severity(IntEnum):
+    """How much a fault takes from a node. A bug that a milder fault shows usually follows a harsher one too."""
+
+    MILD = 0
+    CRASH = 1
+    LOSS = 2
+
+    @classmethod
+    def of(cls, traits: Collection[Trait]) -> Severity:
+        if Trait.LOSES_UNSYNCED_DATA in traits or Trait.ERASES_DATA in traits:
+            return cls.LOSS
+        return cls.CRASH if Trait.STOPS_PROCESS in traits and Trait.GRACEFUL not in traits else cls.MILD
 
 
 class Step(Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
@@ -57,23 +74,46 @@ class ChangeSequence(Struct, frozen=True, omit_defaults=True, forbid_unknown_fie
 
     @property
     def name(self) -> str:
-        """Its operations with the names of their arguments. Order, repetitions and values do not affect it."""
+        """Its operations with the names of their arguments. Order, values and a few repetitions do not matter."""
         names: dict[str, set[str]] = {}
         first, *others = self.changes
         for step in (first, *sorted(others, key=lambda step: step.operation)):
             names.setdefault(step.operation, set()).update(step.argument_names)
-        return " + ".join(f"{name}({', '.join(sorted(some))})" if some else name for name, some in names.items())
+        counts = Counter(step.operation for step in self.changes)
+        parts = []
+        for name, arguments in names.items():
+            call = f"{name}({', '.join(sorted(arguments))})" if arguments else name
+            parts.append(f"many {call}" if counts[name] >= MANY else call)
+        return " + ".join(parts)
 
     @property
     def ends_in_race(self) -> bool:
         return self.changes[-1].timing is Timing.RACING
 
     def contains(self, other: ChangeSequence) -> bool:
-        """Return whether it uses each operation and each argument of another sequence, at least as often."""
+        """Return whether it has the operations, races and arguments of another, at least as often and as large."""
         return self._uses() >= other._uses()
 
-    def _uses(self) -> Counter[tuple[str, str]]:
-        return Counter((step.operation, name) for step in self.changes for name in ("", *step.argument_names))
+    def _uses(self) -> Counter[tuple[str, ...]]:
+        uses: Counter[tuple[str, ...]] = Counter()
+        for step in self.changes:
+            uses[(step.operation,)] += 1
+            uses["timing", step.timing] = step.timing is not Timing.BEFORE
+            uses["timing", "overlap"] |= step.overlaps
+            arguments = step.arguments if isinstance(step.arguments, dict) else {"": step.arguments}
+            for name, value in arguments.items():
+                argument = "argument", step.operation, name
+                uses[argument] = (
+                    uses[argument] + len(value) if isinstance(value, list) else max(uses[argument], _size(value))
+                )
+        return uses
+
+
+def _size(argument: Any) -> int:
+    """Return a number above 0 that grows with an integer, or with the length of a text."""
+    if isinstance(argument, dict):
+        argument = argument.get("text")
+    return 1 + max(0, argument) if type(argument) is int else 1
 
 
 class FailedObject(Struct, frozen=True):
@@ -82,6 +122,7 @@ class FailedObject(Struct, frozen=True):
     key: str
     sequence: ChangeSequence
     has_lost: bool = False
+    severity: Severity = Severity.MILD  # of the faults that it has met
 
 
 def only_one_of(sequences: Sequence[ChangeSequence]) -> ChangeSequence | None:

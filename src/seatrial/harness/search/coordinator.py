@@ -217,7 +217,7 @@ class Coordinator:
         """Yield the checklist's trials, and then drawn ones until the budget is spent. The first always runs."""
         items = map(self._item_task, iter(lambda: self._opening.next_quick_trial(self._space), None))
         yield from islice(items, 1)
-        if self._repeats.runs is None and (cohort := self._next_cohort()):
+        if self._repeats.runs is None and (cohort := self._next_cohort(Purpose.CHECKLIST)):
             yield cohort
         yield from items
         for number in islice(count(), self._repeats.runs):
@@ -257,12 +257,12 @@ class Coordinator:
                 return
             yield cohort
 
-    def _next_cohort(self) -> Task | None:
+    def _next_cohort(self, purpose: Purpose = Purpose.SEARCH) -> Task | None:
         trial = next_cohort(self._space, self.campaign, self._earlier.memory)
         if trial is None:
             return None
         self._save_memory()
-        return Task(self._job_of(trial), Purpose.SEARCH, self._add_unless_spoiled)
+        return Task(self._job_of(trial), purpose, self._add_unless_spoiled)
 
     def _save_memory(self) -> None:
         for file in filter(None, (self._earlier.memory_file, self._root / MEMORY)):

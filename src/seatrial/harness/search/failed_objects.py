@@ -13,7 +13,7 @@ from seatrial.checkers.problems import Signature
 from seatrial.harness.search.finding_set import Finding, FindingSet
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.trial.shrinking.attempts import Attempt
-from seatrial.harness.trial.shrinking.sequences import Case, is_explained
+from seatrial.harness.trial.shrinking.sequences import Case, cases_of, is_explained
 
 CASES_MAX: Final = 4
 
@@ -36,8 +36,8 @@ class FailedObjects:
 
     def next_batch(self) -> Batch | None:
         """Return cases of the run with the rarest open signature. Its signatures take turns."""
-        known = [*self._findings.known_sequences(), *self._taken]
-        seen = {case.signature.error for case in known}
+        known = self._findings.known_sequences()
+        seen = {case.signature.error for case in (*known, *self._taken)}
         findings = self._findings.of_cohorts()
         findings.sort(
             key=lambda finding: (finding.signature.error in seen, finding.signature.anomaly, finding.failed_objects)
@@ -57,7 +57,10 @@ class FailedObjects:
     def _open_cases(self, finding: Finding, run: Attempt, known: list[Case]) -> list[Case]:
         if (finding.signature, run.directory) in self._exhausted:
             return []
-        cases = [Case(finding.signature, one.sequence, one.has_lost) for one in run.problem(finding.signature).objects]
+        # An object gets a turn for a further field only while that field has no sequence.
+        has_sequence = any(case.signature.error == finding.signature.error for case in known)
+        taken = [case.sequence for case in self._taken if has_sequence or case.signature == finding.signature]
+        cases = [case for case in cases_of(run.problem(finding.signature)) if case.sequence not in taken]
         unexplained = [case for case in cases if not is_explained(case, known)]
         if not unexplained:
             self._exhausted.add((finding.signature, run.directory))

@@ -18,7 +18,7 @@ from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.trial.shrinking.attempts import Attempt
 from seatrial.harness.trial.shrinking.parts import FEW_FAULTS
 from seatrial.harness.trial.shrinking.reproduction import Reproduction
-from seatrial.harness.trial.shrinking.sequences import Case, is_explained
+from seatrial.harness.trial.shrinking.sequences import Case, cases_of, is_explained
 
 KINDS_IN_TITLE_MAX: Final = 3
 
@@ -57,8 +57,8 @@ class Finding:
     @property
     def case(self) -> Case | None:
         """Its sequence of changes, if it has been shrunk to one."""
-        sequence = self.example.trial.only_sequence
-        return Case(self.signature, sequence) if sequence and self.failure.problem.objects else None
+        cases = cases_of(self.failure.problem)
+        return cases[0] if cases and self.example.trial.only_sequence else None
 
     @property
     def signature(self) -> Signature:
@@ -109,10 +109,6 @@ def _is_of_cohort(failure: Failure, trial: Trial) -> bool:
     return bool(failure.problem.objects) and trial.has_cohort and not trial.only_sequence
 
 
-def _cases_of(failure: Failure) -> list[Case]:
-    return [Case(failure.problem.signature, one.sequence) for one in failure.problem.objects]
-
-
 def tunables_of(trial: Trial) -> set[Tunable]:
     return set((trial.tunables or {}).items())
 
@@ -156,7 +152,7 @@ class FindingSet:
         for cover in (Cover.CERTAIN, Cover.POSSIBLE):
             if cover in covers:
                 return _Key(signature, cover, covers.index(cover))
-        accepting = [self._entry_that_accepts(case) for case in _cases_of(failure)]
+        accepting = [self._entry_that_accepts(case) for case in cases_of(failure.problem)]
         if accepting and None not in accepting:
             return _Key(signature, Cover.CERTAIN, accepting[0])
         return _Key(signature, Cover.NONE)
@@ -239,7 +235,7 @@ class FindingSet:
 
 def _is_replaced(finding: Finding, shrunk: Sequence[Case]) -> bool:
     """Return whether reported sequences stand for a finding that has none."""
-    cases = _cases_of(finding.failure)
+    cases = cases_of(finding.failure.problem)
     if finding.case or not cases:
         return False
     if finding.cohorts:
@@ -248,6 +244,8 @@ def _is_replaced(finding: Finding, shrunk: Sequence[Case]) -> bool:
 
 
 def _cover_of(entry: StoredFinding, failure: Failure, nodes: int) -> Cover:
+    if entry.cases and not all(is_explained(case, entry.cases) for case in cases_of(failure.problem)):
+        return Cover.NONE  # The same operations with other values or a milder fault have the same signature.
     replaced = entry.stand_ins_for(failure, failure.kinds)
     kinds = [replaced.get(kind, kind) for kind in failure.kinds]
     return entry.cover(entry.signature_for(failure.problem), kinds, nodes)

@@ -14,7 +14,7 @@ from typing import Any, Final
 import msgspec
 from msgspec import structs
 
-from seatrial.checkers.answers.sequences import ChangeSequence, only_one_of
+from seatrial.checkers.answers.sequences import ChangeSequence, Severity, only_one_of
 from seatrial.checkers.problems import (
     HARMS,
     LOSSES,
@@ -26,6 +26,7 @@ from seatrial.checkers.problems import (
     Signature,
 )
 from seatrial.harness.cluster.logs import COMPLAINT, pattern_of
+from seatrial.harness.faults.registry import by_name
 from seatrial.harness.search.effects import effects_of, stand_ins
 from seatrial.harness.search.findings import Failure
 from seatrial.harness.search.log_lines import template_of
@@ -146,7 +147,11 @@ class StoredFinding(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fi
     def cases(self) -> list[Case]:
         """Its sequence of changes with each of its signatures, if it has been shrunk to one."""
         sequence = only_one_of(msgspec.convert(self.trial.get("sequences", ()), list[ChangeSequence]))
-        return [Case(signature, sequence) for signature in (self.signature, *self.also)] if sequence else []
+        if sequence is None:
+            return []
+        severities = (Severity.of(by_name(fault["kind"]).traits) for fault in self.trial.get("plan", ()))
+        severity = max(severities, default=Severity.MILD)
+        return [Case(signature, sequence, None, severity) for signature in (self.signature, *self.also)]
 
     @property
     def identity(self) -> Hashable:

@@ -68,7 +68,6 @@ class AnswerWatch:
         self._rng = Rng(0)
         self._now = asyncio.get_running_loop().time
         self._checked_ns = 0  # the start of the last check
-        self._round_s = 0.0  # the duration of the longest round of reads
         self._discarded: set[str] = set()
 
     async def calibrate(self, sequences: Sequence[ChangeSequence] = ()) -> None:
@@ -166,8 +165,10 @@ class AnswerWatch:
             await asyncio.sleep(max(PAUSE_S_MAX, timeout / 6))
 
     def _new_suspects(self) -> set[str]:
-        """Return the suspect objects with a signature that has not been found yet."""
-        return {one.question.key for one in self._comparison.suspects() if one.signature not in self._comparison.found}
+        """Return the suspect objects that have none of the signatures that have been found."""
+        suspects = self._comparison.suspects()
+        known = {one.question.key for one in suspects if one.signature in self._comparison.found}
+        return {one.question.key for one in suspects} - known
 
     def _undecided_keys(self) -> list[str]:
         return list(dict.fromkeys(one.question.key for one in self._comparison.undecided()))
@@ -180,17 +181,10 @@ class AnswerWatch:
         for suspect in self._comparison.suspects():
             by_signature[suspect.signature].append(suspect.question.key)
         simplest = []
-        for of_signature in by_signature.values():
-            keys = self._youngest(of_signature) if self._comparison.has_cohort else of_signature
+        for keys in by_signature.values():
             keys.sort(key=lambda key: len(self._comparison.objects.operations(key)))
-            simplest += keys[:COPIES_PER_SIGNATURE]
+            simplest += keys[: COPIES_IN_COHORT if self._comparison.has_cohort else COPIES_PER_SIGNATURE]
         return list(dict.fromkeys(simplest))
-
-    def _youngest(self, keys: Sequence[str]) -> list[str]:
-        """Return those whose copies need the shortest watch, the cheapest first."""
-        age_s_max = min(map(self._age_s, keys)) + EXPIRY_S_MIN
-        young = [key for key in keys if self._age_s(key) <= age_s_max]
-        return sorted(young, key=lambda key: len(self._comparison.objects.changes(key)))[:COPIES_IN_COHORT]
 
     async def _watch_keyless_changes(self, keys: Sequence[str], timeout: float) -> None:
         """Repeat the experiment with the changes without a key that the suspects have met, which may act late."""
@@ -200,11 +194,11 @@ class AnswerWatch:
             await self._watch_copies(list(dict.fromkeys(remaining)), keyless.values(), timeout)
 
     async def _watch_copies(self, keys: Sequence[str], keyless: Iterable[Change], timeout: float) -> None:
-        """Copy some objects, and read the copies before and after as much time as the objects have had."""
+        """Copy some objects, and read the copies before and after as much time as the run has taken."""
         age_s = self._log.now_ns() / 1e9
         copies = []
         if self._comparison.has_cohort:  # Its objects are made together, and read after a pause.
-            age_s = max(map(self._age_s, self._new_suspects().intersection(keys)), default=0)
+            age_s = 0 if self._new_suspects().isdisjoint(keys) else age_s
             copies = [await self._copy(key) for key in keys]
             await self.settle()
             await self._survey(Purpose.CONTROL, copies, timeout)
@@ -217,10 +211,6 @@ class AnswerWatch:
             await self._survey(Purpose.CONTROL, copies, timeout)
         await asyncio.sleep(min(max(age_s, EXPIRY_S_MIN), EXPIRY_S_MAX))
         await self._survey(Purpose.CONTROL, copies, timeout)
-
-    def _age_s(self, key: str) -> float:
-        """Return the time from an object's first change until the check had read it."""
-        return (self._checked_ns - self._log.created_ns.get(key, 0)) / 1e9 + self._round_s
 
     async def _copy(self, key: str) -> str:
         """Repeat a key's changes on a new key, and return that."""
@@ -286,7 +276,6 @@ class AnswerWatch:
         nodes, asked_ns = self._requests.nodes, self._log.now_ns()
         series = ([Request(DECLARED_READ + read, PREFIX + key, node=node) for read, key in questions] for node in nodes)
         completions = await asyncio.gather(*(self._send(requests, request_s) for requests in series))
-        self._round_s = max(self._round_s, (self._log.now_ns() - asked_ns) / 1e9)
         by_node = dict(zip(nodes, map(iter, completions), strict=True))
         timed_out = set()
         for question in questions:

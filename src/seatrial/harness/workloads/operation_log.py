@@ -18,7 +18,6 @@ class OperationLog:
 
     Attributes:
         comparison: The conclusions from the entries so far. They only decide which requests are sent next.
-        created_ns: The time of each object's first change.
         timed_out: The last request that got no response, for each operation and node.
         outcomes: For each operation, a completion to show: if possible, the first successful one on a key in use.
     """
@@ -28,7 +27,6 @@ class OperationLog:
         self._counters = list(dict.fromkeys(path for one in self._declared.values() for path in one.grows))
         self._began_s: float | None = None
         self._ranks: dict[str, tuple[bool, bool]] = {}  # of the outcomes
-        self.created_ns: dict[str, int] = {}
         self.entries: list[Entry] = []
         self.comparison = Comparison(self._declared.values())
         self.timed_out: dict[tuple[str, int | None], Request] = {}
@@ -54,7 +52,6 @@ class OperationLog:
         if request.f not in self.outcomes or rank > self._ranks[request.f]:
             self.outcomes[request.f], self._ranks[request.f] = completion, rank
         if not declared.reads and completion.type is not OpType.FAIL:
-            self.created_ns.setdefault(key, self.now_ns())
             self.add(Change(declared.name, key, request.value, is_acknowledged=is_ok))
         if is_ok and declared.has_key:
             self._add_peaks(Answer(completion.value, key))

@@ -55,7 +55,7 @@ def test_a_deferred_change_must_survive_only_a_graceful_stop(kind, errors):
     assert errors_of(store.run(trial_of(kind, sequences=script(CREATE, Step("view", {}))))) == errors
 
 
-@pytest.mark.parametrize(("items", "places"), [(16, []), (17, ["create + add(price)"])])
+@pytest.mark.parametrize(("items", "places"), [(16, []), (17, ["create + many add(price)"])])
 def test_a_stored_sequence_is_sent_as_written_and_names_its_problem(items, places, tmp_path):
     trial_of("kill", sequences=script(CREATE, *[ADD] * items)).save(tmp_path / "script.toml")
     result = Store(keeps_16_items).run(Trial.load(tmp_path / "script.toml"))
@@ -94,3 +94,31 @@ def test_a_node_may_answer_before_it_has_loaded_its_objects(loading_s, errors):
     store = Store(loads_slowly)
     store.timeout_s = 30
     assert errors_of(store.run(trial_of("terminate", objects=6))) == errors
+
+
+def test_an_object_that_vanishes_after_a_deferred_change_is_listed():
+    class Forgetful(Store):
+        def _recover(self, kind):
+            self.replicas[1].clear()
+
+    store = Forgetful()
+    assert not store.run(trial_of("kill", sequences=script(CREATE, Step("view", {})))).problems
+    assert "vanished objects of describe" in [entry.subject for entry in store.account]
+
+
+@pytest.mark.slow
+def test_a_periodic_task_that_first_runs_during_a_late_fault_is_no_damage():
+    sweeps = []
+
+    def sweep():
+        for cart in store.replicas[1].values():
+            cart["loads"] = 1
+        sweeps.append(asyncio.get_running_loop().call_later(7, sweep))
+
+    def sweeps_from_second_7(cart, kind):
+        if not sweeps and kind == "terminate":
+            sweep()
+
+    store = Store(sweeps_from_second_7)
+    assert not store.run(trial_of(*["kill"] * 6, "terminate", objects=2)).problems
+    assert "describe: drifting loads" in [entry.subject for entry in store.account]

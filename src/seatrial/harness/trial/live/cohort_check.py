@@ -9,7 +9,7 @@ from itertools import islice
 from typing import Final
 
 from seatrial.checkers.answers.log import Faulted
-from seatrial.checkers.answers.sequences import Timing
+from seatrial.checkers.answers.sequences import Severity, Timing
 from seatrial.env import Rng
 from seatrial.fault_traits import Trait
 from seatrial.harness.workloads.base import Endpoint
@@ -71,7 +71,13 @@ class CohortCheck:
         if event.type != "inject":
             return
         self._is_unread = True
-        self._log.add(Faulted(self._episodes, is_graceful=event.has(Trait.GRACEFUL)))
+        self._log.add(
+            Faulted(
+                self._episodes,
+                is_graceful=event.has(Trait.GRACEFUL),
+                severity=Severity.of(set(filter(event.has, Trait))),
+            )
+        )
         if self._absence_s:
             self._missed.append(asyncio.ensure_future(self._change_without(event.targets, self._absence_s / 2)))
             self._absence_s = 0

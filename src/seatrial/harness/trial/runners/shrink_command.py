@@ -25,7 +25,7 @@ from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.trial.settings.planned import with_stored_plan
 from seatrial.harness.trial.shrinking.attempts import Attempt, Bench
 from seatrial.harness.trial.shrinking.reproduction import measure, store_reproductions
-from seatrial.harness.trial.shrinking.sequences import Case, shrink_sequences
+from seatrial.harness.trial.shrinking.sequences import cases_of, shrink_sequences
 from seatrial.harness.trial.shrinking.shrink import shrink
 from seatrial.history import FaultEvent
 from seatrial.text.terminal import printable_line
@@ -87,12 +87,10 @@ def shrink_run(run: RunDirectory, summary: RunSummary, *, out: TextIO) -> None:
 
 def _with_one_sequence(failure: Attempt, signature: Signature, bench: Bench) -> Attempt | None:
     """Shrink the changes of the simplest object that failed in a cohort, if there is one."""
-    trial, objects = failure.trial, failure.problem(signature).objects
-    if not (trial.has_cohort and objects):
+    trial, cases = failure.trial, cases_of(failure.problem(signature))
+    if not (trial.has_cohort and cases):
         return None
-    runs = shrink_sequences(
-        trial, [Case(signature, objects[0].sequence, objects[0].has_lost)], bench, trial.environment
-    )
+    runs = shrink_sequences(trial, cases[:1], bench, trial.environment)
     return runs[0] if runs else None
 
 

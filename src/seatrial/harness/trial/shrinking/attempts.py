@@ -10,6 +10,7 @@ from itertools import islice
 from pathlib import Path
 from typing import NamedTuple
 
+from seatrial.checkers.answers.sequences import Severity
 from seatrial.checkers.problems import DoubtKind, Problem, Signature
 from seatrial.fault_traits import Trait
 from seatrial.harness.faults.storm import Storm
@@ -33,6 +34,7 @@ class Size(NamedTuple):
     power_failures: int
     triggers: int
     workloads: int
+    severity: Severity = Severity.MILD  # of the faults that its only sequence met
     changes: float = 0  # of a cohort
 
 
@@ -68,6 +70,7 @@ class Attempt:
     def size(self) -> Size:
         injections = [event for event in self.events if event.type == "inject"]
         planned = [event.id for event in injections if event.id < len(self.trial.plan)]
+        objects = [one for problem in self.problems for one in problem.objects] if self.trial.only_sequence else []
         return Size(
             faults=self.faults,
             random_storms=sum(bool(fault.get("settings", {}).get("reactions")) for fault in self.trial.plan),
@@ -75,6 +78,7 @@ class Attempt:
             power_failures=sum(event.has(Trait.LOSES_UNSYNCED_DATA) for event in injections),
             triggers=sum("when" in fault for fault in self.trial.plan),
             workloads=len(self.trial.workloads),
+            severity=max((one.severity for one in objects), default=Severity.MILD),
             changes=math.inf if self.trial.objects else sum(len(one.changes) for one in self.trial.sequences or ()),
         )
 

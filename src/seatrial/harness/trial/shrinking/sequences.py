@@ -14,8 +14,8 @@ from typing import Final, NamedTuple
 from msgspec import structs
 
 from seatrial.checkers.answers.rules import ANSWER_CHANGED
-from seatrial.checkers.answers.sequences import ChangeSequence
-from seatrial.checkers.problems import Signature
+from seatrial.checkers.answers.sequences import ChangeSequence, Severity
+from seatrial.checkers.problems import Problem, Signature
 from seatrial.harness.faults.episodes import FAILOVERS, Episode, episodes_of, plan_of
 from seatrial.harness.faults.operations import Maintenance
 from seatrial.harness.faults.plan import FaultPlan
@@ -42,12 +42,17 @@ class Case(NamedTuple):
 
     signature: Signature
     sequence: ChangeSequence
-    has_lost: bool = False
+    has_lost: bool | None = False  # A stored finding does not say.
+    severity: Severity = Severity.MILD
 
     @property
     def is_slow(self) -> bool:
         """Whether its problem counts only after the nodes have had time to catch up."""
         return self.signature.anomaly != ANSWER_CHANGED or self.sequence.ends_in_race
+
+
+def cases_of(problem: Problem) -> list[Case]:
+    return [Case(problem.signature, one.sequence, one.has_lost, one.severity) for one in problem.objects]
 
 
 @dataclass(slots=True, eq=False)
@@ -124,11 +129,11 @@ def shrink_sequences(
         lineages = _distinct(lineages)
     runs, known = [], list(known)
     for lineage in lineages:
-        if not lineage.has_recurred or is_explained(Case(lineage.case.signature, lineage.best.sequence), known):
+        if not lineage.has_recurred or is_explained(lineage.case._replace(sequence=lineage.best.sequence), known):
             continue
         if run := _run_alone(trial, lineage, operations, bench, environment):
             runs.append(run)
-            known += [Case(signature, lineage.best.sequence) for signature in run.signatures]
+            known += [case for problem in run.problems for case in cases_of(problem)]
     return runs
 
 
@@ -138,9 +143,10 @@ def changes_of(trial: Trial) -> dict[str, Operation]:
 
 
 def is_explained(case: Case, known: Iterable[Case]) -> bool:
-    """Return whether a sequence contains one that is known to cause a difference in the same field."""
-    alike = (one.sequence for one in known if one.signature.error == case.signature.error)
-    return any(map(case.sequence.contains, alike))
+    """Return whether a sequence contains one that is known to do the same to that field, without a harsher fault."""
+    of_field = (one for one in known if one.signature.error == case.signature.error)
+    alike = (one for one in of_field if one.has_lost in (None, case.has_lost) and one.severity <= case.severity)
+    return any(case.sequence.contains(one.sequence) for one in alike)
 
 
 def _run_round(trial: Trial, candidates: Mapping[_Lineage, Sequence[Draft]], bench: Bench) -> None:
