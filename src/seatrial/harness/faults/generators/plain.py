@@ -25,6 +25,7 @@ from seatrial.harness.faults.episodes import (
     untargeted,
     without_delivery,
 )
+from seatrial.harness.faults.machine import SlowDisk
 from seatrial.harness.faults.operations import Maintenance, ReplaceNode
 from seatrial.harness.faults.plan import SECOND_US, Choice, FaultPlan, Load, PlannedFault
 from seatrial.harness.faults.process import KillAll, Restart
@@ -38,6 +39,7 @@ WRITES: Final = 10  # before a fault, and again during it
 PATIENCE_US: Final = 15 * SECOND_US  # for writes that the system has not promised
 MARGIN: Final = 1.1
 DOWN_US: Final = 200_000
+SLOW_US: Final = 300_000  # No sync ends in this time before a power failure.
 FEW_WRITES: Final = 200
 # hashicorp/raft takes a snapshot after 8,192 entries, but keeps the last 10,240. It looks every 120 to 240 s.
 MANY_WRITES: Final = 12_000
@@ -99,8 +101,17 @@ def all_restarted(scope: Scope) -> list[Episode]:
 
 
 def all_without_power(scope: Scope) -> list[Episode]:
+    """Cut the power, and then again while syncs are slow. That loses a write which is acknowledged before its sync."""
     kind = _required(_kind(scope, lambda choice: choice.has(Trait.LOSES_UNSYNCED_DATA), Target.ALL), "power-failure")
-    return [Episode(faults=[_after_writes(scope, _crash_of_all(scope, kind))], load=Load.STEADY)]
+    crash = _crash_of_all(scope, kind)
+    episodes = [Episode(faults=[_after_writes(scope, crash)], load=Load.STEADY)]
+    if Choice(SlowDisk.name) in scope.choices:
+        settings = {"delay_ms": 2 * SLOW_US // 1000}
+        slow = PlannedFault(
+            at_us=0, duration_us=SLOW_US + ARMED_US, kind=SlowDisk.name, target=Target.ALL, settings=settings
+        )
+        episodes.append(Episode(faults=[slow, replace(crash, at_us=SLOW_US)], load=Load.STEADY))
+    return episodes
 
 
 def member_replaced(scope: Scope) -> list[Episode]:
