@@ -7,6 +7,7 @@ import pytest
 from msgspec import structs
 from tests.harness.search.simulated import SimulatedPool, accepted_loss, loses_after_kill, search_in, sound
 
+from seatrial.checkers.problems import Signature
 from seatrial.harness.search.checklist import Lack, Outcome, State
 from seatrial.harness.search.findings import examine
 from seatrial.harness.search.journal import journals_in
@@ -87,3 +88,12 @@ def test_a_follower_that_ends_the_trial_does_not_hide_the_restart(tmp_path):
     search_in(tmp_path / "a", pool, budget_s=70)
     _, (restart,) = (job.trial.plan for job in pool.started if job.seed == 8_000_000)
     assert (restart["target"], restart["when"]["snapshot"]["writes_max"]) == ("all", 12_000)
+
+
+def test_another_bug_in_the_short_trial_does_not_prevent_the_long_one(tmp_path):
+    def sticks(trial, kinds):
+        return [Signature("replica-stuck")] * (trial.seed == 8_000_000 and len(kinds) > 1)
+
+    pool = pool_of(sticks, Outcome(State.NOT_TESTED, "none", lack=Lack.SNAPSHOT))
+    search_in(tmp_path / "a", pool, budget_s=60)
+    assert pool.started[5].trial.plan[0]["when"]["snapshot"]["writes_max"] == 12_000

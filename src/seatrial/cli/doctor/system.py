@@ -76,6 +76,7 @@ from seatrial.inputs import plugins
 from seatrial.inputs.system_names import shown_name
 from seatrial.lifetimes import cancellation
 from seatrial.text.terminal import printable
+from seatrial.text.wording import plural
 
 REQUEST_TIMEOUT_S: Final = 20.0
 LOAD_S: Final = 1.0  # The nodes need some load to open the connections and files that a trial would see.
@@ -151,6 +152,8 @@ def system_command(options: Mapping[str, Any], *, json: bool) -> int:
     elif "bug" not in report.entries:
         shutil.rmtree(directory, ignore_errors=True)
     summary = f"{shown_name(trial.system)} is {'not ready' if problems else 'ready'} for a trial"
+    if bugs := report.entries.get("bug"):
+        summary += f", but it failed {plural(len(bugs), 'item')} of the checklist"
     print(json_library.dumps({"ready": not problems, **report.entries}) if json else f"\n{summary}")
     return 2 if problems else 0
 

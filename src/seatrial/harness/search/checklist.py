@@ -37,7 +37,7 @@ class Lack(StrEnum):
 
     SNAPSHOT = "snapshot"
     TRANSFER = "transfer"
-    RESTART = "restart"  # The return of the follower ended the trial.
+    RESTART = "restart"  # Another problem ended the trial before a snapshot was loaded.
     WRITES = "writes"  # They stalled while a node was away.
 
 

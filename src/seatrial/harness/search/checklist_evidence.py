@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import cached_property
+from itertools import islice
 from typing import Final, NamedTuple
 
 from msgspec import structs
@@ -179,12 +180,15 @@ def shown_by(name: ItemName, records: Records) -> Outcome:
 def outcome_of(summary: RunSummary, examination: Examination) -> Outcome:
     """Return the outcome of an item from its run's verdict, and from the evidence that the worker has found."""
     shown = examination.item or Outcome(State.NOT_TESTED, "its trial left no records")
-    lack = shown.lack if shown.lack in (Lack.WRITES, Lack.RESTART) else None
+    # Whatever has spoiled this trial would spoil a longer one too, but perhaps not a restart alone.
+    lack = Lack.RESTART if shown.lack in (Lack.SNAPSHOT, Lack.TRANSFER) else shown.lack
     if examination.failures:
         failed = Outcome.of_problems([failure.problem for failure in examination.failures])
         is_loss = any(failure.problem.signature.anomaly == "lost-write" for failure in examination.failures)
         also = f" (the trial also showed: {shown.detail})" if shown.state is State.PASSED and not is_loss else ""
-        return structs.replace(failed, detail=failed.detail + also, failover_s=shown.failover_s, lack=lack)
+        return structs.replace(
+            failed, detail=failed.detail + also, failover_s=shown.failover_s, lack=None if is_loss else lack
+        )
     reasons = [f"the system documents its {one.signature.anomaly}: {one.documented}" for one in summary.problems]
     if outsiders := outsiders_in(summary.not_tested):
         reasons.append(describe_outsiders(outsiders))
@@ -258,7 +262,7 @@ def _snapshot(records: Records) -> str:
     sign = f"{node_names(filling.nodes)} logged {quoted(receipt)}" if receipt else _snapshot_taken(records)
     if is_absence and not records.served_during(filling):
         raise NotShown(_stall(filling), Lack.WRITES)
-    for outage in records.spans(lambda fault: fault.episode_name == PROMOTION and fault.when is None):
+    for outage in islice(records.spans(lambda fault: fault.episode_name == PROMOTION), 1):
         if not records.served_during(outage):
             raise NotShown(f"after the return of {node_names(filling.nodes)}, {_stall(outage)}", Lack.WRITES)
     if not sign:

@@ -134,7 +134,7 @@ class Opening:
         if lack is None or not self._may_write_more:
             return None
         space = self._affordable(space)
-        has_absence = self._has_absence()
+        has_absence = space.base.nodes >= 3 and self._has_absence()
         earlier_waits_us = [effort.wait_us for effort in self._efforts if effort.has_absence == has_absence]
         if searched_s < LATER_S and (OPERATIONS in space.base.workloads or earlier_waits_us):
             return None

@@ -44,7 +44,9 @@ FEW_WRITES: Final = 200
 # hashicorp/raft takes a snapshot after 8,192 entries, but keeps the last 10,240. It looks every 120 to 240 s.
 MANY_WRITES: Final = 12_000
 TIMER_US: Final = 250 * SECOND_US
-WRITES_PER_S_MIN: Final = 50
+# A slower system gets fewer writes. Virtual time costs less than real time.
+WRITES_PER_S_MIN: Final = 200
+WRITES_PER_VIRTUAL_S_MIN: Final = 50
 SNAPSHOT_OPERATIONS: Final = ("snap", "compact", "checkpoint")
 
 Nodes = Target | tuple[int, ...]
@@ -129,7 +131,8 @@ def snapshot_used(scope: Scope, effort: Effort | None = None) -> list[Episode]:
     setting, effort = scope.setting, effort or Effort()
     wait = SnapshotWait(writes_max=effort.writes_max, wait_us=effort.wait_us)
     seen = Trigger(writes=effort.writes, snapshot=wait, delay_us=setting.failover_us)
-    limit_us = _patience_us(scope) + effort.writes_max * SECOND_US // WRITES_PER_S_MIN + effort.wait_us
+    writes_per_s = WRITES_PER_VIRTUAL_S_MIN if setting.has_engine else WRITES_PER_S_MIN
+    limit_us = _patience_us(scope) + effort.writes_max * SECOND_US // writes_per_s + effort.wait_us
     kind = _kind(scope, lambda choice: is_crash(choice) or is_cut(choice), Target.FOLLOWER)
     restarts = []
     with suppress(Impossible):  # The item then says that it lacks the restart.
