@@ -140,8 +140,9 @@ class Redis(Driver):
     def __init__(self, version: str | None = None, options: Mapping[str, Any] | None = None) -> None:
         super().__init__(version, options)
         self.critical_processes = (Path(self.program).name,)  # The server is a child of the sentinel.
-        if type(self) is Redis or hasattr(self, "edition"):  # A user's subclass gets new requests only with an edition.
-            self.clients = {**self.clients, "operations": self.clients.get("operations", DataOperations)}
+        has_edition = type(self) is Redis or hasattr(self, "edition")  # A user's subclass must opt in to new requests.
+        if has_edition and self.clients is Redis.clients:
+            self.clients = {**self.clients, "operations": DataOperations}
 
     def packages(self) -> dict[str, Any]:
         if self.is_user_build:
@@ -247,8 +248,8 @@ class Redis(Driver):
             await sentinel.execute_command("SENTINEL FAILOVER", "main")
 
     def documented(self, anomaly: str, faults: Collection[str]) -> str | None:
-        # A declared operation counts as acknowledged only once every node has it.
-        is_on_all_nodes = anomaly == "answer-changed" and self.option("appendonly") == "yes"
+        waits_for_replicas = anomaly == "answer-changed" and DataOperations in self.clients.values()
+        is_on_all_nodes = waits_for_replicas and self.option("appendonly") == "yes"
         if lost_in(FILE_LOSSES if is_on_all_nodes else FAILOVERS, anomaly, faults):
             return "Redis replicates asynchronously, so acknowledged writes can be lost in a failover or a crash"
         return None
