@@ -16,6 +16,7 @@ from kafka.admin import KafkaAdminClient
 from kafka.structs import TopicPartition
 
 from seatrial.api import Driver, Effect, Fault, Node, Rng, Service, Status, Target
+from seatrial.systems.editions import clients_with
 from seatrial.systems.java import CHEAP_START, java_lacks
 
 if TYPE_CHECKING:
@@ -69,6 +70,10 @@ class Kafka(Driver):
 
     def __init__(self, version: str | None = None, options: Mapping[str, Any] | None = None) -> None:
         super().__init__(version, options)
+        if HAS_KAFKA_PYTHON_3:
+            from seatrial.systems.kafka_users import UserOperations
+
+            self.clients = clients_with(UserOperations, self, Kafka)
         if (version or "").startswith("3."):  # The consumer protocol is available from 4.0.
             self.search_workloads = [name for name in self.search_workloads if name != "consumers"]
         self.is_before_3_9 = bool(re.match(r"3\.[0-8]\.", version or ""))

@@ -66,7 +66,7 @@ class CoordinatorOperations(LogOperations):
         await self.send(admin.DeleteGroupsRequest(groups_names=[PREFIX + key]), 1, await self.coordinator(key))
 
     @operation(reads=True, after=["commit-offset"])
-    async def offsets(self, key: str) -> Any:
+    async def committed_offset(self, key: str) -> Any:
         request = consumer.OffsetFetchRequest(group_id=PREFIX + key, topics=[(OFFSETS_TOPIC, [*range(PARTITIONS_MAX)])])
         with Tolerating(UNKNOWN_GROUP):
             partitions = (await self.send(request, 5, await self.coordinator(key)))["topics"][0]["partitions"]

@@ -104,7 +104,7 @@ class LogOperations(BrokerClient):
         await self.wait_for_leader(key)
 
     async def alter(self, key: str, changes: list[tuple[str, int, str | None]]) -> None:
-        async with self.until_shown(self.topic, key):
+        async with self.until_shown(self.describe_topic, key):
             await self.send(admin.IncrementalAlterConfigsRequest(resources=[(TOPIC, PREFIX + key, changes)]), 0)
 
     @operation(arguments=SETTINGS | {"max_message_bytes": "500_000..2_000_000"})
@@ -116,7 +116,7 @@ class LogOperations(BrokerClient):
     async def configure_indexes(self, key: str, size: int, interval: int) -> None:
         await self.configure_topic(key, segment_index_bytes=size, index_interval_bytes=interval)
 
-    @operation(arguments={"setting": "{topic.settings.*}"}, after=["configure-topic"], weight=0.5)
+    @operation(arguments={"setting": "{describe-topic.settings.*}"}, after=["configure-topic"], weight=0.5)
     async def reset_setting(self, key: str, setting: str) -> None:
         await self.alter(key, [(setting.partition("=")[0], DELETE, None)])
 
@@ -127,7 +127,7 @@ class LogOperations(BrokerClient):
     @operation(arguments={"count": f"2..{PARTITIONS_MAX}"}, weight=0.3)
     async def add_partitions(self, key: str, count: int) -> None:
         request = admin.CreatePartitionsRequest(topics=[(PREFIX + key, count, None)], timeout_ms=SERVER_TIMEOUT_MS)
-        async with self.until_shown(self.topic, key):
+        async with self.until_shown(self.describe_topic, key):
             await self.send(request, 1)
 
     @operation(arguments={}, after=["produce"], weight=0.5)
@@ -146,7 +146,7 @@ class LogOperations(BrokerClient):
 
     @operation(arguments={}, resets=True, weight=0.4)
     async def delete_topic(self, key: str) -> None:
-        async with self.until_shown(self.topic, key):
+        async with self.until_shown(self.describe_topic, key):
             await self.send(admin.DeleteTopicsRequest(topic_names=[PREFIX + key], timeout_ms=SERVER_TIMEOUT_MS), 3)
 
     async def settings(self, key: str) -> list[str]:
@@ -157,7 +157,7 @@ class LogOperations(BrokerClient):
         return sorted(f"{one['name']}={one['value']}" for one in configs if one["config_source"] == SET_FOR_TOPIC)
 
     @operation(reads=True)
-    async def topic(self, key: str) -> Any:
+    async def describe_topic(self, key: str) -> Any:
         topic = await self.metadata(key)
         if not topic["partitions"]:
             return None

@@ -1,118 +1,199 @@
-"""Kafka's operations on credentials, quotas and ACLs, from its protocol guide. The class also inherits all others."""
+"""Kafka's operations for a driver without an edition. kafka_users.py has those of the edition 0.7."""
 
 from typing import Any
 
-from kafka.protocol import admin
+from kafka.protocol import admin, consumer, metadata, producer
+from kafka.record import MemoryRecordsBuilder
 
-from seatrial.api import Failed, abridged, operation
-from seatrial.systems.kafka_coordinators import CoordinatorOperations
-from seatrial.systems.kafka_requests import PREFIX, SECURITY_DISABLED, UNKNOWN_USER, Tolerating
+from seatrial.api import Address, Client, Failed, Node, operation
+from seatrial.systems.kafka_requests import LENGTH as LENGTH  # A copy of an earlier kafka_members.py imports it.
+from seatrial.systems.kafka_requests import (
+    PREFIX,
+    SECURITY_DISABLED,
+    SERVER_TIMEOUT_MS,
+    TOPIC_EXISTS,
+    UNKNOWN_TOPIC,
+    UNKNOWN_USER,
+    Rejected,
+    Tolerating,
+    send_in_turn,
+    without_errors,
+)
 
-ANY = 1  # in a filter of ACLs
-EXACT_NAME = 0  # in a filter of quotas
-MECHANISMS = {256: 1, 512: 2}  # of SCRAM, by the bits of their hash
-RESOURCES = {"topic": 2, "group": 3, "transactional-id": 5}
-PATTERNS = {"literal": 3, "prefixed": 4}
-PERMISSIONS = {"allow": 3, "deny": 2}
-ACTIONS = {"read": 3, "write": 4, "describe": 8, "all": 2}
-QUOTAS = ("producer_byte_rate", "consumer_byte_rate", "request_percentage", "controller_mutation_rate")
+OFFSETS_TOPIC = "operations"  # Groups commit offsets of this topic, because those of a deleted one expire.
+TOPIC = 2  # a type of resource
+LITERAL = 3  # a type of pattern
+ALLOW = 3
+ANY = 1
+SET = 0
+SCRAM_SHA_256 = 1
+LATEST = -1
+ALL_REPLICAS = -1
+ACL_OPERATIONS = (3, 4, 8)  # read, write, describe
 
 
-def entity_of(key: str, kind: str) -> list[tuple[str, str | None]]:
-    """Return the subject of a quota. A name of None stands for the default."""
-    user, client = ("user", PREFIX + key), ("client-id", PREFIX + key)
-    entities: dict[str, list[tuple[str, str | None]]] = {
-        "client": [client],
-        "user": [user],
-        "both": [user, client],
-        "default-client": [user, ("client-id", None)],
-    }
-    return entities[kind]
+async def exchange(node: Node, request: Any, version: int, client_id: str = "operations") -> Any:
+    """Send a request to one broker, and return the fields of its response."""
+    request.API_VERSION = version
+    request.with_header(client_id=client_id)
+    data = await send_in_turn(Address.of(node.kafka or ""), request.encode(header=True))
+    return request.header.get_response_class().decode(data, header=True).to_dict()
 
 
-class AdminOperations(CoordinatorOperations):
-    """Each key also stands for a user. A broker describes it from its own metadata."""
+class AdminOperations(Client):
+    """Each key stands for a topic, a group, a user and a producer. A broker describes them from its own metadata."""
 
-    async def alter_credentials(self, key: str, deletions: list[Any], upsertions: list[Any]) -> None:
-        request = admin.AlterUserScramCredentialsRequest(deletions=deletions, upsertions=upsertions)
-        if not await self.supports(request, 0):
-            raise Failed("this release has no SCRAM")
-        async with self.until_shown(self.credentials, key):
-            await self.send(request, 0)
+    timeout = 5
 
-    @operation(arguments={"bits": tuple(MECHANISMS), "iterations": "4096..16384", "salt": "text 1..100"}, weight=0.7)
-    async def set_password(self, key: str, bits: int, iterations: int, salt: str) -> Any:
-        credential = (PREFIX + key, MECHANISMS[bits], iterations, salt.encode(), bytes(bits // 8))
-        await self.alter_credentials(key, [], [credential])
-        return {"bits": bits}
+    async def send(self, request: Any, version: int, to: Node | None = None, client_id: str = "operations") -> Any:
+        return without_errors(await exchange(to or self.node, request, version, client_id))
 
-    @operation(arguments={"bits": "{set-password.bits}"}, weight=0.5)
-    async def delete_password(self, key: str, bits: int) -> None:
-        await self.alter_credentials(key, [(PREFIX + key, MECHANISMS[bits])], [])
+    async def describe(self, request: Any, version: int) -> Any:
+        """Return the response. It is empty if the user does not exist, or the cluster has no ACLs."""
+        response = {}
+        with Tolerating(UNKNOWN_USER), Tolerating(SECURITY_DISABLED):
+            response = await self.send(request, version)
+        return {name: value for name, value in response.items() if name != "throttle_time_ms"}
 
-    @operation(reads=True, after=["set-password"])
-    async def credentials(self, key: str) -> Any:
+    async def topic(self, key: str) -> Any:
+        """Return the topic's metadata. It lists no partitions only if the topic does not exist."""
+        wanted = [metadata.MetadataRequest.MetadataRequestTopic(name=PREFIX + key)]
+        request = metadata.MetadataRequest(topics=wanted, allow_auto_topic_creation=False)
+        (topic,) = (await exchange(self.node, request, 10))["topics"]
+        if topic["error_code"] not in (0, UNKNOWN_TOPIC):
+            raise Rejected(topic["error_code"])
+        return topic
+
+    def broker(self, id: int) -> Node:
+        for node in self.nodes:
+            if node.id == id:
+                return node
+        raise Failed("no broker is in charge")
+
+    def leader(self, topic: Any) -> Node:
+        leaders = {partition["partition_index"]: partition["leader_id"] for partition in topic["partitions"]}
+        return self.broker(leaders.get(0, -1))
+
+    async def coordinator(self, key: str) -> Node:
+        response = await exchange(self.node, metadata.FindCoordinatorRequest(key=PREFIX + key, key_type=0), 2)
+        return self.broker(response["node_id"])
+
+    async def add_topic(self, name: str, policy: str) -> None:
+        topic: tuple[Any, ...] = (name, 1, min(3, len(self.nodes)), [], [("cleanup.policy", policy)])
+        await self.send(admin.CreateTopicsRequest(topics=[topic], timeout_ms=SERVER_TIMEOUT_MS), 4)
+
+    async def create_schema(self) -> None:
+        with Tolerating(TOPIC_EXISTS):
+            await self.add_topic(OFFSETS_TOPIC, "delete")
+        await self.coordinator("")  # The first such request creates the topic of the offsets.
+
+    @operation()
+    async def create_topic(self, key: str, value: int) -> None:
+        await self.add_topic(PREFIX + key, "delete" if value % 2 else "compact,delete")
+
+    @operation()
+    async def produce(self, key: str, value: int) -> Any:
+        records = MemoryRecordsBuilder(magic=2, compression_type=0, batch_size=1 << 16)
+        for number in range(value):
+            records.append(timestamp=None, key=bytes(number), value=b"record")
+        records.close()
+        data = [(PREFIX + key, [(0, bytes(records.buffer()))])]
+        request = producer.ProduceRequest(acks=ALL_REPLICAS, timeout_ms=SERVER_TIMEOUT_MS, topic_data=data)
+        leader = self.leader(await self.topic(key))
+        response = await self.send(request, 7, leader, client_id=PREFIX + key)
+        (partition,) = response["responses"][0]["partition_responses"]
+        return {"end_offset": partition["base_offset"] + value}
+
+    @operation()
+    async def delete_records(self, key: str, value: int) -> None:
+        before = [(PREFIX + key, [(0, value if value % 2 else LATEST)])]
+        request = admin.DeleteRecordsRequest(topics=before, timeout_ms=SERVER_TIMEOUT_MS)
+        await self.send(request, 1, self.leader(await self.topic(key)))
+
+    @operation()
+    async def add_partitions(self, key: str, value: int) -> None:
+        topics = [(PREFIX + key, 2 + value % 2, None)]
+        await self.send(admin.CreatePartitionsRequest(topics=topics, timeout_ms=SERVER_TIMEOUT_MS), 1)
+
+    @operation()
+    async def set_retention(self, key: str, value: int) -> None:
+        resource = (TOPIC, PREFIX + key, [("retention.ms", SET, f"{value}000")])
+        await self.send(admin.IncrementalAlterConfigsRequest(resources=[resource]), 0)
+
+    @operation(resets=True)
+    async def delete_topic(self, key: str, value: int) -> None:
+        await self.send(admin.DeleteTopicsRequest(topic_names=[PREFIX + key], timeout_ms=SERVER_TIMEOUT_MS), 3)
+
+    @operation()
+    async def commit_offset(self, key: str, value: int) -> None:
+        offsets = [(OFFSETS_TOPIC, [(0, value, "")])]
+        request = consumer.OffsetCommitRequest[5](group_id=PREFIX + key, member_id="", topics=offsets)
+        await self.send(request, 5, await self.coordinator(key))
+
+    @operation()
+    async def delete_group(self, key: str, value: int) -> None:
+        await self.send(admin.DeleteGroupsRequest(groups_names=[PREFIX + key]), 1, await self.coordinator(key))
+
+    @operation()
+    async def set_password(self, key: str, value: int) -> None:
+        credential = (PREFIX + key, SCRAM_SHA_256, 4096 + value, b"salt", bytes(32))
+        await self.send(admin.AlterUserScramCredentialsRequest(deletions=[], upsertions=[credential]), 0)
+
+    @operation()
+    async def delete_user(self, key: str, value: int) -> None:
+        deletions = [(PREFIX + key, SCRAM_SHA_256)]
+        await self.send(admin.AlterUserScramCredentialsRequest(deletions=deletions, upsertions=[]), 0)
+
+    @operation()
+    async def set_quota(self, key: str, value: int) -> None:
+        entity = [("client-id", PREFIX + key)]
+        is_removal = value % 3 == 0
+        change = ("producer_byte_rate", value * 1e6, is_removal)
+        await self.send(admin.AlterClientQuotasRequest(entries=[(entity, [change])]), 0)
+
+    @operation()
+    async def allow(self, key: str, value: int) -> None:
+        acl = (TOPIC, PREFIX + key, LITERAL, f"User:{PREFIX}{key}", "*", ACL_OPERATIONS[value % 3], ALLOW)
+        await self.send(admin.CreateAclsRequest(creations=[acl]), 1)
+
+    @operation()
+    async def revoke(self, key: str, value: int) -> None:
+        await self.send(admin.DeleteAclsRequest(filters=[(TOPIC, PREFIX + key, LITERAL, None, None, ANY, ANY)]), 1)
+
+    @operation(reads=True)
+    async def describe_topic(self, key: str) -> Any:
+        topic = await self.topic(key)
+        replicas = {str(partition["partition_index"]): partition["replica_nodes"] for partition in topic["partitions"]}
+        answer = {"id": topic["topic_id"], "replicas": replicas}
+        with Tolerating(UNKNOWN_TOPIC):
+            request = admin.DescribeConfigsRequest(resources=[(TOPIC, PREFIX + key, ["retention.ms"])])
+            (result,) = (await self.send(request, 1))["results"]
+            answer["retention"] = result["configs"][0]["value"]
+        return answer
+
+    @operation(reads=True, grows=["end_offset"])
+    async def end_offset(self, key: str) -> Any:
+        """Ask the leader. The start offset is omitted, because Kafka stores it only at intervals."""
+        topic = await self.topic(key)
+        if not topic["partitions"]:
+            return None
+        request = consumer.ListOffsetsRequest[5](replica_id=-1, topics=[(PREFIX + key, [(0, -1, LATEST)])])
+        response = await self.send(request, 5, self.leader(topic))
+        return {"end_offset": response["topics"][0]["partitions"][0]["offset"]}
+
+    @operation(reads=True)
+    async def committed_offset(self, key: str) -> Any:
+        request = consumer.OffsetFetchRequest(group_id=PREFIX + key, topics=[(OFFSETS_TOPIC, [0])])
+        response = await self.send(request, 5, await self.coordinator(key))
+        return response["topics"][0]["partitions"][0]["committed_offset"]
+
+    @operation(reads=True)
+    async def describe_user(self, key: str) -> Any:
         user = admin.DescribeUserScramCredentialsRequest.UserName(name=PREFIX + key)
-        with Tolerating(UNKNOWN_USER):
-            (result,) = (await self.send(admin.DescribeUserScramCredentialsRequest(users=[user]), 0))["results"]
-            return {"credentials": sorted(abridged(one.values()) for one in result["credential_infos"])}
-        return None
-
-    async def alter_quota(self, key: str, entity: str, name: str, rate: int | None) -> None:
-        change = (name, float(rate or 0), rate is None)
-        async with self.until_shown(self.quotas, key):
-            await self.send(admin.AlterClientQuotasRequest(entries=[(entity_of(key, entity), [change])]), 0)
-
-    @operation(arguments={"entity": "client|user|both|default-client", "name": QUOTAS, "rate": "1..2_000_000_000"})
-    async def set_quota(self, key: str, entity: str, name: str, rate: int) -> Any:
-        await self.alter_quota(key, entity, name, rate)
-        return {"quota": [entity, name]}
-
-    @operation(arguments={"quota": "{set-quota.quota}"}, weight=0.5)
-    async def remove_quota(self, key: str, quota: list[str]) -> None:
-        entity, name = quota
-        await self.alter_quota(key, entity, name, None)
-
-    @operation(reads=True, after=["set-quota"])
-    async def quotas(self, key: str) -> Any:
-        quotas = set()
-        for kind in ("user", "client-id"):
-            request = admin.DescribeClientQuotasRequest(components=[(kind, EXACT_NAME, PREFIX + key)], strict=False)
-            for entry in (await self.send(request, 0))["entries"] or ():
-                entity = " ".join(sorted(f"{one['entity_type']}={one['entity_name']}" for one in entry["entity"]))
-                quotas |= {f"{entity} {one['key']}={one['value']}" for one in entry["values"]}
-        return {"quotas": sorted(quotas)} if quotas else None
-
-    @operation(
-        arguments={
-            "resource": tuple(RESOURCES),
-            "pattern": tuple(PATTERNS),
-            "action": tuple(ACTIONS),
-            "permission": tuple(PERMISSIONS),
-            "hosts": "list 1..50 of 1..254",
-        },
-        weight=0.8,
-    )
-    async def create_acls(
-        self, key: str, resource: str, pattern: str, action: str, permission: str, hosts: list[int]
-    ) -> Any:
-        subject = (RESOURCES[resource], PREFIX + key, PATTERNS[pattern], f"User:{PREFIX}{key}")
-        acls = [(*subject, f"127.0.0.{host}", ACTIONS[action], PERMISSIONS[permission]) for host in hosts]
-        async with self.until_shown(self.acls, key):
-            await self.send(admin.CreateAclsRequest(creations=acls), 1)
-        return {"action": action, "host": hosts[0]}
-
-    @operation(arguments={"action": "{create-acls.action}", "host": "optional {create-acls.host}"}, weight=0.5)
-    async def delete_acls(self, key: str, action: str, host: int | None = None) -> None:
-        wanted = (ANY, PREFIX + key, ANY, None, host and f"127.0.0.{host}", ACTIONS[action], ANY)
-        async with self.until_shown(self.acls, key):
-            await self.send(admin.DeleteAclsRequest(filters=[wanted]), 1)
-
-    @operation(reads=True, after=["create-acls"])
-    async def acls(self, key: str) -> Any:
-        request, acls = admin.DescribeAclsRequest(ANY, PREFIX + key, ANY, None, None, ANY, ANY, version=1), []
-        with Tolerating(SECURITY_DISABLED):
-            for resource in (await self.send(request, 1))["resources"]:
-                kind = resource["resource_type"], resource["pattern_type"]
-                acls += [(*kind, acl["host"], acl["operation"], acl["permission_type"]) for acl in resource["acls"]]
-        return {"acls": abridged(sorted(acls))} if acls else None
+        quotas = admin.DescribeClientQuotasRequest(components=[("client-id", 0, PREFIX + key)], strict=True)
+        acls = admin.DescribeAclsRequest(TOPIC, PREFIX + key, LITERAL, None, None, ANY, ANY, version=1)
+        return {
+            "credentials": await self.describe(admin.DescribeUserScramCredentialsRequest(users=[user]), 0),
+            "quotas": await self.describe(quotas, 0),
+            "acls": await self.describe(acls, 1),
+        }

@@ -18,7 +18,9 @@ from nats.js.errors import BadRequestError, NotFoundError
 
 from seatrial.api import Client, Driver, Node, NotReady, Service, Status, http_request
 from seatrial.systems.documented import POWER, RESTARTS, lost_in
-from seatrial.systems.nats_operations import REPLICAS_MAX, StreamOperations
+from seatrial.systems.editions import clients_with
+from seatrial.systems.nats_changes import REPLICAS_MAX, StreamChanges
+from seatrial.systems.nats_operations import StreamOperations
 from seatrial.systems.nats_requests import PREFIX, TENANT
 from seatrial.systems.nats_streams import Queue, Stream, connected
 
@@ -126,6 +128,7 @@ class Nats(Driver):
 
     def __init__(self, version: str | None = None, options: Mapping[str, Any] | None = None) -> None:
         super().__init__(version, options)
+        self.clients = clients_with(StreamChanges, self, Nats)
         self.removals: Counter[int] = Counter()
         if self.release < FIRST_TO_SURVIVE_DISK_LOSS:
             self.survives_disk_loss = False

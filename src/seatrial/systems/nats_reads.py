@@ -95,7 +95,7 @@ class StreamReads(JetStreamClient):
         raise RuntimeError("a message with a wrong expected sequence was accepted")
 
     @operation(reads=True, after=["create-consumer"])
-    async def consumers(self, key: str) -> Any:
+    async def consumer_state(self, key: str) -> Any:
         """The positions in the stream are omitted, because a server may move them past messages that are gone."""
         answer = {}
         for name in DURABLES:
@@ -109,7 +109,7 @@ class StreamReads(JetStreamClient):
         return answer or None
 
     @operation(reads=True, grows=["last_seq"])
-    async def replica(self, key: str) -> Any:
+    async def replica_state(self, key: str) -> Any:
         if replica := await self.local_replica(key):
             consumers = [consumer["name"] for consumer in replica.get("consumer_detail", ())]
         elif replica := await self.placed_elsewhere(key):

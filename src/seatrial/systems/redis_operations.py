@@ -79,3 +79,7 @@ class DataOperations(StreamOperations, ValueOperations):
     @operation(arguments={"kind": EXISTING, "command": "DEL|UNLINK"}, weight=0.3)
     async def delete_value(self, key: str, kind: str, command: str) -> None:
         await self.change(command, f"{key}:{kind}")
+
+    @operation(arguments={}, resets=True, weight=0.1)
+    async def delete_all(self, key: str) -> None:
+        await self.change("DEL", *(f"{key}:{kind}" for kind in TYPES))

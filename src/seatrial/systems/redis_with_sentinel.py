@@ -16,6 +16,7 @@ from redis.exceptions import ResponseError
 
 from seatrial.api import Address, Client, Driver, Node, Service, Status
 from seatrial.systems.documented import FAILOVERS, RESTARTS, lost_in
+from seatrial.systems.editions import clients_with
 from seatrial.systems.redis_operations import DataOperations
 
 OPTIONS = {
@@ -140,9 +141,7 @@ class Redis(Driver):
     def __init__(self, version: str | None = None, options: Mapping[str, Any] | None = None) -> None:
         super().__init__(version, options)
         self.critical_processes = (Path(self.program).name,)  # The server is a child of the sentinel.
-        has_edition = type(self) is Redis or hasattr(self, "edition")  # A user's subclass must opt in to new requests.
-        if has_edition and self.clients is Redis.clients:
-            self.clients = {**self.clients, "operations": DataOperations}
+        self.clients = clients_with(DataOperations, self, Redis)
 
     def packages(self) -> dict[str, Any]:
         if self.is_user_build:

@@ -17,8 +17,10 @@ from kazoo.security import make_digest_acl_credential
 
 from seatrial.api import Driver, Node, Service, Status
 from seatrial.systems.documented import POWER, lost_in
+from seatrial.systems.editions import clients_with
 from seatrial.systems.java import CHEAP_START, java_lacks
 from seatrial.systems.zookeeper_operations import Session, TreeOperations, refused
+from seatrial.systems.zookeeper_trees import Trees
 
 # The library's threads can report a lost connection after the run's log is closed. This keeps that off the terminal.
 logging.getLogger("kazoo").addHandler(logging.NullHandler())
@@ -115,6 +117,7 @@ class ZooKeeper(Driver):
 
     def __init__(self, version: str | None = None, options: Mapping[str, Any] | None = None) -> None:
         super().__init__(version, options)
+        self.clients = clients_with(Trees, self, ZooKeeper)
         self.led: dict[int, int] = {}  # epoch -> its leader
         self.configured: set[int] = set()
         if re.match(r"3\.[0-5]\.", version or ""):  # In these releases, an empty node votes.

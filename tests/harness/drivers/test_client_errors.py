@@ -125,11 +125,11 @@ def test_a_closed_nats_connection_is_not_an_answer(nats_server) -> None:
     _, address = nats_server
 
     async def scenario() -> None:
-        client = importlib.import_module(f"{BUILT_IN}.nats_operations").StreamOperations.configured(timeout=30)()
+        client = importlib.import_module(f"{BUILT_IN}.nats_changes").StreamChanges.configured(timeout=30)()
         client.node = Node(id=1, ports={"client": address})
         client.nodes = [client.node]
         await client.open()
-        assert await client.consumers("n1") is None
+        assert await client.consumer_state("n1") is None
         await client.create_stream("n1")
         assert await client.publish("n1", ["a", "b", "a"], "x") == {"last_seq": 3}
         assert await client.messages("n1") == {
@@ -139,7 +139,7 @@ def test_a_closed_nats_connection_is_not_an_answer(nats_server) -> None:
         }
         await client.close()
         with pytest.raises(Failed, match="closed"):
-            await client.consumers("n1")
+            await client.consumer_state("n1")
 
     asyncio.run(scenario())
 
@@ -148,7 +148,7 @@ def test_a_closed_nats_connection_is_not_an_answer(nats_server) -> None:
 @pytest.mark.external
 def test_a_nats_operation_fails_only_if_it_has_stored_nothing(nats_server) -> None:
     async def scenario() -> None:
-        client = importlib.import_module(f"{BUILT_IN}.nats_operations").StreamOperations.configured(timeout=30)()
+        client = importlib.import_module(f"{BUILT_IN}.nats_changes").StreamChanges.configured(timeout=30)()
         client.node = Node(id=1, ports={"client": nats_server[1]})
         client.nodes = [client.node]
         await client.open()

@@ -27,7 +27,7 @@ def workload_of(system, library):
         ("etcd", "seatrial", "put", []),
         ("kafka", "seatrial.systems.kafka_operations", "create-topic", ["delete-topic"]),
         ("nats", "nats", "create-stream", ["delete-stream"]),
-        ("redis", "redis", "set", []),
+        ("redis", "redis", "set", ["delete-all"]),
         ("zookeeper", "kazoo", "create", ["delete-tree"]),
     ],
 )
@@ -43,6 +43,15 @@ def test_a_subclass_of_redis_gets_the_operations_only_with_the_edition(attribute
     driver = type("Mine", (module.Redis,), attributes)()
     assert ("operations" in driver.clients) == has_them
     assert bool(driver.documented("answer-changed", {"kill"})) != has_them
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("module", "name"), [("nats_jetstream", "Nats"), ("zookeeper", "ZooKeeper")])
+def test_a_subclass_without_the_edition_keeps_the_released_operations(module, name):
+    named = getattr(pytest.importorskip(f"seatrial.systems.{module}", exc_type=ImportError), name)
+    for driver, draws in ((named(), True), (type("Mine", (named,), {})(), False)):
+        changes = OperationsWorkload(kind=driver.clients["operations"]).requests.changes
+        assert {one.arguments is not None for one in changes} == {draws}
 
 
 @pytest.fixture

@@ -112,6 +112,23 @@ def test_a_reference_that_can_have_no_value_is_rejected_before_the_run(notation,
         outcomes(kind=Linked)
 
 
+def test_an_object_has_one_id_and_gives_it_up_with_its_deletion():
+    class Named(Logs):
+        @operation(arguments={"id": "{append.id}", "works": "true|false"}, resets=True)
+        async def delete(self, key, id, works):
+            if not works:
+                raise Failed("locked")
+
+        @operation(reads=True, arguments={"id": "{append.id}"})
+        async def find(self, key, id):
+            return id
+
+    create, find, id = ("n2", *APPEND), ("n2", "ask:find", None), {"from": "append.id", "at": 0}
+    rejected, delete = (("n2", "do:delete", {"id": id, "works": works}) for works in (False, True))
+    ended = outcomes(create, create, rejected, find, delete, find, create, find, kind=Named)
+    assert [one.value for one in ended] == [{"id": 100}, None, None, 100, {}, None, {"id": 101}, 101]
+
+
 def test_abridged_answers_are_short_and_stay_distinct():
     long = list(range(5000))
     values = ["", "a b", ["a b"], ["a", "b"], ["b", "a"], b"\xff", "\ud800", "x" * 999 + "a", "x" * 999 + "b"]

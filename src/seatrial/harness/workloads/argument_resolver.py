@@ -62,6 +62,7 @@ class Resolver:
         self._reads = {one.name: one for one in self._by_f.values() if one.reads}
         fields = {field for one in self._by_f.values() for field in one.fields}
         self._remembered = [one for one in sorted(fields) if one.operation not in self._reads]
+        self._ids = {field for one in self._reads.values() for field in one.fields}  # Each names an object.
         self._memories: defaultdict[str | None, _Memory] = defaultdict(_Memory)
 
     async def perform(self, request: Request, send: Perform) -> Completion:
@@ -69,16 +70,26 @@ class Resolver:
         operation, memory = self._by_f[request.f], self._memories[request.key]
         if operation.reads and not all(memory.sent[change] for change in operation.after):
             return Completion(type=OpType.OK, node=request.node)
+        if memory.sent[operation.name] and any(id.operation == operation.name for id in self._ids):
+            return _not_sent(request, "a read refers to its earlier response")
         try:
             request = await self._resolved(operation, request, send)
         except _NoValue as error:
-            return Completion(type=OpType.FAIL, error=f"not sent, because {error}", node=request.node, is_refusal=True)
+            return _not_sent(request, str(error))
         except _Unread as error:
             return replace(error.completion, timed_out=False)
         memory.sent[operation.name] += 1
+        # The server may give the id of a deleted object to another one, even before it responds.
+        released = {
+            id: memory.values.pop(id, []) for id in self._ids.intersection(operation.fields) if operation.resets
+        }
         completion = await send(request)
         if completion.type is OpType.FAIL:
             memory.sent[operation.name] -= 1
+            memory.values.update(released)
+            return completion
+        for id in released:
+            del memory.sent[id.operation]
         for one in self._remembered:
             if one.operation == operation.name and completion.type is OpType.OK:
                 memory.values[one] += values_at(completion.value, one.path)
@@ -110,6 +121,10 @@ class Resolver:
                 if not declared[name].is_optional:
                     raise
         return replace(request, value=values)
+
+
+def _not_sent(request: Request, reason: str) -> Completion:
+    return Completion(type=OpType.FAIL, error=f"not sent, because {reason}", node=request.node, is_refusal=True)
 
 
 @dataclass(slots=True)

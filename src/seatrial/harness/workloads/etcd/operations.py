@@ -233,7 +233,7 @@ class EtcdOperations(Client):
         return _revision(await self._post("lease/revoke", ID=_lease_id(key, lease)))
 
     @operation(reads=True, after=["grant-lease"])
-    async def leases(self, key: str) -> Json:
+    async def describe_lease(self, key: str) -> Json:
         """A member forwards the question about one lease to the leader. Only its list of leases is its own."""
         listed = {int(one["ID"]) for one in (await self._post("lease/leases")).get("leases", ())}
         leases = []
@@ -289,7 +289,7 @@ class EtcdOperations(Client):
         await self._post("auth/user/delete", name=key)
 
     @operation(reads=True, after=["add-role"])
-    async def roles(self, key: str) -> Json:
+    async def describe_role(self, key: str) -> Json:
         answer = {}
         for role in ROLES:
             if found := await self._find("auth/role/get", role=f"{key}-{role}"):
@@ -297,7 +297,7 @@ class EtcdOperations(Client):
         return answer or None
 
     @operation(reads=True, after=["add-user"])
-    async def user(self, key: str) -> Json:
+    async def describe_user(self, key: str) -> Json:
         found = await self._find("auth/user/get", name=key)
         return found and {"roles": found.get("roles", [])}
 

@@ -1,0 +1,1 @@
+../src/seatrial/systems/kafka_requests.py

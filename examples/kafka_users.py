@@ -1,0 +1,1 @@
+../src/seatrial/systems/kafka_users.py

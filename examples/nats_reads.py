@@ -1,0 +1,1 @@
+../src/seatrial/systems/nats_reads.py

@@ -1,0 +1,1 @@
+../src/seatrial/systems/redis_streams.py

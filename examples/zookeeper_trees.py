@@ -1,0 +1,1 @@
+../src/seatrial/systems/zookeeper_trees.py

@@ -1,0 +1,16 @@
+"""Chooses the operations of a named system by the edition of its driver."""
+
+from typing import Any
+
+from seatrial.api import Driver
+
+
+def clients_with(operations: type, driver: Driver, named: type[Driver]) -> Any:
+    """Return the driver's clients with these operations, which need the edition 0.7.
+
+    A user's subclass of the `named` driver keeps its clients if it declares no edition, or has chosen its own.
+    """
+    has_edition = type(driver) is named or hasattr(driver, "edition")
+    if has_edition and driver.clients is named.clients:
+        return {**driver.clients, "operations": operations}
+    return driver.clients
