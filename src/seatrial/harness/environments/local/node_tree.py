@@ -15,6 +15,7 @@ import signal
 import subprocess
 import sys
 from collections.abc import Callable, Sequence
+from functools import partial
 from pathlib import Path
 
 from seatrial.harness.cluster.errors import ClusterError, NodeExited
@@ -24,6 +25,7 @@ from seatrial.harness.environments.local.process_tree import ProcessInfo
 from seatrial.lifetimes import processes as process_lifetime
 
 CRITICAL_POLL_S = 0.05
+FORK_ATTEMPTS = 3
 
 
 def spawn_tree(
@@ -35,6 +37,7 @@ def spawn_tree(
     logs: Path,
     inherited: Sequence[int],
     namespace: Sequence[int],
+    attempts: int = FORK_ATTEMPTS,
 ) -> NodeTree:
     """Start a node's process under a dedicated child subreaper, which keeps track of all of its descendants.
 
@@ -60,7 +63,17 @@ def spawn_tree(
         raise
     finally:
         os.close(report)
-    tree = NodeTree(name, popen, starts, processes.on_exit, reports, read_main_pid(reports))
+    try:
+        main = read_main_pid(reports)
+    except ValueError:  # The fork handlers of a client's library, such as gRPC, can crash the subreaper.
+        os.close(reports)
+        popen.kill()
+        status = popen.wait()
+        if attempts == 1:
+            raise ClusterError(f"{name}: the process that starts it ended with status {status}; see {logs}") from None
+        again = partial(spawn_tree, environment=environment, logs=logs, inherited=inherited, namespace=namespace)
+        return again(processes, name, argv, attempts=attempts - 1)
+    tree = NodeTree(name, popen, starts, processes.on_exit, reports, main)
     processes.add(tree)
     return tree
 
