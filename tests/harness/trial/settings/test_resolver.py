@@ -129,3 +129,18 @@ def test_the_only_node_is_all_nodes(tmp_path):
 def test_a_later_format_is_rejected(tmp_path):
     with pytest.raises(BadTrial, match="format = 3: this release reads format 2"):
         handwritten({"format": 3, "key_of_a_later_release": 1}, tmp_path / "trial.toml")
+
+
+@pytest.mark.parametrize(
+    ("declared", "options", "level"),
+    [
+        ("eventual", {}, "eventual"),
+        ("eventual", {"consistency": "linearizable"}, "linearizable"),
+        ("eventual", {"workloads": ("queue",)}, None),
+        ("read-committed", {}, None),
+    ],
+)
+def test_a_system_file_gives_the_default_level_of_its_registers(declared, options, level, tmp_path):
+    path = tmp_path / "weak.toml"
+    path.write_text(f'{SYSTEM}[client]\ncommand = ["true"]\nconsistency = "{declared}"\n')
+    assert resolve({"system": str(path), "workloads": ("kv",), **options}).consistency == level

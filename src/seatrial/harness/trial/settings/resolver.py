@@ -12,6 +12,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from seatrial.checkers.weak_registers import REGISTER_LEVELS
 from seatrial.env import fresh_seed
 from seatrial.fault_traits import Trait
 from seatrial.harness.cluster.driver import DRIVER_NEEDS, Driver
@@ -26,7 +27,7 @@ from seatrial.harness.faults.targets import qualified
 from seatrial.harness.trial.settings.earlier_releases import upgraded
 from seatrial.harness.trial.settings.model import FORMAT, BadTrial, Trial
 from seatrial.harness.trial.settings.prepared import Prepared
-from seatrial.harness.trial.settings.sizing import setting_of, tuned, with_fitted_durations
+from seatrial.harness.trial.settings.sizing import declared_workloads, setting_of, tuned, with_fitted_durations
 from seatrial.inputs import plugins
 
 EXACT_RATE = 20.0  # The default under the engine, where requests cost most of the CPU time.
@@ -138,7 +139,17 @@ def _with_defaults_of(driver: Driver, trial: Trial, request: Mapping[str, Any]) 
     faults = _expanded_faults(trial, driver)
     if driver.older_build and not trial.plan and not any(name.partition(":")[0] == "upgrade" for name in faults):
         faults = (*faults, "upgrade")
-    return replace(trial, faults=faults)
+    return replace(trial, faults=faults, consistency=trial.consistency or _declared_register_level(driver, trial))
+
+
+def _declared_register_level(driver: Driver, trial: Trial) -> str | None:
+    """Return the level that the system's own client declares for `kv` and `set`, if the trial has one of them."""
+    if trial.client or {"kv", "set"}.isdisjoint(trial.workloads):
+        return None
+    if not {"kv", "set", "operations"}.issuperset(declared_workloads(trial, driver)):
+        return None  # A search omits the workloads to which its level does not apply.
+    client = driver.clients.get("kv")
+    return client.consistency if client and client.consistency in REGISTER_LEVELS else None
 
 
 def _with_program(trial: Trial, options: Mapping[str, Any], binary: Path | None) -> Trial:
