@@ -74,6 +74,17 @@ def test_the_flags_that_bootstrap_or_join_can_be_placed_and_passed_only_once(tmp
     assert arguments() == [("again", "--bootstrap"), ("again",)]
 
 
+def test_a_replaced_first_node_joins_instead_of_founding_another_cluster(tmp_path):
+    text = """bootstrap_arguments = ["--bootstrap"]
+    join_arguments = ["--join={first_node}"]
+    operations = { add_member = ["true"], remove_member = ["true"] }
+    """
+    driver, places = lay_out(tmp_path, HEAD + text, ["sh"], nodes=3)
+    assert command_of(driver, places[1]).argv[1:] == ("--bootstrap",)
+    asyncio.run(driver.add_member(places[1], places[3]))
+    assert [command_of(driver, place).argv[1:] for place in places.values()] == [("--join=2",), *2 * [("--join=1",)]]
+
+
 def test_a_file_can_list_the_nodes_in_several_formats(tmp_path):
     text = 'client_ports = ["http"]\nlists.web = { format = "-w {index}@{http_address}", separator = " " }\n'
     driver, places = lay_out(tmp_path, HEAD + text, ["sh", "{*web}"], nodes=2)

@@ -162,6 +162,7 @@ class TomlDriver(Driver):
         per_link = self.links == "per_link"
         options, lists = defaults | self.options, self._system.lists
         self._words = Placeholders(self._here, options, self._system.peers, lists, per_link=per_link)
+        self._replaced: set[Path] = set()  # the directories of the nodes that were added to a running cluster
         status = self._system.status or StatusQuery()
         self.status_has_log = bool(status.term and status.commit_index)
         self.status_has_position = bool(status.last_applied)
@@ -327,6 +328,8 @@ class TomlDriver(Driver):
 
     def start(self, node: Node) -> Sequence[object]:
         system, words = self._system, self._words.of_node(node)
+        if node.id == 1 and node.directory in self._replaced:
+            words = {**words, **self._words.of_first(node, 2)}
         is_first = not any(node.directory.iterdir())
         for name, content in self._files.items() if is_first else ():
             path = node.directory / name
@@ -336,13 +339,13 @@ class TomlDriver(Driver):
         return self._words.command(template, words) if template else ()
 
     def _with_bootstrap_or_join_arguments(self, command: Sequence[str], node: Node) -> list[str]:
-        """Return the command with the bootstrap arguments for node 1, or the join arguments for any other node.
+        """Return the command with the bootstrap arguments for the original node 1, or else the join arguments.
 
         A slot is a word such as `{*join_arguments}` that marks the place for these arguments. If the system's commands
         lack the slot, the arguments are appended. The slot for the other kind of arguments is removed.
         """
         system = self._system
-        if node.id > 1:
+        if node.id > 1 or node.directory in self._replaced:
             slot, arguments = JOIN_SLOT, system.join_arguments
         else:
             slot, arguments = BOOTSTRAP_SLOT, system.bootstrap_arguments
@@ -432,6 +435,7 @@ class TomlDriver(Driver):
         await self._perform(self._system.actions["remove_member"], leader, node)
 
     async def add_member(self, node: Node, leader: Node) -> None:
+        self._replaced.add(node.directory)
         await self._perform(self._system.actions["add_member"], leader, node)
 
     async def _perform(self, action: str | Sequence[str], node: Node, other: Node | None = None) -> str:

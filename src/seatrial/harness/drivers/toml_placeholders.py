@@ -48,7 +48,11 @@ class Placeholders:
             for prefix in ("", "peer_") if port == "peer" else (f"{port}_",):
                 words |= {f"{prefix}peers": listed, **(_parts(f"{prefix}advertised_", own) if own else {})}
         words |= {name: self._listed(style, node, node.peers, "peer") for name, style in self._lists.items()}
-        return words | {f"first_{name}": value for name, value in self.of_peer(node, min(node.peers)).items()}
+        return words | self.of_first(node, min(node.peers))
+
+    def of_first(self, node: Node, first: int) -> dict[str, str]:
+        """Return the placeholders of the member through which a node joins."""
+        return {f"first_{name}": value for name, value in self.of_peer(node, first).items()}
 
     def _numbered(self, node: int) -> dict[str, str]:
         return {"index": str(node - 1), **self.constants, "node": str(node)}
