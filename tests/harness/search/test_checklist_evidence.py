@@ -45,6 +45,7 @@ def outcome(name, writes=(BEFORE, REFUSED, DURING, LATER), readers=NODES, last=9
     indexes = [(0, 1, 1), (0, 2, 1), (0, 3, 1), (14, 1, 9), (14, 2, 9), (30, 3, last)] if last else []
     statuses = [StatusSample(time_ns=at * S, node=node, group="", last_applied=index) for at, node, index in indexes]
     statuses = [replace(sample, digest=str(sample.last_applied)) for sample in statuses]
+    statuses = [replace(sample, role="leader" if sample.node == 1 else "follower") for sample in statuses]
     evidence = Evidence(history=history_of(writes, readers), faults=faults, statuses=statuses, nodes=NODES)
     return shown_by(name, Records(plan, evidence, lambda node: receipt))
 
@@ -95,3 +96,7 @@ def test_a_line_of_every_start_shows_no_snapshot():
 
 def test_a_failover_lasts_until_another_node_acknowledges_a_write():
     assert outcome("leader-partitioned", writes=[BEFORE, (11, 3, True), DURING]).failover_s == 3
+
+
+def test_clients_that_wait_for_a_partitioned_leader_do_not_lengthen_the_failover():
+    assert outcome("leader-partitioned", writes=[BEFORE, (14.9, 1, True)]).failover_s == 4

@@ -113,7 +113,7 @@ class Checklist:
 
     def slower_failover_s(self, declared_s: float | None) -> int | None:
         """Return the observed failover time, if faults that are scaled to the declared one would starve the system."""
-        is_slower = self.failover_s > SLOW_FACTOR * (declared_s or USUAL_FAILOVER_S)
+        is_slower = self.failover_s > SLOW_FACTOR * max(declared_s or 0, USUAL_FAILOVER_S)
         return math.ceil(self.failover_s) if is_slower else None
 
     def shown(self, replays: Mapping[Signature, str]) -> list[ShownItem]:

@@ -139,6 +139,14 @@ class Records:
                 times_ns += [first.response.time_ns - outage.begin_ns for first in self.served_during(outage)[:1]]
         return round(max(times_ns) / 1e9, 2)
 
+    def election_s(self) -> float:
+        """Return the time from the first fault until another node led, or infinity if no status shows that."""
+        for fault in self.evidence.faults[:1]:
+            leaders = (one for one in self.evidence.statuses if one.role == "leader" and one.node not in fault.targets)
+            if successor := next((one for one in leaders if one.time_ns > fault.time_ns), None):
+                return round((successor.time_ns - fault.time_ns) / 1e9, 2)
+        return math.inf
+
     def last_statuses(self, until_ns: float = math.inf) -> list[StatusSample]:
         answers = [sample for sample in self.evidence.statuses if sample.error is None and sample.time_ns <= until_ns]
         return [*{(sample.node, sample.group): sample for sample in answers}.values()]
@@ -169,6 +177,8 @@ def examine_item(name: ItemName, installed: str, run: RunDirectory, summary: Run
 def shown_by(name: ItemName, records: Records) -> Outcome:
     """Return the outcome of an item, provided that its run has neither a problem nor a doubt."""
     failover_s = records.failover_s() if name in (ItemName.LEADER_KILLED, ItemName.LEADER_PARTITIONED) else 0
+    if name == ItemName.LEADER_PARTITIONED:  # The clients may have waited for the former leader until their timeout.
+        failover_s = min(failover_s, records.election_s())
     try:
         if not records.writes:
             raise NotShown("no write was acknowledged; choose a --workload that writes")
