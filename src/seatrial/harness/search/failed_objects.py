@@ -46,10 +46,20 @@ class FailedObjects:
             is_new = finding.signature.error not in seen
             for run in finding.cohorts:
                 if self._open_cases(finding, run, known):
-                    of_each = [self._open_cases(one, run, known) for one in findings if run in one.cohorts]
-                    in_turns = filter(None, chain(*zip_longest(*of_each)))
-                    return Batch(run.trial, _of_distinct_objects(list(in_turns)), is_new)
+                    of_run = [one for one in findings if run in one.cohorts]
+                    return Batch(run.trial, _of_distinct_objects(self._in_turns(of_run, run, known)), is_new)
         return None
+
+    def _in_turns(self, findings: list[Finding], run: Attempt, known: list[Case]) -> list[Case]:
+        """Return the open cases. A field that differs only along with a more frequent one may be a mere side effect."""
+        cases = {finding: some for finding in findings if (some := self._open_cases(finding, run, known))}
+        keys = {finding: set(run.problem(finding.signature).keys) for finding in cases}
+        main: list[list[Case]] = []
+        side_effects: list[list[Case]] = []
+        for finding, of_finding in cases.items():
+            is_side_effect = any(keys[finding] < others for others in keys.values())
+            (side_effects if is_side_effect else main).append(of_finding)
+        return list(filter(None, chain(*zip_longest(*main), *zip_longest(*side_effects))))
 
     def take(self, batch: Batch) -> None:
         self._taken += batch.cases

@@ -46,6 +46,7 @@ SURVEY_PATIENCES_MAX: Final = 3  # A node may need all of its time to recover, a
 ROUND_S_MAX: Final = 60.0  # for one node's answers to all questions
 EXPIRY_S_MIN: Final = 2.0  # A clock that counts whole seconds must move.
 EXPIRY_S_MAX: Final = 120.0
+COHORT_EXPIRY_S_MAX: Final = 20.0  # A cohort waits in real time, and may do so after each episode.
 COPIES_PER_SIGNATURE: Final = 4
 COPIES_IN_COHORT: Final = 2
 MANY_OBJECTS: Final = 5
@@ -198,7 +199,7 @@ class AnswerWatch:
         age_s = self._log.now_ns() / 1e9
         copies = []
         if self._comparison.has_cohort:  # Its objects are made together, and read after a pause.
-            age_s = 0 if self._new_suspects().isdisjoint(keys) else age_s
+            age_s = 0 if self._new_suspects().isdisjoint(keys) else min(age_s, COHORT_EXPIRY_S_MAX)
             copies = [await self._copy(key) for key in keys]
             await self.settle()
             await self._survey(Purpose.CONTROL, copies, timeout)
