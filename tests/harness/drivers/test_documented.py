@@ -4,6 +4,8 @@ import pytest
 
 from seatrial.harness.drivers.registry import by_name
 from seatrial.harness.faults.registry import names
+from seatrial.harness.trial.settings.model import Trial
+from seatrial.harness.trial.settings.prepared import Prepared
 from seatrial.systems.documented import FAILOVERS
 
 
@@ -53,3 +55,21 @@ def test_a_statement_covers_only_its_anomalies_and_faults(system, library, optio
 def test_a_loss_does_not_excuse_a_read_that_a_former_leader_can_explain(system, library, anomaly, faults, is_covered):
     pytest.importorskip(library)
     assert bool(by_name(system, None, {}).documented(anomaly, faults)) == is_covered
+
+
+OWN_OPERATIONS = """
+from seatrial.api import Client, operation
+
+class Lists(Client):
+    @operation()
+    async def push(self, key): ...
+"""
+
+
+@pytest.mark.parametrize("has_own_client", [True, False])
+def test_a_failover_of_redis_excuses_only_the_operations_of_a_user(has_own_client, tmp_path):
+    pytest.importorskip("redis")
+    (tmp_path / "own_lists.py").write_text(OWN_OPERATIONS)
+    client = f"{tmp_path}/own_lists.py:Lists" if has_own_client else None
+    driver = Prepared.of(Trial(system="redis", workloads=("operations",), client=client)).driver
+    assert bool(driver.documented("answer-changed", {"kill"})) == has_own_client

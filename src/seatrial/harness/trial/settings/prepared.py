@@ -24,7 +24,7 @@ from seatrial.harness.workloads.base import Workload
 from seatrial.harness.workloads.kv_register import KvWorkload
 from seatrial.harness.workloads.lean_http import LeanHttp, SpareConnections
 from seatrial.harness.workloads.operations_workload import OperationsWorkload
-from seatrial.harness.workloads.registry import by_names, check_at_level, set_load
+from seatrial.harness.workloads.registry import Settings, by_names, check_at_level, set_load
 from seatrial.harness.workloads.user_workload import UserWorkload
 from seatrial.inputs import plugins
 
@@ -66,6 +66,8 @@ class Prepared:
             options = options_of(trial, plan, driver)
             if options != trial.options:
                 driver = systems.by_name(trial.system, trial.version, options)
+            if with_workloads:
+                _replace_operations(driver, trial)
         except ValueError as error:
             raise BadTrial(str(error)) from error
         return cls(trial=trial, driver=driver, workloads=workloads, generated=generated, plan=plan)
@@ -85,6 +87,14 @@ class Prepared:
             if isinstance(workload, UserWorkload):
                 users_checkers += workload.own_checkers()
         return f"the checker {users_checkers[-1]}" if users_checkers else ""
+
+
+def _replace_operations(driver: Driver, trial: Trial) -> None:
+    """Tell a named system that --client replaces its operations, because what it documents can depend on them."""
+    if trial.system not in systems.BUILT_IN or "operations" not in trial.workloads:
+        return
+    if own := Settings(client=trial.client).operations_client():
+        driver.clients = {**driver.clients, "operations": own}
 
 
 def _require_simulated_system(trial: Trial) -> None:
