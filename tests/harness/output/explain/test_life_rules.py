@@ -342,6 +342,14 @@ def test_a_follower_that_skips_a_write_is_named_instead_of_its_voter(store):
     assert store.breach() == (Rule.SAME_WRITES, 3)
 
 
+def test_a_wrong_vote_counts_although_the_former_leader_still_returns_the_write(store):
+    store.commit(2)
+    store.elect(3, 2, voter=2)
+    store.read(3, asking=2)
+    store.read(1, 42)
+    assert store.breach("nonlinearizable") == (Rule.ELECT, 2)
+
+
 def test_an_encrypted_log_gives_only_the_facts_that_need_no_bytes():
     store = Store(encode=lambda record: random.Random(record).randbytes(30))
     with store.writing(1):

@@ -325,7 +325,8 @@ def _elected_without(value: Value) -> Iterator[Observation]:
             text += f"; {node_names(sorted(others))} answered it and had none"
         # The votes of nodes without a copy are legal.
         has_legal_majority = value.is_enough({election.node, *others})
-        is_breach = not has_legal_majority and not value.subject.returns
+        explains_miss = election.node == value.reader.node or not value.subject.returns
+        is_breach = explains_miss and not has_legal_majority
         if informed:
             yield Observation(Rule.ELECT, informed[0].node, election.time_ns, text, informed[0], is_breach)
         else:
