@@ -235,7 +235,7 @@ async def _written(cluster: Cluster, trigger: Trigger, ignored: Sequence[int]) -
         for _ in range(trigger.writes):
             async with asyncio.timeout(None if trigger.patient else stall_s):
                 last = await acknowledgements.get()
-        return Event(last.node or cluster.nodes[0], f"{plural(trigger.writes, 'write')} had been acknowledged")
+        return Event(last.node or cluster.nodes[0], f"{plural(trigger.writes, 'more write')} had been acknowledged")
     return None
 
 

@@ -148,8 +148,8 @@ def _declared_register_level(driver: Driver, trial: Trial) -> str | None:
         return None
     if not {"kv", "set", "operations"}.issuperset(declared_workloads(trial, driver)):
         return None  # A search omits the workloads to which its level does not apply.
-    client = driver.clients.get("kv")
-    return client.consistency if client and client.consistency in REGISTER_LEVELS else None
+    level: str | None = getattr(driver.clients.get("kv"), "consistency", None)
+    return level if level in REGISTER_LEVELS else None
 
 
 def _with_program(trial: Trial, options: Mapping[str, Any], binary: Path | None) -> Trial:
