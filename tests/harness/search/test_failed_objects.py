@@ -79,3 +79,13 @@ def test_an_accepted_sequence_excuses_neither_a_shorter_one_nor_a_milder_fault(k
 
     accepted = accepting(search(truncating("kill", 16))[0][LONG])
     assert list(search(truncating(kind, kept), [accepted])[0]) == ([] if is_excused else [LONG])
+
+
+def test_objects_that_have_had_no_turn_stay_reported_beside_a_sequence_for_their_field(found):
+    findings = FindingSet()
+    for attempt in Store(keeps_16_items, drops_wrapped_items_if_locked).attempts(
+        [COHORT, found[0][LONG].example.trial]
+    ):
+        for problem in attempt.problems:
+            findings.add(Failure(problem=problem), attempt, 0)
+    assert {finding.signature.place for finding in findings.reported()} == {"", LONG}

@@ -42,7 +42,8 @@ def anomalies_of(comparison: Comparison, origin_ns: int, script: str = "") -> It
         if signature in implied:
             continue
         by_episode: dict[int, list[Finding]] = {}  # A system's manual may excuse the faults of only some episodes.
-        for finding in findings.values():
+        # A script's own object has the lowest key. Those of the calibration may have failed before it.
+        for finding in sorted(findings.values(), key=_order_of_key) if script else findings.values():
             by_episode.setdefault(finding.episodes, []).append(finding)
         for of_episode in by_episode.values():
             shared = _objects_in_detail(of_episode, losses) | ({"place": script} if script else {})
@@ -52,6 +53,11 @@ def anomalies_of(comparison: Comparison, origin_ns: int, script: str = "") -> It
             for finding in list(by_paths.values())[:LISTED_MAX]:
                 anomaly = _anomaly(finding, origin_ns)
                 yield replace(anomaly, detail={**anomaly.detail, **shared})
+
+
+def _order_of_key(finding: Finding) -> tuple[int, str]:
+    key = finding.mismatch.question.key
+    return len(key), key
 
 
 def _keys_with_losses(comparison: Comparison) -> set[str]:

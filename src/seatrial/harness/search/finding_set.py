@@ -37,6 +37,7 @@ class Finding:
         companions: The signatures that the script gave while it was measured.
         tunables: The values that all of them had.
         cohorts: The runs in which it was a problem of some among many objects.
+        unexplained: Their failed objects, except those that a shrunk sequence has been seen to explain.
     """
 
     failure: Failure
@@ -49,6 +50,7 @@ class Finding:
     is_minimal: bool = False
     companions: frozenset[Signature] = frozenset()
     cohorts: list[Attempt] = field(default_factory=list)
+    unexplained: list[Case] = field(default_factory=list)
 
     @property
     def failed_objects(self) -> int:
@@ -100,6 +102,7 @@ class Finding:
         self.tunables &= tunables_of(example.trial)
         if _is_of_cohort(failure, example.trial):
             self.cohorts.append(example)
+            self.unexplained += cases_of(failure.problem)
         if example.size < self.example.size:
             self.failure, self.example = failure, example
             self.reproduction, self.is_minimal, self.companions = None, False, frozenset()
@@ -196,6 +199,8 @@ class FindingSet:
         unaccepted = [key for key in self._findings if not self._is_accepted(key)]
         unaccepted.sort(key=lambda key: -1 if key.entry_index is None else key.entry_index)
         shrunk = [case for key in unaccepted if (case := self._findings[key].case)]
+        if shrunk:
+            shrunk += [case for entry in self.stored if entry.accepted for case in entry.cases]
         unaccepted = [key for key in unaccepted if not _is_replaced(self._findings[key], shrunk)]
         by_signature: dict[Signature, Finding] = {}
         for key in unaccepted:  # A run that no entry can cover shows a new bug best.
@@ -239,7 +244,9 @@ def _is_replaced(finding: Finding, shrunk: Sequence[Case]) -> bool:
     if finding.case or not cases:
         return False
     if finding.cohorts:
-        return any(case.signature.error == finding.signature.error for case in shrunk)
+        while finding.unexplained and is_explained(finding.unexplained[-1], shrunk):
+            finding.unexplained.pop()
+        return not finding.unexplained
     return all(is_explained(case, shrunk) for case in cases)
 
 
