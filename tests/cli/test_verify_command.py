@@ -6,12 +6,13 @@ import pytest
 from tests.harness.trial.shrinking.pretend import LOST, RuleRunner, planned
 
 from seatrial.checkers.problems import Signature
-from seatrial.cli.verify_command import _script_of, _Subject, _verify_all
+from seatrial.cli.verify_command import _Subject, _verify_all
 from seatrial.harness.drivers import registry
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.search.directory import ListedFinding, Listing
 from seatrial.harness.trial.runners.benches import Benches
 from seatrial.harness.trial.settings.model import BadTrial, Trial
+from seatrial.harness.trial.settings.planned import with_stored_plan
 from seatrial.harness.trial.shrinking.reproduction import Reproduction, store_reproductions
 
 CRASH = Signature("process-crashed", place="compact")
@@ -69,7 +70,7 @@ def test_another_binary_replaces_the_program_of_a_system_file(tmp_path):
     run, fixed = RunDirectory(tmp_path), tmp_path / "fixed"
     Trial(system=str(system), workloads=("kv",), faults=()).save(run.trial)
     with pytest.raises(BadTrial, match="no such file"):
-        _script_of(run, {}, fixed)
+        with_stored_plan(run.trial, {}, fixed)
     fixed.touch(0o755)
-    script = _script_of(run, {}, fixed)
+    script = with_stored_plan(run.trial, {}, fixed)
     assert registry.by_name(script.system, None, script.options).program == str(fixed)

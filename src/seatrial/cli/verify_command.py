@@ -20,7 +20,6 @@ from seatrial.cli.tested_build import Build, build_of, with_old_program
 from seatrial.env import RealClock
 from seatrial.exit_status import EXIT_STATUS, INTERRUPTED, error_object, print_error
 from seatrial.harness.drivers import registry as systems
-from seatrial.harness.drivers.older_build import PROGRAM_OPTION
 from seatrial.harness.environments.exact.template import templates
 from seatrial.harness.environments.exact.trial.replay import bench_of_bundle
 from seatrial.harness.output.report.summary import MalformedVerdict, RunSummary, load_summary
@@ -218,7 +217,7 @@ def _subject(
     run: RunDirectory, signatures: Sequence[Signature], title: str, changes: Mapping[str, Any], binary: Path | None
 ) -> _Subject:
     """Describe a run by the signature that its script has shown most often."""
-    trial, fallback = for_this_host(_script_of(run, changes, binary))
+    trial, fallback = for_this_host(with_stored_plan(run.trial, changes, binary))
     measured = load_reproductions(run)
     passes_needed = {one: measured.get(one, Reproduction()).passes_needed or math.inf for one in signatures}
     signature = min(signatures, key=passes_needed.__getitem__)
@@ -231,16 +230,6 @@ def _subject(
         kinds=kinds,
         fallback=fallback,
     )
-
-
-def _script_of(run: RunDirectory, changes: Mapping[str, Any], binary: Path | None) -> Trial:
-    """Return a run's script with the user's changes. For a system file, `binary` replaces its command's program."""
-    if binary is None or not Trial.load(run.trial).system.endswith(".toml"):
-        return with_stored_plan(run.trial, changes, binary)
-    if not binary.is_file():
-        raise BadTrial(f"--system-binary {binary}: there is no such file")
-    options = {**changes.get("options", {}), PROGRAM_OPTION: str(binary.absolute())}
-    return with_stored_plan(run.trial, {**changes, "options": options})
 
 
 def _verify(

@@ -8,8 +8,9 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
+from seatrial.harness.drivers.older_build import PROGRAM_OPTION
 from seatrial.harness.faults.plan import FaultPlan, PlannedFault
-from seatrial.harness.trial.settings.model import Trial
+from seatrial.harness.trial.settings.model import BadTrial, Trial
 from seatrial.harness.trial.settings.prepared import Prepared
 from seatrial.harness.trial.settings.resolver import resolve
 
@@ -32,8 +33,17 @@ def _without_defaults(fault: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def with_stored_plan(path: Path, changes: Mapping[str, Any] | None = None, binary: Path | None = None) -> Trial:
-    """Load a run's trial as a new one that lists all its faults, so that another seed keeps them. Raises BadTrial."""
-    trial = resolve(changes or {}, Trial.read_fields(path), binary)
+    """Load a run's trial as a new one that lists all its faults, so that another seed keeps them.
+
+    `binary` is another build of the system. For a system file, it replaces the command's program. Raises BadTrial.
+    """
+    changes, stored = dict(changes or {}), Trial.read_fields(path)
+    if binary is not None and Trial.load(path).system.endswith(".toml"):
+        if not binary.is_file():
+            raise BadTrial(f"--system-binary {binary}: there is no such file")
+        changes["options"] = {**changes.get("options", {}), PROGRAM_OPTION: str(binary.absolute())}
+        binary = None
+    trial = resolve(changes, stored, binary)
     plan = Prepared.of(trial, with_workloads=False).plan
     return replace(trial, plan=tuple(plan.to_data()), faults=(), generated=None, recording=None)
 
