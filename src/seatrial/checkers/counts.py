@@ -24,7 +24,7 @@ class CountKind(StrEnum):
     CHECKS = "checks"  # final checks that were completed, by name
     READ_AFTER_CRASH = "read-after-crash"  # acknowledged writes that a read returned after a crash
     FAILOVERS = "failovers"  # changes of leader with acknowledged writes before and after
-    PARTICIPANTS = "participants"  # runs in which a node took part in its cluster, if only as a witness, by node
+    PARTICIPANTS = "participants"  # runs in which a node may have been in its cluster, if only as a witness, by node
     MEMBERS = "members"  # runs in which a node served clients or followed their writes, by node
     STATUS_FIELDS = "status-fields"  # values in the nodes' statuses that were compared, by field
     LAST_STATUSES = "last-statuses"  # nodes whose last status still had a field, by field

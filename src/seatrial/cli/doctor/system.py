@@ -30,7 +30,7 @@ from seatrial.checkers.txn.levels import STRONGEST
 from seatrial.checkers.weak_registers import LINEARIZABLE, REGISTER_LEVELS
 from seatrial.cli.doctor.behavior import try_operations
 from seatrial.cli.doctor.checklist import advice_on, run_checklist
-from seatrial.cli.doctor.outsiders import lasting_outsiders
+from seatrial.cli.doctor.outsiders import joining_problem
 from seatrial.env import RealClock, Rng
 from seatrial.harness.cluster.driver import Driver, NoAnswer
 from seatrial.harness.cluster.driver_calls import ask
@@ -60,7 +60,7 @@ from seatrial.harness.search.checklist import Checklist, State
 from seatrial.harness.search.checklist_trials import planned_items
 from seatrial.harness.search.summary import LABEL_WIDTH, item_lines
 from seatrial.harness.search.trials import Space
-from seatrial.harness.trial.judge.participation import HOW_TO_JOIN, describe_outsiders
+from seatrial.harness.trial.judge.participation import HOW_TO_JOIN
 from seatrial.harness.trial.live.phases import LEADER_TIMEOUT_S, CouldNotRun, endpoints_of
 from seatrial.harness.trial.live.probes import Probes
 from seatrial.harness.trial.runners.dispatch import run_in_environment
@@ -252,8 +252,8 @@ def _try_a_trial(trial: Trial, run: RunDirectory, report: Report) -> list[str]:
             summary = RunSummary.of(run_in_environment(Prepared.of(trial), run, console, quiet=True, keep_going=True))
     except CouldNotRun as error:
         return [f"{name} could not run: {error}"]
-    if outsiders := lasting_outsiders(trial, summary, run):
-        return [describe_outsiders(outsiders)]
+    if absence := joining_problem(trial, summary, run):
+        return [absence]
     for omission in summary.not_tested:
         if omission.kind is OmissionKind.MEMBER:
             report.add("note", omission.text)

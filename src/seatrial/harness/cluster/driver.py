@@ -210,6 +210,8 @@ class Driver:
     sessions_span_nodes: bool = False
     # True if `status` returns one Status for each shard of the node, with the shard's name as its `group`.
     sharded: bool = False
+    # The nodes that need not show the clients' writes, such as witnesses, which vote but store no data.
+    witnesses: Sequence[int] = ()
     companions: Mapping[str, Companion] = {}  # name -> a service that runs beside each node; its ports are NAME_PORT
     clients: Mapping[str, type] = {}  # workload -> its client; the first is the default workload
 

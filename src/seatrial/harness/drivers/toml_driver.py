@@ -24,6 +24,7 @@ failover_time = "8s"                    # until a silent leader is replaced; gen
 restart_after_disk_errors = true        # after an I/O error, a node keeps running but needs a restart
 node_count = 6                          # only if the system needs exactly this many nodes
 serves = "leader"                       # followers refuse requests; or "all"; by default, a run observes which
+witnesses = [3]                         # the nodes that store no data; edition 0.7 expects the writes on all others
 survives_on_all_nodes = ["kill"]        # the crashes that may hit all nodes at once; by default also "power-failure"
 leaders_share_terms = false             # a term has at most one leader, as in Raft; true for Paxos or openraft
 allows_slow_operations = false          # true if a backup or another operation may outlast --convergence-timeout

@@ -168,6 +168,9 @@ class SystemFile(Table, frozen=True):
     unprivileged: Flag = False
     leaderless: Flag = False
     serves: Annotated[Literal["all", "leader"] | None, Meta(description='"all" or "leader"')] = None
+    witnesses: Annotated[
+        tuple[Annotated[int, Meta(ge=1, le=NODES_MAX)], ...], Meta(description="a list of node numbers, such as [3]")
+    ] = ()
     sessions_span_nodes: Flag = False
     rolls_back: Flag = False
     busy_polling: Flag = False

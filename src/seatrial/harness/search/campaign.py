@@ -38,7 +38,7 @@ from seatrial.harness.search.result import SearchResult, ShownFinding, ShownGrou
 from seatrial.harness.search.stored_findings import Cause, StoredFinding
 from seatrial.harness.search.story import story_of
 from seatrial.harness.search.totals import Totals
-from seatrial.harness.trial.judge.participation import describe_outsiders, outsiders_in
+from seatrial.harness.trial.judge.participation import Attendance
 from seatrial.harness.trial.runners.finished import Finished
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.trial.shrinking.attempts import Attempt
@@ -55,6 +55,7 @@ MADE_UP_BY: Final = {
     OmissionKind.RESTART: CountKind.ANSWERS_RECALLED,
     OmissionKind.NODE: CountKind.PARTICIPANTS,
     OmissionKind.MEMBER: CountKind.MEMBERS,
+    OmissionKind.REPLICA: CountKind.MEMBERS,
 }
 WITHIN_BLOCKS: Final = (
     "races between adjacent instructions, because threads switch only between basic blocks "
@@ -126,7 +127,7 @@ class Campaign:
     _doubts: dict[tuple[int | None, Hashable], Group] = field(default_factory=dict)  # with any unusual size
     _has_drawn_trial: bool = False
     _established: set[tuple[CountKind, str]] = field(default_factory=set)
-    _outsiders: set[int] = field(default_factory=set)  # the nodes that took no part in a trial of the usual size
+    _attendance: Attendance = field(default_factory=Attendance)  # in the trials of the usual size
     _unvouched: list[Attempt] = field(default_factory=list)  # the first failures after a call that the engine refused
     moved: Moved | None = None
     directories: set[Path] = field(default_factory=set)
@@ -229,7 +230,7 @@ class Campaign:
         if not ran.is_attempt:
             self._count(example, ran.examination)
             if ran.is_usual_size:
-                self._outsiders |= outsiders_in(ran.summary.not_tested)
+                self._attendance.add(ran.summary.not_tested, ran.summary.established)
             self._record_outcome(example, run, failures, is_usual_size=ran.is_usual_size)
         for failure in failures:
             was_new = self.findings.is_new(failure.problem.signature)
@@ -353,15 +354,10 @@ class Campaign:
     def _unseen(self) -> list[StoredFinding]:
         return [entry for entry in self.findings.stored if not self.findings.has_seen(entry)]
 
-    @property
-    def outsiders(self) -> list[int]:
-        """The nodes that have taken part in no trial. A standby may do so only after a fault."""
-        return [node for node in self._outsiders if (CountKind.PARTICIPANTS, str(node)) not in self._established]
-
     def shortcoming(self) -> str:
         """Return why a search without a finding is not VALID, or ""."""
-        if self.outsiders:
-            return describe_outsiders(self.outsiders)
+        if absence := self._attendance.shortcoming():
+            return absence
         if self.doubts:
             return f"{sum(len(group.seeds) for group in self.doubts)} of {self.trials} trials had no verdict"
         if self.cut_by_limit and not self._has_drawn_trial:

@@ -6,47 +6,43 @@ import pytest
 from msgspec import structs
 from tests.harness.search.made_up import finished, searched
 
+from seatrial.assumptions import Edition
 from seatrial.checkers.counts import Count
 from seatrial.checkers.problems import Omission
 from seatrial.harness.trial.judge.participation import (
     Participation,
     Signs,
     Stance,
-    Storage,
     account_of_nodes,
     outsiders_in,
 )
+from seatrial.harness.trial.judge.stored_writes import Storage
 
 SERVER = Signs(has_served=True, storage=Storage.KEYS)
 VOLATILE = Signs(has_served=True)
 REPLICA = Signs(storage=Storage.KEYS)
-STEADY = Signs(peers=[1], received=10_000, received_under_load=2_100, received_lately=4_100, stays_in_touch=True)
-FED = Signs(peers=[1], received=3_000)
+TALKER = Signs(peers=[1])
 CLUSTERS = {  # the nodes, and the outsiders among them
     "silent": ([SERVER, Signs(), Signs()], {2, 3}),
-    "refused once": ([SERVER, REPLICA, Signs(peers=[1], received=100)], {3}),
-    "refused once by a cache": ([VOLATILE, Signs(peers=[1], received=100)], {2}),
-    "refused for ever": ([SERVER, STEADY, STEADY], {2, 3}),
-    "refused, and without a leader": ([SERVER, REPLICA, replace(STEADY, stance=Stance.DISSENTS)], {3}),
-    "two groups": ([SERVER, REPLICA, REPLICA, replace(STEADY, peers=[5]), replace(STEADY, peers=[4])], {4, 5}),
+    "two groups": ([SERVER, REPLICA, REPLICA, Signs(peers=[5]), Signs(peers=[4])], {4, 5}),
     "terse log": ([SERVER, Signs(storage=Storage.TEXT)], {2}),
     "configured leader": ([SERVER, Signs(stance=Stance.AGREES)], {2}),
     "shards or stateless fronts": ([VOLATILE, VOLATILE], set()),
-    "witness": ([SERVER, REPLICA, STEADY], set()),
-    "witness with a status": ([SERVER, replace(STEADY, stance=Stance.AGREES)], set()),
-    "chain in memory": ([SERVER, replace(FED, peers=[3]), FED], set()),
-    "heartbeats and writes": ([SERVER, replace(STEADY, received=12_000, received_under_load=4_100)], set()),
-    "gossip in memory": ([VOLATILE, STEADY, STEADY], set()),
-    "late shipment": ([SERVER, replace(FED, received_lately=3_000)], set()),
+    "silent witness": ([SERVER, REPLICA, Signs()], set()),
+    "slow copy": ([SERVER, TALKER], set()),
+    "chain in memory": ([SERVER, Signs(peers=[3]), TALKER], set()),
     "compressed copy": ([SERVER, Signs(storage=Storage.OPAQUE)], set()),
     "encoded copy": ([replace(SERVER, storage=Storage.TEXT), Signs(storage=Storage.TEXT)], set()),
-    "standbys on shared storage": ([VOLATILE, Signs(shares_files=True), Signs(stance=Stance.FOLLOWS)], set()),
+    "standbys on shared storage": ([VOLATILE, Signs(shares_files=True)], set()),
 }
 
 
-def run(*nodes, **facts):
-    seen = Participation(nodes=dict(enumerate(nodes, 1)), writes=100, load_share=0.2, late_share=0.4, **facts)
-    accounts = list(account_of_nodes(seen))
+def run(*nodes, edition=Edition.BASE, **facts):
+    return run_with(Participation(nodes=dict(enumerate(nodes, 1)), **facts), edition)
+
+
+def run_with(seen, edition):
+    accounts = list(account_of_nodes(seen, edition))
     made = finished(counts=[one for one in accounts if isinstance(one, Count)])
     omissions = tuple(one for one in accounts if isinstance(one, Omission))
     return replace(made, summary=structs.replace(made.summary, not_tested=omissions))
@@ -54,8 +50,17 @@ def run(*nodes, **facts):
 
 @pytest.mark.parametrize(("nodes", "outsiders"), CLUSTERS.values(), ids=CLUSTERS)
 def test_only_the_nodes_that_never_joined_are_outsiders(nodes, outsiders):
-    for has_faults in (False, True):
-        assert outsiders_in(run(*nodes, has_faults=has_faults).summary.not_tested) == outsiders
+    assert outsiders_in(run(*nodes).summary.not_tested) == outsiders
+
+
+@pytest.mark.parametrize("others", [(SERVER, REPLICA), (VOLATILE, VOLATILE)])
+def test_under_the_edition_a_node_that_only_talks_must_be_a_declared_witness(others):
+    refused = run(*others, TALKER, edition=Edition.V0_7)
+    result = searched(refused).result()
+    assert result.validity == "UNKNOWN" and "witnesses = [3]" in result.reason
+    assert searched(refused, run(*others, REPLICA, edition=Edition.V0_7)).result().validity == "VALID"
+    declared = run(*others, replace(TALKER, expects_writes=False), edition=Edition.V0_7)
+    assert searched(declared).result().validity == "VALID"
 
 
 def test_one_trial_clears_a_node_but_a_possible_witness_is_listed():
@@ -70,7 +75,6 @@ def test_an_unclear_trial_neither_accuses_nor_clears_a_node():
     unclear = [
         run(),
         run(SERVER, restarted),
-        run(SERVER, FED, has_faults=True),
         run(SERVER, Signs(), is_cut_short=True),
     ]
     assert searched(*unclear).result().validity == "VALID"

@@ -1,6 +1,7 @@
-"""A node's files count as evidence only if they hold the key and the value of every write."""
+"""A node's data is evidence of the writes that it holds, and its log is not."""
 
 import base64
+import gzip
 
 import pytest
 from tests.harness.search.test_checklist_evidence import NODES, history_of
@@ -9,7 +10,7 @@ from seatrial.checkers.base import Evidence
 from seatrial.harness.faults.episodes import plan_of
 from seatrial.harness.search.checklist import State
 from seatrial.harness.search.checklist_evidence import Records, shown_by
-from seatrial.harness.trial.judge.stored_writes import holds_all
+from seatrial.harness.trial.judge.stored_writes import holds_all, storage_in
 
 
 @pytest.mark.parametrize("encode", [bytes, base64.b64encode])
@@ -23,3 +24,40 @@ def test_files_show_replication_to_a_node_that_answers_no_read(tmp_path, encode,
     evidence = Evidence(history=history_of([(value, 1, True) for value in values], [1]), nodes=NODES)
     records = Records(plan_of([]), evidence, str, has_stored=lambda node, writes: holds_all(tmp_path, writes))
     assert (shown_by("replication", records).state is State.PASSED) == is_shown
+
+
+@pytest.mark.parametrize(
+    "line",
+    ["WARN unknown peer: put kv.{0} {0};", "refused kv.{0} {0};", "INFO body=\1\4kv.{0} {0};", "\0\0INFO kv.{0} {0};"],
+    ids=["level", "terse", "binary request", "hole"],
+)
+def test_a_log_of_refused_replication_requests_shows_nothing(tmp_path, line):
+    values = range(11, 20)
+    (tmp_path / "out").write_text("\n".join(map(line.format, values)))
+    evidence = Evidence(history=history_of([(value, 1, True) for value in values], [1]), nodes=NODES)
+    records = Records(plan_of([]), evidence, str, has_stored=lambda node, writes: holds_all(tmp_path, writes))
+    assert shown_by("replication", records).state is State.NOT_TESTED
+    assert storage_in(tmp_path, ["kv.11"], 0) == "nothing"
+
+
+@pytest.mark.parametrize(
+    ("name", "contents", "storage"),
+    [
+        ("raft.log", b"PUT kv.0 5\n", "keys"),
+        ("wal", b"\0\4kv.0\1 error", "keys"),
+        ("kv.0", b"5", "keys"),
+        ("copy", gzip.compress(b"".join(b"kv.0 %d\n" % n for n in range(99)), mtime=0), "opaque"),
+        ("copy", b"a3YuMA== NQ==\n" * 9, "keys"),
+        ("copy", b"xi.0 5\n" * 9, "text"),
+        ("out", b"waiting to join\n" * 9, "nothing"),
+        ("out", b'"PUT /kv.0 HTTP/1.1" 503\nlevel=warn key=kv.0\n' * 9, "nothing"),
+        ("out", b'{"path":"/kv.0","status":503}\nkey=kv.0 code=307\nPUT /kv.0 -> 421\n' * 9, "nothing"),
+        ("raft.log", b"PUT kv.0 503\n", "keys"),
+        ("term", bytes(16), "nothing"),
+    ],
+    ids=range(11),
+)
+def test_only_changed_files_count_by_their_contents(name, contents, storage, tmp_path):
+    (file := tmp_path / name).write_bytes(contents)
+    assert storage_in(tmp_path, ["kv.0"], 0) == storage
+    assert storage_in(tmp_path, ["kv.0"], file.stat().st_mtime_ns) == "nothing"

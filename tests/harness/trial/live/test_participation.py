@@ -8,7 +8,6 @@ import pytest
 from seatrial.cli.parser import run_arguments
 from seatrial.harness.environments.registry import ENVIRONMENTS
 from seatrial.harness.output.report.summary import load_summary
-from seatrial.harness.trial.judge.participation import outsiders_in
 from seatrial.harness.trial.live.participation import Stances
 from seatrial.history import StatusSample
 
@@ -59,7 +58,7 @@ while True:
 @pytest.mark.slow
 @pytest.mark.full
 @pytest.mark.parametrize("environment", ["local", "netns", "exact"])
-def test_a_second_group_and_a_node_that_only_logs_and_is_refused_are_outsiders(environment, tmp_path):
+def test_a_second_group_is_outside_and_only_a_declared_witness_needs_no_writes(environment, tmp_path):
     if reason := ENVIRONMENTS[environment].unavailable():
         pytest.skip(reason)
     (tmp_path / "store.py").write_text(STORE)
@@ -68,6 +67,8 @@ def test_a_second_group_and_a_node_that_only_logs_and_is_refused_are_outsiders(e
     (system := tmp_path / "store.toml").write_text(f"""
         name = "store"
         command = {json.dumps(command)}
+        edition = "0.7"
+        witnesses = [3]
         serves = "leader"
         ports.peer = 7000
         endpoints.http = "http://{{peer_address}}"
@@ -75,7 +76,9 @@ def test_a_second_group_and_a_node_that_only_logs_and_is_refused_are_outsiders(e
     options = f"--env {environment} --nodes 7 --workload set --faults none --duration 1s --rate 20 --seed 1"
     options += " --convergence-timeout 5s"
     assert run_arguments(["run", "--system", str(system), "--out", str(tmp_path / "out"), *options.split()]) == 0
-    assert outsiders_in(load_summary(tmp_path / "out/verdict.json").not_tested) == {5, 6, 7}
+    omissions = load_summary(tmp_path / "out/verdict.json").not_tested
+    kinds = {int(omission.subject): omission.kind for omission in omissions if omission.subject.isdigit()}
+    assert kinds == {3: "member", 4: "replica", 5: "node", 6: "node", 7: "replica"}
 
 
 @pytest.mark.parametrize(
@@ -94,3 +97,13 @@ def test_a_status_is_compared_with_that_of_the_serving_node(of_follower, leader,
     for node, named, position in ((1, 1, 9), (2, of_follower, 9), (3, leader, 0), (3, leader, applied)):
         stances.add(StatusSample(time_ns=0, node=node, group="g", role="follower", leader=named, last_applied=position))
     assert stances.of(3, [1]) == stance
+
+
+@pytest.mark.parametrize(
+    ("digests", "stance"), [((None, "full"), "follows"), ((None, "empty"), "none"), (("full", "full"), "none")]
+)
+def test_a_final_digest_shows_the_writes_unless_it_is_constant(digests, stance):
+    stances = Stances()
+    for node, digest in ((1, digests[0]), (2, digests[0]), (1, "full"), (2, digests[1])):
+        stances.add(StatusSample(time_ns=0, node=node, group="g", role="follower", digest=digest))
+    assert stances.of(2, [1]) == stance

@@ -148,7 +148,7 @@ def judge(record: RunRecord, checks: Checks) -> Result:
         accounts.append(Omission(text, OmissionKind.CHECK, call))
     accounts += account_of_rounds(observed.rounds)
     if observed.claims is not None and observed.claims.participation is not None:
-        accounts += account_of_nodes(observed.claims.participation)
+        accounts += account_of_nodes(observed.claims.participation, observed.edition)
     for checker, verdict in zip(cluster_checkers, cluster_verdicts, strict=True):
         accounts += account_of(checker, evidence, verdict)
     return replace(

@@ -7,22 +7,24 @@ import time
 from collections import Counter, defaultdict
 from collections.abc import Collection
 from dataclasses import replace
-from typing import Final, NamedTuple
+from typing import Final
 
 from seatrial.checkers.access import access_of
 from seatrial.harness.cluster.connectivity import Link
+from seatrial.harness.cluster.driver import Driver
+from seatrial.harness.cluster.driver_edition import edition_of
 from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.environments.local.cluster import ProcessCluster
 from seatrial.harness.faults.plan import FaultPlan
-from seatrial.harness.trial.judge.participation import Part, Participation, Signs, Stance
-from seatrial.harness.trial.live.node_files import storage_in, writable_files
+from seatrial.harness.trial.judge.participation import Participation, Signs, Stance
+from seatrial.harness.trial.judge.stored_writes import storage_in
+from seatrial.harness.trial.live.open_files import writable_files
 from seatrial.history import Op, OpType, StatusSample
 
 KEYS_MAX: Final = 64
 KEY_LENGTH_MIN: Final = 4  # A shorter key can occur in a file by chance.
-JOINING_S: Final = 0.5  # Until then, traffic may still belong to the start of the nodes.
 WAIT_AFTER_FAULTS_S: Final = 5.0  # in real time, because each trial of a search may have to wait
-WAIT_SHARES: Final = (1 / 32, 1 / 16, 1 / 8, 1 / 4, 1 / 2, 1)  # The nodes are examined at these points of the wait.
+WAIT_SHARES: Final = (1 / 32, 1 / 32, 1 / 16, 1 / 8, 1 / 4, 1 / 2)  # The nodes are examined after each of these.
 
 
 class Stances:
@@ -30,8 +32,11 @@ class Stances:
 
     def __init__(self) -> None:
         self._leaders: defaultdict[str, dict[int, set[int]]] = defaultdict(dict)  # by group and reporting node
-        self._first: dict[tuple[int, str, int | None, int], object] = {}
+        self._first: dict[tuple[int, str, int | None, str], object] = {}
         self._changing: set[int] = set()
+        self._has_advanced: dict[str, bool] = {}  # for each group that reports a position or a digest
+        # The last digest of each replica that reports one only after the load, so that no change can be seen.
+        self._requested_digests: dict[tuple[int, str], str | None] = {}
 
     def add(self, sample: StatusSample) -> None:
         if sample.role is None:
@@ -39,18 +44,45 @@ class Stances:
         named = self._leaders[sample.group].setdefault(sample.node, set())
         if sample.leader is not None:
             named.add(sample.leader)
-        # The term is missing here, because a node raises it by itself.
-        for place, value in enumerate((sample.leader, sample.commit_index, sample.last_applied, sample.digest)):
-            series = sample.node, sample.group, sample.incarnation, place
-            if value is not None and self._first.setdefault(series, value) != value:
-                self._changing.add(sample.node)
+        replica = sample.node, sample.group
+        if sample.digest is None:
+            self._requested_digests.setdefault(replica, None)
+        elif replica in self._requested_digests:
+            self._requested_digests[replica] = sample.digest
+        # The term and the leader are missing here. A node raises one by itself, and may learn the other from a refusal.
+        state = {"committed": sample.commit_index, "applied": sample.last_applied, "digest": sample.digest}
+        for name, value in state.items():
+            if value is not None:
+                has_changed = self._note(sample, name, value)
+                self._has_advanced[sample.group] = has_changed or self._has_advanced.get(sample.group, False)
+
+    def _note(self, sample: StatusSample, name: str, value: object) -> bool:
+        """Record a field of a status. Return whether it has changed since the node's start."""
+        has_changed = self._first.setdefault((sample.node, sample.group, sample.incarnation, name), value) != value
+        if has_changed:
+            self._changing.add(sample.node)
+        return has_changed
+
+    def _has_digest_of(self, node: int, serving: Collection[int]) -> bool:
+        digests = self._requested_digests.items()
+        served = {(group, digest) for (other, group), digest in digests if other in serving}
+        return any(digest and self._requested_digests.get((node, group)) == digest for group, digest in served)
+
+    def has_only_idle_shards(self, node: int, serving: Collection[int]) -> bool:
+        """Return whether a node knows the leader of some shard, and none of its shards got a write."""
+        shards = {group: leaders for group, leaders in self._leaders.items() if node in leaders}
+        for group, leaders in shards.items():
+            has_serving_node = not leaders.keys().isdisjoint(serving)
+            if self._has_advanced.get(group, has_serving_node):
+                return False
+        return any(leaders[node] for leaders in shards.values())
 
     def of(self, node: int, serving: Collection[int]) -> Stance:
         stances = {_stance_in(group, node, serving) for group in self._leaders.values()} - {Stance.NONE}
         has_other_leader = any(group.get(node) for group in self._leaders.values())
         if stances == {Stance.DISSENTS} and (has_other_leader or node not in self._changing):
             return Stance.DISSENTS
-        if node in self._changing:
+        if node in self._changing or self._has_digest_of(node, serving):
             return Stance.FOLLOWS
         return Stance.AGREES if stances else Stance.NONE
 
@@ -59,17 +91,17 @@ def _stance_in(leaders: dict[int, set[int]], node: int, serving: Collection[int]
     accepted = {leader for server in serving for leader in leaders.get(server, ())}
     if node not in leaders or not accepted:
         return Stance.NONE
+    for _ in leaders:  # In a cascade, a replica names the replica from which it copies.
+        accepted |= {other for other, named in leaders.items() if named & accepted}
     if leaders[node]:
         return Stance.AGREES if leaders[node] & accepted else Stance.DISSENTS
     followers_name_leader = any(named - {other} for other, named in leaders.items())
     return Stance.DISSENTS if followers_name_leader else Stance.NONE
 
 
-class _Traffic(NamedTuple):
-    """The bytes that each link had carried at some time."""
-
-    time_s: float
-    carried: Counter[Link]
+def is_watched(driver: Driver, nodes: int) -> bool:
+    has_other_services = driver.companions or driver.named_nodes  # The nodes may talk only to those.
+    return nodes > 1 and not has_other_services
 
 
 class ParticipationWatch:
@@ -81,17 +113,12 @@ class ParticipationWatch:
         self._began_ns = time.time_ns()
         self.stances = Stances()
         self._serving: set[int | None] = set()  # None: a client chose its node itself
-        self._keys: set[bytes] = set()
-        self._writes = 0
+        self._keys: set[str] = set()
         self._is_traffic_known = True
-        self._at_start = _Traffic(0, Counter())
-        self._at_first_fault: _Traffic | None = None
 
     @property
     def _applies(self) -> bool:
-        driver = self._cluster.driver
-        has_other_services = driver.companions or driver.named_nodes  # The nodes may talk only to those.
-        return len(self._cluster.nodes) > 1 and not has_other_services
+        return is_watched(self._cluster.driver, len(self._cluster.nodes))
 
     def add(self, op: Op) -> None:
         """Take the next event of the history."""
@@ -100,76 +127,53 @@ class ParticipationWatch:
         self._serving.add(op.node)
         if access_of(op) != "write":
             return
-        self._writes += 1
-        key = str(op.key or "").encode(errors="replace")
+        key = str(op.key or "")
         if len(key) >= KEY_LENGTH_MIN and len(self._keys) < KEYS_MAX:
             self._keys.add(key)
-
-    async def follow_start(self) -> None:
-        """Note the traffic before the load and before the first fault."""
-        if not self._applies:
-            return
-        self._at_start = await self._traffic()
-        if self._plan.faults:
-            first_s = min(fault.at_us for fault in self._plan.faults) / 1e6
-            await asyncio.sleep(max(first_s, JOINING_S))
-            self._at_first_fault = await self._traffic()
 
     def has_unproven_nodes(self) -> bool:
         return self._applies and any(not signs.is_member for signs in self._signs().values())
 
     async def seems_silent(self) -> bool:
-        return self._applies and not (await self._traffic()).carried.total()
+        return self._applies and not (await self._traffic()).total()
 
     async def finish(self, timeout_s: float, *, has_direct_traffic: bool, is_cut_short: bool) -> Participation | None:
-        """Examine the nodes after the last request. Wait while one seems to be an outsider, because it may be lazy."""
+        """Examine the nodes after the last request. Wait while one withholds VALID, because it may copy lazily."""
         if not self._applies:
             return None
         self._is_traffic_known &= not has_direct_traffic
         if self._plan.faults and not self._cluster.has_engine:
             timeout_s = min(timeout_s, WAIT_AFTER_FAULTS_S)
-        idle = previous = now = await self._traffic()
+        seen = await self._observe()
         for share in WAIT_SHARES:
-            seen = self._observe(idle, previous, now)
-            if is_cut_short or Part.OUTSIDER not in seen.parts().values():
-                return replace(seen, is_cut_short=is_cut_short)
-            await asyncio.sleep(idle.time_s + share * timeout_s - now.time_s)
-            previous, now = now, await self._traffic()
-        observed_s = now.time_s - self._at_start.time_s
-        return replace(
-            self._observe(idle, previous, now),
-            load_share=(idle.time_s - self._at_start.time_s) / observed_s,
-            late_share=(now.time_s - previous.time_s) / observed_s,
-        )
+            if is_cut_short or not seen.is_worth_waiting(edition_of(self._cluster.driver)):
+                break
+            await asyncio.sleep(share * timeout_s)
+            seen = await self._observe()
+        return replace(seen, is_cut_short=is_cut_short)
 
-    async def _traffic(self) -> _Traffic:
+    async def _traffic(self) -> Counter[Link]:
         try:
             carried = await self._cluster.carried_bytes()
         except ClusterError:
             carried = None
         self._is_traffic_known &= carried is not None
-        return _Traffic(asyncio.get_running_loop().time(), carried or Counter())
+        return +(carried or Counter())  # without the links that carried nothing
 
-    def _observe(self, idle: _Traffic, previous: _Traffic, now: _Traffic) -> Participation:
-        carried = now.carried - self._at_start.carried
-        nodes = {}
-        for node, signs in self._signs().items():
-            settled = idle if signs.was_restarted else self._at_first_fault or idle
-            nodes[node] = replace(
-                signs,
-                peers=_peers_of(node, carried),
-                received=_received_by(node, carried),
-                received_under_load=_received_by(node, idle.carried - self._at_start.carried),
-                received_lately=_received_by(node, now.carried - previous.carried),
-                stays_in_touch=bool(_peers_of(node, now.carried - settled.carried)),
-            )
+    async def _observe(self) -> Participation:
+        carried = await self._traffic()
         return Participation(
-            nodes=nodes,
-            writes=self._writes,
-            has_faults=bool(self._plan.faults),
+            nodes={node: replace(signs, peers=_peers_of(node, carried)) for node, signs in self._signs().items()},
             is_traffic_known=self._is_traffic_known,
-            is_silent=self._is_traffic_known and not now.carried.total(),
+            is_silent=self._is_traffic_known and not carried,
         )
+
+    def _expects_writes(self, node: int, serving: Collection[int]) -> bool:
+        driver = self._cluster.driver
+        witnesses: object = driver.witnesses  # An older driver may use the name for something else.
+        if isinstance(witnesses, list | tuple | set) and node in witnesses:
+            return False
+        return not (driver.sharded and self.stances.has_only_idle_shards(node, serving))
 
     def _signs(self) -> dict[int, Signs]:
         """Return the signs apart from the traffic. Files are read only if requests and statuses leave a doubt."""
@@ -181,6 +185,7 @@ class ParticipationWatch:
             node: Signs(
                 has_served=node in serving,
                 stance=self.stances.of(node, serving),
+                expects_writes=self._expects_writes(node, serving),
                 was_restarted=self._cluster.node_state(node).incarnation > 1,
             )
             for node in sorted({*running, *serving})
@@ -198,7 +203,3 @@ class ParticipationWatch:
 def _peers_of(node: int, carried: Counter[Link]) -> list[int]:
     ends = {end for link in carried if node in link for end in link}
     return sorted(ends - {node})
-
-
-def _received_by(node: int, carried: Counter[Link]) -> int:
-    return sum(size for (_, target), size in carried.items() if target == node)

@@ -46,7 +46,6 @@ class Probes:
 
     async def run(self, faults: Sequence[FaultEvent]) -> None:
         """Sample the sockets whenever the growing list `faults` has new events, until cancelled."""
-        await self.participation.follow_start()
         seen = 0
         while self._relies_on_proxies:
             await asyncio.sleep(INTERVAL_S)
