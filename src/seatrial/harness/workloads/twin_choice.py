@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
-from typing import Final
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import Final, NamedTuple
 
-from seatrial.checkers.answers.fields import Answer
+from seatrial.checkers.answers.fields import Answer, field_of
 from seatrial.checkers.answers.habits import EXISTENCE
 from seatrial.checkers.answers.lives import without_key
 from seatrial.checkers.answers.log import Outcome
@@ -32,33 +33,51 @@ def _needs_twin(twins: Twins, original: Original) -> bool:
     return bool(original.uncertain) and any(_changed_answers(twins, original))
 
 
+class _Symptom(NamedTuple):
+    """The signs of damage in an object. Each of them can also be the right result of a change."""
+
+    strength: int
+    fields: frozenset[str] = frozenset()  # that have been wiped or have shrunk
+
+
 def sample(twins: Twins, originals: Sequence[Original], rng: Rng) -> list[Original]:
     """Return the most suspicious objects, and a few of the others."""
-    suspicion = {one: _suspicion(twins, one) for one in rng.sample(originals, len(originals))}
-    ranked = sorted(suspicion, key=lambda one: (not _is_short(one), -suspicion[one]))
-    suspects = [one for one in ranked if suspicion[one]][:SUSPECTS_MAX]
-    others = [one for one in suspicion if one not in suspects and _is_short(one)]
+    symptoms = {one: _symptom_of(twins, one) for one in rng.sample(originals, len(originals))}
+    suspects = _suspects_among(symptoms)
+    others = [one for one in symptoms if one not in suspects and _is_short(one)]
     return [*suspects, *others[:SAMPLED]]
+
+
+def _suspects_among(symptoms: Mapping[Original, _Symptom]) -> list[Original]:
+    """Let the symptoms take turns, so that a frequent and harmless one does not hide the others."""
+    frequency = Counter(symptoms.values())
+    turns: Counter[_Symptom] = Counter()
+    ranks = {}
+    for original in sorted(symptoms, key=_is_short, reverse=True):
+        symptom = symptoms[original]
+        if symptom.strength:
+            ranks[original] = not _is_short(original), turns[symptom], -symptom.strength, frequency[symptom]
+            turns[symptom] += 1
+    return sorted(ranks, key=ranks.__getitem__)[:SUSPECTS_MAX]
 
 
 def _is_short(original: Original) -> bool:
     return len(original.responses) <= SAMPLED_CHANGES_MAX
 
 
-def _suspicion(twins: Twins, original: Original) -> int:
-    """Count the signs of damage. Each of them can also be the right result of a change."""
-    changed = list(_changed_answers(twins, original))
-    fields = [(path, one.expected, one.actual) for one in changed for path in one.paths]
-    is_wiped = not all(is_possible(path, after, [before], is_atomic=False) for path, before, after in fields)
-    has_shrunk = any(size_at(path, after) < size_at(path, before) for path, before, after in fields)
+def _symptom_of(twins: Twins, original: Original) -> _Symptom:
+    if original.was_changed_after_recovery and not _is_short(original):
+        return _Symptom(0)
+    changed = [(path, one.expected, one.actual) for one in _changed_answers(twins, original) for path in one.paths]
+    wiped = {path for path, before, after in changed if not is_possible(path, after, [before], is_atomic=False)}
+    shrunk = {path for path, before, after in changed if size_at(path, after) < size_at(path, before)}
+    fields = frozenset(map(field_of, wiped | shrunk))
     if not original.was_changed_after_recovery:
-        return 2 * is_wiped + has_shrunk
-    if not _is_short(original):
-        return 0
+        return _Symptom(2 * bool(wiped) + bool(shrunk), fields)
     earlier = [one.value for one in original.life.accepted(original.baseline.changes) if one.value]
     repeats_response = any(one.value in earlier for one in original.later_responses)
     refuses_all = all(one.outcome is not Outcome.ACCEPTED for one in original.later_responses)
-    return (is_wiped or has_shrunk) + repeats_response + refuses_all
+    return _Symptom(bool(fields) + repeats_response + refuses_all, fields)
 
 
 def _changed_answers(twins: Twins, original: Original) -> Iterator[Difference]:
