@@ -1,7 +1,9 @@
 """The changed objects that a default search compares across a fault per CPU second, beside those of another checkout.
 
-CPU time includes all processes, the checklist and any shrinking. Release 0.6 does not count these objects. For it, each
-run counts with an upper bound: its changed objects, or its comparisons with an earlier answer if those are fewer.
+An object counts once if it accepted a change, and a whole answer about it was compared with an earlier one. CPU time
+includes all processes, the checklist and any shrinking. The count of release 0.6 is generous: it includes deleted
+objects, those of shrinking runs, and comparisons that had no fault between them.
+
 Usage: python benchmarks/states.py --against CHECKOUT [--system nats] [--budget 60s]
 """
 
@@ -11,47 +13,54 @@ import argparse
 import json
 import os
 import resource
+import shutil
 import subprocess
 import sys
 import tempfile
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[1]
-# A search deletes the runs that pass, so this keeps links to their records.
-KEEPING_RECORDS = """
-import os, pathlib, sys, tempfile
-from seatrial.cli.launcher import main
-
-def keep(event, arguments):
-    if event == "shutil.rmtree" and pathlib.Path(arguments[0], "observations.json").exists():
-        kept = tempfile.mkdtemp(dir=os.environ["KEPT_RECORDS"])
-        for name in ("observations.json", "history.jsonl"):
-            os.link(os.path.join(arguments[0], name), os.path.join(kept, name))
-
-sys.addaudithook(keep)
-main()
+# Release 0.6 does not count these objects. In a copy of it, these edits write down each one at its first comparison.
+WATCH = "seatrial/harness/workloads/answer_watch.py"
+COUNTING = {
+    "self.compared = self.recalled = 0": "self.counted = set()",
+    "self.recalled += 1": "count_object(self, question.key)",
+}
+COUNT_OBJECT = """
+def count_object(watch, key):
+    if watch._requests.keys[key].accepted and key not in watch.counted:
+        watch.counted.add(key)
+        with open({path!r}, "a") as file:
+            print(key, file=file)
 """
 
 
-def upper_bound_of(run: Path) -> int:
-    claims = json.loads((run / "observations.json").read_text()).get("claims") or {}
-    operations = claims.get("operations") or {}
-    history = map(json.loads, (run / "history.jsonl").read_text().splitlines())
-    changed = {op["key"] for op in history if op["type"] == "ok" and op["f"].startswith("do:")}
-    return min(len(changed), int(operations.get("recalled", 0)))
+def counting_source(checkout: Path, scratch: Path) -> Path:
+    """Return a directory with the package of a checkout that counts its objects."""
+    if (checkout / "src/seatrial/harness/search/cohorts.py").exists():
+        return checkout / "src"
+    copy = Path(shutil.copytree(checkout / "src", scratch / "src"))
+    text = (copy / WATCH).read_text()
+    for statement, addition in COUNTING.items():
+        if text.count(statement) != 1:
+            sys.exit(f"{checkout} is older than release 0.6")
+        text = text.replace(statement, f"{statement}; {addition}")
+    (scratch / "objects").touch()
+    (copy / WATCH).write_text(text + COUNT_OBJECT.format(path=str(scratch / "objects")))
+    return copy
 
 
 def objects_in(scratch: Path) -> int:
     result = json.loads((scratch / "search/search.json").read_text())
     if "established" in result:
         return sum(one["count"] for one in result["established"] if one["kind"] == "objects-recalled")
-    return sum(upper_bound_of(file.parent) for file in scratch.rglob("observations.json"))
+    return len((scratch / "objects").read_text().splitlines())
 
 
 def objects_per_cpu_s(checkout: Path, options: list[str]) -> float:
     with tempfile.TemporaryDirectory() as scratch:
-        environment = os.environ | {"PYTHONPATH": str(checkout / "src"), "KEPT_RECORDS": scratch}
-        command = [sys.executable, "-c", KEEPING_RECORDS, "search", *options, "--jobs=1", f"--out={scratch}/search"]
+        environment = os.environ | {"PYTHONPATH": str(counting_source(checkout, Path(scratch)))}
+        command = [sys.executable, "-m", "seatrial", "search", *options, "--jobs=1", f"--out={scratch}/search"]
         before = resource.getrusage(resource.RUSAGE_CHILDREN)
         done = subprocess.run(command, env=environment, capture_output=True, text=True)
         after = resource.getrusage(resource.RUSAGE_CHILDREN)
