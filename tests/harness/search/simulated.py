@@ -52,6 +52,8 @@ class PlainSpace(Space):
 class SimulatedPool:
     """Workers and their clock. A run takes 1 to 3 s unless it `hangs`, and `spoils` may replace its result."""
 
+    base, driver = BASE, Driver()
+
     def __init__(self, rule=sound, width=1, hangs=lambda job: False, spoils=lambda job, run: run):
         self.rule, self.width, self.hangs, self.spoils = rule, width, hangs, spoils
         self.now_s, self.running, self.started = 0.0, [], []
@@ -63,13 +65,15 @@ class SimulatedPool:
     def now_us(self):
         return round(self.now_s * 1e6)
 
+    def seconds_of(self, job):
+        return math.inf if self.hangs(job) else Rng(job.seed).uniform(1, 3)
+
     def start(self, job, root):
         assert len(self.running) < self.width
-        seconds = math.inf if self.hangs(job) else Rng(job.seed).uniform(1, 3)
         directory = root / job.place / f"seed-{job.seed}"
         directory.mkdir(parents=True)
         self.started.append(job)
-        self.running.append((self.now_s + seconds, job, directory))
+        self.running.append((self.now_s + self.seconds_of(job), job, directory))
 
     def wait(self, timeout_s):
         self.running.sort(key=lambda run: run[0])
@@ -95,7 +99,7 @@ def begun(
 ):
     """Return a search that is ready to run."""
     root.mkdir()
-    space = PlainSpace(base=structs.replace(BASE, seed=seed), driver=Driver(), fixed=fixed)
+    space = PlainSpace(base=structs.replace(pool.base, seed=seed), driver=pool.driver, fixed=fixed)
     earlier = Earlier.load(space.driver.name, space.base, findings, resume)
     means = {"pool": pool, "limit": TimeLimit(pool, limit_s), "progress": Progress(log or io.StringIO())}
     means["host_cpu_s"] = pool.host_cpu_s

@@ -3,8 +3,10 @@
 from dataclasses import replace
 
 import pytest
+from msgspec import structs
 from tests.harness.search.made_up import failure, finished
-from tests.harness.trial.live.carts import Store, trial_of
+from tests.harness.search.simulated import BASE, SimulatedPool, examined, search_in
+from tests.harness.trial.live.carts import Store, counts_loads, trial_of
 
 from seatrial.checkers.answers.sequences import ChangeSequence, Step
 from seatrial.harness.search.campaign import Campaign
@@ -84,3 +86,46 @@ def test_a_cohort_avoids_the_fault_of_a_crash_in_turns_and_always_if_any_object_
     campaign.add_attempt(trial_of("kill", sequences=(fatal,)), finished(failure("kill", name="process-crashed")))
     trial = next_cohort(space_of(faults=("kill", "terminate")), campaign, Memory(system="etcd", cohorts=number))
     assert (trial.avoided_sequences, {fault["kind"] for fault in trial.plan}) == (None, {"terminate"})
+
+
+class CartsPool(SimulatedPool):
+    """A drawn cohort takes `cohort_s`. If there are mistakes, a few of its objects run on the store."""
+
+    base = structs.replace(BASE, workloads=("kv", "operations"), client=trial_of().client, operations_edition="0.7")
+    driver = Store.driver
+
+    def __init__(self, *mistakes, cohort_s=1, width=1):
+        super().__init__(width=width, spoils=self._on_store)
+        self.mistakes, self.cohort_s = mistakes, cohort_s
+
+    def seconds_of(self, job):
+        return self.cohort_s if job.trial.objects else super().seconds_of(job)
+
+    def _on_store(self, job, run):
+        trial = structs.replace(job.trial, objects=job.trial.objects and 2)
+        if not (trial.has_cohort and self.mistakes):
+            return run
+        problems = tuple(Store(*self.mistakes).run(trial).problems.values())
+        return examined(trial, replace(run, summary=structs.replace(run.summary, problems=problems), examination=()))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("width", [1, 2])
+def test_a_short_search_starts_no_further_cohort_that_would_far_outlast_its_budget(width, tmp_path):
+    def cohorts(cohort_s):
+        pool = CartsPool(cohort_s=cohort_s, width=width)
+        search_in(tmp_path / str(cohort_s), pool, budget_s=10)
+        return sum(job.trial.has_cohort for job in pool.started)
+
+    assert cohorts(100) == 1 < cohorts(1)
+
+
+@pytest.mark.slow
+@pytest.mark.full
+@pytest.mark.parametrize(("budget_s", "objects", "is_early"), [(20, 80, False), (60, 200, True)])
+def test_a_long_search_has_larger_cohorts_and_shrinks_the_first_objects_at_once(budget_s, objects, is_early, tmp_path):
+    pool = CartsPool(counts_loads, cohort_s=200)
+    result = search_in(tmp_path / "search", pool, budget_s=budget_s)
+    _, cohort, third, *_ = (job.trial for job in pool.started)
+    assert (cohort.objects, bool(third.sequences)) == (objects, is_early)
+    assert "answer-changed in create" in result.findings[0].title

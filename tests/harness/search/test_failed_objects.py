@@ -7,6 +7,7 @@ from msgspec import structs
 from tests.harness.search.made_up import BASE
 from tests.harness.trial.live.carts import Store, counts_loads, drops_wrapped_items_if_locked, keeps_16_items, trial_of
 
+from seatrial.checkers.answers.sequences import ChangeSequence, Step
 from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.search.failed_objects import FailedObjects
 from seatrial.harness.search.finding_set import FindingSet
@@ -89,3 +90,17 @@ def test_objects_that_have_had_no_turn_stay_reported_beside_a_sequence_for_their
         for problem in attempt.problems:
             findings.add(Failure(problem=problem), attempt, 0)
     assert {finding.signature.place for finding in findings.reported()} == {"", LONG}
+
+
+def test_sequences_with_one_name_are_one_finding_even_if_an_argument_chooses_the_field():
+    def marks_by_price(cart, kind):
+        for item in cart["items"]:
+            cart["paid" if item["price"] == 1 else "seen"] = True
+
+    findings = FindingSet()
+    scripts = [(ChangeSequence((Step("create", {}), Step("add", {"price": price}))),) for price in (1, 2)]
+    for attempt in Store(marks_by_price).attempts([trial_of("kill", sequences=script) for script in scripts]):
+        (problem,) = attempt.problems
+        findings.add(Failure(problem=problem), attempt, 0)
+    (group,) = findings.grouped()
+    assert {finding.signature.error for finding in group} == {"describe: paid", "describe: seen"}

@@ -37,8 +37,9 @@ from seatrial.harness.trial.settings.sizing import setting_of
 RATE: Final = 20.0
 SEED_STEP: Final = 1_000_000  # The drawn trials keep the seeds that they have without a checklist.
 BUDGET_S_MIN: Final = 10.0
-LONG_BUDGET_S: Final = 60.0  # From this budget on, a search can afford thousands of writes for a snapshot.
+LONG_BUDGET_S: Final = 60.0  # From this budget on, a search can afford long trials.
 TIME_S_MIN: Final = 300.0
+FIRST_COHORT_S: Final = 300.0  # It runs between the items, and so does the shrinking of its first objects.
 # Real processes are cheaper than the engine. They run the rest of a list that has used this much CPU time: in all, on
 # any one item, or on the short trial of snapshots.
 ENGINE_CPU_S_MAX: Final = 20.0
@@ -111,6 +112,11 @@ class Opening:
     def has_quick_trials(self) -> bool:
         return bool(self._waiting)
 
+    @property
+    def has_spare_time(self) -> bool:
+        """Whether the budget and the time limit are long enough for other work to delay the items."""
+        return self._budget_s >= LONG_BUDGET_S and LIMIT_SHARE * self._limit.left_for_runs_s >= TIME_S_MIN
+
     def item_of(self, trial: Trial) -> PlannedItem | None:
         """Return the item that a trial tests, in any environment. A trial that has been shrunk tests none."""
         is_whole = any((trial.seed, trial.plan) == (started.seed, started.plan) for started in self._started)
@@ -125,8 +131,10 @@ class Opening:
 
     def next_quick_trial(self, space: Space) -> Trial | None:
         if self._has_time is None:
-            seconds = min(max(TIME_S_MIN, self._budget_s), LIMIT_SHARE * self._limit.left_for_runs_s)
-            self._has_time = self._limit.for_seconds(seconds)
+            seconds = max(TIME_S_MIN, self._budget_s)
+            if OPERATIONS in space.base.workloads:
+                seconds += FIRST_COHORT_S
+            self._has_time = self._limit.for_seconds(min(seconds, LIMIT_SHARE * self._limit.left_for_runs_s))
         space = self._affordable(space)
         while self._waiting and self._has_time():
             item = self._waiting.pop(0)

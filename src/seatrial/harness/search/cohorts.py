@@ -23,6 +23,7 @@ from seatrial.harness.faults.generators.rebuilds import catch_ups, restarts, res
 from seatrial.harness.faults.plan import Load
 from seatrial.harness.faults.registry import by_name
 from seatrial.harness.faults.upgrade_plans import UPGRADE, with_upgrades
+from seatrial.harness.search.checklist_trials import LONG_BUDGET_S
 from seatrial.harness.search.quotas import within_quotas
 from seatrial.harness.search.trials import RATE, Space
 from seatrial.harness.search.workloads import OPERATIONS
@@ -40,6 +41,7 @@ COHORTS: Final = Check(
 SEEDS: Final = 200_000  # the distance of their seeds from those of the search's other trials
 OBJECTS_ON_ONE_NODE: Final = 80  # for each episode
 OBJECTS_ON_CLUSTER: Final = 30
+OBJECTS_IN_LONG_SEARCH: Final = 200  # on one node. They share the fixed cost of its restarts and experiments.
 EPISODES: Final = 4
 CLUSTER_PERIOD: Final = 3  # One in so many trials has the usual number of nodes, and the others have one.
 POWER_PERIOD: Final = 4  # Tracking the writes is costly, and many systems excuse what a power failure loses.
@@ -49,7 +51,11 @@ COSTLY_START_FACTOR: Final = 2  # so many times as many objects share the restar
 
 
 def cohort_trial(
-    space: Space, number: int, unusable_nodes: Collection[int] = (), avoided_faults: Collection[str] = ()
+    space: Space,
+    number: int,
+    unusable_nodes: Collection[int] = (),
+    avoided_faults: Collection[str] = (),
+    budget_s: float = 0,
 ) -> Trial | None:
     """Return the cohort with this number, counted from 0, or None if the search can have none."""
     base, driver = space.base, space.driver
@@ -62,8 +68,7 @@ def cohort_trial(
     has_fixed_size = "nodes" in space.fixed or driver.node_count or 1 in unusable_nodes
     is_single = not has_fixed_size and number % CLUSTER_PERIOD != CLUSTER_PERIOD - 1
     for nodes in (1, base.nodes) if is_single else (base.nodes,):
-        objects = OBJECTS_ON_ONE_NODE if nodes == 1 else OBJECTS_ON_CLUSTER
-        trial = replace(trial, nodes=nodes, objects=objects * (COSTLY_START_FACTOR if starts_slowly(driver) else 1))
+        trial = replace(trial, nodes=nodes, objects=_objects_per_episode(nodes, driver, budget_s))
         plan = plan_of(_episodes(_scope(space, trial, number, avoided_faults), rng))
         if UPGRADE in space.choices:
             plan = with_upgrades(plan, nodes, trial.seed, may_downgrade=driver.allows_downgrade)
@@ -71,6 +76,13 @@ def cohort_trial(
             trial = with_plan(trial, plan)
             return replace(trial, plan=tuple(fault | {"load": str(Load.COHORT)} for fault in trial.plan))
     return None
+
+
+def _objects_per_episode(nodes: int, driver: Driver, budget_s: float) -> int:
+    if nodes == 1 and budget_s >= LONG_BUDGET_S:
+        return OBJECTS_IN_LONG_SEARCH
+    objects = OBJECTS_ON_ONE_NODE if nodes == 1 else OBJECTS_ON_CLUSTER
+    return objects * COSTLY_START_FACTOR if starts_slowly(driver) else objects
 
 
 def starts_slowly(driver: Driver) -> bool:

@@ -34,7 +34,7 @@ from seatrial.harness.search.directory import remove_run
 from seatrial.harness.search.engine_trust import EngineTrust, reason_to_leave
 from seatrial.harness.search.finding_set import Finding, FindingSet
 from seatrial.harness.search.findings import doubts_of, examine, is_worth_keeping
-from seatrial.harness.search.follow_up import FollowUp
+from seatrial.harness.search.follow_up import FollowUp, Work
 from seatrial.harness.search.journal import JOURNAL, Began, Ended, JournalWriter, Moved, Saved, Spent, place_of_copy
 from seatrial.harness.search.memory import MEMORY
 from seatrial.harness.search.progress import Progress, Status
@@ -174,20 +174,25 @@ class Coordinator:
         return self._opening.has_quick_trials or any(self._opening.item_of(task.job.trial) for task in tasks)
 
     def _follow_up_failures(self) -> None:
-        """Shrink the findings, but only after the checklist, whose results come first."""
+        """Shrink the findings. Nearly all of that waits for the checklist, whose results come first."""
         follow_up = self._follow_up
         if self._is_on_checklist():
+            if self._opening.has_spare_time and (work := follow_up.early_work()):
+                self._do(work)
             return
         follow_up.is_last_turn |= self._limit.is_near
         while work := follow_up.next_work():
-            with self._queue.reserving(is_serial=work.is_serial):
-                follow_up.do(work)
-                self._save()
-            self._has_incomplete_runs = True
+            self._do(work)
         if self._has_incomplete_runs and follow_up.has_spare_time:
             with self._queue.reserving():
                 self._complete_kept_runs()
             self._has_incomplete_runs = False
+
+    def _do(self, work: Work) -> None:
+        with self._queue.reserving(is_serial=work.is_serial):
+            self._follow_up.do(work)
+            self._save()
+        self._has_incomplete_runs = True
 
     def _count_overhead(self) -> None:
         """Record the CPU time that no run has reported. No run may be in progress, because it would count twice."""
@@ -281,8 +286,8 @@ class Coordinator:
             self._queue.waiting.append(self._item_task(trial))
 
     def _due_cohorts(self) -> Iterator[Task]:
-        """Yield cohorts until they have had their share."""
-        while self._budget_left_s > 0:
+        """Yield cohorts until they have had their share, unless most of the next one would come after the budget."""
+        while self._budget_left_s > self._queue.cohort_s / 2:
             running = [task.job.trial for task in self._queue.running]
             cohort = self._next_cohort() if is_cohort_due(self.campaign, running) else None
             if cohort is None:
@@ -290,7 +295,7 @@ class Coordinator:
             yield cohort
 
     def _next_cohort(self, purpose: Purpose = Purpose.SEARCH) -> Task | None:
-        trial = next_cohort(self._space, self.campaign, self._earlier.memory)
+        trial = next_cohort(self._space, self.campaign, self._earlier.memory, self._repeats.budget_s or 0)
         if trial is None:
             return None
         self._save_memory()

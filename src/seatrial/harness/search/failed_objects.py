@@ -70,6 +70,10 @@ class FailedObjects:
         self._turns: Counter[_Symptom] = Counter()
         self._tried_fields: set[str] = set()
 
+    @property
+    def has_had_turn(self) -> bool:
+        return bool(self._turns)
+
     def has_open(self, *, only_new_fields: bool = False) -> bool:
         return bool(self._open_objects(only_new_fields=only_new_fields))
 

@@ -348,6 +348,8 @@ def _occur_together(first: Finding, second: Finding) -> bool:
     """Return whether one script shows both findings. Unless that script is shrunk, they must do the same harm."""
     if first.stands_for(second) or second.stands_for(first):
         return True
+    if first.case and second.case and first.title == second.title:  # An argument may choose the field.
+        return True
     harm = first.signature.harm
     if harm is not second.signature.harm or harm is Harm.CRASH:
         return False

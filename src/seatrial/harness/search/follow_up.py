@@ -82,6 +82,12 @@ class FollowUp:
         self._earlier_trials_cpu_s = campaign.totals.trials_cpu_s
         self.is_last_turn = False
 
+    def early_work(self) -> Work | None:
+        """Return the first turn of the failed objects, if that is due. It turns a whole cohort into a few lines."""
+        if self._failed_objects.has_had_turn or not self._failed_objects.has_open():
+            return None
+        return Work(self._shrink_objects, is_serial=True)
+
     def next_work(self) -> Work | None:
         """Return the most urgent step that is due."""
         if not (self.is_last_turn or self._is_within(URGENT_SHARE)):
@@ -113,7 +119,7 @@ class FollowUp:
         return self._last_sequences_s > LAST_SEQUENCES_S and not self._is_within(URGENT_SHARE)
 
     def _has_objects_to_shrink(self) -> bool:
-        if self._takes_only_new_fields and self._last_sequences_s > TOTAL_S:
+        if self._takes_only_new_fields and self._last_sequences_s > self._within_budget(TOTAL_S):
             return False
         return self._failed_objects.has_open(only_new_fields=self._takes_only_new_fields)
 
@@ -197,14 +203,15 @@ class FollowUp:
         spent_s = self._benches.spent_s - self._sequences_s
         if spent_s > total_s + GRACE_S:
             return 0
-        if self._budget_s:
-            total_s = min(total_s, TOTAL_PER_BUDGET_MAX * self._budget_s)
-        is_overdrawn = spent_s > total_s
+        is_overdrawn = spent_s > self._within_budget(total_s)
         if finding not in self._leading():
             return 0 if is_overdrawn else MINOR_SHARE
         if is_overdrawn or finding.signature in self._shrunk:
             return MINOR_SHARE
         return max(1.0, SHARE_OF_BUDGET * self._budget_s / SHRINKING_S)
+
+    def _within_budget(self, seconds: float) -> float:
+        return min(seconds, TOTAL_PER_BUDGET_MAX * self._budget_s) if self._budget_s else seconds
 
     def _shrink(self, finding: Finding, share: float) -> bool:
         """Return whether it has had its turn. It gives way if another long script comes to lead its group."""

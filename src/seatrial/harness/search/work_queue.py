@@ -63,6 +63,7 @@ class WorkQueue:
         self._has_trials = True
         self._on_tick = on_tick
         self._reserved = 0
+        self._last_cohort_s = 0.0
         self._counted_s: float | None = None
 
     @property
@@ -75,6 +76,15 @@ class WorkQueue:
     @property
     def busy(self) -> Counter[Purpose]:
         return Counter(task.purpose for task in self.running)
+
+    @property
+    def cohort_s(self) -> float:
+        """The duration of the last drawn cohort. Until one has ended, the oldest is assumed to be half done."""
+        ages_s = [self._age_s(task) for task in self.running if task.job.trial.objects]
+        return self._last_cohort_s or 2 * max(ages_s, default=0)
+
+    def _age_s(self, task: Task) -> float:
+        return self._limit.spent_s - task.began_s
 
     @contextmanager
     def reserving(self, *, is_serial: bool = False) -> Iterator[None]:
@@ -111,7 +121,9 @@ class WorkQueue:
         if ended is not None:
             task = next(task for task in self.running if task.job is ended[0])
             self.running.remove(task)
-            self.longest_s = max(self.longest_s, self._limit.spent_s - task.began_s)
+            self.longest_s = max(self.longest_s, self._age_s(task))
+            if task.job.trial.objects:
+                self._last_cohort_s = self._age_s(task)
             task.on_end(*ended)
         return True
 

@@ -28,7 +28,8 @@ from seatrial.harness.workloads.argument_domains import (
 from seatrial.history import Json
 from seatrial.inputs.suggestions import unknown_name_message
 
-PRESENT_CHANCE: Final = 0.3  # of an optional argument
+# Each request draws one of these chances for all its optional arguments, so that both none and several are common.
+PRESENT_CHANCES: Final = (0.1, 0.3, 0.6)
 TEXT_MAX: Final = 16 << 20  # characters in one argument
 LIST_MAX: Final = 1000
 INTEGERS: Final = Integers(-(1 << 63), (1 << 63) - 1)  # A script is TOML, which has no others.
@@ -64,7 +65,8 @@ class Arguments:
         self.required = {name: one for name, one in self.by_name.items() if not one.is_optional}
 
     def draw(self, rng: Rng) -> dict[str, Json]:
-        present = [name for name in self.by_name if name in self.required or rng.chance(PRESENT_CHANCE)]
+        chance = rng.choice(PRESENT_CHANCES)
+        present = [name for name in self.by_name if name in self.required or rng.chance(chance)]
         return {name: self.by_name[name].domain.draw(rng) for name in present}
 
     def simpler(self, drawn: dict[str, Json]) -> list[Json]:

@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from seatrial.harness.trial.live.crash_watch import CrashWatch
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True, kw_only=True, repr=False)  # asyncio formats the result of its main task, however large.
 class Collected:
     """The records collected while the cluster runs."""
 
