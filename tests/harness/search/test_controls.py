@@ -8,6 +8,7 @@ from tests.harness.trial.shrinking.pretend import LOST, planned, storming
 from seatrial.checkers.problems import Signature
 from seatrial.harness.search.journal import journals_in
 from seatrial.harness.search.merging import merge
+from seatrial.harness.search.stored_findings import load_findings
 
 POWER = "power-failure"
 
@@ -73,3 +74,17 @@ def test_each_problem_must_itself_recur_with_the_accepted_faults(loss_after_kill
     result = search_in(tmp_path / "out", SimulatedPool(rule), runs=2, findings=file)
     assert "G1a" in file.read_text()
     assert [finding.title for finding in result.findings] == ["G1a after power-failure"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("causes", [["kill"], ["kill", "cut"]])
+def test_a_long_search_writes_the_entries_that_a_later_one_would_ask_for(causes, tmp_path, monkeypatch):
+    def rule(trial, kinds):
+        return [LOST] * any(kind in causes for kind in kinds)
+
+    monkeypatch.setattr(simulated, "WITH_KILL", planned(["cut", "kill"]))
+    search_in(tmp_path / "first", SimulatedPool(rule), budget_s=60)
+    file = tmp_path / "first/findings.toml"
+    assert [entry.cause.faults for entry in load_findings(file, simulated.BASE)] == [(kind,) for kind in causes]
+    file.write_text(file.read_text().replace('accepted = ""', 'accepted = "known"'))
+    assert search_in(tmp_path / "later", SimulatedPool(rule), runs=3, findings=file).validity == "VALID"

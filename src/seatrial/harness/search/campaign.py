@@ -146,7 +146,7 @@ class Campaign:
 
     def _record_run(self, trial: Trial, run: Finished, **traits: bool) -> Attempt:
         attempt, examination = attempt_of(trial, run), examination_of(run)
-        variant_of = partial(self.findings.variant_of, run=attempt, may_be_new=not traits.get("is_attempt"))
+        variant_of = partial(self.findings.variant_of, run=attempt)
         failures = [structs.replace(failure, variant=variant_of(failure)) for failure in examination.failures]
         examination = structs.replace(examination, failures=failures)
         self.record(Ran(trial=trial, summary=run.summary, examination=examination, cpu_s=run.cpu_s, **traits))

@@ -1,17 +1,20 @@
 """The runs that show whether a failure is an accepted one, although it had other faults than the entry names.
 
 A failure with further faults is new if it recurs without the accepted ones. A failure with harsher faults is new unless
-it recurs with the accepted ones in their place.
+it recurs with the accepted ones in their place. A long search also makes the first test for its own findings, so that
+it already writes the entries that a later search would ask for.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections import Counter
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Any, Final
 
 from msgspec import structs
 
+from seatrial.checkers.problems import Signature
 from seatrial.harness.faults.plan import FaultPlan, PlannedFault
 from seatrial.harness.faults.process import KillAll
 from seatrial.harness.faults.targets import Target
@@ -26,7 +29,9 @@ from seatrial.harness.trial.shrinking.attempts import Attempt
 from seatrial.harness.trial.shrinking.script import Fidelity, Script, without_kinds
 
 SEEDS: Final = 2  # for each script
+REPORTED_TESTS_MAX: Final = 3  # for each signature that is not accepted
 
+FaultsOf = Callable[[Failure, Collection[str], int], frozenset[str]]
 Start = Callable[[Trial, Callable[[Finished], None]], None]
 
 
@@ -38,18 +43,31 @@ class Controls:
         self._findings = campaign.findings
         self._start = start
         self._in_progress: set[Finding] = set()
+        self._tests: Counter[Signature] = Counter()
 
     def omit_accepted_faults(self, run: Attempt, failures: Sequence[Failure]) -> None:
         """Repeat a run without the faults under which its problems were accepted."""
-        injected, nodes = run.summary.faults.injected, run.trial.nodes
+        self._repeat_without(self._findings.accepted_faults_of, run, failures)
+
+    def omit_reported_faults(self, run: Attempt, failures: Sequence[Failure]) -> None:
+        """Repeat a run without the faults that this search's findings need, unless that was done a few times."""
+        due = [failure for failure in failures if self._tests[failure.problem.signature] < REPORTED_TESTS_MAX]
+        tested = self._repeat_without(self._findings.reported_faults_of, run, due)
+        self._tests.update(failure.problem.signature for failure in tested)
+
+    def _repeat_without(self, faults_of: FaultsOf, run: Attempt, failures: Sequence[Failure]) -> list[Failure]:
+        """Return the failures that got a repeat."""
         by_kinds: dict[frozenset[str], list[Failure]] = {}
         for failure in failures:
-            if kinds := self._findings.accepted_faults_of(failure, injected, nodes):
+            if kinds := faults_of(failure, run.summary.faults.injected, run.trial.nodes):
                 by_kinds.setdefault(kinds, []).append(failure)
+        repeated = []
         for kinds, alike in by_kinds.items():
             if trial := without_kinds(_script_until(alike, run), kinds):
+                repeated += alike
                 for repeat in _with_seeds(trial):
                     self._start(repeat, lambda _: None)
+        return repeated
 
     def replace_harsher_faults(self) -> None:
         """Begin to decide on each new failure with harsher faults than its entry's."""

@@ -27,7 +27,13 @@ from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.search.campaign import Campaign, attempt_of
 from seatrial.harness.search.checklist import Checklist
-from seatrial.harness.search.checklist_trials import Opening, planned_items, why_no_checklist, with_evidence
+from seatrial.harness.search.checklist_trials import (
+    LONG_BUDGET_S,
+    Opening,
+    planned_items,
+    why_no_checklist,
+    with_evidence,
+)
 from seatrial.harness.search.cohorts import starts_slowly
 from seatrial.harness.search.controls import Controls
 from seatrial.harness.search.directory import remove_run
@@ -357,6 +363,8 @@ class Coordinator:
         campaign, trial = self.campaign, job.trial
         failures = campaign.add(trial, run, is_usual_size=trial.nodes == self._space.base.nodes)
         self._controls.omit_accepted_faults(attempt_of(trial, run), failures)
+        if (self._repeats.budget_s or 0) >= LONG_BUDGET_S:
+            self._controls.omit_reported_faults(attempt_of(trial, run), failures)
         self._controls.replace_harsher_faults()
         if self._opening.item_of(trial):
             self._save()

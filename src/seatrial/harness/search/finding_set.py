@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
 from seatrial.checkers.problems import OF_STATUSES, Harm, Signature
-from seatrial.harness.search.effects import effects_of, like
+from seatrial.harness.search.effects import effects_of
 from seatrial.harness.search.findings import Failure
 from seatrial.harness.search.stored_findings import Cause, Cover, StoredFinding
 from seatrial.harness.trial.settings.model import Trial
@@ -196,35 +196,40 @@ class FindingSet:
             return _Key(signature, Cover.CERTAIN, accepting[0])
         return _Key.of_new(failure)
 
-    def variant_of(self, failure: Failure, run: Attempt, *, may_be_new: bool) -> int:
+    def variant_of(self, failure: Failure, run: Attempt) -> int:
         """Return the number of the finding whose entry would cover a failure, or else the next number.
 
         A user who accepts every entry of a search has then accepted all that it saw after their shrinking.
         """
-        keys = (_Key(failure.problem.signature, Cover.NONE, variant=number) for number in range(VARIANTS_MAX))
-        variants = {key.variant: self._findings[key] for key in keys if key in self._findings}
+        variants = self._variants_of(failure.problem.signature)
         if failure.problem.objects or not variants:
             return 0
         fitting = [number for number, finding in variants.items() if self._fits(finding, failure, run)]
         unshrunk = [number for number, finding in variants.items() if finding.reproduction is None]
         if candidates := fitting or unshrunk:
             return candidates[0]
-        return min(len(variants), VARIANTS_MAX - 1) if may_be_new else 0
+        return min(len(variants), VARIANTS_MAX - 1)
+
+    def _variants_of(self, signature: Signature) -> dict[int, Finding]:
+        keys = (_Key(signature, Cover.NONE, variant=number) for number in range(VARIANTS_MAX))
+        return {key.variant: self._findings[key] for key in keys if key in self._findings}
 
     def _fits(self, finding: Finding, failure: Failure, run: Attempt) -> bool:
         """Return whether a run is a smaller form of a finding, or is one that its entry would not report."""
         nodes = run.trial.nodes
         if run.size < finding.example.size and effects_of(failure.kinds, nodes) <= finding.effects:
             return True
+        return _cover_of(self._entry_if_accepted(finding), failure, nodes) is not Cover.NONE
+
+    def _entry_if_accepted(self, finding: Finding) -> StoredFinding:
         first = next((other for other in self.reported() if other.stands_for(finding)), finding)
-        entry = StoredFinding(
+        return StoredFinding(
             title=first.title,
             accepted="yes",
             also=(finding.signature,),
             cause=Cause.of(first.failure, (), is_minimal=first.is_minimal),
             trial={"nodes": first.example.trial.nodes},
         )
-        return _cover_of(entry, failure, nodes) is not Cover.NONE
 
     def _entry_that_accepts(self, case: Case) -> int | None:
         """Return the index of an accepted entry whose sequence explains a failed object."""
@@ -246,12 +251,20 @@ class FindingSet:
         if self._key_of(failure, nodes).cover is not Cover.POSSIBLE:
             return frozenset()
         entries = [entry for entry in self.stored if _cover_of(entry, failure, nodes) is Cover.POSSIBLE]
+        return frozenset(kind for entry in entries for kind in entry.faults_among(among, failure, nodes))
+
+    def reported_faults_of(self, failure: Failure, among: Collection[str], nodes: int) -> frozenset[str]:
+        """Return the faults that the shrunk findings with a failure's weak signature need, if it had others too."""
+        variants = self._variants_of(failure.problem.signature).values()
+        may_get_variant = len(variants) < VARIANTS_MAX and not failure.problem.objects
+        if not may_get_variant or any(finding.reproduction is None for finding in variants):
+            return frozenset()
         kinds: set[str] = set()
-        for entry in entries:
-            kinds.update(
-                like(entry.cause.faults, among, entry.fewest_nodes(nodes)), entry.stand_ins_for(failure, among)
-            )
-        return frozenset(kinds)
+        for entry in map(self._entry_if_accepted, variants):
+            if _cover_of(entry, failure, nodes) is Cover.CERTAIN:
+                return frozenset()
+            kinds.update(entry.faults_among(among, failure, nodes), entry.milder_faults_for(failure, nodes))
+        return frozenset(kinds).intersection(among)
 
     def _is_accepted(self, key: _Key) -> bool:
         """A run that also had other faults counts as the accepted bug only if that bug is seen to still exist."""

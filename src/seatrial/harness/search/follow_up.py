@@ -13,6 +13,7 @@ from seatrial.harness.faults.generators.plain import has_many_writes
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.search.campaign import Campaign
+from seatrial.harness.search.checklist_trials import LONG_BUDGET_S
 from seatrial.harness.search.failed_objects import FailedObjects
 from seatrial.harness.search.finding_set import Finding
 from seatrial.harness.search.stored_findings import StoredFinding
@@ -76,7 +77,7 @@ class FollowUp:
         self._budget_s = budget_s
         self._note = note
         self._attempts: dict[bytes, Attempt] = {}  # by their encoded trials
-        self._shrunk: set[Signature] = set()
+        self._shrunk: set[Finding] = set()
         self._failed_objects = FailedObjects(campaign.findings)
         self._cpu_s = self._sequences_s = self._last_sequences_s = 0.0
         self._earlier_trials_cpu_s = campaign.totals.trials_cpu_s
@@ -204,11 +205,17 @@ class FollowUp:
         if spent_s > total_s + GRACE_S:
             return 0
         is_overdrawn = spent_s > self._within_budget(total_s)
-        if finding not in self._leading():
+        if finding not in self._leading() and not self._needs_shorter_entry(finding):
             return 0 if is_overdrawn else MINOR_SHARE
-        if is_overdrawn or finding.signature in self._shrunk:
+        if is_overdrawn or finding in self._shrunk:
             return MINOR_SHARE
         return max(1.0, SHARE_OF_BUDGET * self._budget_s / SHRINKING_S)
+
+    def _needs_shorter_entry(self, finding: Finding) -> bool:
+        """Its entry would accept a weak signature after any of its many faults, and so hide other bugs."""
+        if finding.is_short or finding.failure.problem.objects or not finding.signature.is_weak:
+            return False
+        return self._budget_s >= LONG_BUDGET_S and any(first is finding for first, _ in self._findings.new_entries())
 
     def _within_budget(self, seconds: float) -> float:
         return min(seconds, TOTAL_PER_BUDGET_MAX * self._budget_s) if self._budget_s else seconds
@@ -229,13 +236,14 @@ class FollowUp:
             first = leader()
             if first is None or gives_way(first):
                 return False
-            return usual.has_time() or (first is finding and not finding.is_short)
+            is_long_leader = first is finding and not finding.is_short
+            return usual.has_time() or is_long_leader or self._needs_shorter_entry(finding)
 
         bench = self._bench(_budget(share, SHRINKING_OVERTIME * SHRINKING_S, RUNS_MIN), is_wanted)
         shrunk = shrink(finding.example, finding.signature, bench, partial(self._announce, finding.signature))
         if gives_way(leader()):
             return False
-        self._shrunk.add(finding.signature)
+        self._shrunk.add(finding)
         self._campaign.amend(finding, is_minimal=shrunk.is_minimal and finding.example.size <= shrunk.attempt.size)
         return True
 

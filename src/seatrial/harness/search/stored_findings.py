@@ -29,7 +29,7 @@ from seatrial.checkers.problems import (
 from seatrial.harness.cluster.logs import COMPLAINT, pattern_of
 from seatrial.harness.faults.process import Kill, KillAll
 from seatrial.harness.faults.registry import by_name
-from seatrial.harness.search.effects import effects_of, milder_faults, stand_ins
+from seatrial.harness.search.effects import effects_of, like, milder_faults, stand_ins
 from seatrial.harness.search.findings import Failure
 from seatrial.harness.search.log_lines import template_of
 from seatrial.harness.trial.settings.model import BadTrial, Trial
@@ -218,6 +218,10 @@ class StoredFinding(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fi
         if accepted and seen.isdisjoint(accepted):
             return Cover.NONE
         return Cover.CERTAIN if seen < accepted else Cover.POSSIBLE
+
+    def faults_among(self, kinds: Collection[str], failure: Failure, nodes: int) -> set[str]:
+        """Return those kinds of fault in a failure's run that count as this entry's."""
+        return {*like(self.cause.faults, kinds, self.fewest_nodes(nodes)), *self.stand_ins_for(failure, kinds)}
 
     def stand_ins_for(self, failure: Failure, among: Collection[str]) -> dict[str, str]:
         """Map the faults that count as one of this entry's, because both runs were seen to have the same effect."""
