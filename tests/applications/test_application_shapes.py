@@ -202,6 +202,7 @@ def test_a_stall_is_measured_by_the_broker_although_timestamps_are_kept(app: Ben
     assert 450 <= stall_ms < 600_000
 
 
+@pytest.mark.full
 def test_each_kind_of_fault_must_take_effect(app: Bench) -> None:
     app.feed()
     app.work(app.copy)
@@ -440,6 +441,7 @@ def test_an_input_whose_beginning_was_deleted(app: Bench, has_bug: bool) -> None
     assert "deleted" in app.answer["not_checked"]["invented"]
 
 
+@pytest.mark.full
 @pytest.mark.parametrize(
     ("path", "body", "says"),
     [

@@ -66,6 +66,7 @@ def values_in(shared: Shared, name: str) -> list[bytes]:
     return [record.value for record in topic.records]
 
 
+@pytest.mark.full
 def test_the_next_requests_get_the_error_and_are_not_applied(shared: Shared) -> None:
     producer = Producer(settings_of(shared, {}))
     errors, injection = under(

@@ -82,6 +82,7 @@ def transaction_records(rng, write):
     return [{"type": str(kind), "f": "txn", "process": client, "value": steps} for kind, client, steps in events]
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("cases", CASES)
 @pytest.mark.parametrize("model", WRITES)
 def test_transactions(model, cases, tmp_path):
@@ -111,6 +112,7 @@ def test_the_search_for_a_serial_order_of_many_clients(cases, tmp_path):
         assert bool(suspects and suspects.whole.is_complete) == is_valid, seed
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("cases", CASES)
 @pytest.mark.parametrize("model", ["kv", "sessions", "log"])
 def test_registers_and_logs(model, cases, tmp_path):

@@ -77,6 +77,7 @@ def test_a_killed_leader_is_replaced_and_comes_back_with_its_data() -> None:
     with_cluster(scenario, links=False)
 
 
+@pytest.mark.full
 def test_without_status_a_cluster_has_no_leader_that_could_be_asked_for(tmp_path: Path) -> None:
     text = Path(DUMMY).read_text().replace("{here}", str(TESTDATA))
     system = tmp_path / "leaderless.toml"
@@ -252,6 +253,7 @@ def test_a_missing_program_is_unavailable_before_anything_is_started(tmp_path: P
         with_cluster(scenario, system=str(description))
 
 
+@pytest.mark.full
 def test_settings_in_the_harness_environment_do_not_reach_the_nodes(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -20,6 +20,7 @@ def cuts_of(*links: tuple[int, int]) -> Cuts:
     return cuts
 
 
+@pytest.mark.full
 @given(sizes, st.data())
 def test_a_connected_majority_is_one_and_none_larger_exists(size: int, data: st.DataObject) -> None:
     nodes = range(1, size + 1)

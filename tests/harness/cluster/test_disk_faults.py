@@ -109,6 +109,7 @@ def test_a_slow_disk_delays_syncs_and_lets_them_go_at_its_end() -> None:
     with_nodes(scenario)
 
 
+@pytest.mark.full
 def test_a_failing_disk_fails_once() -> None:
     async def scenario(cluster: ProcessCluster) -> None:
         failed: Counter[str] = Counter()
@@ -250,6 +251,7 @@ def test_who_ignores_that_the_disk_is_full_is_caught(manner: str, verdict: str, 
     assert json.loads(done.stdout)["validity"] == verdict, done.stderr
 
 
+@pytest.mark.full
 def test_a_disk_fault_may_hit_a_node_that_is_just_starting_under_the_filter() -> None:
     if reason := cannot_attach():
         pytest.skip(reason)
@@ -270,6 +272,7 @@ def test_a_disk_fault_may_hit_a_node_that_is_just_starting_under_the_filter() ->
     with_nodes(scenario)
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("is_program_missing", [True, False])
 def test_a_failure_of_the_launcher_is_not_blamed_on_the_node(tmp_path: Path, is_program_missing: bool) -> None:
     program = tmp_path / "program"

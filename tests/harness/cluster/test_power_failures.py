@@ -42,6 +42,7 @@ def test_what_was_not_synced_is_lost_however_it_was_written() -> None:
     assert files == dict.fromkeys(files, UNTOUCHED)
 
 
+@pytest.mark.full
 def test_what_the_kernel_had_written_back_is_kept() -> None:
     files = files_after(written_back_s=0)
     assert files["write"] == "kept kept kept LOST"

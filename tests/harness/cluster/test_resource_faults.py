@@ -107,6 +107,7 @@ def test_a_node_without_open_files_left_takes_no_connection_until_it_has_some() 
     asyncio.run(run())
 
 
+@pytest.mark.full
 @limited
 @pytest.mark.parametrize("needs_restart", [False, True])
 def test_a_node_is_restarted_after_a_lack_of_files_only_if_its_driver_says_so(needs_restart):

@@ -101,6 +101,7 @@ def test_only_an_entry_of_release_0_6_matches_by_the_outermost_error(shape, anom
         assert StoredFinding(title="", cause=cause, trial={}).describes(problem) != is_new
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("where", ["", "_in_thread"])
 def test_two_functions_that_wrap_the_same_error_stay_apart(where, tmp_path):
     commands = ([*RUNTIMES["python"][1], shape + where, "vote"] for shape in ("wrapped", "implicit"))

@@ -111,6 +111,7 @@ def test_a_mistyped_placeholder_is_found_among_literal_braces():
         fill('{"id": {nod}}', {"node": "1"})
 
 
+@pytest.mark.full
 @pytest.mark.slow
 @pytest.mark.parametrize("in_order", [True, False])
 def test_a_node_joins_only_after_the_one_before_it_knows_a_leader(tmp_path, in_order):
@@ -143,6 +144,7 @@ def test_a_first_node_that_may_need_its_peers_is_not_left_alone_for_long(tmp_pat
     assert (driver.starts_in_order, driver.first_election_time) == (True, election_s)
 
 
+@pytest.mark.full
 @pytest.mark.slow
 def test_a_node_that_exits_because_it_joined_too_early_gets_the_full_wait(tmp_path):
     """Node 1 shows a leader only once node 2 has given up. Node 2 exits if it starts before that is seen."""

@@ -143,6 +143,7 @@ def hasty(tmp_path):
     return system_file(tmp_path, program, SYSTEMS["fail-rs"][1])
 
 
+@pytest.mark.full
 @pytest.mark.slow
 @pytest.mark.parametrize(("action", "bit", "exit_statuses"), [("panic", True, []), ("sleep", False, [3])])
 def test_a_failpoint_may_end_the_node_before_the_response_to_its_request(action, bit, exit_statuses, hasty):
@@ -150,6 +151,7 @@ def test_a_failpoint_may_end_the_node_before_the_response_to_its_request(action,
     assert (injection.bit, [crash.exit_status for crash in crashes]) == (bit, exit_statuses)
 
 
+@pytest.mark.full
 @pytest.mark.slow
 def test_the_evidence_says_that_a_node_was_killed_because_it_did_not_clear_its_failpoint(hasty):
     ((injection, crashes),) = asyncio.run(scenario(hasty, (Failpoint(action="return"), False)))

@@ -89,6 +89,7 @@ def test_create_names_the_missing_field(server: Any, fields: dict[str, Any], sta
     assert (answer.status, answer.json) == (status, {"error": error, "status": status})
 
 
+@pytest.mark.full
 @pytest.mark.parametrize(
     "body", [b"", b"{", b"[]", b'{"name": 5}', b'{"name":"a","upstream":"127.0.0.1:1"', b"nonsense"]
 )

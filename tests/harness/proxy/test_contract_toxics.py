@@ -105,6 +105,7 @@ def test_removed_latency_delays_no_more(server: Any, make_link: Any) -> None:
     assert time.monotonic() - began < 4.9
 
 
+@pytest.mark.full
 def test_bandwidth_is_in_thousands_of_bytes_a_second(server: Any, make_link: Any, tools: Any) -> None:
     link = make_link(server)
     link.add("bandwidth", "upstream", rate=200)

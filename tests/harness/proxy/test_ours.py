@@ -178,6 +178,7 @@ def test_an_upstream_that_refuses_resets_the_client_and_is_counted(ours: Any, ma
     assert "refused" in refused[-1]["reason"].lower()
 
 
+@pytest.mark.full
 @pytest.mark.slow
 @pytest.mark.parametrize("held", [False, True], ids=["slow reader", "hold"])
 def test_what_is_kept_is_bounded(ours: Any, make_link: Any, held: bool) -> None:

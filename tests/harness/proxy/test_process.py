@@ -124,6 +124,7 @@ def test_a_configuration_file_and_toxiproxys_own_flags(tmp_path: Path) -> None:
     process.communicate(timeout=10)
 
 
+@pytest.mark.full
 @pytest.mark.parametrize(
     ("content", "reason"),
     [

@@ -130,6 +130,7 @@ def test_a_configuration_file_brings_its_toxics(start_proxy: Any, tmp_path: Path
         process.communicate(timeout=10)
 
 
+@pytest.mark.full
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("text", "said"),

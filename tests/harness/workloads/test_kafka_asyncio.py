@@ -179,6 +179,7 @@ def test_a_broker_that_never_answers_holds_nobody_up(silent_server: str) -> None
     )
 
 
+@pytest.mark.full
 @pytest.mark.parametrize(
     "begin",
     [
@@ -231,6 +232,7 @@ class Clinging:
         self.is_closed = self._heartbeat_task.done() and self._fetch_task.done()
 
 
+@pytest.mark.full
 def test_a_consumer_that_cannot_say_good_bye_hangs_up_all_the_same() -> None:
     """Its tasks went on with its connections, and nobody knew of them."""
 

@@ -130,6 +130,7 @@ def test_a_slow_disk_and_a_skewed_clock_are_felt_by_their_node_alone(simulate: R
     simulate(scenario)
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("kind", DAMAGES)
 def test_a_damaged_node_lives_with_a_torn_tail_and_serves_nothing_that_is_wrong(simulate: Run, kind: str) -> None:
     simulate(damaged(kind))

@@ -67,6 +67,7 @@ def errors_in(decoded: object) -> set[int]:
     return found
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("capture", ALL, ids=IDS)
 def test_a_recorded_request_cut_at_any_byte_closes_the_connection_or_is_answered(capture: Capture) -> None:
     async def scenario() -> None:

@@ -65,6 +65,7 @@ def test_a_message_cut_anywhere_is_malformed_and_nothing_else(name: str, version
                 print(f"version {version}", codec.decode(encoded[:length], 0, version))
 
 
+@pytest.mark.full
 @every_message
 def test_random_bytes_are_a_message_or_malformed(name: str, versions: range) -> None:
     codec = message(name)

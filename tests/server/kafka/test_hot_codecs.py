@@ -83,6 +83,7 @@ def test_produce_responses_are_written_as_kafka_defines_them(version: int) -> No
         assert [(t.name, t.topic_id) for t in decoded.responses] == [(t.name, t.topic_id) for t in topics]
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("version", FETCH)
 def test_fetch_requests_are_read_as_kafka_defines_them(version: int) -> None:
     codec, rng = message("FetchRequest"), random.Random(version)

@@ -57,6 +57,7 @@ def test_the_latest_time_is_the_records_own(codec: int, pack: Pack) -> None:
     assert record_times(memoryview(right)) == times
 
 
+@pytest.mark.full
 @given(st.lists(st.tuples(st.integers(-(2**50), 2**50), st.binary(max_size=200)), min_size=1, max_size=20))
 def test_times_and_sizes_of_every_length_are_read(records: list[tuple[int, bytes]]) -> None:
     times = [2**51 + time for time, _ in records]
@@ -103,6 +104,7 @@ def test_more_than_is_looked_at_is_taken_by_its_header(name: str) -> None:
     assert record_times(data) is None
 
 
+@pytest.mark.full
 def test_more_records_than_are_counted_are_taken_by_the_header() -> None:
     data = memoryview(batch([b""] * (COUNTED + 1), max_time=77))
     assert with_latest_time(data) == (data, 77)

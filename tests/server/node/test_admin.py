@@ -131,6 +131,7 @@ def test_a_retry_with_the_same_sequence_is_answered_and_not_applied_again(run: C
     run(scenario)
 
 
+@pytest.mark.full
 @pytest.mark.parametrize(
     ("method", "path", "headers", "says"),
     [

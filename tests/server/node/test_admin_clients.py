@@ -185,6 +185,7 @@ def test_the_preferred_replica_takes_the_lead_when_it_is_asked_to(
     until(elected, lambda: described(confluent, name), PATIENCE_S)
 
 
+@pytest.mark.full
 def test_every_node_describes_the_metadata_quorum_as_its_leader_sees_it(cluster: Servers) -> None:
     def describe(address: str) -> Any:
         request = message("DescribeQuorumRequest")
@@ -206,6 +207,7 @@ def test_every_node_describes_the_metadata_quorum_as_its_leader_sees_it(cluster:
         until(lambda at=address: describe(at) == expected, lambda at=address: describe(at), PATIENCE_S)
 
 
+@pytest.mark.full
 def test_the_cluster_and_its_disks_are_described(cluster: Servers, confluent: AdminClient, python: Any) -> None:
     name = new_topic(confluent, [1, 2, 3])
     fill(cluster, name, 10)

@@ -100,6 +100,7 @@ def trusting(authority: trustme.CA, shown: Pair | None = None) -> ssl.SSLContext
     return context
 
 
+@pytest.mark.full
 @LOOPS
 def test_frames_of_any_size_go_through_tls_and_nothing_goes_in_clear(new_loop: NewLoop, tmp_path: Path) -> None:
     authority = trustme.CA()
@@ -130,6 +131,7 @@ def test_with_an_authority_for_clients_each_must_show_a_certificate_of_it(new_lo
     run(new_loop, scenario, issue(tmp_path, authority, "server"), authority_file(tmp_path, theirs))
 
 
+@pytest.mark.full
 @LOOPS
 def test_changed_files_count_for_the_next_connection_and_useless_ones_never(new_loop: NewLoop, tmp_path: Path) -> None:
     """Both the server's certificate and the clients' authority are new; half of a pair changes nothing."""

@@ -362,6 +362,7 @@ def test_a_client_that_does_not_read_its_answers_is_not_read_either() -> None:
     run(scenario, unsent_bytes=200_000)
 
 
+@pytest.mark.full
 def test_small_requests_with_large_answers_are_served_as_these_are_taken() -> None:
     """Hundreds of Fetch requests fit one receive buffer: each was answered, and held, before one answer had left."""
 

@@ -135,6 +135,7 @@ def test_a_cluster_of_another_name_and_a_second_node_of_the_same_id_are_refused_
     run(scenario)
 
 
+@pytest.mark.full
 @pytest.mark.parametrize(
     ("body", "says"),
     [

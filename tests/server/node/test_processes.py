@@ -402,6 +402,7 @@ def test_ports_accept_connections_within_half_a_second_of_spawn(tmp_path: Path) 
     assert sum(needed_s) / 2 < 0.5, needed_s
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
 def test_a_node_told_to_stop_while_it_starts_exits_0(number: signal.Signals, tmp_path: Path) -> None:
     """Its ports accept before the rest of it is imported; a signal then ended it with -15."""

@@ -193,6 +193,7 @@ def test_a_client_that_leaves_in_the_middle_leaves_nothing_open(
     run(tmp_path, new_loop, scenario)
 
 
+@pytest.mark.full
 @LOOPS
 def test_a_client_that_takes_nothing_is_not_read_any_further(tmp_path: Path, new_loop: NewLoop) -> None:
     async def scenario(bench: Bench) -> None:

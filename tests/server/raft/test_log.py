@@ -197,6 +197,7 @@ def test_looking_back_for_a_term_skips_later_terms(index: int, term: int, floor:
 LOGS = st.lists(st.integers(0, 1), max_size=8).map(lambda steps: [1 + sum(steps[: n + 1]) for n in range(len(steps))])
 
 
+@pytest.mark.full
 @settings(deadline=None)
 @given(own=LOGS, leaders=LOGS, prev=st.integers(0, 8), kept=st.integers(0, 8))
 def test_appending_agrees_with_the_paper_word_for_word(

@@ -33,6 +33,7 @@ def test_without_voters_nothing_is_reached() -> None:
     assert joint_reached([], []) == 0
 
 
+@pytest.mark.full
 @settings(deadline=None)
 @given(voters=VOTERS)
 def test_any_two_majorities_overlap(voters: set[NodeId]) -> None:

@@ -232,6 +232,7 @@ def test_a_follower_that_catches_up_otherwise_ends_the_sending() -> None:
     assert leader.node._core.leadership.snapshot is None, "its bytes are let go"
 
 
+@pytest.mark.full
 @settings(deadline=None)
 @given(size=st.integers(0, 40), chunk=st.integers(1, 15), order=st.lists(st.integers(0, 3), max_size=60))
 def test_any_order_of_chunks_gives_the_snapshot_or_nothing(size: int, chunk: int, order: list[int]) -> None:

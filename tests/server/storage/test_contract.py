@@ -103,6 +103,7 @@ def test_conflicts_queued_behind_each_other_end_with_the_last(kit: Any, reopen: 
     kit.run(scenario())
 
 
+@pytest.mark.full
 @pytest.mark.parametrize(("max_bytes", "count"), [(0, 1), (1, 1), (10, 1), (20, 2), (29, 2), (30, 3), (1000, 10)])
 def test_entries_are_as_many_as_fit_but_at_least_one(
     kit: Any, reopen: Callable[[], Any], max_bytes: int, count: int

@@ -80,6 +80,7 @@ def run(kit: Any, tmp_path: Path) -> Callable[[Any], None]:
     return start
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("index", [3, 4, 20])
 def test_an_entry_that_has_rotted_is_told_once_and_read_from_then_on(run: Any, index: int) -> None:
     async def scenario(bench: Bench) -> None:
@@ -99,6 +100,7 @@ def test_an_entry_that_has_rotted_is_told_once_and_read_from_then_on(run: Any, i
     run(scenario)
 
 
+@pytest.mark.full
 def test_concurrent_drops_removals_and_writes_are_not_treated_as_damage(run: Any) -> None:
     async def scenario(bench: Bench) -> None:
         group = bench.storage.open_group(GROUP)

@@ -54,6 +54,7 @@ def crash_at_every_call(
     raise AssertionError("the life never ended")
 
 
+@pytest.mark.full
 @pytest.mark.slow
 @pytest.mark.parametrize("aside", [False, True])
 def test_installing_a_snapshot_that_the_log_lacks(kit: Any, aside: bool) -> None:

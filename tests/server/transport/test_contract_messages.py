@@ -47,6 +47,7 @@ def test_entries_of_any_size_arrive_whole(nodes: Any, size: int) -> None:
     nodes.run(scenario())
 
 
+@pytest.mark.full
 def test_snapshots_go_by_a_connection_of_their_own(nodes: Any) -> None:
     async def scenario() -> None:
         first, second = await nodes.pair()

@@ -86,6 +86,7 @@ def test_unreachable_peer_holds_nobody_else_up(nodes: Any) -> None:
     nodes.run(scenario())
 
 
+@pytest.mark.full
 def test_reconnect_after_the_peer_restarts(nodes: Any) -> None:
     async def scenario() -> None:
         first, second = await nodes.pair()

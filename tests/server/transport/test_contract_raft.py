@@ -99,6 +99,7 @@ class RaftNodes:
         self.nodes.transports.clear()
 
 
+@pytest.mark.full
 def test_single_node_elects_itself_by_ticks(nodes: Nodes) -> None:
     async def scenario() -> None:
         cluster = RaftNodes(nodes)
@@ -111,6 +112,7 @@ def test_single_node_elects_itself_by_ticks(nodes: Nodes) -> None:
     nodes.run(scenario())
 
 
+@pytest.mark.full
 def test_state_tracking_of_term_commit_applied_and_leader(nodes: Nodes) -> None:
     async def scenario() -> None:
         cluster = RaftNodes(nodes)

@@ -50,6 +50,7 @@ def test_wrong_protocol_version_is_refused(nodes: Any) -> None:
     nodes.run(scenario())
 
 
+@pytest.mark.full
 @pytest.mark.slow
 def test_a_rejected_caller_that_does_not_hang_up_is_cut_off(nodes: Any) -> None:
     async def scenario() -> None:
@@ -63,6 +64,7 @@ def test_a_rejected_caller_that_does_not_hang_up_is_cut_off(nodes: Any) -> None:
     nodes.run(scenario())
 
 
+@pytest.mark.full
 @pytest.mark.slow
 def test_a_caller_that_says_nothing_is_cut_off(nodes: Any) -> None:
     async def scenario() -> None:

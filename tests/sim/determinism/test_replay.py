@@ -47,6 +47,7 @@ def test_a_seed_replays_in_fresh_processes_with_other_environments(monkeypatch: 
     assert len(digests) == 1
 
 
+@pytest.mark.full
 @pytest.mark.usefixtures("fixed_addresses")
 def test_sources_of_variation_between_processes_are_pinned(zygote: Zygote) -> None:
     assert zygote.pinning.complete, zygote.pinning.missing

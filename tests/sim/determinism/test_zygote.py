@@ -80,6 +80,7 @@ def test_a_result_that_cannot_be_sent_is_a_death(zygote: Zygote) -> None:
     assert isinstance(zygote.run(programs.unpicklable, None), Died)
 
 
+@pytest.mark.full
 def test_a_zygote_forked_from_another_is_the_same_whatever_that_one_did_before_and_ends_with_it() -> None:
     with Zygote(programs.echo) as parent:
         with Zygote(programs.echo, parent=parent) as forked:

@@ -370,6 +370,7 @@ def impose_for(what: Any) -> None:
     link._world.after(duration_us, lambda _: undo())
 
 
+@pytest.mark.full
 @pytest.mark.slow
 @settings(max_examples=30)
 @given(seed=st.integers(0, 1000), faults=faults, sizes=st.lists(st.integers(1, 20_000), min_size=1, max_size=12))

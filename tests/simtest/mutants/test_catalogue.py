@@ -37,6 +37,7 @@ def test_changed_lines_are_those_gone_and_those_new() -> None:
     assert changed_lines("a\nc", "a\nb\nc") == ([], ["b"])
 
 
+@pytest.mark.full
 @EACH
 def test_mutant_is_one_line_of_difference(mutant: Mutant) -> None:
     source = source_path(mutant.module).read_text()

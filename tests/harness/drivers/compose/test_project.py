@@ -150,6 +150,7 @@ def test_the_map_of_users_is_complete_and_gives_the_service_to_the_caller(servic
     assert mapped == {number: 100_000 + number for number in range(IDS)} | {service: 1000}
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("seed", range(4))
 @pytest.mark.parametrize(
     "kinds", ["kill,pause,partition", ",".join(every_kind(nodes=5, has={"links", "disks"}))], ids=len

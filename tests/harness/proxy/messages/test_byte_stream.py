@@ -48,6 +48,7 @@ def chunks(data, rng):
         data = data[size:]
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("declared", [LINES, PREFIXED, HTTP, NAMED_HTTP])
 @settings(max_examples=40, deadline=None)
 @given(rng=st.randoms(use_true_random=True), is_steady=st.booleans())

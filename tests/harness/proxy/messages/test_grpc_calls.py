@@ -91,6 +91,7 @@ class Pair:
         return self.client.headers[stream].get("grpc-status")
 
 
+@pytest.mark.full
 @pytest.mark.slow
 @settings(max_examples=40, deadline=None)
 @given(rng=st.randoms(use_true_random=True), action=st.sampled_from([("drop", "Absent"), ("hold", "A", "B:reply")]))

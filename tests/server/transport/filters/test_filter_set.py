@@ -126,6 +126,7 @@ def test_clear_releases_everything_and_leaves_nothing(bench: Any, make: Any) -> 
     assert bench.set.active() == ()
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("name", RULES)
 def test_every_named_rule_can_be_made_from_a_number_it_draws_itself(bench: Any, make: Any, name: str) -> None:
     rule = RULES[name]

@@ -109,6 +109,7 @@ def test_an_unreached_mark_is_reported_with_its_location() -> None:
     assert never_reached("core", marks_in_code("core")) == []
 
 
+@pytest.mark.full
 def test_the_full_level_answers_for_the_whole_server_wing() -> None:
     assert set(marks_in_code("core")) < set(marks_in_code("full"))
 

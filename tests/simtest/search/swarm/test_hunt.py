@@ -28,6 +28,7 @@ def test_a_hunt_adds_up_what_its_cases_came_to() -> None:
     assert told[:6] == [1, 2, 3, 4, 5, 6]
 
 
+@pytest.mark.full
 @pytest.mark.slow
 def test_the_trace_and_the_process_make_no_difference_to_a_digest() -> None:
     cases = [SHORT.case(seed) for seed in range(6)]
@@ -36,6 +37,7 @@ def test_the_trace_and_the_process_make_no_difference_to_a_digest() -> None:
     assert elsewhere == here
 
 
+@pytest.mark.full
 @pytest.mark.slow
 def test_one_seed_in_a_hundred_is_run_twice_although_it_passes() -> None:
     assert hunt(range(98, 102), SHORT).replayed == 1

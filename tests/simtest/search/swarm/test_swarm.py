@@ -63,6 +63,7 @@ def test_every_kind_mode_and_size_is_drawn(level: Level) -> None:
     assert any(not case.faults for case in cases), "a quiet case is never drawn"
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("level", LEVELS)
 def test_generated_cases_can_be_run(level: Level) -> None:
     for seed in range(300):
