@@ -197,7 +197,7 @@ def test_namespaces_are_advised_if_the_cluster_forms_in_them(tmp_path, capsys):
 @pytest.mark.full
 def test_a_node_that_neither_serves_nor_talks_is_no_follower(tmp_path, capsys):
     status, report = doctor(describe(tmp_path, "mute"), capsys)
-    assert status == 2 and report["problem"][0].startswith("node 2 never served a request, and exchanged no data")
+    assert status == 2 and report["problem"][0].startswith("node 2 never served a request, and did not follow")
 
 
 @pytest.mark.slow

@@ -103,10 +103,12 @@ def test_under_the_edition_every_stranger_is_missed_and_no_visible_replica_is(cl
         assert attendance.missing() == cluster.habits.keys() - visible - excused, vars(cluster)
 
 
-def test_without_the_edition_only_a_lone_server_is_unknown_but_every_stranger_is_listed(clusters):
+def test_without_the_edition_a_silent_node_is_unknown_and_every_stranger_is_listed(clusters):
     for cluster, seen in clusters:
         result = searched(run_with(seen, Edition.BASE)).result()
-        is_one_cluster = cluster.links or cluster.habits.keys() == {1, *cluster.declared}
-        assert result.validity == ("VALID" if is_one_cluster else "UNKNOWN"), vars(cluster)
+        if cluster.having(*SILENT) - cluster.declared:
+            assert result.validity == "UNKNOWN", vars(cluster)
+        elif not cluster.having(*STRANGERS):
+            assert result.validity == "VALID", vars(cluster)
         for node in cluster.having(*STRANGERS):
             assert f"node {node}" in str(result.not_tested), vars(cluster)

@@ -28,7 +28,9 @@ CLUSTERS = {  # the nodes, and the outsiders among them
     "terse log": ([SERVER, Signs(storage=Storage.TEXT)], {2}),
     "configured leader": ([SERVER, Signs(stance=Stance.AGREES)], {2}),
     "shards or stateless fronts": ([VOLATILE, VOLATILE], set()),
-    "silent witness": ([SERVER, REPLICA, Signs()], set()),
+    "one of three is silent": ([SERVER, REPLICA, Signs()], {3}),
+    "its status names no leader": ([SERVER, REPLICA, replace(TALKER, stance=Stance.DISSENTS)], {3}),
+    "declared spare": ([SERVER, REPLICA, Signs(expects_writes=False)], set()),
     "slow copy": ([SERVER, TALKER], set()),
     "chain in memory": ([SERVER, Signs(peers=[3]), TALKER], set()),
     "compressed copy": ([SERVER, Signs(storage=Storage.OPAQUE)], set()),
@@ -75,6 +77,7 @@ def test_an_unclear_trial_neither_accuses_nor_clears_a_node():
     unclear = [
         run(),
         run(SERVER, restarted),
+        run(SERVER, replace(TALKER, was_restarted=True)),
         run(SERVER, Signs(), is_cut_short=True),
     ]
     assert searched(*unclear).result().validity == "VALID"

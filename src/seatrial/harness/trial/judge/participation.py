@@ -3,7 +3,7 @@
 A node has joined if it serves clients, stores their keys, or reports their writes in its status. Traffic never
 shows that, because a refused request to join is traffic too. Every other node is listed as not tested. Under edition
 0.7, it also withholds VALID from a search, unless the system says that the node gets no writes. Without the edition,
-it may be a witness or a slow copy, so it does that only if the nodes do not form one cluster at all.
+it may be a witness or a slow copy, so it does that only if nothing links it to the members, or its status denies it.
 """
 
 from __future__ import annotations
@@ -19,7 +19,10 @@ from seatrial.checkers.problems import Omission, OmissionKind
 from seatrial.harness.faults.base import node_names
 from seatrial.harness.trial.judge.stored_writes import Storage
 
-HOW_TO_JOIN: Final = "check how the nodes join, such as {peers} in their command, or test one node with --nodes 1"
+HOW_TO_JOIN: Final = (
+    "check how the nodes join, such as {peers} in their command, or test one node with --nodes 1; "
+    "list a node that stores no data in `witnesses`"
+)
 EVERY_NODE: Final = Check(
     "that every node has joined",
     given_by("each node serves clients, or shows their writes in its files or its status"),
@@ -43,7 +46,7 @@ class Part(Enum):
     MEMBER = auto()  # It served clients, or was seen to follow the writes.
     WITNESS = auto()  # The system says that it gets no writes.
     UNSEEN = auto()  # It may be a witness, a slow copy, or a node whose requests to join are refused.
-    UNCLEAR = auto()  # It would be an outsider, but it wrote data, perhaps only because it was restarted.
+    UNCLEAR = auto()  # It talked or wrote data, but perhaps only because it was restarted.
     OUTSIDER = auto()  # It is in no cluster with the members.
 
 
@@ -54,7 +57,7 @@ class Signs:
     Attributes:
         expects_writes: False for a declared witness, and for a node whose status has only shards without writes.
         shares_files: Whether it and a node that served clients have one file open for writing.
-        peers: The nodes with which it has ever exchanged data.
+        peers: The nodes with which it has exchanged data since the load began.
     """
 
     has_served: bool = False
@@ -99,16 +102,13 @@ class Participation:
             return Part.MEMBER
         if not signs.expects_writes:
             return Part.WITNESS
-        if not self._is_separate(node):
+        if signs.stance is Stance.DISSENTS:
+            return Part.OUTSIDER
+        if signs.shares_files or not self.is_traffic_known:
             return Part.UNSEEN
-        return Part.UNCLEAR if self._has_unknown_data(signs) else Part.OUTSIDER
-
-    def _is_separate(self, node: int) -> bool:
-        """Return whether nothing links it to the members, and either one server is alone or it has its own group."""
-        cluster = self._linked_to_members()
-        if node in cluster or not self.is_traffic_known:
-            return False
-        return len(cluster) == 1 or bool(self.nodes[node].peers)
+        if node in self._linked_to_members() or self._has_unknown_data(signs):
+            return Part.UNCLEAR if signs.was_restarted else Part.UNSEEN
+        return Part.OUTSIDER
 
     def _linked_to_members(self) -> set[int]:
         group = {node for node, signs in self.nodes.items() if signs.is_member or self._may_use_their_files(signs)}
@@ -203,4 +203,4 @@ def outsiders_in(omissions: Iterable[Omission]) -> set[int]:
 
 def describe_outsiders(nodes: Iterable[int]) -> str:
     names = node_names(sorted(nodes))
-    return f"{names} never served a request, and exchanged no data with the nodes that did: {HOW_TO_JOIN}"
+    return f"{names} never served a request, and did not follow the nodes that did: {HOW_TO_JOIN}"

@@ -115,6 +115,7 @@ class ParticipationWatch:
         self._serving: set[int | None] = set()  # None: a client chose its node itself
         self._keys: set[str] = set()
         self._is_traffic_known = True
+        self._carried_at_start: Counter[Link] = Counter()
 
     @property
     def _applies(self) -> bool:
@@ -130,6 +131,11 @@ class ParticipationWatch:
         key = str(op.key or "")
         if len(key) >= KEY_LENGTH_MIN and len(self._keys) < KEYS_MAX:
             self._keys.add(key)
+
+    async def note_start(self) -> None:
+        """Set aside the traffic before the load, which may be no more than a refused request to join."""
+        if self._applies:
+            self._carried_at_start = await self._traffic()
 
     def has_unproven_nodes(self) -> bool:
         return self._applies and any(not signs.is_member for signs in self._signs().values())
@@ -162,8 +168,9 @@ class ParticipationWatch:
 
     async def _observe(self) -> Participation:
         carried = await self._traffic()
+        recent = carried - self._carried_at_start
         return Participation(
-            nodes={node: replace(signs, peers=_peers_of(node, carried)) for node, signs in self._signs().items()},
+            nodes={node: replace(signs, peers=_peers_of(node, recent)) for node, signs in self._signs().items()},
             is_traffic_known=self._is_traffic_known,
             is_silent=self._is_traffic_known and not carried,
         )

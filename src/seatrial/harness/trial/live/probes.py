@@ -46,6 +46,7 @@ class Probes:
 
     async def run(self, faults: Sequence[FaultEvent]) -> None:
         """Sample the sockets whenever the growing list `faults` has new events, until cancelled."""
+        await self.participation.note_start()
         seen = 0
         while self._relies_on_proxies:
             await asyncio.sleep(INTERVAL_S)
