@@ -13,7 +13,7 @@ from seatrial.harness.workloads.generators import RegisterGenerator
 from seatrial.harness.workloads.kafka.groups import LATE_BY, GroupsGenerator
 from seatrial.harness.workloads.kafka.log import POLLS_PER_ASSIGNMENT, LogGenerator
 from seatrial.harness.workloads.kv_register import SET, KvWorkload
-from seatrial.harness.workloads.queues import BACKLOG_MAX, Queue
+from seatrial.harness.workloads.queues import BACKLOG_MAX, Queue, Stream
 from seatrial.history import OpType
 
 
@@ -149,3 +149,9 @@ def test_the_queue_stays_short_enough_to_drain_and_fills_again_after_a_loss(lose
         request = requests.send(Completion(type=OpType.OK, value=value))
         lengths.append(len(queue))
     assert BACKLOG_MAX // 2 < max(lengths[-10_000:]) <= max(lengths) < BACKLOG_MAX + 100
+
+
+@pytest.mark.parametrize(("answer", "offset"), [(None, None), (True, None), (0, 0), (1, 1)])
+def test_a_stream_keeps_each_offset_that_an_append_returns(answer, offset):
+    stream = Stream()
+    assert stream.answer(next(stream.requests(Rng(0))), answer) == [offset, 1]

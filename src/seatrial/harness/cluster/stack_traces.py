@@ -23,7 +23,7 @@ _ABSOLUTE_PATH: Final = re.compile(r"(?<![\w.])/[^\s:'\"]*/")  # without its las
 # The errors that no failure of the network or a disk should cause, whatever their messages contain.
 PROGRAMMING_ERROR: Final = re.compile(
     r"\b(?:(?:NullPointer|(?:Array|String)?IndexOutOfBounds|ConcurrentModification|ClassCast|NoSuchElement)Exception"
-    r"|(?:Assertion|Attribute|Index|Key|Type|UnboundLocal)Error)\b(?=:|$)|\bruntime error(?=: )"
+    r"|(?:Assertion|Attribute|Index|Key|Name|Type|UnboundLocal|ZeroDivision)Error)\b(?=:|$)|\bruntime error(?=: )"
     r"|^(?:index out of bounds|called `Option::unwrap\(\)` on a `None` value|attempt to \w+ with overflow)"
 )
 

@@ -76,6 +76,7 @@ class Stream(Workload):
 
     def answer(self, request: Request, answer: Any) -> Any:
         if request.f == "append":
-            return [None if answer in (None, True) else integer(answer, "append"), request.value]
+            has_offset = answer is not None and answer is not True
+            return [integer(answer, "append") if has_offset else None, request.value]
         pairs = [record if isinstance(record, list | tuple) else (place, record) for place, record in enumerate(answer)]
         return [[integer(offset, "final_read"), integer(value, "final_read")] for offset, value in pairs]

@@ -150,3 +150,11 @@ def test_short_input_needs_the_edition_if_each_time_a_peer_was_killed(tmp_path):
     assert counts() == (0, 1)
     assert counts(edition=Edition.V0_7, may_die=True) == (0, 0)
     assert counts(edition=Edition.V0_7) == counts(seconds=(5, 9)) == counts(killed=1) == counts("a gap") == (1, 0)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("handler", "deaths"), [("misspelled", 1), ("1 / 0", 1), ("raise", 0)])
+def test_a_bug_in_the_handler_of_an_io_error_is_reported(handler, deaths, tmp_path):
+    program = PYTHON.replace('{}["ConnectionError"]', handler)
+    log = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True).stderr
+    assert sum("clean_up" in repr(one) for one in found_in(log, tmp_path)) == deaths
