@@ -14,7 +14,6 @@ from seatrial.checkers.assertions import Assertions
 from seatrial.checkers.base import Checker, Validity, Verdict
 from seatrial.checkers.problems import THREAD_DIED, Omission, Problem, Signature
 from seatrial.harness.cluster.cluster import Cluster
-from seatrial.harness.cluster.driver_edition import edition_of
 from seatrial.harness.environments.local.cluster import ProcessCluster
 from seatrial.harness.environments.registry import ENVIRONMENTS
 from seatrial.harness.trial.judge.checking import FROM_OUTSIDE, Checks, node_checkers
@@ -24,7 +23,7 @@ from seatrial.harness.trial.judge.rounds import omitted_checks
 from seatrial.harness.trial.judge.run_record import Observations, RunRecord, StatusTraits, Wait
 from seatrial.harness.trial.live.checks import LiveChecks
 from seatrial.harness.trial.live.collected import Collected
-from seatrial.harness.trial.live.live_record import judge_live
+from seatrial.harness.trial.live.live_record import judge_live, with_declarations
 from seatrial.scenario.checking import demand_valid
 from seatrial.scenario.messages import unmatched_filters
 from seatrial.scenario.recording_cluster import RecordedCluster
@@ -133,8 +132,7 @@ class NodeChecks:
     def _judge(self, record: RunRecord, checks: Checks) -> Sequence[Verdict]:
         """Add the exits and the logs of the nodes to the record, and return the judge's verdicts."""
         inner = self._inner
-        edition, stops_promptly = edition_of(inner.driver), inner.driver.stops_promptly is not False
-        record = replace(record, observed=replace(record.observed, edition=edition, stops_promptly=stops_promptly))
+        record = replace(record, observed=with_declarations(record.observed, inner.driver))
         if not ENVIRONMENTS[self._cluster.env].is_simulated:  # The simulator itself reports a server that fails.
             record = replace(record, exits=inner.crashes(), observed=replace(record.observed, nodes=inner.nodes))
         result = judge_live(record, checks, inner.run if isinstance(inner, ProcessCluster) else None)

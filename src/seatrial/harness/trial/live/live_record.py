@@ -4,12 +4,24 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from seatrial.harness.cluster.driver import Driver
+from seatrial.harness.cluster.driver_edition import edition_of
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.judge.checking import Checks, judge
 from seatrial.harness.trial.judge.dead_threads import dead_threads, excused_threads
 from seatrial.harness.trial.judge.result import Result
-from seatrial.harness.trial.judge.run_record import RunRecord, store_crashes
+from seatrial.harness.trial.judge.run_record import Observations, RunRecord, store_crashes
 from seatrial.harness.trial.judge.sanitizers import with_sanitizers
+
+
+def with_declarations(observed: Observations, driver: Driver) -> Observations:
+    """Add the edition of a system, and the switches that turn off its checks of processes."""
+    return replace(
+        observed,
+        edition=edition_of(driver),
+        threads_die_at_eof=bool(driver.threads_die_at_eof),
+        stops_promptly=driver.stops_promptly is not False,
+    )
 
 
 def judge_live(record: RunRecord, checks: Checks, run: RunDirectory | None = None, *, store: bool = False) -> Result:

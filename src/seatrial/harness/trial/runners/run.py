@@ -20,7 +20,7 @@ from seatrial.checkers.stops import Stop, StopKind
 from seatrial.env import RealClock
 from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.driver import Driver
-from seatrial.harness.cluster.driver_edition import declared_by, edition_of
+from seatrial.harness.cluster.driver_edition import declared_by
 from seatrial.harness.cluster.errors import ClusterError, NodeExited
 from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.cluster.survival import objection_on_only_node
@@ -53,7 +53,7 @@ from seatrial.harness.trial.judge.verdict import (
 from seatrial.harness.trial.live import loop_watchdog
 from seatrial.harness.trial.live.crash_watch import CrashWatch
 from seatrial.harness.trial.live.hang_ups import try_hang_ups
-from seatrial.harness.trial.live.live_record import judge_live
+from seatrial.harness.trial.live.live_record import judge_live, with_declarations
 from seatrial.harness.trial.live.log_sizes import sampling_logs
 from seatrial.harness.trial.live.online_check import checked_online
 from seatrial.harness.trial.live.participation import ParticipationWatch, is_watched
@@ -244,9 +244,6 @@ def conclude(
     claims = claims_of(trial, ended_early=ended_early, observed=collected.observed)
     claims = replace(claims, majority=claims.majority or _majority_record(prepared, evidence))
     observed = Observations(
-        edition=edition_of(driver),
-        threads_die_at_eof=bool(driver.threads_die_at_eof),
-        stops_promptly=driver.stops_promptly is not False,
         omissions=[
             *omitted_deletions(prepared.workloads, trial, driver, evidence.history),
             *omitted_minorities(trial, driver),
@@ -271,7 +268,8 @@ def conclude(
     extra = map(by_model, trial.checkers)
     gap_max_s = trial.unavailability_max_s
     checks = Checks.of(observed.statuses, prepared.workloads, extra, statuses=evidence.statuses, gap_max_s=gap_max_s)
-    result = judge_live(RunRecord(evidence, collected.crashes, observed), checks, run, store=True)
+    record = RunRecord(evidence, collected.crashes, with_declarations(observed, driver))
+    result = judge_live(record, checks, run, store=True)
     verdict = document(trial=trial, run=run, result=result, evidence=evidence, started=started)
     with writing(run.root):
         write(run, verdict)
