@@ -76,15 +76,33 @@ def test_each_problem_must_itself_recur_with_the_accepted_faults(loss_after_kill
     assert [finding.title for finding in result.findings] == ["G1a after power-failure"]
 
 
+def pool_that_loses_after(*causes):
+    return SimulatedPool(lambda trial, kinds: [LOST] * any(kind in causes for kind in kinds))
+
+
+def faults_of_entries(root):
+    return [kind for entry in load_findings(root / "findings.toml", simulated.BASE) for kind in entry.cause.faults]
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("causes", [["kill"], ["kill", "cut"]])
 def test_a_long_search_writes_the_entries_that_a_later_one_would_ask_for(causes, tmp_path, monkeypatch):
-    def rule(trial, kinds):
-        return [LOST] * any(kind in causes for kind in kinds)
-
     monkeypatch.setattr(simulated, "WITH_KILL", planned(["cut", "kill"]))
-    search_in(tmp_path / "first", SimulatedPool(rule), budget_s=60)
+    search_in(tmp_path / "first", pool_that_loses_after(*causes), budget_s=60)
+    assert faults_of_entries(tmp_path / "first") == causes
     file = tmp_path / "first/findings.toml"
-    assert [entry.cause.faults for entry in load_findings(file, simulated.BASE)] == [(kind,) for kind in causes]
     file.write_text(file.read_text().replace('accepted = ""', 'accepted = "known"'))
-    assert search_in(tmp_path / "later", SimulatedPool(rule), runs=3, findings=file).validity == "VALID"
+    assert search_in(tmp_path / "later", pool_that_loses_after(*causes), runs=3, findings=file).validity == "VALID"
+
+
+@pytest.mark.slow
+def test_a_merge_and_a_resumed_search_keep_an_entry_for_each_effect(tmp_path, monkeypatch):
+    for seed, kind in ((0, "kill"), (100, "cut")):
+        monkeypatch.setattr(simulated, "WITH_KILL", planned(["pause", kind]))
+        search_in(tmp_path / kind, pool_that_loses_after("kill", "cut"), runs=3, seed=seed)
+    (tmp_path / "merged").mkdir()
+    reports, _ = merge(journals_in(tmp_path / "kill", tmp_path / "cut"), tmp_path / "merged")
+    reports.save("")
+    assert sorted(faults_of_entries(tmp_path / "merged")) == ["cut", "kill"]
+    search_in(tmp_path / "resumed", pool_that_loses_after("kill", "cut"), runs=20, resume=tmp_path / "kill")
+    assert faults_of_entries(tmp_path / "resumed") == ["kill", "cut"]

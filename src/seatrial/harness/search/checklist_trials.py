@@ -103,7 +103,7 @@ class Opening:
         self._waiting = [item for item in checklist.items if not item.obstacle]
         self._waiting.sort(key=lambda item: item.name == ItemName.SNAPSHOT)  # Its long trial must delay no other.
         self._started: list[Trial] = []
-        self._may_write_more = min(budget_s, LIMIT_SHARE * limit.left_for_runs_s) >= LONG_BUDGET_S
+        self.is_long_search = min(budget_s, LIMIT_SHARE * limit.left_for_runs_s) >= LONG_BUDGET_S
         self._efforts: list[Effort] = []  # of the long trials
         self._can_follower_be_away = True
         self._has_time: Callable[[], bool] | None = None
@@ -115,7 +115,7 @@ class Opening:
     @property
     def has_spare_time(self) -> bool:
         """Whether the budget and the time limit are long enough for other work to delay the items."""
-        return self._budget_s >= LONG_BUDGET_S and LIMIT_SHARE * self._limit.left_for_runs_s >= TIME_S_MIN
+        return self.is_long_search and LIMIT_SHARE * self._limit.left_for_runs_s >= TIME_S_MIN
 
     def item_of(self, trial: Trial) -> PlannedItem | None:
         """Return the item that a trial tests, in any environment. A trial that has been shrunk tests none."""
@@ -156,7 +156,7 @@ class Opening:
         if space.base.runs_in.has_engine or OPERATIONS in space.base.workloads:
             return False
         may_force_snapshot = any((space.driver.tunables, space.driver.explore_options, space.driver.maintenance))
-        return self._may_write_more and not may_force_snapshot
+        return self.is_long_search and not may_force_snapshot
 
     def further_trial(self, space: Space, searched_s: float) -> Trial | None:
         """Return another trial for an item that lacks evidence, if one is due. The earlier trials must have ended."""
@@ -180,7 +180,7 @@ class Opening:
     def _long_trial(self, space: Space, searched_s: float) -> Trial | None:
         """Return a trial with thousands of writes, if the item of snapshots needs one now."""
         lack = self._checklist.outcome_of(ItemName.SNAPSHOT).lack
-        if lack is None or not self._may_write_more:
+        if lack is None or not self.is_long_search:
             return None
         space = self._affordable(space)
         has_absence = self._has_absence(space)

@@ -23,7 +23,6 @@ from seatrial.harness.faults.generators.rebuilds import catch_ups, restarts, res
 from seatrial.harness.faults.plan import Load
 from seatrial.harness.faults.registry import by_name
 from seatrial.harness.faults.upgrade_plans import UPGRADE, with_upgrades
-from seatrial.harness.search.checklist_trials import LONG_BUDGET_S
 from seatrial.harness.search.quotas import within_quotas
 from seatrial.harness.search.trials import RATE, Space
 from seatrial.harness.search.workloads import OPERATIONS
@@ -55,7 +54,8 @@ def cohort_trial(
     number: int,
     unusable_nodes: Collection[int] = (),
     avoided_faults: Collection[str] = (),
-    budget_s: float = 0,
+    *,
+    is_large: bool = False,
 ) -> Trial | None:
     """Return the cohort with this number, counted from 0, or None if the search can have none."""
     base, driver = space.base, space.driver
@@ -68,7 +68,7 @@ def cohort_trial(
     has_fixed_size = "nodes" in space.fixed or driver.node_count or 1 in unusable_nodes
     is_single = not has_fixed_size and number % CLUSTER_PERIOD != CLUSTER_PERIOD - 1
     for nodes in (1, base.nodes) if is_single else (base.nodes,):
-        trial = replace(trial, nodes=nodes, objects=_objects_per_episode(nodes, driver, budget_s))
+        trial = replace(trial, nodes=nodes, objects=_objects_per_episode(nodes, driver, is_large=is_large))
         plan = plan_of(_episodes(_scope(space, trial, number, avoided_faults), rng))
         if UPGRADE in space.choices:
             plan = with_upgrades(plan, nodes, trial.seed, may_downgrade=driver.allows_downgrade)
@@ -78,8 +78,8 @@ def cohort_trial(
     return None
 
 
-def _objects_per_episode(nodes: int, driver: Driver, budget_s: float) -> int:
-    if nodes == 1 and budget_s >= LONG_BUDGET_S:
+def _objects_per_episode(nodes: int, driver: Driver, *, is_large: bool) -> int:
+    if nodes == 1 and is_large:
         return OBJECTS_IN_LONG_SEARCH
     objects = OBJECTS_ON_ONE_NODE if nodes == 1 else OBJECTS_ON_CLUSTER
     return objects * COSTLY_START_FACTOR if starts_slowly(driver) else objects

@@ -28,7 +28,6 @@ from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.search.campaign import Campaign, attempt_of
 from seatrial.harness.search.checklist import Checklist
 from seatrial.harness.search.checklist_trials import (
-    LONG_BUDGET_S,
     Opening,
     planned_items,
     why_no_checklist,
@@ -301,7 +300,7 @@ class Coordinator:
             yield cohort
 
     def _next_cohort(self, purpose: Purpose = Purpose.SEARCH) -> Task | None:
-        trial = next_cohort(self._space, self.campaign, self._earlier.memory, self._repeats.budget_s or 0)
+        trial = next_cohort(self._space, self.campaign, self._earlier.memory, is_large=self._opening.is_long_search)
         if trial is None:
             return None
         self._save_memory()
@@ -363,7 +362,7 @@ class Coordinator:
         campaign, trial = self.campaign, job.trial
         failures = campaign.add(trial, run, is_usual_size=trial.nodes == self._space.base.nodes)
         self._controls.omit_accepted_faults(attempt_of(trial, run), failures)
-        if (self._repeats.budget_s or 0) >= LONG_BUDGET_S:
+        if self._opening.is_long_search:
             self._controls.omit_reported_faults(attempt_of(trial, run), failures)
         self._controls.replace_harsher_faults()
         if self._opening.item_of(trial):

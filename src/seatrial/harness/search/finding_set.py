@@ -10,6 +10,8 @@ from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
+from msgspec import structs
+
 from seatrial.checkers.problems import OF_STATUSES, Harm, Signature
 from seatrial.harness.search.effects import effects_of
 from seatrial.harness.search.findings import Failure
@@ -310,8 +312,14 @@ class FindingSet:
 
     def entry_of(self, finding: Finding) -> StoredFinding | None:
         """Return the entry of an earlier search that describes a reported finding, if there is one."""
-        unaccepted = (entry for entry in self.stored if not entry.accepted)
-        return next((entry for entry in unaccepted if entry.describes(finding.failure.problem)), None)
+        failure, nodes = finding.failure, finding.example.trial.nodes
+        for entry in self.stored:
+            if entry.accepted or not entry.describes(failure.problem):
+                continue
+            has_other_faults = _cover_of(structs.replace(entry, accepted="yes"), failure, nodes) is Cover.NONE
+            if not (failure.variant and has_other_faults):
+                return entry
+        return None
 
     def has_seen(self, entry: StoredFinding) -> bool:
         if entry.accepted:

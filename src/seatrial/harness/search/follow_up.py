@@ -213,9 +213,10 @@ class FollowUp:
 
     def _needs_shorter_entry(self, finding: Finding) -> bool:
         """Its entry would accept a weak signature after any of its many faults, and so hide other bugs."""
-        if finding.is_short or finding.failure.problem.objects or not finding.signature.is_weak:
+        if finding.is_short or self._budget_s < LONG_BUDGET_S:
             return False
-        return self._budget_s >= LONG_BUDGET_S and any(first is finding for first, _ in self._findings.new_entries())
+        is_matched_by_faults = finding.signature.is_weak and not finding.failure.problem.objects
+        return is_matched_by_faults and any(first is finding for first, _ in self._findings.new_entries())
 
     def _within_budget(self, seconds: float) -> float:
         return min(seconds, TOTAL_PER_BUDGET_MAX * self._budget_s) if self._budget_s else seconds
@@ -237,7 +238,8 @@ class FollowUp:
             if first is None or gives_way(first):
                 return False
             is_long_leader = first is finding and not finding.is_short
-            return usual.has_time() or is_long_leader or self._needs_shorter_entry(finding)
+            gets_overtime = is_long_leader or self._needs_shorter_entry(finding)
+            return usual.has_time() or gets_overtime
 
         bench = self._bench(_budget(share, SHRINKING_OVERTIME * SHRINKING_S, RUNS_MIN), is_wanted)
         shrunk = shrink(finding.example, finding.signature, bench, partial(self._announce, finding.signature))

@@ -69,7 +69,7 @@ def merge(journals: Sequence[Journal], root: Path) -> tuple[Reports, str]:
                 if not campaign.checklist.item_with(record.trial.seed):
                     last_seed = max(last_seed, record.trial.seed)
                 record = counted_once(record, counted)
-            campaign.apply(record)
+            campaign.apply(campaign.with_variants(record) if isinstance(record, Ran) else record)
     Memory(system=beginnings[0].driver, seed=first_seed, drawn=last_seed + 1 - first_seed).save(root / MEMORY)
     for directory in {example.directory for example in campaign.examples}:
         _copy_run(sources[directory], RunDirectory(directory))

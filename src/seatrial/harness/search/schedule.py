@@ -37,10 +37,10 @@ def _projected(cpu_s: float, ended: int, running: int) -> float:
     return max(1, cpu_s / max(1, ended)) * (ended + running)
 
 
-def next_cohort(space: Space, campaign: Campaign, memory: Memory, budget_s: float = 0) -> Trial | None:
+def next_cohort(space: Space, campaign: Campaign, memory: Memory, *, is_large: bool = False) -> Trial | None:
     """Draw the next cohort and count it in `memory`, or return None if the search can have none."""
     number = memory.cohorts or 0
-    trial = cohort_trial(space, number, campaign.unusable, budget_s=budget_s)
+    trial = cohort_trial(space, number, campaign.unusable, is_large=is_large)
     if trial is None:
         return None
     memory.cohorts = number + 1
@@ -53,7 +53,7 @@ def next_cohort(space: Space, campaign: Campaign, memory: Memory, budget_s: floa
     if number % 2:
         by_fault = [finding for finding in by_fault if finding not in avoidable]
     kinds = {finding.failure.faults[-1].fault for finding in by_fault}
-    if kinds and (without_faults := cohort_trial(space, number, campaign.unusable, kinds, budget_s)):
+    if kinds and (without_faults := cohort_trial(space, number, campaign.unusable, kinds, is_large=is_large)):
         trial, avoidable = without_faults, [finding for finding in avoidable if finding not in by_fault]
     return replace(trial, avoided_sequences=tuple(map(_sequence_of, avoidable)) or None)
 

@@ -41,6 +41,10 @@ class Task:
     on_end: Callable[[Job, Finished], None]
     began_s: float = 0.0
 
+    @property
+    def is_drawn_cohort(self) -> bool:
+        return bool(self.job.trial.objects) and self.purpose is not Purpose.BATCH
+
 
 class WorkQueue:
     """Gives each free worker a waiting task, or else one from `trials`. `on_tick` is called at least every second.
@@ -80,7 +84,7 @@ class WorkQueue:
     @property
     def cohort_s(self) -> float:
         """The duration of the last drawn cohort. Until one has ended, the oldest is assumed to be half done."""
-        ages_s = [self._age_s(task) for task in self.running if task.job.trial.objects]
+        ages_s = [self._age_s(task) for task in self.running if task.is_drawn_cohort]
         return self._last_cohort_s or 2 * max(ages_s, default=0)
 
     def _age_s(self, task: Task) -> float:
@@ -122,7 +126,7 @@ class WorkQueue:
             task = next(task for task in self.running if task.job is ended[0])
             self.running.remove(task)
             self.longest_s = max(self.longest_s, self._age_s(task))
-            if task.job.trial.objects:
+            if task.is_drawn_cohort:
                 self._last_cohort_s = self._age_s(task)
             task.on_end(*ended)
         return True

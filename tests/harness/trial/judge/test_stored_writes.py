@@ -10,7 +10,8 @@ from seatrial.checkers.base import Evidence
 from seatrial.harness.faults.episodes import plan_of
 from seatrial.harness.search.checklist import State
 from seatrial.harness.search.checklist_evidence import Records, shown_by
-from seatrial.harness.trial.judge.stored_writes import holds_all, storage_in
+from seatrial.harness.trial.judge.stored_writes import WrittenKeys, holds_all, storage_in
+from seatrial.history import Op, OpType
 
 
 @pytest.mark.parametrize("encode", [bytes, base64.b64encode])
@@ -54,10 +55,23 @@ def test_a_log_of_refused_replication_requests_shows_nothing(tmp_path, line):
         ("out", b'{"path":"/kv.0","status":503}\nkey=kv.0 code=307\nPUT /kv.0 -> 421\n' * 9, "nothing"),
         ("raft.log", b"PUT kv.0 503\n", "keys"),
         ("term", bytes(16), "nothing"),
+        ("out", b'PUT kv.0 failed\n{"key":"kv.0","err":"NotLeader"}\n', "nothing"),
+        ("out", b"I0102 15:04:05 kv.0\n3:04PM INF kv.0\n[GIN] | 503 | kv.0\n", "nothing"),
+        ("wal", b'{"key":"kv.0","error":null}\n', "keys"),
     ],
-    ids=range(11),
+    ids=range(14),
 )
 def test_only_changed_files_count_by_their_contents(name, contents, storage, tmp_path):
     (file := tmp_path / name).write_bytes(contents)
     assert storage_in(tmp_path, ["kv.0"], 0) == storage
     assert storage_in(tmp_path, ["kv.0"], file.stat().st_mtime_ns) == "nothing"
+
+
+@pytest.mark.parametrize(("name", "prefix"), [("write", ""), ("do:create", "operations.")])
+@pytest.mark.parametrize(("contents", "storage"), [("n10", "nothing"), ("n10\nn11", "keys")])
+def test_a_key_that_a_client_sent_to_the_node_is_no_evidence_in_any_format(name, prefix, contents, storage, tmp_path):
+    keys = WrittenKeys()
+    for key, node, outcome in (("n10", 2, OpType.FAIL), ("n10", 1, OpType.OK), ("n11", 1, OpType.OK)):
+        keys.add(Op(index=0, time_ns=0, client=0, type=outcome, f=name, key=prefix + key, value=1, node=node))
+    (tmp_path / "out").write_text(contents)
+    assert storage_in(tmp_path, keys.to_find_on(2), 0) == storage

@@ -12,11 +12,15 @@ from enum import StrEnum
 from pathlib import Path
 from typing import Final
 
+from seatrial.checkers.access import DECLARED_CHANGE, access_of
+from seatrial.checkers.answers.log import PREFIX
 from seatrial.harness.output.explain.life.layouts import Recognizer
 from seatrial.harness.output.explain.life.mentions import Keys
 from seatrial.harness.output.explain.life.subjects import write_of
-from seatrial.history import Op
+from seatrial.history import Op, OpType
 
+KEYS_MAX: Final = 256
+KEY_LENGTH_MIN: Final = 3  # A shorter key can occur in a file by chance.
 FILE_BYTES_MAX: Final = 1 << 20  # A log may be preallocated, and a short trial fills only its start.
 WRITES_MIN: Final = 5  # Fewer may all have been sent to this node first, and be in its log of requests.
 FILES_MAX: Final = 100  # for `storage_in`, which runs while the cluster waits
@@ -24,8 +28,9 @@ SMALL_BYTES: Final = 32  # A candidate that nobody answers still stores its term
 _BINARY: Final = re.compile(rb"[\x00-\x08]")
 # A log line has a level, a request line, a few words of prose, or the word or the status code of a refusal.
 _LOG_LINE: Final = re.compile(
-    rb"\b(?i:debug|info|warn|warning|error)\b|HTTP/1|[a-z] [a-z]+ [a-z]+ "
-    rb"|\b(?i:refus|reject|denied)|(?:(?i:status|code)\W{1,3}|[A-Z] /\S{0,200} \W{0,3})[345]\d\d\b"
+    rb"\b(?i:debug|info|warn|warning|error)\b(?!\W{1,3}null)|\b(?:DBG|INF|WRN|ERR)\b|^[IWE]\d{4} "
+    rb"|HTTP/1|[a-z] [a-z]+ [a-z]+ |\b(?i:refus|reject|denied|failed|redirect|not?[ _-]?leader)"
+    rb"|(?:(?i:status|code)\W{1,3}|[A-Z] /\S{0,200} \W{0,3})[345]\d\d\b|\| [345]\d\d \|"
 )
 
 
@@ -36,6 +41,28 @@ class Storage(StrEnum):
     TEXT = "text"  # other text without a written key
     OPAQUE = "opaque"  # data that may be compressed, or that could not be read
     KEYS = "keys"  # the key of an acknowledged write
+
+
+class WrittenKeys:
+    """The first keys of a history as the nodes see them, and the nodes that have been asked about each."""
+
+    def __init__(self) -> None:
+        self._asked: dict[str, set[int | None]] = {}
+        self._written: set[str] = set()
+
+    def add(self, op: Op) -> None:
+        key = str(op.key or "").removeprefix(PREFIX)
+        has_room = key in self._asked or len(self._asked) < KEYS_MAX
+        if len(key) < KEY_LENGTH_MIN or not has_room:
+            return
+        self._asked.setdefault(key, set()).add(op.node)
+        is_write = op.f.startswith(DECLARED_CHANGE) or access_of(op) == "write"
+        if is_write and op.type is OpType.OK:
+            self._written.add(key)
+
+    def to_find_on(self, node: int) -> set[str]:
+        """Prefer the written keys that no client has sent to a node, because no log of its requests can have them."""
+        return {key for key in self._written if node not in self._asked[key]} or self._written
 
 
 def holds_all(directory: Path, requests: Iterable[Op]) -> bool:

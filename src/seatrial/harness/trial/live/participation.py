@@ -9,7 +9,6 @@ from collections.abc import Collection
 from dataclasses import replace
 from typing import Final
 
-from seatrial.checkers.access import access_of
 from seatrial.harness.cluster.connectivity import Link
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.cluster.driver_edition import edition_of
@@ -17,12 +16,10 @@ from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.environments.local.cluster import ProcessCluster
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.trial.judge.participation import Participation, Signs, Stance
-from seatrial.harness.trial.judge.stored_writes import storage_in
+from seatrial.harness.trial.judge.stored_writes import WrittenKeys, storage_in
 from seatrial.harness.trial.live.open_files import writable_files
 from seatrial.history import Op, OpType, StatusSample
 
-KEYS_MAX: Final = 64
-KEY_LENGTH_MIN: Final = 4  # A shorter key can occur in a file by chance.
 WAIT_AFTER_FAULTS_S: Final = 5.0  # in real time, because each trial of a search may have to wait
 WAIT_SHARES: Final = (1 / 32, 1 / 32, 1 / 16, 1 / 8, 1 / 4, 1 / 2)  # The nodes are examined after each of these.
 
@@ -113,7 +110,7 @@ class ParticipationWatch:
         self._began_ns = time.time_ns()
         self.stances = Stances()
         self._serving: set[int | None] = set()  # None: a client chose its node itself
-        self._keys: set[str] = set()
+        self._keys = WrittenKeys()
         self._is_traffic_known = True
         self._carried_at_start: Counter[Link] = Counter()
 
@@ -123,14 +120,9 @@ class ParticipationWatch:
 
     def add(self, op: Op) -> None:
         """Take the next event of the history."""
-        if op.type is not OpType.OK:
-            return
-        self._serving.add(op.node)
-        if access_of(op) != "write":
-            return
-        key = str(op.key or "")
-        if len(key) >= KEY_LENGTH_MIN and len(self._keys) < KEYS_MAX:
-            self._keys.add(key)
+        self._keys.add(op)
+        if op.type is OpType.OK:
+            self._serving.add(op.node)
 
     async def note_start(self) -> None:
         """Set aside the traffic before the load, which may be no more than a refused request to join."""
@@ -202,7 +194,7 @@ class ParticipationWatch:
         files = {node: writable_files(self._cluster.node_state(node).pid) for node in running}
         of_servers = {file for node in serving for file in files.get(node, ())}
         for node, signs in nodes.items():
-            storage = storage_in(self._cluster.data_directory(node), self._keys, self._began_ns)
+            storage = storage_in(self._cluster.data_directory(node), self._keys.to_find_on(node), self._began_ns)
             nodes[node] = replace(signs, storage=storage, shares_files=not of_servers.isdisjoint(files.get(node, ())))
         return nodes
 
