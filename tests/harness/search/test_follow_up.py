@@ -183,3 +183,19 @@ def test_accepting_every_entry_covers_all_that_the_search_saw(tmp_path):
     assert len(result["findings"]) == 1
     assert not Search(rule, tmp_path / "both", stored=entries).after(*plans)["findings"]
     assert Search(rule, tmp_path / "one", stored=entries[:1]).after(*plans)["findings"]
+
+
+def test_problems_that_occur_together_under_one_effect_are_named_in_the_entry_of_another(tmp_path):
+    diverged = Signature("replica-divergence")
+
+    def rule(trial, kinds):
+        return [LOST, diverged] if "cut" in kinds or kinds.count("kill") > 1 else [LOST] * ("kill" in kinds)
+
+    first = Search(rule, tmp_path / "first")
+    first.after(["kill"])
+    first.after(["cut"], first_seed=1)
+    of_kill, of_cut = first.campaign.to_store(Space.of(SPACE).base)
+    assert of_kill.also == of_cut.also == (diverged,)
+    later = Search(rule, tmp_path / "later", stored=[structs.replace(of_kill, accepted="known")])
+    assert not later.after(["kill", "kill"])["findings"]
+    assert later.after(["cut"], first_seed=1)["findings"]

@@ -73,6 +73,11 @@ class Finding:
     def effects(self) -> frozenset[str]:
         return effects_of(self.failure.kinds, self.example.trial.nodes)
 
+    @property
+    def is_matched_by_faults(self) -> bool:
+        """Whether only its faults tell it from other bugs with its signature."""
+        return self.signature.is_weak and not self.failure.problem.objects
+
     def produces(self, other: Finding) -> bool:
         """Return whether its script has shown another finding's problem."""
         return other.signature in self.example.signatures | self.companions
@@ -307,7 +312,7 @@ class FindingSet:
             new = [finding for finding in group if self.entry_of(finding) is None]
             while new:
                 first, *others = new
-                yield first, [other for other in others if first.stands_for(other)]
+                yield first, [*filter(first.stands_for, others), *_companions_under_other_faults(first, group)]
                 new = [other for other in others if not first.stands_for(other)]
 
     def entry_of(self, finding: Finding) -> StoredFinding | None:
@@ -325,6 +330,15 @@ class FindingSet:
         if entry.accepted:
             return Cover.CERTAIN in (_cover_of(entry, one.failure, one.example.trial.nodes) for one in self.accepted())
         return any(entry.describes(finding.failure.problem) for finding in self)
+
+
+def _companions_under_other_faults(finding: Finding, group: Sequence[Finding]) -> Iterator[Finding]:
+    """Yield the problems that accompany a finding's own in its other variants. Its short script may just miss them."""
+    signature = finding.signature
+    alike = [other for other in group if other.is_matched_by_faults and other.signature.harm is signature.harm]
+    for variant in alike:
+        if variant.signature == signature and variant is not finding:
+            yield from (other for other in alike if variant.produces(other) and other.effects == variant.effects)
 
 
 def _is_replaced(finding: Finding, shrunk: Sequence[Case]) -> bool:

@@ -215,8 +215,8 @@ class FollowUp:
         """Its entry would accept a weak signature after any of its many faults, and so hide other bugs."""
         if finding.is_short or self._budget_s < LONG_BUDGET_S:
             return False
-        is_matched_by_faults = finding.signature.is_weak and not finding.failure.problem.objects
-        return is_matched_by_faults and any(first is finding for first, _ in self._findings.new_entries())
+        is_too_broad = finding.is_matched_by_faults and len(finding.effects) > 1
+        return is_too_broad and any(first is finding for first, _ in self._findings.new_entries())
 
     def _within_budget(self, seconds: float) -> float:
         return min(seconds, TOTAL_PER_BUDGET_MAX * self._budget_s) if self._budget_s else seconds
@@ -238,8 +238,7 @@ class FollowUp:
             if first is None or gives_way(first):
                 return False
             is_long_leader = first is finding and not finding.is_short
-            gets_overtime = is_long_leader or self._needs_shorter_entry(finding)
-            return usual.has_time() or gets_overtime
+            return usual.has_time() or is_long_leader
 
         bench = self._bench(_budget(share, SHRINKING_OVERTIME * SHRINKING_S, RUNS_MIN), is_wanted)
         shrunk = shrink(finding.example, finding.signature, bench, partial(self._announce, finding.signature))
