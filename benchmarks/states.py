@@ -19,18 +19,30 @@ import sys
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[1]
-# Release 0.6 does not count these objects. In a copy of it, these edits write down each one at its first comparison.
+# Release 0.6 does not count these objects. In a copy of it, these edits make its statistic `compared` count them.
 WATCH = "seatrial/harness/workloads/answer_watch.py"
 COUNTING = {
-    "self.compared = self.recalled = 0": "self.counted = set()",
-    "self.recalled += 1": "count_object(self, question.key)",
+    "self.compared = self.recalled = 0": "self.compared = self.recalled = 0; self.counted = set()",
+    "self.compared += sum(": "sum(",
+    "self.recalled += 1": "self.recalled += 1; count_object(self, question.key)",
 }
 COUNT_OBJECT = """
 def count_object(watch, key):
-    if watch._requests.keys[key].accepted and key not in watch.counted:
+    if watch._requests.keys[key].accepted:
         watch.counted.add(key)
-        with open({path!r}, "a") as file:
-            print(key, file=file)
+        watch.compared = len(watch.counted)
+"""
+# A search deletes the runs that pass, so this keeps links to their records.
+KEEPING_RECORDS = """
+import os, pathlib, sys, tempfile
+from seatrial.cli.launcher import main
+
+def keep(event, arguments):
+    if event == "shutil.rmtree" and (record := pathlib.Path(arguments[0], "observations.json")).exists():
+        os.link(record, os.path.join(tempfile.mkdtemp(dir=os.environ["KEPT_RECORDS"]), record.name))
+
+sys.addaudithook(keep)
+main()
 """
 
 
@@ -40,26 +52,30 @@ def counting_source(checkout: Path, scratch: Path) -> Path:
         return checkout / "src"
     copy = Path(shutil.copytree(checkout / "src", scratch / "src"))
     text = (copy / WATCH).read_text()
-    for statement, addition in COUNTING.items():
+    for statement, replacement in COUNTING.items():
         if text.count(statement) != 1:
             sys.exit(f"{checkout} is older than release 0.6")
-        text = text.replace(statement, f"{statement}; {addition}")
-    (scratch / "objects").touch()
-    (copy / WATCH).write_text(text + COUNT_OBJECT.format(path=str(scratch / "objects")))
+        text = text.replace(statement, replacement)
+    (copy / WATCH).write_text(text + COUNT_OBJECT)
     return copy
+
+
+def objects_of_run(observations: Path) -> int:
+    claims = json.loads(observations.read_text()).get("claims") or {}
+    return int((claims.get("operations") or {}).get("compared", 0))
 
 
 def objects_in(scratch: Path) -> int:
     result = json.loads((scratch / "search/search.json").read_text())
     if "established" in result:
         return sum(one["count"] for one in result["established"] if one["kind"] == "objects-recalled")
-    return len((scratch / "objects").read_text().splitlines())
+    return sum(map(objects_of_run, scratch.rglob("observations.json")))
 
 
 def objects_per_cpu_s(checkout: Path, options: list[str], scratch: Path) -> float:
     scratch.mkdir(parents=True)
-    environment = os.environ | {"PYTHONPATH": str(counting_source(checkout, scratch))}
-    command = [sys.executable, "-m", "seatrial", "search", *options, "--jobs=1", f"--out={scratch}/search"]
+    environment = os.environ | {"PYTHONPATH": str(counting_source(checkout, scratch)), "KEPT_RECORDS": str(scratch)}
+    command = [sys.executable, "-c", KEEPING_RECORDS, "search", *options, "--jobs=1", f"--out={scratch}/search"]
     before = resource.getrusage(resource.RUSAGE_CHILDREN)
     done = subprocess.run(command, env=environment, capture_output=True, text=True)
     after = resource.getrusage(resource.RUSAGE_CHILDREN)
