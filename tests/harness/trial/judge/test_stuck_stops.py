@@ -6,7 +6,7 @@ from seatrial.assumptions import Edition
 from seatrial.checkers.base import Evidence
 from seatrial.harness.trial.judge.checking import Checks, judge
 from seatrial.harness.trial.judge.run_record import Observations, RunRecord
-from seatrial.history import FaultEvent, History
+from seatrial.history import FaultEvent, History, Op, OpType
 
 
 def fault(number, kind, begin_s, end_s, **evidence):
@@ -45,3 +45,30 @@ def test_a_stop_that_may_only_be_slow_needs_the_edition(edition, stops_promptly,
     result = judge(RunRecord(Evidence(history=History(), faults=COMPLETED + SLOW), observed=observed), Checks())
     assert (len(result.problems), len(result.warnings), len(result.not_tested)) == counts
     assert all("stops_promptly = false" in problem.message for problem in result.problems.values())
+
+
+def compaction(begin_s=5, end_s=7, node=2, outcome=OpType.INFO):
+    common = {"client": 0, "f": "do:compact", "node": node}
+    request = Op(index=0, time_ns=begin_s * 10**9, type=OpType.INVOKE, **common)
+    return [request, Op(index=1, time_ns=end_s * 10**9, type=outcome, **common)]
+
+
+@pytest.mark.parametrize(
+    ("faults", "requests", "is_excused"),
+    [
+        (SLOW, compaction(), True),
+        (fault(2, "maintenance", 5, 7, unanswered={"compact": 2}) + SLOW, [], True),
+        (STUCK, compaction(), False),
+        (SLOW, compaction(outcome=OpType.OK), False),
+        (SLOW, compaction(node=3), False),
+        (SLOW, compaction(5, 5), False),
+        (SLOW, compaction(11, 13), False),
+        (fault(2, "pause", 4, 8) + SLOW, compaction(), False),
+    ],
+    ids=["change", "maintenance", "endless", "answered", "elsewhere", "refused", "later", "paused"],
+)
+def test_a_slow_stop_may_await_a_request_that_its_client_has_given_up(faults, requests, is_excused):
+    evidence = Evidence(history=History(requests), faults=COMPLETED + faults)
+    result = judge(RunRecord(evidence, observed=Observations(edition=Edition.V0_7)), Checks())
+    assert bool(result.problems) != is_excused
+    assert ("a slow compact" in str(result.not_tested)) == is_excused

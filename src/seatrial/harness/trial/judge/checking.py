@@ -194,7 +194,7 @@ def _result_of(verdicts: Sequence[Verdict], assessment: Assessment | None, recor
         doubts.remove(Doubt(DoubtKind.UNDECIDED, assessment.verdict.reason, ASSUMPTIONS))
         doubts = [*assessment.doubts, *doubts]
     departures = record.observed.environment.departures
-    stops = stuck_stops(record.evidence.faults, record.observed.edition, stops_promptly=record.observed.stops_promptly)
+    stops = stuck_stops(record.evidence, record.observed.edition, stops_promptly=record.observed.stops_promptly)
     omissions = dict.fromkeys([*stops.omissions, *record.observed.omissions])
     deaths, warnings = under_edition(
         _separate_deaths(record, problems.values()),
