@@ -118,16 +118,21 @@ def _anomaly(finding: Finding, origin_ns: int) -> Anomaly:
         detail |= {"first_ns": max(0, origin_ns + expected.time_ns), "last_ns": time_ns}
     if mismatch.former_error not in ("", mismatch.signature.error):
         detail["former_signature"] = {"error": mismatch.former_error}
-    accepted = ", ".join(without_repeats(change.operation for change in finding.changes if change.is_acknowledged))
-    accepted = accepted or "none"
     return Anomaly(
         name=name,
-        message=f"{summary_of(mismatch)}: {_circumstances(finding)}; the accepted changes were: {accepted:.400}",
+        message=f"{summary_of(mismatch)}: {_circumstances(finding)}; {_changes_of(finding)}",
         key=PREFIX + mismatch.question.key,
         node=failing_node,
         time_ns=time_ns,
         detail=detail,
     )
+
+
+def _changes_of(finding: Finding) -> str:
+    accepted = ", ".join(without_repeats(one.operation for one in finding.changes if one.is_acknowledged))
+    uncertain = ", ".join(without_repeats(one.operation for one in finding.changes if not one.is_acknowledged))
+    text = f"the accepted changes were: {accepted or 'none':.400}"
+    return f"{text}; these had an unknown outcome: {uncertain:.200}" if uncertain else text
 
 
 def _circumstances(finding: Finding) -> str:

@@ -42,6 +42,11 @@ def errors_of(store, *kinds, **settings):
     return {signature.error for signature in store.run(trial(*kinds, **settings)).problems}
 
 
+def test_a_message_names_the_change_that_the_fault_interrupted():
+    problems = JournalStore("race-wipes").run(trial("kill", sequences=SEQUENCES)).problems
+    assert any("unknown outcome: append" in problem.message for problem in problems.values())
+
+
 @pytest.mark.parametrize("damage", DAMAGES)
 def test_damage_that_only_a_twin_shows_is_found(damage):
     assert DAMAGES[damage] in errors_of(JournalStore(damage), "kill", sequences=SEQUENCES)
