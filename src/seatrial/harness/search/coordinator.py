@@ -27,12 +27,7 @@ from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.search.campaign import Campaign, attempt_of
 from seatrial.harness.search.checklist import Checklist
-from seatrial.harness.search.checklist_trials import (
-    Opening,
-    planned_items,
-    why_no_checklist,
-    with_evidence,
-)
+from seatrial.harness.search.checklist_trials import Opening, planned_items, why_no_checklist, with_evidence
 from seatrial.harness.search.cohorts import starts_slowly
 from seatrial.harness.search.controls import Controls
 from seatrial.harness.search.directory import remove_run
