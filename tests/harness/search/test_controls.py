@@ -96,7 +96,8 @@ def test_a_long_search_writes_the_entries_that_a_later_one_would_ask_for(causes,
 
 
 @pytest.mark.slow
-def test_a_merge_and_a_resumed_search_keep_an_entry_for_each_effect(tmp_path, monkeypatch):
+@pytest.mark.parametrize("remaining", [["kill", "cut"], ["cut"]])
+def test_a_merge_and_a_resumed_search_keep_an_entry_for_each_effect(remaining, tmp_path, monkeypatch):
     for seed, kind in ((0, "kill"), (100, "cut")):
         monkeypatch.setattr(simulated, "WITH_KILL", planned(["pause", kind]))
         search_in(tmp_path / kind, pool_that_loses_after("kill", "cut"), runs=3, seed=seed)
@@ -104,5 +105,6 @@ def test_a_merge_and_a_resumed_search_keep_an_entry_for_each_effect(tmp_path, mo
     reports, _ = merge(journals_in(tmp_path / "kill", tmp_path / "cut"), tmp_path / "merged")
     reports.save("")
     assert sorted(faults_of_entries(tmp_path / "merged")) == ["cut", "kill"]
-    search_in(tmp_path / "resumed", pool_that_loses_after("kill", "cut"), runs=20, resume=tmp_path / "kill")
+    assert all(run.directory.is_dir() for run in reports.campaign.examples)
+    search_in(tmp_path / "resumed", pool_that_loses_after(*remaining), runs=20, resume=tmp_path / "kill")
     assert faults_of_entries(tmp_path / "resumed") == ["kill", "cut"]

@@ -185,7 +185,7 @@ def test_accepting_every_entry_covers_all_that_the_search_saw(tmp_path):
     assert Search(rule, tmp_path / "one", stored=entries[:1]).after(*plans)["findings"]
 
 
-def test_problems_that_occur_together_under_one_effect_are_named_in_the_entry_of_another(tmp_path):
+def test_a_problem_that_was_seen_under_one_effect_is_not_accepted_under_another(tmp_path):
     diverged = Signature("replica-divergence")
 
     def rule(trial, kinds):
@@ -194,8 +194,8 @@ def test_problems_that_occur_together_under_one_effect_are_named_in_the_entry_of
     first = Search(rule, tmp_path / "first")
     first.after(["kill"])
     first.after(["cut"], first_seed=1)
-    of_kill, of_cut = first.campaign.to_store(Space.of(SPACE).base)
-    assert of_kill.also == of_cut.also == (diverged,)
-    later = Search(rule, tmp_path / "later", stored=[structs.replace(of_kill, accepted="known")])
-    assert not later.after(["kill", "kill"])["findings"]
-    assert later.after(["cut"], first_seed=1)["findings"]
+    entries = [structs.replace(one, accepted="known") for one in first.campaign.to_store(Space.of(SPACE).base)]
+    later = Search(rule, tmp_path / "later", stored=entries)
+    assert not later.after(["kill"], ["cut"])["findings"]
+    (finding,) = later.after(["kill", "kill"], first_seed=2)["findings"]
+    assert finding["title"] == "replica-divergence after kill"

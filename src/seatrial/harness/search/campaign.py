@@ -146,18 +146,11 @@ class Campaign:
 
     def _record_run(self, trial: Trial, run: Finished, **traits: bool) -> Attempt:
         attempt, examination = attempt_of(trial, run), examination_of(run)
-        ran = Ran(trial=trial, summary=run.summary, examination=examination, cpu_s=run.cpu_s, **traits)
-        self.record(self.with_variants(ran))
+        examination = examination.with_variants(partial(self.findings.variant_of, run=attempt))
+        self.record(Ran(trial=trial, summary=run.summary, examination=examination, cpu_s=run.cpu_s, **traits))
         self.contrast.add(attempt.signatures, examination.coverage)
         self._prune(attempt.directory)
         return attempt
-
-    def with_variants(self, ran: Ran) -> Ran:
-        """Assign each failure of a run to one of this campaign's findings with its signature, or to a new one."""
-        examination = ran.examination
-        variant_of = partial(self.findings.variant_of, run=Attempt(ran.trial, ran.summary, examination.events))
-        failures = [structs.replace(failure, variant=variant_of(failure)) for failure in examination.failures]
-        return structs.replace(ran, examination=structs.replace(examination, failures=failures))
 
     def add_verification(self, entry: StoredFinding, verification: Verification) -> None:
         """Record the retry of an entry. One of release 0.6.0 or earlier gets its baseline if its script has failed."""

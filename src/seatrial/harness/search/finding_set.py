@@ -6,7 +6,8 @@ Invariant: every signature that is added is either reported or accepted by name,
 from __future__ import annotations
 
 import math
-from collections.abc import Collection, Iterator, Sequence
+from collections import Counter
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
@@ -217,6 +218,20 @@ class FindingSet:
             return candidates[0]
         return min(len(variants), VARIANTS_MAX - 1)
 
+    def variants_for(self, others: Iterable[Finding]) -> dict[tuple[Signature, int], int]:
+        """Return the number that each variant of another search gets if its runs are added to these findings."""
+        numbers = {}
+        added: Counter[Signature] = Counter()
+        for other in others:
+            if other.entry or not other.is_matched_by_faults:
+                continue
+            number = self.variant_of(other.failure, other.example)
+            if number not in self._variants_of(other.signature):
+                number = min(number + added[other.signature], VARIANTS_MAX - 1)
+                added[other.signature] += 1
+            numbers[other.signature, other.failure.variant] = number
+        return numbers
+
     def _variants_of(self, signature: Signature) -> dict[int, Finding]:
         keys = (_Key(signature, Cover.NONE, variant=number) for number in range(VARIANTS_MAX))
         return {key.variant: self._findings[key] for key in keys if key in self._findings}
@@ -312,17 +327,18 @@ class FindingSet:
             new = [finding for finding in group if self.entry_of(finding) is None]
             while new:
                 first, *others = new
-                yield first, [*filter(first.stands_for, others), *_companions_under_other_faults(first, group)]
+                yield first, [other for other in others if first.stands_for(other)]
                 new = [other for other in others if not first.stands_for(other)]
 
     def entry_of(self, finding: Finding) -> StoredFinding | None:
         """Return the entry of an earlier search that describes a reported finding, if there is one."""
         failure, nodes = finding.failure, finding.example.trial.nodes
+        needs_its_faults = failure.variant > 0 or finding.is_shrunk
         for entry in self.stored:
             if entry.accepted or not entry.describes(failure.problem):
                 continue
             has_other_faults = _cover_of(structs.replace(entry, accepted="yes"), failure, nodes) is Cover.NONE
-            if not (failure.variant and has_other_faults):
+            if not (needs_its_faults and has_other_faults):
                 return entry
         return None
 
@@ -330,15 +346,6 @@ class FindingSet:
         if entry.accepted:
             return Cover.CERTAIN in (_cover_of(entry, one.failure, one.example.trial.nodes) for one in self.accepted())
         return any(entry.describes(finding.failure.problem) for finding in self)
-
-
-def _companions_under_other_faults(finding: Finding, group: Sequence[Finding]) -> Iterator[Finding]:
-    """Yield the problems that accompany a finding's own in its other variants. Its short script may just miss them."""
-    signature = finding.signature
-    alike = [other for other in group if other.is_matched_by_faults and other.signature.harm is signature.harm]
-    for variant in alike:
-        if variant.signature == signature and variant is not finding:
-            yield from (other for other in alike if variant.produces(other) and other.effects == variant.effects)
 
 
 def _is_replaced(finding: Finding, shrunk: Sequence[Case]) -> bool:

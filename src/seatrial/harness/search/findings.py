@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Final
 
 import msgspec
@@ -83,6 +83,10 @@ class Examination(msgspec.Struct, frozen=True, kw_only=True):
     routine: list[str] = []
     exceptions: list[LoggedError] = []
     item: Outcome | None = None
+
+    def with_variants(self, variant_of: Callable[[Failure], int]) -> Examination:
+        failures = [msgspec.structs.replace(failure, variant=variant_of(failure)) for failure in self.failures]
+        return msgspec.structs.replace(self, failures=failures)
 
 
 def is_worth_keeping(examination: Examination) -> bool:

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import shlex
 import shutil
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 
 from msgspec import structs
 
+from seatrial.checkers.problems import Signature
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.search.campaign import Campaign
 from seatrial.harness.search.checklist import Checklist
@@ -64,17 +65,24 @@ def merge(journals: Sequence[Journal], root: Path) -> tuple[Reports, str]:
     counted: set[bytes] = set()
     first_seed = last_seed = min(began.base.seed for began in beginnings)
     for journal in journals:
+        variants = campaign.findings.variants_for(replayed(journal).findings)
         for record in _moved(journal, root, sources):
             if isinstance(record, Ran) and not record.is_attempt:
                 if not campaign.checklist.item_with(record.trial.seed):
                     last_seed = max(last_seed, record.trial.seed)
                 record = counted_once(record, counted)
-            campaign.apply(campaign.with_variants(record) if isinstance(record, Ran) else record)
+            campaign.apply(_renumbered(record, variants) if isinstance(record, Ran) else record)
     Memory(system=beginnings[0].driver, seed=first_seed, drawn=last_seed + 1 - first_seed).save(root / MEMORY)
     for directory in {example.directory for example in campaign.examples}:
         _copy_run(sources[directory], RunDirectory(directory))
     copy_journals([*earlier, *journals], root)
     return Reports(campaign, beginnings[0], root), "; ".join(filter(None, map(_shortcoming_of, journals)))
+
+
+def _renumbered(ran: Ran, variants: Mapping[tuple[Signature, int], int]) -> Ran:
+    """The runs of one finding stay together, because their search has kept only the smallest."""
+    examination = ran.examination.with_variants(lambda one: variants.get((one.problem.signature, one.variant), 0))
+    return structs.replace(ran, examination=examination)
 
 
 def _shortcoming_of(journal: Journal) -> str:

@@ -68,10 +68,15 @@ def test_only_changed_files_count_by_their_contents(name, contents, storage, tmp
 
 
 @pytest.mark.parametrize(("name", "prefix"), [("write", ""), ("do:create", "operations.")])
-@pytest.mark.parametrize(("contents", "storage"), [("n10", "nothing"), ("n10\nn11", "keys")])
-def test_a_key_that_a_client_sent_to_the_node_is_no_evidence_in_any_format(name, prefix, contents, storage, tmp_path):
+@pytest.mark.parametrize(
+    ("stored", "is_evidence"),
+    [(range(10, 20), False), (range(20, 30), True), (range(20, 22), False)],
+    ids=["refused", "copied", "by chance"],
+)
+def test_only_keys_that_no_client_sent_to_a_node_are_evidence(name, prefix, stored, is_evidence, tmp_path):
     keys = WrittenKeys()
-    for key, node, outcome in (("n10", 2, OpType.FAIL), ("n10", 1, OpType.OK), ("n11", 1, OpType.OK)):
-        keys.add(Op(index=0, time_ns=0, client=0, type=outcome, f=name, key=prefix + key, value=1, node=node))
-    (tmp_path / "out").write_text(contents)
-    assert storage_in(tmp_path, keys.to_find_on(2), 0) == storage
+    for numbers, node, outcome in ((range(10, 20), 2, OpType.FAIL), (range(10, 30), 1, OpType.OK)):
+        for key in (f"{prefix}n{number}" for number in numbers):
+            keys.add(Op(index=0, time_ns=0, client=0, type=outcome, f=name, key=key, value=1, node=node))
+    (tmp_path / "out").write_text("".join(f"n{number}\n" for number in stored))
+    assert (storage_in(tmp_path, keys.to_find_on(2), 0) == "keys") == is_evidence

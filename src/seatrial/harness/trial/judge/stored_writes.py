@@ -20,7 +20,9 @@ from seatrial.harness.output.explain.life.subjects import write_of
 from seatrial.history import Op, OpType
 
 KEYS_MAX: Final = 256
-KEY_LENGTH_MIN: Final = 3  # A shorter key can occur in a file by chance.
+ASKED_KEYS_MAX: Final = 20_000
+KEY_LENGTH_MIN: Final = 3
+TELLING_KEY_LENGTH: Final = 4  # A shorter key can occur in a file by chance, so most of those must be found.
 FILE_BYTES_MAX: Final = 1 << 20  # A log may be preallocated, and a short trial fills only its start.
 WRITES_MIN: Final = 5  # Fewer may all have been sent to this node first, and be in its log of requests.
 FILES_MAX: Final = 100  # for `storage_in`, which runs while the cluster waits
@@ -52,17 +54,19 @@ class WrittenKeys:
 
     def add(self, op: Op) -> None:
         key = str(op.key or "").removeprefix(PREFIX)
-        has_room = key in self._asked or len(self._asked) < KEYS_MAX
+        has_room = key in self._asked or len(self._asked) < ASKED_KEYS_MAX
         if len(key) < KEY_LENGTH_MIN or not has_room:
             return
         self._asked.setdefault(key, set()).add(op.node)
         is_write = op.f.startswith(DECLARED_CHANGE) or access_of(op) == "write"
-        if is_write and op.type is OpType.OK:
+        is_stored = is_write and op.type is OpType.OK
+        if is_stored and len(self._written) < KEYS_MAX:
             self._written.add(key)
 
     def to_find_on(self, node: int) -> set[str]:
         """Prefer the written keys that no client has sent to a node, because no log of its requests can have them."""
-        return {key for key in self._written if node not in self._asked[key]} or self._written
+        unasked = {key for key in self._written if node not in self._asked[key]}
+        return unasked if len(unasked) >= WRITES_MIN else self._written
 
 
 def holds_all(directory: Path, requests: Iterable[Op]) -> bool:
@@ -81,15 +85,20 @@ def storage_in(directory: Path, written: Collection[str], since_ns: int) -> Stor
     """Classify the files that have changed since this wall time, given some keys that clients have written."""
     keys = Keys(written)
     found = {Storage.NOTHING}
+    seen: set[str] = set()
     for number, data in enumerate(_data_below(directory, since_ns)):
         if number == FILES_MAX:
             return Storage.OPAQUE
         if data is None:
             found.add(Storage.OPAQUE)
-        elif written and any(keys.readings(mention) for _, mention in keys.mentions(data)):
-            return Storage.KEYS
-        else:
-            found.add(_kind_of(data))
+            continue
+        for _, mention in keys.mentions(data) if written else ():
+            readings = keys.readings(mention)
+            seen.update(readings)
+            is_telling = any(len(key) >= TELLING_KEY_LENGTH for key in readings)
+            if is_telling or len(seen) >= max(WRITES_MIN, len(written) / 2):
+                return Storage.KEYS
+        found.add(_kind_of(data))
     return max(found, key=list(Storage).index)
 
 
