@@ -112,6 +112,7 @@ def status(tmp_path: Path, text: str | bytes, options: str) -> int:
     return run_arguments(["check", str(path), "--model", *options.split()])
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("name", CASES)
 def test_shape_passes_and_its_twin_fails(name: str, tmp_path: Path) -> None:
     options, operations, good, bad = CASES[name]
@@ -179,6 +180,7 @@ def test_completions_of_a_queue_can_show_a_violation_but_not_linearizability(tmp
     assert [status(tmp_path, bad, model) for model in ("total-queue", "queue")] == [1, 1]
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("level", levels.PARTLY_CHECKED)
 def test_a_partly_checked_level_says_when_a_pass_is_no_proof(
     level: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]

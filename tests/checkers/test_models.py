@@ -84,6 +84,7 @@ def registers(draw: st.DrawFn) -> Evidence:
     return history(*events)
 
 
+@pytest.mark.full
 @given(registers())
 def test_a_register_as_a_model_is_judged_as_the_built_in_one(run: Evidence) -> None:
     judged = linearizable(register, "nothing").check(_none_is_nothing(run)).validity
@@ -111,6 +112,7 @@ def longest_order(state, pairs):
     return max(lengths)
 
 
+@pytest.mark.full
 @pytest.mark.slow
 @given(registers())
 def test_no_valid_order_is_longer_than_the_one_that_is_shown(run):

@@ -47,6 +47,7 @@ def changed(value):
             yield from ({**value, name: other} for other in changed(part))
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("name", SOUND)
 def test_no_checker_fails(name, tmp_path):
     def verdict(events):

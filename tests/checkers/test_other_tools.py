@@ -78,6 +78,7 @@ def test_a_dozen_concurrent_appends_are_read_in_any_order_and_none_is_lost(check
     assert "--model string-kv" in check(text)["reason"]
 
 
+@pytest.mark.full
 def test_strings_are_judged_as_by_a_search_that_tells_all_of_them_apart(tmp_path):
     def step(state, f, value, answer):
         if f == "get":

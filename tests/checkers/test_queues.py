@@ -155,6 +155,7 @@ def random_events(model: str, rng: random.Random) -> list[Event]:
     return [event for _, event in sorted(events, key=lambda one: one[0])]
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("model", MODELS)
 def test_verdicts_are_those_of_a_search_over_all_orders(model: str) -> None:
     """Of counters, and where a dequeue had no answer, what is called INVALID is."""
@@ -198,6 +199,7 @@ def sound_queue(rng: random.Random, *, ordered: bool, reused: bool) -> list[Even
     return [event for _, event in sorted(events, key=lambda one: one[0])]
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("reused", [False, True])
 @pytest.mark.parametrize("model", ["total-queue", "queue", "fifo-queue"])
 def test_no_sound_queue_is_accused(model: str, reused: bool) -> None:

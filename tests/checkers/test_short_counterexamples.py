@@ -75,6 +75,7 @@ def test_two_gets_of_a_string_need_no_search(monkeypatch):
     assert len(check(StringKv(), events + reads("get", last + "a", last + "b")).anomalies[0].ops) == 4
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("seed", range(3))
 def test_unanswered_string_operations_do_not_exhaust_the_search(seed, monkeypatch):
     monkeypatch.setattr(user_model, "CONFIGURATIONS_MAX", 50_000)

@@ -242,6 +242,7 @@ def test_registers_are_ordered_by_when_their_values_were_seen() -> None:
 LEVELS_TRIED = (SERIALIZABLE, SESSION, STRICT, SNAPSHOT, STRONG_SNAPSHOT)
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("first", range(0, 300, 50))
 @pytest.mark.parametrize(("model", "write"), [("list-append", "append"), ("rw-register", "w")])
 def test_verdicts_are_those_of_a_search_over_all_orders(model: str, write: str, first: int) -> None:
@@ -257,6 +258,7 @@ def test_verdicts_are_those_of_a_search_over_all_orders(model: str, write: str, 
                 assert validity is Validity.INVALID, (seed, level)
 
 
+@pytest.mark.full
 @pytest.mark.parametrize(("model", "write"), [("list-append", "append"), ("rw-register", "w")])
 def test_where_values_are_reused_no_sound_history_is_accused(model: str, write: str) -> None:
     for seed in range(400):

@@ -66,6 +66,7 @@ def events_of(row: Row, model: str, key: str, client: int) -> list[tuple[int, Op
     return events
 
 
+@pytest.mark.full
 @pytest.mark.slow
 @pytest.mark.parametrize("model", MIXES)
 def test_every_model_agrees_with_the_reference_on_every_key(model: str, tmp_path: Path) -> None:

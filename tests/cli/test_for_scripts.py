@@ -26,6 +26,7 @@ def errors(kind, data):
     return [error.message for error in Draft202012Validator(SCHEMAS[kind]()).iter_errors(data)]
 
 
+@pytest.mark.full
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("arguments", "status", "code", "fix"),

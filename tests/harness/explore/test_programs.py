@@ -67,6 +67,7 @@ def test_an_atomic_replacement_survives_a_power_failure_only_with_syncs(explore,
     assert explore(*SETUP, "--faults", "kill,power-failure", "--", "sh", "-c", script)["validity"] == validity
 
 
+@pytest.mark.full
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("check", "command", "reason"), [("false", "true", "must also accept"), ("true", "false", "exited with status 1")]

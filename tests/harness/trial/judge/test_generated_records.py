@@ -111,6 +111,7 @@ def test_the_sound_run_is_valid_and_each_damage_is_reported():
     assert [damage for damage in DAMAGES if reports_of(damaged(1, [damage]).result()) <= reports_of(sound)] == []
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("kind", TOLERATED)
 @given(RUNS)
 @settings(max_examples=40)
@@ -129,6 +130,7 @@ def test_an_accepted_or_documented_problem_removes_nothing(kind, drawn):
     assert reports_of(documented) == reports_of(before)
 
 
+@pytest.mark.full
 @given(RUNS)
 @settings(max_examples=40)
 def test_an_outage_that_the_harness_may_have_caused_removes_nothing(drawn):

@@ -25,6 +25,7 @@ def storm(cue, kind="kill", **more):
     return fault("storm", "all", settings={"reactions": [{"on": cue, "kind": kind, "duration_ms": [1, 2]} | more]})
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("mode", ["", "--dry-run", "--repeat 2"])
 @pytest.mark.parametrize(
     ("planned", "options", "reason"),

@@ -60,6 +60,7 @@ def splits(draw, table):
     return file, {key: value for key, value in table.items() if places[key] != "file"}
 
 
+@pytest.mark.full
 @pytest.mark.slow
 @settings(max_examples=60)
 @given(
@@ -75,6 +76,7 @@ def test_any_split_between_a_file_and_options_gives_the_same_trial(system, field
     assert resolve(options, stored(expected, system.with_name("trial.toml"))) == expected
 
 
+@pytest.mark.full
 @pytest.mark.slow
 @settings(max_examples=40)
 @given(more=st.fixed_dictionaries({"faults": FAULTS}, optional=SETTINGS), is_earlier=st.booleans())
