@@ -45,10 +45,13 @@ def outcome(
     bit=True,
     receipt="got it",
     sign="",
+    tells_leader=True,
     **fields_of_records,
 ):
     """`last` is the final index of node 3, or None if the nodes report none."""
-    setting = Setting(nodes=3, duration_range_us=(200_000, 3_000_000), tells_state=last is not None)
+    setting = Setting(
+        nodes=3, duration_range_us=(200_000, 3_000_000), tells_state=last is not None, tells_leader=tells_leader
+    )
     plan = plan_of(CHECKLIST[name].generate(Scope(parse_kinds("kill,isolate,power-failure,replace-node"), setting)))
     faults = []
     for number, fault in enumerate(plan.faults):
@@ -112,6 +115,14 @@ def test_a_line_of_every_start_shows_no_snapshot():
 
 def test_a_failover_lasts_until_another_node_acknowledges_a_write():
     assert outcome("leader-partitioned", writes=[BEFORE, (11, 3, True), DURING]).failover_s == 3
+
+
+def test_the_outage_of_a_follower_is_no_failover():
+    def failover_s(*writes):  # Without a status, each node has an outage in turn.
+        return outcome("leader-killed", writes=[BEFORE, *writes], tells_leader=False).failover_s
+
+    assert failover_s(DURING) == 0
+    assert failover_s(DURING, LATER, (34, 2, True)) == 4
 
 
 def test_clients_that_wait_for_a_partitioned_leader_do_not_lengthen_the_failover():

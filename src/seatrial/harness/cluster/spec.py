@@ -50,7 +50,6 @@ class ClusterSpec:
     seed: int = 0
     directory: Path | None = None
     start_timeout: float = 20.0  # seconds for a node to respond after its start
-    counts_traffic: bool = False  # whether "netns" counts the bytes between the nodes from their first start
 
     def __post_init__(self) -> None:
         if not 1 <= self.nodes <= NODES_MAX:

@@ -10,7 +10,7 @@ import asyncio
 import os
 import sys
 from collections.abc import AsyncIterator, Callable, Mapping
-from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -345,9 +345,6 @@ async def _network(cluster: ProcessCluster, lease: AddressLease) -> None:
         return
     for place in cluster.places:
         await network.add_node(place)
-    if cluster.spec.counts_traffic:
-        with suppress(ClusterError):  # If the host cannot count, each later call reports that too.
-            await network.carried_bytes()
     declared = message_format_of(cluster.driver) if cluster.spec.reads_messages else None
     if declared and declared.protocol == "udp":
         ports = {place.address(name).port for place in cluster.places for name in declared.ports}

@@ -54,6 +54,7 @@ MADE_UP_BY: Final = {
     OmissionKind.OPERATION: CountKind.ACKNOWLEDGED,
     OmissionKind.RESTART: CountKind.ANSWERS_RECALLED,
     OmissionKind.NODE: CountKind.PARTICIPANTS,
+    OmissionKind.SPARE: CountKind.PARTICIPANTS,
     OmissionKind.MEMBER: CountKind.MEMBERS,
     OmissionKind.REPLICA: CountKind.MEMBERS,
 }

@@ -9,7 +9,6 @@ import math
 import re
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import suppress
 from dataclasses import dataclass
 from functools import cached_property
 from itertools import islice
@@ -141,12 +140,18 @@ class Records:
         return [write for write in self.writes if outage.encloses(write) and write.response.node not in outage.nodes]
 
     def failover_s(self) -> float:
-        """Return the longest time from an outage to the first write that the other nodes acknowledged."""
-        times_ns = [0]
-        with suppress(NotShown):
-            for outage in self.outages():
-                times_ns += [first.response.time_ns - outage.begin_ns for first in self.served_during(outage)[:1]]
-        return round(max(times_ns) / 1e9, 2)
+        """Return the longest time from an outage to the first write that the other nodes acknowledged.
+
+        It is 0 unless they served during every outage, because the one that stopped them was that of their leader.
+        """
+        try:
+            outages = self.outages()
+        except NotShown:
+            return 0
+        if not all(map(self.served_during, outages)):
+            return 0
+        times_ns = [self.served_during(outage)[0].response.time_ns - outage.begin_ns for outage in outages]
+        return round(max(times_ns, default=0) / 1e9, 2)
 
     def election_s(self) -> float:
         """Return the time from the first fault until another node led, or infinity if no status shows that."""

@@ -103,12 +103,16 @@ def test_under_the_edition_every_stranger_is_missed_and_no_visible_replica_is(cl
         assert attendance.missing() == cluster.habits.keys() - visible - excused, vars(cluster)
 
 
-def test_without_the_edition_a_silent_node_is_unknown_and_every_stranger_is_listed(clusters):
+def test_without_the_edition_a_lone_server_is_unknown_and_every_stranger_is_listed(clusters):
     for cluster, seen in clusters:
         result = searched(run_with(seen, Edition.BASE)).result()
-        if cluster.having(*SILENT) - cluster.declared:
+        silent = cluster.having(*SILENT) - cluster.declared
+        followers = cluster.having(*COPYING) - {1}
+        has_second_node = any(not seen.nodes[node].was_restarted for node in followers)
+        followers_name_leader = followers and "leader" in cluster.fields
+        if silent and (followers_name_leader or not cluster.links):
             assert result.validity == "UNKNOWN", vars(cluster)
-        elif not cluster.having(*STRANGERS):
+        elif not cluster.having(*STRANGERS) and (has_second_node or not silent):
             assert result.validity == "VALID", vars(cluster)
         for node in cluster.having(*STRANGERS):
             assert f"node {node}" in str(result.not_tested), vars(cluster)

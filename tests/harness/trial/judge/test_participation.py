@@ -65,6 +65,16 @@ def test_under_the_edition_a_node_that_only_talks_must_be_a_declared_witness(oth
     assert searched(declared).result().validity == "VALID"
 
 
+def test_an_idle_spare_is_only_listed_unless_the_edition_or_its_status_says_that_it_is_a_member():
+    with_spare = run(SERVER, TALKER, Signs())
+    after_restart = run(SERVER, replace(TALKER, was_restarted=True), Signs())
+    result = searched(with_spare, after_restart).result()
+    assert result.validity == "VALID" and "unless it is a spare, it has not joined" in str(result.not_tested)
+    strict = run(SERVER, REPLICA, Signs(), edition=Edition.V0_7)
+    for trial in (strict, after_restart, run(SERVER, REPLICA, Signs(stance=Stance.AGREES))):
+        assert searched(trial).result().reason.startswith("node 3 never served")
+
+
 def test_one_trial_clears_a_node_but_a_possible_witness_is_listed():
     trials = [run(SERVER, Signs()), run(SERVER, Signs(), is_traffic_known=False)]
     result = searched(*trials).result()

@@ -3,7 +3,8 @@
 A node has joined if it serves clients, stores their keys, or reports their writes in its status. Traffic never
 shows that, because a refused request to join is traffic too. Every other node is listed as not tested. Under edition
 0.7, it also withholds VALID from a search, unless the system says that the node gets no writes. Without the edition,
-it may be a witness or a slow copy, so it does that only if nothing links it to the members, or its status denies it.
+it may be a witness, a slow copy or a spare. It then withholds VALID only if the observations contradict its status, or
+if a single server is all that took part.
 """
 
 from __future__ import annotations
@@ -78,7 +79,7 @@ class Participation:
     """The observations of a live cluster. `nodes` is empty if it is unknown which nodes served the clients.
 
     Attributes:
-        is_silent: Whether no node sent anything to another.
+        is_silent: Whether no node has sent anything to another since the load began.
         is_cut_short: Whether the run ended early, so that a node may have had no time to take part.
     """
 
@@ -95,6 +96,11 @@ class Participation:
         parts = self.parts().values()
         awaits_copies = EVERY_NODE.applies_in(edition) and self._files_show_keys
         return Part.OUTSIDER in parts or (awaits_copies and Part.UNSEEN in parts)
+
+    def may_be_spare(self, node: int) -> bool:
+        """Return whether an outsider claims no place in the cluster, and the other nodes form one without it."""
+        participants = sum(part in (Part.MEMBER, Part.UNSEEN) for part in self.parts().values())
+        return participants > 1 and self.nodes[node].stance is Stance.NONE
 
     def _part_of(self, node: int) -> Part:
         signs = self.nodes[node]
@@ -138,7 +144,11 @@ def account_of_nodes(seen: Participation, edition: Edition) -> Iterator[Count | 
         if part is Part.MEMBER:
             yield Count(CountKind.PARTICIPANTS, str(node), 1)
             yield Count(CountKind.MEMBERS, str(node), 1)
-        elif not seen.is_cut_short:
+        elif seen.is_cut_short:
+            continue
+        elif part is Part.OUTSIDER:
+            yield _omission_of_outsider(node, seen, edition)
+        else:
             yield _omission_of(node, part, edition)
             if part is Part.UNSEEN:
                 yield Count(CountKind.PARTICIPANTS, str(node), 1)
@@ -147,10 +157,15 @@ def account_of_nodes(seen: Participation, edition: Edition) -> Iterator[Count | 
         yield Omission(text, OmissionKind.TRAFFIC)
 
 
-def _omission_of(node: int, part: Part, edition: Edition) -> Omission:
-    if part is Part.OUTSIDER:
-        text = f"not tested: node {node}, which never served a request and did not follow the nodes that did"
+def _omission_of_outsider(node: int, seen: Participation, edition: Edition) -> Omission:
+    text = f"not tested: node {node}, which never served a request and did not follow the nodes that did"
+    if EVERY_NODE.applies_in(edition) or not seen.may_be_spare(node):
         return Omission(text, OmissionKind.NODE, str(node))
+    advice = f"unless it is a spare, it has not joined; to require that, add {EVERY_NODE.edition.line}"
+    return Omission(f"{text}; {advice}", OmissionKind.SPARE, str(node))
+
+
+def _omission_of(node: int, part: Part, edition: Edition) -> Omission:
     whether = f"not tested: whether node {node} has joined"
     if part is Part.WITNESS:
         text = f"{whether}, because it is a witness or its shards got no writes"
@@ -189,7 +204,8 @@ class Attendance:
         return ""
 
     def _outsiders(self) -> set[int]:
-        return self._lacking(OmissionKind.NODE, CountKind.PARTICIPANTS)
+        spares = self._lacking(OmissionKind.SPARE, CountKind.PARTICIPANTS)
+        return self._lacking(OmissionKind.NODE, CountKind.PARTICIPANTS) - spares
 
     def _lacking(self, omitted: OmissionKind, proof: CountKind) -> set[int]:
         nodes = (node for kind, node in self._missed if kind is omitted)
@@ -198,7 +214,7 @@ class Attendance:
 
 def outsiders_in(omissions: Iterable[Omission]) -> set[int]:
     """Return the nodes that took no part in a run with these omissions."""
-    return {int(omission.subject) for omission in omissions if omission.kind is OmissionKind.NODE}
+    return {int(one.subject) for one in omissions if one.kind in (OmissionKind.NODE, OmissionKind.SPARE)}
 
 
 def describe_outsiders(nodes: Iterable[int]) -> str:

@@ -10,7 +10,6 @@ from dataclasses import replace
 from typing import Final
 
 from seatrial.harness.cluster.connectivity import Link
-from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.cluster.driver_edition import edition_of
 from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.environments.local.cluster import ProcessCluster
@@ -96,11 +95,6 @@ def _stance_in(leaders: dict[int, set[int]], node: int, serving: Collection[int]
     return Stance.DISSENTS if followers_name_leader else Stance.NONE
 
 
-def is_watched(driver: Driver, nodes: int) -> bool:
-    has_other_services = driver.companions or driver.named_nodes  # The nodes may talk only to those.
-    return nodes > 1 and not has_other_services
-
-
 class ParticipationWatch:
     """The observer of one run, which is created when the load begins."""
 
@@ -116,7 +110,9 @@ class ParticipationWatch:
 
     @property
     def _applies(self) -> bool:
-        return is_watched(self._cluster.driver, len(self._cluster.nodes))
+        driver = self._cluster.driver
+        has_other_services = driver.companions or driver.named_nodes  # The nodes may talk only to those.
+        return len(self._cluster.nodes) > 1 and not has_other_services
 
     def add(self, op: Op) -> None:
         """Take the next event of the history."""
@@ -151,18 +147,18 @@ class ParticipationWatch:
         return replace(seen, is_cut_short=is_cut_short)
 
     async def _traffic(self) -> Counter[Link]:
+        """Return the bytes since `note_start`, for the links that have carried any."""
         try:
             carried = await self._cluster.carried_bytes()
         except ClusterError:
             carried = None
         self._is_traffic_known &= carried is not None
-        return +(carried or Counter())  # without the links that carried nothing
+        return (carried or Counter()) - self._carried_at_start
 
     async def _observe(self) -> Participation:
         carried = await self._traffic()
-        recent = carried - self._carried_at_start
         return Participation(
-            nodes={node: replace(signs, peers=_peers_of(node, recent)) for node, signs in self._signs().items()},
+            nodes={node: replace(signs, peers=_peers_of(node, carried)) for node, signs in self._signs().items()},
             is_traffic_known=self._is_traffic_known,
             is_silent=self._is_traffic_known and not carried,
         )

@@ -56,7 +56,7 @@ from seatrial.harness.trial.live.hang_ups import try_hang_ups
 from seatrial.harness.trial.live.live_record import judge_live, with_declarations
 from seatrial.harness.trial.live.log_sizes import sampling_logs
 from seatrial.harness.trial.live.online_check import checked_online
-from seatrial.harness.trial.live.participation import ParticipationWatch, is_watched
+from seatrial.harness.trial.live.participation import ParticipationWatch
 from seatrial.harness.trial.live.phases import Collected, CouldNotRun, Sinks, carry_out, files_of, prepare
 from seatrial.harness.trial.live.probes import Probes
 from seatrial.harness.trial.runners.slow_start import STARTING, announcing_start
@@ -196,7 +196,6 @@ def _spec(prepared: Prepared, run: RunDirectory) -> ClusterSpec:
         version=trial.version,
         options=options_of(trial, plan, prepared.driver),
         clients="clients" in needs or ("messages" in needs and trial.system != "own"),
-        counts_traffic=is_watched(prepared.driver, trial.nodes),
         reads_messages="messages" in needs,
         forwards_clients=trial.runs_in.has_engine and not any(map(_needs_client_proxy, plan.faults)),
         needs=() if trial.runs_in.has_engine else needed_at_start(needs) | tracked,
