@@ -209,6 +209,23 @@ def test_replicas_are_compared_when_they_can_be(state, setting, anomalies, secon
     simulate(main, seed=1)
 
 
+def test_a_replica_that_is_cut_off_after_a_first_check_is_not_stuck_at_the_second():
+    async def main(_):
+        cluster = cluster_with()
+        async with Traffic([], cluster, cluster.node_checks, Rng(1)).running() as traffic:
+            await asyncio.sleep(1)
+            await traffic.assert_valid(30)
+            cluster._faults.begin("partition", 2)
+            cluster._inner.state = lambda node: (2, "b") if node == 1 else (1, "a")
+            for _ in range(30):
+                await asyncio.gather(*(cluster.status(node, digest=True) for node in cluster.nodes))
+                await asyncio.sleep(1)
+            await traffic.assert_valid(30)
+        return {verdict.validity for verdict in cluster.records.verdicts}
+
+    assert simulate(main, seed=1).value == {Validity.VALID}
+
+
 def test_a_response_that_another_has_overtaken_is_not_recorded():
     async def main(_):
         cluster, answers = cluster_with(), iter([(0.2, 1), (0.1, 2)])

@@ -114,7 +114,8 @@ class NodeChecks:
         evidence = cluster.records.evidence(cluster.nodes, cluster.assertions())
         statuses = [sample for sample in evidence.statuses if sample.node in cluster.nodes]
         # The checkers take `duration_ns` as the end of the faults and the load. From then on, replicas must catch up.
-        evidence = replace(evidence, statuses=statuses, duration_ns=collected.faults_ns or evidence.duration_ns)
+        healed_ns = collected.faults_ns if run.is_healed() else None
+        evidence = replace(evidence, statuses=statuses, duration_ns=healed_ns or evidence.duration_ns)
         wait = Wait(run.timeout, run.advice)
         observed = Observations(claims=collected.observed, stops=collected.stops, rounds=collected.rounds, wait=wait)
         has_same_members = {endpoint.id for endpoint in run.endpoints} == set(cluster.nodes)

@@ -30,7 +30,7 @@ BOTH = {"last_applied": 1, "digest": "a"}
         ("", {"digest": "a"}, 3, "catch-up"),
         ("", BOTH, 2, "replica-equality catch-up"),
         ("status_is_atomic", BOTH, 2, "replica-equality catch-up"),
-        ("status_is_atomic gives_digests", {}, 2, "replica-equality"),
+        ("status_is_atomic gives_digests", {}, 2, "replica-equality catch-up"),
     ],
 )
 def test_the_checkers_follow_what_the_nodes_report(declared, reported, nodes, expected):
@@ -130,6 +130,19 @@ def test_an_anomaly_that_rests_on_a_wait_names_it():
     )
     (verdict,) = judge(record, Checks(cluster=node_checkers(StatusTraits(), statuses))).verdicts
     assert verdict.anomalies[0].message.endswith("(the wait was 7 s: be patient)")
+
+
+@pytest.mark.parametrize(
+    ("applied", "seconds", "expected"), [(1, 30, Validity.INVALID), (1, 5, Validity.UNKNOWN), (2, 30, Validity.VALID)]
+)
+def test_a_stuck_replica_is_found_in_atomic_statuses_with_digests(applied, seconds, expected):
+    statuses = [
+        StatusSample(time_ns=second * SECOND, node=node, group="g", role="up", last_applied=index, digest=str(index))
+        for second in range(seconds)
+        for node, index in [(1, 2), (2, applied)]
+    ]
+    checks = Checks(cluster=node_checkers(StatusTraits(is_atomic=True, gives_digests=True), statuses))
+    assert judge(RunRecord(Evidence(history=History(), statuses=statuses)), checks).validity is expected
 
 
 def test_only_a_system_with_leaders_is_checked_for_them_during_a_run():

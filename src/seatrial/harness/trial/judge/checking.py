@@ -311,12 +311,10 @@ def node_checkers(traits: StatusTraits, statuses: Sequence[StatusSample]) -> lis
     checkers: list[ClusterChecker] = [raft_invariants(traits)] if traits.tells_leader else []
     if has_indexes and has_digests:
         checkers.append(ReplicaEquality())
-    # CatchUp finds a replica that stays behind. Given atomic statuses with digests, ReplicaEquality already does that.
-    is_catch_up_redundant = traits.is_atomic and traits.gives_digests
     has_several_nodes = len({sample.node for sample in statuses}) > 1
     can_show_lag = (has_indexes or has_digests) and has_several_nodes
     last_answers = {(sample.group, sample.node): sample for sample in statuses if sample.role is not None}
-    if (can_show_lag and not is_catch_up_redundant) or any(deposed_leaders(last_answers.values())):
+    if can_show_lag or any(deposed_leaders(last_answers.values())):
         checkers.append(CatchUp(rolls_back=traits.rolls_back))
     return checkers
 
