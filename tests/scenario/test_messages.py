@@ -79,6 +79,10 @@ def test_filters_and_partitions_act_on_exactly_their_links(tmp_path, mode, lines
             assert fault.bit is False and "ping" in fault.evidence["note"]
             (warning,) = cluster.node_checks.take_unmatched_filters()
             assert "pnig" in warning and "ping" in warning
+            async with cluster.messages("drop", at=3, types=["ping", "pnog"]) as fault:
+                await fault.wait_for_messages(timeout=30)
+            (warning,) = cluster.node_checks.take_unmatched_filters()
+            assert warning.endswith("matched no message of the type 'pnog'")
             async with AsyncExitStack() as later:
                 async with cluster.cut(2, 3):
                     await arrivals(cluster, 3, "1/ping")

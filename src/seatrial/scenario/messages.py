@@ -12,7 +12,7 @@ from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.connectivity import Link
 from seatrial.harness.cluster.message_filters import FilterFault
 from seatrial.harness.faults.base import Injection
-from seatrial.harness.faults.messages import Messages, effect_of, evidence_of
+from seatrial.harness.faults.messages import Messages, describe_unmatched_types, effect_of, evidence_of
 from seatrial.history import FaultEvent
 
 Direction = Literal["in", "out", "both"]
@@ -60,6 +60,7 @@ def _combined(faults: Sequence[FilterFault]) -> FilterFault:
     for fault in faults:
         total.counters.update(fault.counters)
         total.types.update(fault.types)
+        total.by_pattern.update(fault.by_pattern)
         total.by_node |= fault.by_node
         total.lost += fault.lost
     if faults and not total.matched:
@@ -68,9 +69,15 @@ def _combined(faults: Sequence[FilterFault]) -> FilterFault:
 
 
 def unmatched_filters(events: Iterable[FaultEvent]) -> list[str]:
-    """Return a warning for each filter on a system's links that has ended without a match."""
-    evidence = [(event.description, event.evidence or {}) for event in events]
-    return [no_match(text, str(found.get("note"))) for text, found in evidence if found.get("matched") == 0]
+    """Return a warning for each filter on a system's links that has ended without a match for one of its types."""
+    warnings = []
+    for event in events:
+        evidence = event.evidence or {}
+        if evidence.get("matched") == 0:
+            warnings.append(no_match(event.description, str(evidence.get("note"))))
+        elif unmatched := describe_unmatched_types(event):
+            warnings.append(unmatched)
+    return warnings
 
 
 def no_match(description: str, note: str) -> str:

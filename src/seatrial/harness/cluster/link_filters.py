@@ -159,6 +159,7 @@ def _add_up(reports: Sequence[FilterReport], fault: FilterFault) -> FilterFault:
         if report.error:
             raise ClusterError(report.error)
         fault.counters.update(report.counters)
+        fault.by_pattern.update(report.by_pattern)
         fault.types |= Counter(report.types)
     if not fault.matched:
         seen = ", ".join(repr(name) for name, _ in fault.types.most_common(TYPES_SHOWN))

@@ -31,6 +31,7 @@ class FilterFault:
     by_node: dict[int, dict[str, int]] = field(default_factory=dict)
     lost: list[str] = field(default_factory=list)  # nodes whose counters could not be read, with the reason
     types: Counter[str] = field(default_factory=Counter)  # all messages on its links, if a proxy has read them
+    by_pattern: Counter[str] = field(default_factory=Counter)  # the matches of each type that it was given
     note: str = ""
     read: Callable[[], Awaitable[FilterFault]] | None = field(default=None, repr=False, compare=False)  # while attached
 

@@ -18,7 +18,9 @@ from seatrial.harness.cluster.driver import Driver, message_format_of
 from seatrial.harness.cluster.link_filters import ACTIONS, rules_of
 from seatrial.harness.cluster.message_filters import FilterFault
 from seatrial.harness.faults.base import Delay, Effect, Fault, node_names
+from seatrial.history import FaultEvent
 
+UNMATCHED_TYPES: Final = "unmatched_types"
 SIDES: Final = {"out": ("send",), "in": ("receive",), "both": ("send", "receive")}
 PEERS_KEY: Final = {"send": "to", "receive": "from"}
 # Rules that take effect within a second or two of ordinary traffic, with the range of each rule's value.
@@ -167,9 +169,16 @@ def effect_of(fault: FilterFault, description: str, driver: Driver) -> Effect:
     return effect
 
 
+def describe_unmatched_types(event: FaultEvent) -> str:
+    """Return a sentence on the types of a filter that matched no message, or "" if there are none."""
+    types = " or ".join(map(repr, (event.evidence or {}).get(UNMATCHED_TYPES, ())))
+    return f"the filter '{event.description}' matched no message of the type {types}" if types else ""
+
+
 def evidence_of(fault: FilterFault) -> dict[str, Any]:
     evidence: dict[str, Any] = dict(fault.counters)
     if "matched" not in evidence:  # The nodes themselves have counted.
         evidence["nodes"] = {str(node): counters for node, counters in fault.by_node.items()}
-    optional = {"lost": fault.lost, "types": dict(fault.types), "note": fault.note}
+    unmatched = [pattern for pattern, count in fault.by_pattern.items() if not count]
+    optional = {"lost": fault.lost, "types": dict(fault.types), UNMATCHED_TYPES: unmatched, "note": fault.note}
     return evidence | {name: value for name, value in optional.items() if value}

@@ -133,8 +133,10 @@ class Traffics:
             checks.live_records.clear()
         during = [event for event in self._cluster.records.faults if event.time_ns >= traffic.began_ns]
         for event in during:
-            if event.bit is False:
-                warnings += unmatched_filters([event]) or [f"the fault '{event.description}' had no effect"]
+            if unmatched := unmatched_filters([event]):
+                warnings += unmatched
+            elif event.bit is False:
+                warnings.append(f"the fault '{event.description}' had no effect")
         return warnings
 
     def _unhealed(self) -> list[str]:

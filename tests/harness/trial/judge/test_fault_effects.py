@@ -90,6 +90,23 @@ def test_a_planned_fault_needs_an_outcome_although_its_kind_took_effect():
     assert judged(faults=[*BOTH, skip], plan=plan_with("kill")).reason == "not injected: the kill at 13 s (too late)"
 
 
+@pytest.mark.parametrize(
+    ("outcome", "note"),
+    [
+        ({}, ""),
+        ({"bit": False}, "not tested: 'messages' at 13.0 s, which had no observable effect"),
+        ({"bit": False, "note": "why"}, "not tested: 'messages' at 13.0 s, which had no observable effect (why)"),
+        ({"unmatched_types": ["Vot"]}, "not tested: the filter 'messages' matched no message of the type 'Vot'"),
+    ],
+)
+def test_a_filter_that_took_effect_does_not_hide_one_that_did_not(outcome, note):
+    faults = [*BOTH, *fault("messages", 2, 13, 14, **outcome), *fault("messages", 3, 14, 15)]
+    plan = plan_with("messages")
+    verdict = judged(faults=faults, plan=plan)
+    assert (verdict.validity, verdict.reason) == (Validity.VALID, note)
+    assert not judged(faults=faults, plan=[replace(part, is_generated=True) for part in plan]).reason
+
+
 def test_a_crash_before_the_first_write_does_not_test_durability():
     operations = [*load(range(3), write="fail"), *load(range(3, 20))]
     assert "whether data survives kill" in judged(operations, plan=plan_with("kill")[:2]).reason

@@ -49,11 +49,13 @@ class FilterReport(msgspec.Struct):
         counters: The number of messages that were "matched", and that were "dropped", "held" and so on.
         types: The number of all messages on its links, by type.
         error: The reason why some traffic on its links could not be read.
+        by_pattern: The number of matches of each entry of the rule's `types`.
     """
 
     counters: dict[str, int]
     types: dict[str, int]
     error: str
+    by_pattern: dict[str, int]
 
 
 def matches(message_type: str, patterns: Iterable[str]) -> bool:
@@ -87,18 +89,22 @@ class Filter:
         self._matched: Counter[Link] = Counter()
         self._affected: Counter[str] = Counter()
         self._types: Counter[str] = Counter()
+        self._by_pattern = Counter(dict.fromkeys(rule.types, 0))
         self._rngs = {link: Rng(rule.seed).child(f"{link[0]}-{link[1]}") for link in rule.links}
 
     def report(self) -> FilterReport:
-        return FilterReport({"matched": self._matched.total(), **self._affected}, dict(self._types), self.error)
+        counters = {"matched": self._matched.total(), **self._affected}
+        return FilterReport(counters, dict(self._types), self.error, dict(self._by_pattern))
 
     def selects(self, link: Link, message_type: str) -> bool:
         """Count a message, and return whether the action applies to it."""
         shown = message_type[:TYPE_LENGTH_MAX].encode(errors="replace").decode()
         if shown in self._types or len(self._types) < TYPES_MAX:
             self._types[shown] += 1
-        if self.rule.types and not matches(message_type, self.rule.types):
+        patterns = [pattern for pattern in self.rule.types if matches(message_type, [pattern])]
+        if self.rule.types and not patterns:
             return False
+        self._by_pattern.update(patterns)
         self._matched[link] += 1
         return self._matched[link] > self.rule.after and self._rngs[link].chance(self.rule.probability)
 

@@ -14,6 +14,7 @@ from seatrial.checkers.problems import Omission, OmissionKind
 from seatrial.fault_traits import HALTING, Trait
 from seatrial.harness.cluster.cues import CueKind
 from seatrial.harness.cluster.survival import NOT_TESTED
+from seatrial.harness.faults.messages import describe_unmatched_types
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.faults.registry import by_name
 from seatrial.harness.faults.storm import RuleOutcome, Step, Storm
@@ -85,7 +86,7 @@ def unmet_parts(parts: Sequence[PlanPart], evidence: Evidence) -> Iterator[str]:
 
 
 def omissions_of_plan(parts: Sequence[PlanPart], evidence: Evidence) -> Iterator[Omission]:
-    """Yield the parts of a plan that were not injected, and the crashes that came too early to lose anything."""
+    """Yield the parts of a plan that were not injected or had no effect, and the crashes that preceded all writes."""
     missed = [
         f"{part.name} ({outcome.reason or 'it was never due'})"
         for part, outcome in _not_injected(parts, evidence.faults)
@@ -95,9 +96,25 @@ def omissions_of_plan(parts: Sequence[PlanPart], evidence: Evidence) -> Iterator
         yield Omission(f"not injected: {', '.join(_abridged(missed))}", OmissionKind.FAULT, "plan")
     if all(part.is_generated for part in parts):
         return
+    if ineffective := list(_without_effect(evidence.faults)):
+        yield Omission(f"not tested: {'; '.join(_abridged(ineffective))}", OmissionKind.FAULT, "effects")
     for kind in _crashes_before_any_write(evidence):
         text = f"not tested: whether data survives {kind}, which came before the first acknowledged write"
         yield Omission(f"{text} (plan it later)", OmissionKind.FAULT, f"{kind} with data")
+
+
+def _without_effect(faults: Sequence[FaultEvent]) -> Iterator[str]:
+    """Describe each fault, or type in a filter, that had no effect. `missing_effect` reports a kind that had none."""
+    effective_kinds = {event.fault for event in faults if event.bit}
+    heals = {event.id: event for event in faults if event.type == "heal" and event.fault in effective_kinds}
+    for injection in (event for event in faults if event.type == "inject" and event.id in heals):
+        heal = heals[injection.id]
+        if heal.bit is False:
+            note = (heal.evidence or {}).get("note")
+            why = f" ({note})" if note else ""
+            yield f"'{heal.description}' at {injection.time_ns / 1e9:.1f} s, which had no observable effect{why}"
+        elif unmatched := describe_unmatched_types(heal):
+            yield unmatched
 
 
 def _not_injected(
