@@ -21,6 +21,7 @@ from seatrial.harness.environments.local.cluster import ProcessCluster
 from seatrial.harness.environments.local.primary import connection_strings
 from seatrial.harness.environments.registry import of_processes
 from seatrial.harness.scripted.errors import NotSupported
+from seatrial.harness.trial.live.log_sizes import sampling_logs
 from seatrial.harness.workloads.http_outcomes import open_client
 from seatrial.inputs.system_names import system_name
 from seatrial.scenario.cluster import ScenarioCluster
@@ -82,6 +83,8 @@ async def local(
             inner.proxies.find_direct_links = inner.direct_links
         cluster = ScenarioCluster(inner, LocalOps(inner), seed=seed, journal=journal)
         stack.push_async_callback(cluster.close)
+        sample_logs = await stack.enter_async_context(sampling_logs(inner.run))
+        sample_logs(cluster.records.now_ns)  # The judge must know whether a thread died during a fault.
         cluster.variables = await stack.enter_async_context(connection_strings(inner))
         yield cluster
         cluster.node_checks.demand_at_end()
