@@ -20,7 +20,7 @@ from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.cluster.logs import routine_patterns
 from seatrial.harness.environments.local.linux.seccomp_confinement import Observation, Seen
 from seatrial.harness.environments.local.persistence import NAMES
-from seatrial.harness.explore import ledger
+from seatrial.harness.explore import builds, ledger
 from seatrial.harness.explore.bench import Bench, WorkloadFailed
 from seatrial.harness.explore.budget import CANCEL_AT, REQUIRED_FROM, SHRINKING, Budget
 from seatrial.harness.explore.cluster_bench import LAGGING
@@ -86,6 +86,7 @@ class Checkpoint(msgspec.Struct, frozen=True, kw_only=True):
     findings: list[tuple[Injection, ...]] = []  # The faults of each finding so far.
     observed: frozenset[Observation] = frozenset()  # These two are the ledger of the experiments that have passed.
     unchecked: tuple[ledger.Untested, ...] = ()
+    build: dict[str, str] = {}  # See `builds.identify`. Release 0.6.0 and earlier did not store it.
 
 
 Progress = Callable[
@@ -102,6 +103,7 @@ class Exploration:
     recorded: Sequence[Incarnation]  # The run without faults, for each node.
     plan: Plan
     version: str | None
+    build: dict[str, str] = field(default_factory=dict)
     findings: list[Finding] = field(default_factory=list)
     confirmations: dict[tuple[PlannedExperiment, str], Confirmation] = field(default_factory=dict)
     notes: list[str] = field(default_factory=list)
@@ -130,6 +132,7 @@ class Exploration:
             findings=list(dict.fromkeys((*self.earlier_findings, *(one.entry.experiment.trail for one in firsts)))),
             observed=frozenset(self.observed),
             unchecked=tuple(self.unchecked.values()),
+            build=self.build,
         )
 
     def confirmation(self, finding: Finding) -> Confirmation | None:
@@ -150,11 +153,14 @@ async def explore(
 ) -> Exploration:
     """Explore a subject. Raises WorkloadFailed or ClusterError if the workload cannot be recorded.
 
-    `save` is called now and then, and also if the exploration is interrupted.
+    `save` is called now and then, and also if the exploration is interrupted. Raises BadTrial if `resumed` is the
+    progress of another build.
     """
     async with AsyncExitStack() as stack:
         progress("recording", ())
         home = await stack.enter_async_context(open_bench(subject))
+        build, earlier_build = builds.identify(home), resumed.build if resumed else {}
+        builds.require_unchanged(earlier_build, build)
         budget = Budget(limits.budget_s, may_overrun=limits.may_overrun)  # The installation does not count.
         recorded = await _record(home, limits, probes=resumed is None)
         recording_s, faultless = budget.spent_s, home.take_observed()
@@ -169,6 +175,7 @@ async def explore(
             recorded=recorded,
             plan=plan,
             version=home.cluster.driver.program_version or home.cluster.driver.version,
+            build=earlier_build or build,
             timeout=home.full_timeout,
             budget=budget,
             recording_s=recording_s,
@@ -180,6 +187,8 @@ async def explore(
         )
         if (count := home.subject.operations) < subject.operations:
             result.notes.append(f"Writes are slow for this budget, so the workload has only {count} operations.")
+        if earlier and not earlier_build:
+            result.notes.append(builds.NOT_COMPARED)
         result.earlier_findings = resumed.findings if resumed else ()
         stack.callback(save, result)
         others = limits.jobs - 1 or (limits.on is not None)
