@@ -174,3 +174,16 @@ class TestUnderTheEngine:
         lines, shares = [], [path for path in {sys.prefix, sys.base_prefix} if path.startswith("/tmp/")]
         execute([sys.executable, "-IS", "-c", script], Settings(seed=1, shares=shares), output=lines.append)
         assert lines == [b"100 (0, 0) [(1, 'lo')]\n", b"('127.0.0.1', 80)\n"]
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("engine")
+def test_each_private_key_that_is_packed_is_named(tmp_path):
+    (files := tmp_path / "files").mkdir()
+    (files / "key.pem").write_text(KEY)
+    (files / "key.js").write_text(" +\n".join(map(json.dumps, KEY.splitlines(keepends=True))))
+    (files / "parser.js").write_text('const header = "-----BEGIN PRIVATE KEY-----";')
+    assert recorded(f"cat {files}/*", files, tmp_path / "run") == replayed(tmp_path / "run")
+    listing = (tmp_path / "run/bundle/contents.txt").read_text().splitlines()
+    assert [line.split()[-1] for line in listing if "private key" in line] == [f"{files}/key.js", f"{files}/key.pem"]
+    assert f"private keys in {files}/key.js, {files}/key.pem;" in Bundle.of_run(tmp_path / "run").key_warning()

@@ -1,5 +1,6 @@
 """A file leaves the host with a run because of where it lies, and a secret leaves no hash that could be guessed."""
 
+import base64
 import hashlib
 
 import pytest
@@ -8,7 +9,7 @@ from seatrial.harness.environments.exact.recording import fingerprint
 from seatrial.harness.environments.exact.sharing import INCLUDE, Sharing
 
 KEY = "-----BEGIN PRIVATE KEY-----\n" + "A" * 64 + "\n"
-CONTENTS = {"program": "\x7fELF", "key": KEY}
+CONTENTS = {"program": "\x7fELF", "key": KEY, "key.py": KEY}
 
 
 @pytest.fixture
@@ -37,6 +38,10 @@ def create(path):
         ("tools/notes", False),
         ("anywhere/program", True),
         ("anywhere/site-packages/library/table", True),
+        ("anywhere/site-packages/library/key", False),
+        ("anywhere/site-packages/library/key.py", True),
+        ("anywhere/node_modules/library/key", False),
+        ("anywhere/node_modules/library/store.p12", False),
         (".config/service/token", False),
         (".local/share/service/token", False),
         ("other-project/settings", False),
@@ -48,6 +53,16 @@ def test_the_checkout_and_installed_software_are_shared_and_nothing_else(name, i
     create(home / "project/tests/system.toml")
     sharing = Sharing([home / "project/tests/system.toml"], programs)
     assert sharing.allows(create(home / name)) is is_shared
+
+
+def test_a_test_key_of_a_library_is_shared_until_the_user_replaces_it(home):
+    key, record = home / "site-packages/library/key", home / "site-packages/library-1.dist-info/RECORD"
+    create(record)
+    digest = base64.urlsafe_b64encode(hashlib.sha256(KEY.encode()).digest()).decode().rstrip("=")
+    record.write_text(f"library/key,sha256={digest},{len(KEY)}\n")
+    assert Sharing([], []).allows(create(key))
+    key.write_text(KEY.replace("AA", "BB"))
+    assert not Sharing([], []).allows(str(key))
 
 
 def test_the_home_directory_is_not_a_checkout(home):

@@ -58,6 +58,7 @@ class Entry(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     modified_ns: int = 0
     content: Digest = ""
     target: str = ""
+    has_key: bool = False  # Whether the stored content includes a private key.
 
     @property
     def is_stored(self) -> bool:
@@ -219,6 +220,11 @@ class Bundle:
             text += f"; a replay also needs {', '.join(needed)}, which may be secret"
         return text + (f" ({INCLUDE}=PATH packs a file)" if self.withheld else "")
 
+    def key_warning(self) -> str:
+        """Return a sentence that names the packed files with private keys, or "" if there are none."""
+        paths = ", ".join(entry.path for entry in self.manifest.entries if entry.has_key)
+        return paths and f"the bundle includes the private keys in {paths}; share the run only if they are not secret"
+
     def require_matching_cpu(self) -> None:
         """Raise CannotRunHere if programs would behave differently on this host's CPU."""
         if different := sorted(set(self.manifest.cpu_features) ^ set(cpu_features())):
@@ -315,7 +321,8 @@ def _is_elf(path: Path) -> bool:
 
 
 def _listing(manifest: Manifest) -> str:
-    lines = [f"{'withheld':>12}  ${name}\n" for name in manifest.variables]
+    lines = [f"{'private key':>12}  {entry.path}\n" for entry in manifest.entries if entry.has_key]
+    lines += [f"{'withheld':>12}  ${name}\n" for name in manifest.variables]
     lines += [f"{'withheld':>12}  {entry.path}\n" for entry in manifest.entries if entry.kind == "withheld"]
     lines += [f"{entry.size:12}  {entry.path}\n" for entry in manifest.entries if entry.is_stored]
     return "".join(lines)

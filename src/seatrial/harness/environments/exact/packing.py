@@ -31,7 +31,7 @@ from seatrial.harness.environments.exact.bundle import (
     require_size,
 )
 from seatrial.harness.environments.exact.execution import Execution, host_mounts
-from seatrial.harness.environments.exact.sharing import Sharing
+from seatrial.harness.environments.exact.sharing import Sharing, holds_key
 from seatrial.sim.shim import cache_directory
 
 COMPRESSION_LEVEL: Final = 1
@@ -142,7 +142,7 @@ class _Packer:
         if path in self._withheld:
             return replace(entry, kind="withheld")
         content = Path(path).read_bytes()
-        entry = replace(entry, size=len(content), content=digest_of(content))
+        entry = replace(entry, size=len(content), content=digest_of(content), has_key=holds_key(Path(path), content))
         self._put(self.store / entry.content, content)
         self._stored[inode] = path
         return entry

@@ -5,6 +5,8 @@ Invariant: a run directory holds neither the content nor a guessable hash of any
 
 from __future__ import annotations
 
+import base64
+import hashlib
 import hmac
 import os
 import re
@@ -24,7 +26,8 @@ from seatrial.sim.shim import cache_directory
 INCLUDE: Final = "SEATRIAL_BUNDLE_INCLUDE"
 KEYED: Final = "keyed:"
 SYSTEM_FILES: Final = re.compile(r"/(usr|lib\w*|s?bin|opt|nix|snap|etc|var/lib)/")
-PACKAGE_FILES: Final = re.compile(r"/(site-packages|dist-packages|node_modules)/|\.(py|pyc|js|jar|class|rb|beam)$")
+PACKAGE_FILES: Final = re.compile(r"/(site-packages|dist-packages|node_modules)/")
+CODE_FILES: Final = re.compile(r"\.(py|pyc|js|jar|class|rb|beam)$")
 INSTALLATION: Final = re.compile(r"(?P<prefix>.*)/(s?bin|lib\w*)/[^/]+")
 SHARED_BY_APPLICATIONS: Final = (".config", ".local", ".local/share", ".cache")  # These are in the home directory.
 # These are withheld even from a checkout or an installation.
@@ -36,8 +39,12 @@ CREDENTIALS: Final = re.compile(
     | ^/etc/(g?shadow|ssl/private/|ssh/ssh_host_)""",
     re.VERBOSE,
 )
-# The header must be followed by key material, because libraries that parse keys contain it too.
-PRIVATE_KEY: Final = re.compile(rb"PRIVATE KEY( BLOCK)?-----(\s|\\[rn])+([A-Za-z0-9+/]{40}|Proc-Type: 4,ENCRYPTED\s)")
+# The header must be followed by key material, because libraries that parse keys contain it too. In source code,
+# each line of a key may be a string of its own.
+PRIVATE_KEY: Final = re.compile(
+    rb"""PRIVATE KEY( BLOCK)?-----([\s"',+]|\\[rn])+([A-Za-z0-9+/]{40}|Proc-Type: 4,ENCRYPTED\s)"""
+)
+KEY_FILE_BYTES_MAX: Final = 1 << 20
 KEY_STORES: Final = (".p12", ".pfx", ".jks", ".keytab")
 ELF: Final = b"\x7fELF"
 
@@ -96,9 +103,13 @@ class Sharing:
             return True
         if CREDENTIALS.search(name) or CREDENTIALS.search(str(path)):  # For a link, check both it and its target.
             return False
-        if PACKAGE_FILES.search(str(path)) or self._is_in(path, self._checkouts) or _is_program(str(path)):
+        # No replay can do without these, so they are shared even if they hold a key. The bundle then names them.
+        if CODE_FILES.search(str(path)) or self._is_in(path, self._checkouts) or _is_program(str(path)):
             return True
-        return self._is_installed(path) and not _holds_key(path)
+        if not (PACKAGE_FILES.search(str(path)) or self._is_installed(path)):
+            return False
+        content = _start_of(path, KEY_FILE_BYTES_MAX)
+        return not holds_key(path, content) or _came_with_wheel(path, content)
 
     def _is_installed(self, path: Path) -> bool:
         """Return whether a file is a world-readable one of the system, or belongs to a program's installation."""
@@ -155,5 +166,16 @@ def _is_program(path: str) -> bool:
     return start == ELF or (start.startswith(b"#!") and os.access(path, os.X_OK))
 
 
-def _holds_key(path: Path) -> bool:
-    return path.suffix in KEY_STORES or PRIVATE_KEY.search(_start_of(path, 1 << 20)) is not None
+def holds_key(path: Path, content: bytes) -> bool:
+    """Return whether a file is a key store, or contains a private key in the PEM format."""
+    return path.suffix in KEY_STORES or PRIVATE_KEY.search(content) is not None
+
+
+def _came_with_wheel(path: Path, content: bytes) -> bool:
+    """Return whether a Python package has installed this content, as libraries do with their test keys."""
+    packages = PACKAGE_FILES.search(str(path))
+    if packages is None:
+        return False
+    records = Path(str(path)[: packages.end()]).glob("*.dist-info/RECORD")
+    digest = base64.urlsafe_b64encode(hashlib.sha256(content).digest()).rstrip(b"=")
+    return any(digest in record.read_bytes() for record in records if os.access(record, os.R_OK))

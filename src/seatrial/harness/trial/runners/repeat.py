@@ -26,6 +26,7 @@ from msgspec.structs import asdict, replace
 
 from seatrial.env import RealClock
 from seatrial.exit_status import EXIT_STATUS, INTERRUPTED, print_error
+from seatrial.harness.environments.exact.bundle import Bundle
 from seatrial.harness.environments.exact.coverage import Coverage
 from seatrial.harness.environments.exact.departures import ENGINE
 from seatrial.harness.environments.local.footprint import Footprint
@@ -147,6 +148,8 @@ def _repeat(
             coverage = coverage.merged(finished.examination or coverage)
             runs.append(finished.summary)
             print(f"{len(runs):>4}  {describe_run(runs[-1])}", file=sys.stderr, flush=True)
+            if finished.summary.run_directory:
+                _warn_of_keys(Path(finished.summary.run_directory))
             if len(runs) == TRIES and not any(run.was_checked for run in runs):
                 print_error(problem := f"none of the first {TRIES} runs could be completed, so no more are started")
                 break
@@ -162,6 +165,17 @@ def _repeat(
     if then is not None and failed is not None and not problem:
         then(RunDirectory(Path(failed.run_directory)), failed)
     return EXIT_STATUS[outcome.validity]
+
+
+def _warn_of_keys(run: Path) -> None:
+    """Name the private keys in a run's bundle. The output of the worker that packed it is not shown."""
+    try:
+        bundle = Bundle.of_run(run)
+    except ValueError as error:
+        print_error(str(error))
+        return
+    if bundle and (warning := bundle.key_warning()):
+        Console(sys.stderr).notice(warning)
 
 
 def _coverage_of(run: RunDirectory, summary: RunSummary) -> Coverage:

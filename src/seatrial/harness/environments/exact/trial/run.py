@@ -11,6 +11,7 @@ import os
 import shlex
 import shutil
 import signal
+import sys
 import tempfile
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
@@ -439,6 +440,8 @@ def _pack(run: RunDirectory, launcher: Launcher, execution: Execution, console: 
         return
     if not isinstance(launcher, BundleLauncher):
         console.notice(bundle.summary())
+    if warning := bundle.key_warning():
+        Console(sys.stderr).notice(warning)  # `console` is quiet in a search and with --json.
     if execution.coverage.interpreters and not can_trap_cpuid():
         languages = " and ".join(execution.coverage.interpreters)
         console.notice(f"if native code under {languages} uses rdrand, this run will not replay exactly")
