@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+import shutil
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final
@@ -16,6 +17,11 @@ from seatrial.inputs import plugins
 OPTION: Final = "upgrade_from"  # the option that `--upgrade-from` sets
 PROGRAM_OPTION: Final = "seatrial.program"  # With this option, `verify` runs the program from a failure's bundle.
 _VERSION: Final = re.compile(r"v?\d+(\.\d[\w+~-]*)*")
+_WRAPPERS: Final = ("env", "nice", "ionice", "nohup", "setsid", "stdbuf", "taskset", "chrt", "prlimit", "timeout")
+_WRAPPER_ARGUMENT: Final = re.compile(r"-.*|\w+=.*|\d[\d.,-]*[smhd]?|0x\w+")
+_OPTION_BEFORE_VALUE: Final = re.compile(r"-[A-Za-z]|--[\w-]+")
+_ASSIGNMENT: Final = re.compile(r"[\w.-]+=")
+_INTERPRETER: Final = re.compile(r"(python|pypy)[\d.]*|(ba|da|k|z)?sh|node|ruby|perl|java")
 
 Create = Callable[[str, str | None, Mapping[str, Any]], Driver]  # from a system, its version and its options
 
@@ -54,14 +60,51 @@ def driver_of(newer: Driver, system: str, options: Mapping[str, Any], create: Cr
 
 
 def substitute_program(driver: Driver, program: Path) -> None:
-    """Make the driver's command run `program`, in place of the word with the same file name or else the first word."""
+    """Make the driver's command run `program`, in place of its own program, or of the first word if that is unclear."""
     own_command = driver.start
 
     def start(node: Node) -> Sequence[object]:
         words = list(own_command(node))
-        names = [Path(str(word)).name for word in words]
-        words[names.index(program.name) if program.name in names else 0] = program
+        words[_place_of(program, list(map(str, words))) or 0] = program
         return words
 
     is_script = program.is_file() and not os.access(program, os.X_OK) and program.name != Path(driver.program).name
     vars(driver).update(start=start, program=driver.program if is_script else str(program), version_command=())
+
+
+def has_clear_place(program: Path, commands: Sequence[Sequence[str]]) -> bool:
+    """Return whether it is clear which word `program` replaces, and that word is the same in all commands."""
+    replaced = set()
+    for words in commands:
+        place = _place_of(program, words)
+        if place is None:
+            return False
+        replaced.add(Path(words[place]).name)
+    return len(replaced) == 1
+
+
+def _place_of(program: Path, words: Sequence[str]) -> int | None:
+    """Return the index of the word of which `program` is another build, or None if that is unclear."""
+    names = ["" if _ASSIGNMENT.match(word) else Path(word).name for word in words]
+    if program.name in names:
+        return names.index(program.name)
+    first = _first_after_wrappers(words)
+    if first is None:
+        return None
+    if not _INTERPRETER.fullmatch(names[first]):
+        may_be_wrapper = any(shutil.which(word) for word in words[first + 1 :] if word.startswith("/"))
+        return None if may_be_wrapper else first
+    if _INTERPRETER.fullmatch(program.name):
+        return first
+    scripts = [at for at, name in enumerate(names) if program.suffix and name.endswith(program.suffix)]
+    return scripts[0] if len(scripts) == 1 else None
+
+
+def _first_after_wrappers(words: Sequence[str]) -> int | None:
+    """Return the index of the word that follows wrappers such as `env A=1`, or None if it may be an option's value."""
+    previous = ""
+    for at, word in enumerate(words):
+        if Path(word).name not in _WRAPPERS and not _WRAPPER_ARGUMENT.fullmatch(word):
+            return None if _OPTION_BEFORE_VALUE.fullmatch(previous) else at
+        previous = word
+    return None

@@ -330,6 +330,10 @@ class TomlDriver(Driver):
             return f"{self.program} is not executable: chmod +x {self.program}"
         return f"there is no program {self.program!r} here: {self._system.install or 'install it, or correct command'}"
 
+    def preview_commands(self) -> list[tuple[str, ...]]:
+        """Return the commands that can start a node, with the node's placeholders left in them."""
+        return [self._words.preview(one) for one in (self._system.command, self._system.first_command) if one]
+
     def start(self, node: Node) -> Sequence[object]:
         system, words = self._system, self._words.of_node(node)
         if node.id == 1 and node.directory in self._replaced:

@@ -77,9 +77,7 @@ class Placeholders:
         Files beside the TOML file become absolute, because nodes run in another directory. This applies to the program,
         to a path such as `./settings.conf`, and to the script in `python node.py`.
         """
-        program = str(Path(os.path.expanduser(fill(template[0], words))))  # noqa: PTH111 (it never raises)
-        if ("/" in program or shutil.which(program) is None) and (self._here / program).is_file():
-            program = str(self._here / program)
+        program = fill(template[0], words)
         arguments: list[str] = []
         for word in template[1:]:
             spread = _SPREAD.fullmatch(word)
@@ -88,6 +86,18 @@ class Placeholders:
                 continue
             separator = self._lists.get(spread[1], self._style).separator
             arguments += filter(None, fill(f"{{{spread[1]}}}", words).split(separator or None))
+        return self._with_absolute_files(program, arguments)
+
+    def preview(self, template: Sequence[str]) -> tuple[str, ...]:
+        """Return a command as far as it is known without a node. The placeholders of a node remain."""
+        for name, value in self.constants.items():
+            template = [word.replace(f"{{{name}}}", str(value)) for word in template]
+        return self._with_absolute_files(template[0], list(template[1:]))
+
+    def _with_absolute_files(self, program: str, arguments: list[str]) -> tuple[str, ...]:
+        program = str(Path(os.path.expanduser(program)))  # noqa: PTH111 (it never raises)
+        if ("/" in program or shutil.which(program) is None) and (self._here / program).is_file():
+            program = str(self._here / program)
         first_operand = next((at for at, word in enumerate(arguments) if not word.startswith("-")), None)
         for at, word in enumerate(arguments):
             may_be_script = at == first_operand and "." in word

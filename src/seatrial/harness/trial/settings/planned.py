@@ -8,7 +8,8 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from seatrial.harness.drivers.older_build import PROGRAM_OPTION
+from seatrial.harness.drivers.older_build import PROGRAM_OPTION, has_clear_place
+from seatrial.harness.drivers.toml_driver import TomlDriver
 from seatrial.harness.faults.plan import FaultPlan, PlannedFault
 from seatrial.harness.trial.settings.model import BadTrial, Trial
 from seatrial.harness.trial.settings.prepared import Prepared
@@ -42,10 +43,23 @@ def with_stored_plan(path: Path, changes: Mapping[str, Any] | None = None, binar
         if not binary.is_file():
             raise BadTrial(f"--system-binary {binary}: there is no such file")
         changes["options"] = {**changes.get("options", {}), PROGRAM_OPTION: str(binary.absolute())}
-        binary = None
-    trial = resolve(changes, stored, binary)
-    plan = Prepared.of(trial, with_workloads=False).plan
-    return replace(trial, plan=tuple(plan.to_data()), faults=(), generated=None, recording=None)
+        trial = resolve(changes, stored)
+    else:
+        trial = resolve(changes, stored, binary)
+    prepared = Prepared.of(trial, with_workloads=False)
+    if binary is not None and isinstance(prepared.driver, TomlDriver):
+        _require_place_for(binary, prepared.driver)
+    return replace(trial, plan=tuple(prepared.plan.to_data()), faults=(), generated=None, recording=None)
+
+
+def _require_place_for(binary: Path, driver: TomlDriver) -> None:
+    commands = driver.preview_commands()
+    if not has_clear_place(binary, commands):
+        shown = " and ".join(f"`{' '.join(words)}`" for words in commands) or "the image's command"
+        raise BadTrial(
+            f"--system-binary {binary}: cannot tell which word of {shown} it replaces; "
+            "the old program must be a word of its own there, and the new one must have the same file name"
+        )
 
 
 def latest_end_us(fault: PlannedFault) -> int:

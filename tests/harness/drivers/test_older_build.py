@@ -1,0 +1,65 @@
+"""Another build replaces the program under test, and never the wrapper or the interpreter that starts it."""
+
+import json
+import shlex
+
+import pytest
+
+from seatrial.harness.cluster.driver import Driver
+from seatrial.harness.drivers.older_build import substitute_program
+from seatrial.harness.trial.settings.model import BadTrial, Trial
+from seatrial.harness.trial.settings.planned import with_stored_plan
+
+
+def load_with_binary(directory, name, **commands):
+    lines = [f"{key} = {json.dumps(shlex.split(command))}" for key, command in commands.items()]
+    (directory / "s.toml").write_text("\n".join(['name = "s"', "ports.peer = 7000", *lines]))
+    for program in ("store", name):
+        (directory / program).touch(0o755)
+    Trial(system=str(directory / "s.toml"), workloads=("kv",), faults=()).save(directory / "trial.toml")
+    return with_stored_plan(directory / "trial.toml", {}, directory / name)
+
+
+def substituted(command, program):
+    class System(Driver):
+        def start(self, node):
+            return shlex.split(command)
+
+    substitute_program(driver := System(), program)
+    return " ".join("NEW" if word == program else word for word in driver.start(None))
+
+
+@pytest.mark.parametrize(
+    ("command", "name", "expected"),
+    [
+        ("./store --hook a.sh", "new.sh", "NEW --hook a.sh"),
+        ("env A=1 ./store {node}", "new", "env A=1 NEW {node}"),
+        ("env DATA=/var/store ./store", "store", "env DATA=/var/store NEW"),
+        ("/usr/bin/nice -n 5 timeout 9s stdbuf -oL store", "new", "/usr/bin/nice -n 5 timeout 9s stdbuf -oL NEW"),
+        ("env python3 -u store.py", "new.py", "env python3 -u NEW"),
+        ("python3 store.py", "python3.12", "NEW store.py"),
+        ("./wrap ./store", "store", "./wrap NEW"),
+    ],
+)
+def test_the_program_is_replaced(command, name, expected, tmp_path):
+    load_with_binary(tmp_path, name, command=command)
+    assert substituted(command, tmp_path / name) == expected
+
+
+@pytest.mark.parametrize(
+    "commands",
+    [
+        {"command": "env -u NAME store"},
+        {"command": "./wrap {here}/store"},
+        {"command": "sh -c 'exec store -v'"},
+        {"command": "python3 -m store"},
+        {"command": "./store", "first_command": "./create"},
+    ],
+)
+def test_a_binary_without_a_clear_place_is_rejected(commands, tmp_path):
+    with pytest.raises(BadTrial, match="cannot tell which word"):
+        load_with_binary(tmp_path, "new", **commands)
+
+
+def test_an_older_build_without_a_clear_place_replaces_the_first_word(tmp_path):
+    assert substituted("python3 -m store", tmp_path / "old") == "NEW -m store"
