@@ -219,7 +219,10 @@ def run(
         int | None, Option(help="Run this many times with consecutive seeds, and keep the runs that are not VALID.")
     ] = None,
     budget: Annotated[str | None, Option(help="Repeat the run with consecutive seeds for this long, e.g. 30m.")] = None,
-    jobs: Annotated[int, Option("--jobs", "-j", help="The number of concurrent runs with --repeat or --budget.")] = 1,
+    jobs: Annotated[
+        int | None,
+        Option("--jobs", "-j", help="Concurrent runs. Default: 1 for --repeat and --budget, automatic for --shrink."),
+    ] = None,
     on: Annotated[str | None, Option(help="Distribute the runs over the workers of this Dask scheduler.")] = None,
     view: Annotated[bool, Option("--view", help="Serve a live view of the run for a browser.")] = False,
     junit: Annotated[Path | None, Option(help="Also write the verdict to this file as JUnit XML.")] = None,
@@ -265,7 +268,11 @@ def run(
 
         others = (json, shrink, view, junit, lcov, repeat, budget, on)
         return until_command(trial, parse_duration(until), out, others=others)
-    command = _one_or_many(repeat, budget, jobs, on, view=view, keep_going=keep_going, verbose=verbose)
+    if jobs is not None and jobs < 1:
+        raise BadTrial("--jobs must be greater than 0")
+    only_shrinks = shrink and (repeat, budget) == (None, None)
+    repeat_jobs = 1 if jobs is None or only_shrinks else jobs
+    command = _one_or_many(repeat, budget, repeat_jobs, on, view=view, keep_going=keep_going, verbose=verbose)
     if dry_run:
         from seatrial.cli.dry_run_command import dry_run_command
 
@@ -274,7 +281,8 @@ def run(
         trial, notice = for_this_host(trial)
         if notice:
             print(notice, file=sys.stderr, flush=True)
-    return command(trial, out=out, json=json, junit_file=junit, lcov=lcov, then=_shrinker(json) if shrink else None)
+    then = _shrinker(json, jobs) if shrink else None
+    return command(trial, out=out, json=json, junit_file=junit, lcov=lcov, then=then)
 
 
 def _one_or_many(
@@ -297,10 +305,10 @@ def _one_or_many(
     return partial(repeat_command, repeats=repeats)
 
 
-def _shrinker(json: bool) -> Any:
+def _shrinker(json: bool, jobs: int | None) -> Any:
     from seatrial.harness.trial.runners.shrink_command import shrink_run
 
-    return partial(shrink_run, out=sys.stderr if json else sys.stdout)
+    return partial(shrink_run, out=sys.stderr if json else sys.stdout, jobs=jobs)
 
 
 def explore(

@@ -100,6 +100,7 @@ def test_no_run_outlives_the_search(tmp_path, request, number, status):
     ("words", "said"),
     [
         ("--repeat 0", "greater than 0"),
+        ("--shrink --jobs 0", "greater than 0"),
         ("--jobs 2", "add --repeat"),
         ("--repeat 2 --view", "--view shows one run"),
         ("--repeat 2 --faults kil", "did you mean 'kill'"),

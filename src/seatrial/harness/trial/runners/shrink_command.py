@@ -36,7 +36,7 @@ SHRINKING: Final = Budget(seconds=300, runs_min=30)
 MEASURING: Final = Budget(seconds=60, runs_min=5)
 
 
-def shrink_run(run: RunDirectory, summary: RunSummary, *, out: TextIO) -> None:
+def shrink_run(run: RunDirectory, summary: RunSummary, *, out: TextIO, jobs: int | None = None) -> None:
     """Shrink the worst problem of a run, and print the result to `out`. smallest.toml is saved after each step."""
     signature = min((problem.signature for problem in summary.problems), key=lambda signature: signature.rank)
     failure = Attempt(with_stored_plan(run.trial), summary, run.load_faults())
@@ -60,7 +60,7 @@ def shrink_run(run: RunDirectory, summary: RunSummary, *, out: TextIO) -> None:
         contrast.add(attempt.signatures, coverage)
         return attempt
 
-    with closing(SharedHost.of(failure.trial, None)) as runner:
+    with closing(SharedHost.of(failure.trial, jobs)) as runner:
         benches = Benches(runner, run.root, _job_of, attempt_of)
         try:
             if smallest := _with_one_sequence(failure, signature, benches.bench(SHRINKING)):
