@@ -155,4 +155,4 @@ def _circumstances(finding: Finding) -> str:
     both = f"{answered} and {speakers([actual.node])} {actual.text}"
     if name == UNSTABLE_ANSWER:
         return f"{both}; this field keeps changing, although it is constant in a new object with the same changes"
-    return f"{both}; such a difference also arose before any fault" if name == UNREPLICATED_CHANGE else both
+    return f"{both}; the nodes also disagreed before any fault" if name == UNREPLICATED_CHANGE else both

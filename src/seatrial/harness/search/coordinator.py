@@ -5,11 +5,9 @@ Invariant: a finding is announced only after it is in the journal and in finding
 
 from __future__ import annotations
 
-import json
 import math
-import shutil
 import uuid
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator
 from contextlib import closing
 from dataclasses import replace
 from itertools import count, islice
@@ -19,12 +17,9 @@ from typing import Final
 from msgspec import structs
 
 from seatrial.checkers.problems import DoubtKind
-from seatrial.harness.environments.exact.template import templates
-from seatrial.harness.environments.exact.trial.run import has_postponed
 from seatrial.harness.faults.generators.plain import has_many_writes
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.output.report.summary import RunSummary
-from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.search.campaign import Campaign, attempt_of
 from seatrial.harness.search.checklist import Checklist
 from seatrial.harness.search.checklist_trials import Opening, planned_items, why_no_checklist, with_evidence
@@ -32,10 +27,11 @@ from seatrial.harness.search.cohorts import starts_slowly
 from seatrial.harness.search.controls import Controls
 from seatrial.harness.search.directory import remove_run
 from seatrial.harness.search.engine_trust import EngineTrust, reason_to_leave
-from seatrial.harness.search.finding_set import Finding, FindingSet
+from seatrial.harness.search.finding_set import FindingSet
 from seatrial.harness.search.findings import doubts_of, examine, is_worth_keeping
 from seatrial.harness.search.follow_up import FollowUp, Work
 from seatrial.harness.search.journal import JOURNAL, Began, Ended, JournalWriter, Moved, Saved, Spent, place_of_copy
+from seatrial.harness.search.kept_runs import KeptRuns
 from seatrial.harness.search.memory import MEMORY
 from seatrial.harness.search.progress import Progress, Status
 from seatrial.harness.search.reports import Reports
@@ -46,9 +42,7 @@ from seatrial.harness.search.time_limit import OutOfTime, TimeLimit
 from seatrial.harness.search.trials import Space
 from seatrial.harness.search.work_queue import Purpose, Task, WorkQueue
 from seatrial.harness.trial.judge.checking import HOST, PROCESSES
-from seatrial.harness.trial.judge.verdict import write_with_report
 from seatrial.harness.trial.runners.benches import Benches
-from seatrial.harness.trial.runners.dispatch import complete_run
 from seatrial.harness.trial.runners.finished import Finished
 from seatrial.harness.trial.runners.repeat import TRIES, Job, Pool, Repeats, abandoned
 from seatrial.harness.trial.settings.fallback import on_real_processes, without_engine_faults
@@ -113,11 +107,15 @@ class Coordinator:
         self._pool = pool
         self._limit = limit
         self._progress = progress
-        self._opening = Opening(self.campaign.checklist, repeats.budget_s or 0, limit)
+        budget_s = repeats.budget_s or 0
+        self._opening = Opening(self.campaign.checklist, budget_s, limit)
         self._queue = WorkQueue(pool, root, limit, self._trials(), self._tick)
         self._benches = Benches(self._queue, root, self._job_of, self._add_attempt)
-        self._follow_up = FollowUp(space, self.campaign, self._benches, repeats.budget_s or 0, progress.note)
+        self._follow_up = FollowUp(
+            space, self.campaign, self._benches, budget_s, progress.note, is_long_search=self._opening.is_long_search
+        )
         self._controls = Controls(self.campaign, self._queue_repeat)
+        self._kept_runs = KeptRuns(self.campaign, limit, progress.note)
         self._announced: set[str] = set()
         self._host_cpu_s = host_cpu_s
         self._earlier_cpu_s = earlier.totals.cpu_s
@@ -155,7 +153,7 @@ class Coordinator:
         """Write the final reports. Raises OSError."""
         self.campaign.record(ended)
         self.reports.save(ended.problem)  # The findings are safe before they are examined, which can take long.
-        self._complete_kept_runs()
+        self._kept_runs.complete(is_hurried=bool(ended.problem))
         self._count_overhead()
         result = self.reports.save(ended.problem)
         self._earlier.store(self.campaign.to_store(self.reports.began.base))
@@ -185,13 +183,15 @@ class Coordinator:
             self._do(work)
         if self._has_incomplete_runs and follow_up.has_spare_time:
             with self._queue.reserving():
-                self._complete_kept_runs()
+                self._kept_runs.complete()
             self._has_incomplete_runs = False
 
     def _do(self, work: Work) -> None:
         with self._queue.reserving(is_serial=work.is_serial):
+            runs = self._benches.runs
             self._follow_up.do(work)
-            self._save()
+            if self._benches.runs > runs:  # Hundreds of signatures may get no time, and each save describes them all.
+                self._save()
         self._has_incomplete_runs = True
 
     def _count_overhead(self) -> None:
@@ -217,32 +217,6 @@ class Coordinator:
         return Ended(
             problem=UNCONFIRMED if Purpose.CONFIRM in cut else "", cut=len(cut), cut_repeats=cut.count(Purpose.REPEAT)
         )
-
-    def _complete_kept_runs(self) -> None:
-        """Write their reports and bundles. Most failed runs are soon replaced by smaller ones, and never get these."""
-        findings = self.campaign.findings
-        worst_first = [*findings.reported(), *findings.accepted()]
-        directories = [*(finding.example.directory for finding in worst_first), *self.campaign.directories]
-        with templates.kept():
-            for run in map(RunDirectory, dict.fromkeys(directories)):
-                self._complete(run, [finding for finding in worst_first if finding.example.directory == run.root])
-
-    def _complete(self, run: RunDirectory, shown: Sequence[Finding]) -> None:
-        try:
-            with self._limit.enforced():
-                verdict = complete_run(run, shown[0].signature if shown else None, self.campaign.contrast)
-        except OutOfTime:
-            self._report_without_bundle(run)
-            return
-        for finding in shown if verdict else ():
-            self.campaign.amend(finding, story=RunSummary.of(verdict).story_of(finding.signature))
-
-    def _report_without_bundle(self, run: RunDirectory) -> None:
-        if has_postponed(run):
-            self._progress.note(f"--time-limit left no time for a bundle, so {run.root} replays only on this host")
-            shutil.rmtree(run.root / "bundle", ignore_errors=True)  # It may be incomplete.
-        if run.verdict.exists() and not run.report.exists():
-            write_with_report(run, json.loads(run.verdict.read_bytes()))
 
     @property
     def _budget_left_s(self) -> float:

@@ -13,7 +13,6 @@ from seatrial.harness.faults.generators.plain import has_many_writes
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.search.campaign import Campaign
-from seatrial.harness.search.checklist_trials import LONG_BUDGET_S
 from seatrial.harness.search.failed_objects import FailedObjects
 from seatrial.harness.search.finding_set import Finding
 from seatrial.harness.search.stored_findings import StoredFinding
@@ -68,7 +67,14 @@ class FollowUp:
     """The work that a search's failures leave. The campaign sees every run of `benches`."""
 
     def __init__(
-        self, space: Space, campaign: Campaign, benches: Benches, budget_s: float, note: Callable[[str], None]
+        self,
+        space: Space,
+        campaign: Campaign,
+        benches: Benches,
+        budget_s: float,
+        note: Callable[[str], None],
+        *,
+        is_long_search: bool = False,
     ) -> None:
         self._space = space
         self._campaign = campaign
@@ -76,6 +82,7 @@ class FollowUp:
         self._benches = benches
         self._budget_s = budget_s
         self._note = note
+        self._is_long_search = is_long_search
         self._attempts: dict[bytes, Attempt] = {}  # by their encoded trials
         self._shrunk: set[Finding] = set()
         self._failed_objects = FailedObjects(campaign.findings)
@@ -213,7 +220,7 @@ class FollowUp:
 
     def _needs_shorter_entry(self, finding: Finding) -> bool:
         """Its entry would accept a weak signature after any of its many faults, and so hide other bugs."""
-        if finding.is_short or self._budget_s < LONG_BUDGET_S:
+        if finding.is_short or not self._is_long_search:
             return False
         is_too_broad = finding.is_matched_by_faults and len(finding.effects) > 1
         return is_too_broad and any(first is finding for first, _ in self._findings.new_entries())

@@ -79,17 +79,17 @@ class Benches:
         self._root = root
         self._job_of = job_of
         self._attempt_of = attempt_of
-        self._runs = 0
+        self.runs = 0
         self._numbers = count(1)
         self._clock = RealClock()
 
     def bench(self, budget: Budget, is_wanted: Callable[[], bool] = lambda: True) -> Bench:
         """Return a bench that has time while the budget lasts and its runs are wanted."""
-        runs, spent_s = self._runs, self.spent_s
+        runs, spent_s = self.runs, self.spent_s
         return Bench(
             run=self._run,
             width=lambda: self._runner.width,
-            has_time=lambda: budget.allows(self._runs - runs, self.spent_s - spent_s) and is_wanted(),
+            has_time=lambda: budget.allows(self.runs - runs, self.spent_s - spent_s) and is_wanted(),
         )
 
     def job_of(self, trial: Trial) -> Job:
@@ -106,7 +106,7 @@ class Benches:
             cpu_s * min(1, CHARGED_CORES / len(jobs)) if is_virtual else (self._clock.now_us() - began_us) / 1e6
         )
         self.cpu_s += cpu_s
-        self._runs += len(jobs)
+        self.runs += len(jobs)
         attempts = [self._attempt_of(job.trial, by_place[job.place]) for job in jobs]
         for attempt in attempts:
             self.failures = dict.fromkeys(attempt.signatures, attempt) | self.failures

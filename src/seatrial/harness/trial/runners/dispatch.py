@@ -40,12 +40,12 @@ def run_in_environment(
 
 
 def complete_run(
-    run: RunDirectory, finding: Signature | None = None, others: Contrast | None = None
+    run: RunDirectory, finding: Signature | None = None, others: Contrast | None = None, *, traces: bool = True
 ) -> dict[str, Json]:
     """Write the report and the bundle that a run has postponed, and return its verdict, which is empty if it has none.
 
     Both cost more than a short trial does. The report leads with `finding`, for which the run is kept.
-    Its suspects come partly from a comparison with the `others`.
+    If it `traces`, replays find the broken rule and the suspects. Those also depend on the `others`.
     """
     from seatrial.harness.environments.exact.trial.run import complete_exact, has_postponed
 
@@ -54,7 +54,7 @@ def complete_run(
     if verdict and finding is not None:
         verdict = verdict | {"finding": msgspec.to_builtins(finding)}
     if has_postponed(run):
-        return complete_exact(run, verdict, others or Contrast(), Console(sys.stderr, quiet=True))
+        return complete_exact(run, verdict, others or Contrast(), Console(sys.stderr, quiet=True), traces=traces)
     is_complete = run.report.exists() and verdict == stored
     return write_with_report(run, verdict) if verdict and not is_complete else verdict
 

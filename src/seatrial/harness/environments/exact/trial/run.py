@@ -358,7 +358,9 @@ def has_postponed(run: RunDirectory) -> bool:
     return (run.root / POSTPONED).is_dir()
 
 
-def complete_exact(run: RunDirectory, verdict: dict[str, Json], others: Contrast, console: Console) -> dict[str, Json]:
+def complete_exact(
+    run: RunDirectory, verdict: dict[str, Json], others: Contrast, console: Console, *, traces: bool
+) -> dict[str, Json]:
     """Do what a run has postponed: the digests of its inputs, its report, and the bundle unless it has passed."""
     postponed = run.root / POSTPONED
     inputs, paths = json.loads((postponed / USED_FILES).read_bytes())
@@ -368,8 +370,9 @@ def complete_exact(run: RunDirectory, verdict: dict[str, Json], others: Contrast
     driver = Prepared.of(order.trial, with_workloads=False).driver
     launcher = _launcher_of(driver, recorded.launch.order, recorded)
     replay = Replay(launcher, ARGUMENTS, order.trial.seed)
-    verdict = _with_life(run, verdict, replay, driver)
-    if "finding" in verdict:
+    if traces:
+        verdict = _with_life(run, verdict, replay, driver)
+    if traces and "finding" in verdict:
         verdict = amended(verdict, "the suspects", partial(_with_suspects, run, verdict, replay, others))
     with writing(run.root):
         msgspec.structs.replace(recorded, inputs=launcher.inputs(execution)).save(run.root / RECORDING)

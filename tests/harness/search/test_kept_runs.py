@@ -1,0 +1,58 @@
+"""Every kept run gets its report, but only as many are traced as the search has time for."""
+
+import shutil
+import subprocess
+from itertools import count
+from types import SimpleNamespace
+
+import pytest
+from tests.harness.environments.exact.test_suspects import RAFT, fault
+
+from seatrial.harness.output.report.summary import load_summary
+from seatrial.harness.search.campaign import Campaign
+from seatrial.harness.search.findings import examine
+from seatrial.harness.search.kept_runs import TRACING_S, KeptRuns
+from seatrial.harness.search.time_limit import TimeLimit
+from seatrial.harness.trial.runners.repeat import Job, Repeats, run_jobs
+from seatrial.harness.trial.settings.resolver import resolve
+
+BUGS = {  # an edit of the example, and the fault that shows it
+    "loss": ("    unsynced = 1;\n", "", fault("power-failure", "all", 1, 0.2)),
+    "crash": (
+        "    vote = m->from;\n",
+        "    vote = m->from;\n    if (last() > 5) abort();\n",
+        fault("kill", "leader", 1, 1),
+    ),
+}
+
+
+def job_with(bug, directory):
+    before, after, planned = BUGS[bug]
+    directory.mkdir()
+    (directory / "raftkv.c").write_text((RAFT / "raftkv.c").read_text().replace(before, after, 1))
+    subprocess.run(["cc", "-g", "-o", "raftkv", "raftkv.c"], cwd=directory, check=True)
+    system = {"system": shutil.copy(RAFT / "raftkv.toml", directory), "environment": "exact", "bundle": False}
+    trial = resolve({**system, "seed": 1, "rate": 50.0, "duration_s": 3.0, "plan": [planned]}, None)
+    return Job(trial, trial.seed, examine, completes=False, place=f"retry-{bug}")
+
+
+@pytest.fixture
+def campaign(engine, tmp_path):
+    jobs = [job_with(bug, tmp_path / bug) for bug in BUGS]
+    campaign = Campaign(kinds=["power-failure", "kill"])
+    for job, run in run_jobs(jobs, Repeats(runs=2), tmp_path):
+        campaign.add(job.trial, run)
+    return campaign
+
+
+@pytest.mark.slow
+@pytest.mark.full
+@pytest.mark.parametrize(("each_s", "is_hurried", "traced"), [(1, False, 2), (1, True, 1), (TRACING_S, False, 1)])
+def test_the_worst_finding_is_always_traced_and_the_others_while_there_is_time(campaign, each_s, is_hurried, traced):
+    clock, notes = SimpleNamespace(now_us=count(step=each_s * 10**6).__next__), []
+    KeptRuns(campaign, TimeLimit(clock), notes.append).complete(is_hurried=is_hurried)
+    directories = dict.fromkeys(first.example.directory for first, *_ in campaign.findings.grouped())
+    stories = [load_summary(directory / "verdict.json").leading_story for directory in directories]
+    assert [bool(story.breach or story.suspects) for story in stories] == [True, traced == 2]
+    assert all((directory / "report.html").exists() for directory in directories)
+    assert len(notes) == 2 - traced
