@@ -65,8 +65,9 @@ def test_another_harm_in_a_drawn_trial_is_a_problem_of_its_own(problem, answer, 
     assert (result.answer, [*result.discoveries]) == (answer, new)
 
 
-def test_another_binary_replaces_the_program_of_a_system_file(tmp_path):
-    (system := tmp_path / "s.toml").write_text('name = "s"\ncommand = ["true"]\nports.peer = 7000')
+@pytest.mark.parametrize("name", ["s.toml", "S.TOML"])
+def test_another_binary_replaces_the_program_of_a_system_file(name, tmp_path):
+    (system := tmp_path / name).write_text('name = "s"\ncommand = ["true"]\nports.peer = 7000')
     run, fixed = RunDirectory(tmp_path), tmp_path / "fixed"
     Trial(system=str(system), workloads=("kv",), faults=()).save(run.trial)
     with pytest.raises(BadTrial, match="no such file"):

@@ -14,6 +14,7 @@ from seatrial.harness.faults.plan import FaultPlan, PlannedFault
 from seatrial.harness.trial.settings.model import BadTrial, Trial
 from seatrial.harness.trial.settings.prepared import Prepared
 from seatrial.harness.trial.settings.resolver import resolve
+from seatrial.inputs.plugins import suffix_of
 
 AFTER_US: Final = 2_000_000  # The load continues this long after a last fault that no check follows.
 
@@ -39,7 +40,7 @@ def with_stored_plan(path: Path, changes: Mapping[str, Any] | None = None, binar
     `binary` is another build of the system. For a system file, it replaces the command's program. Raises BadTrial.
     """
     changes, stored = dict(changes or {}), Trial.read_fields(path)
-    if binary is not None and Trial.load(path).system.endswith(".toml"):
+    if binary is not None and suffix_of(stored.get("system", "")) == ".toml":
         if not binary.is_file():
             raise BadTrial(f"--system-binary {binary}: there is no such file")
         changes["options"] = {**changes.get("options", {}), PROGRAM_OPTION: str(binary.absolute())}
