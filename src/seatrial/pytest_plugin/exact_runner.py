@@ -65,8 +65,7 @@ def run_outside(
     config, stored, handed = item.config, Path(f"{directory}.exact.json"), Path(f"{directory}.reports")
     arguments = [str(config.rootpath), item.nodeid, f"--rootdir={config.rootpath}", "--cluster-env=exact"]
     arguments += [f"--cluster-seed={seed}", f"--cluster-directory={WORK_DIRECTORY}", "--cluster-keep"]
-    arguments += [f"--cluster-timeout={wanted.timeout_s}"] if config.option.cluster_timeout else []
-    arguments += ["-o", "addopts=", "-o", "cache_dir=/tmp/pytest-cache"]
+    arguments += [f"--cluster-timeout={wanted.timeout_s}", "-o", "addopts=", "-o", "cache_dir=/tmp/pytest-cache"]
     arguments += [f"--import-mode={config.option.importmode}", *(["-c", str(config.inipath)] if config.inipath else [])]
     arguments += [f"--cluster-system={wanted.system}"] if wanted.system_chosen else []
     files = [path for path in (item.path, file_of(wanted.system)) if path is not None and path.is_file()]

@@ -29,7 +29,6 @@ from seatrial.pytest_plugin.hypothesis_support import examples_anew, is_given
 from seatrial.pytest_plugin.reruns import RAISED
 from seatrial.pytest_plugin.settings import SCOPES, ClusterRequest
 from seatrial.pytest_plugin.shared_cluster import SHARED, SharedCluster
-from seatrial.pytest_plugin.time_limit import time_limit
 from seatrial.pytest_plugin.unawaited import nothing_forgotten
 from seatrial.scenario import NotSupported
 from seatrial.sim.sandbox import SimEscape
@@ -82,17 +81,12 @@ def _prepared(item: pytest.Item, running: Running) -> AbstractContextManager[Non
     """Return a context manager that gives each example of a Hypothesis test new fixtures, or else does nothing."""
     if not isinstance(item, pytest.Function) or not is_given(item):
         return nullcontext()
-    return examples_anew(item, seed=running.wanted.seed, on_executor=functools.partial(_limited, item, running))
 
+    def on_executor(function: Callable[..., Any]) -> Callable[..., Any]:
+        is_asynchronous = inspect.iscoroutinefunction(function)
+        return _on_stage(function, running, running.wanted.timeout_s) if is_asynchronous else function
 
-def _limited(item: pytest.Item, running: Running, function: Callable[..., Any]) -> Callable[..., Any]:
-    """Return a synchronous function that runs a test, or one Hypothesis example, within its time limit."""
-    if inspect.iscoroutinefunction(function):
-        return _on_stage(function, running, running.wanted.timeout_s)
-    # The default and the mark's timeout limit each call of a plain test, which may take much longer as a whole.
-    if item.config.option.cluster_timeout and not running.wanted.runs_in.is_simulated:
-        return time_limit(running.wanted.timeout_s)(function)
-    return function
+    return examples_anew(item, seed=running.wanted.seed, on_executor=on_executor)
 
 
 def _run_test(item: pytest.Function, running: Running) -> None:
@@ -100,9 +94,9 @@ def _run_test(item: pytest.Function, running: Running) -> None:
     function = item.obj
     executor = running.executor
     assert executor is not None, "another fixture named `cluster` hides Seatrial's; rename your fixture"
-    if not is_given(item):
-        item.obj = _limited(item, running, function)
-    if not inspect.iscoroutinefunction(function):
+    if inspect.iscoroutinefunction(function):
+        item.obj = _on_stage(function, running, running.wanted.timeout_s)
+    else:
         executor.beside()
     try:
         if item.cls is not None and issubclass(item.cls, unittest.TestCase):

@@ -75,13 +75,10 @@ class TestLoop:
         """Run a coroutine from a synchronous function, in any thread."""
         __tracebackhide__ = True
         self.go_on()
-        future = asyncio.run_coroutine_threadsafe(coroutine, self._runner.loop)
         try:
-            return future.result()
+            return asyncio.run_coroutine_threadsafe(coroutine, self._runner.loop).result()
         except CheckFailed as failed:
             raise failed.with_traceback(None) from None  # the traceback adds nothing to a verdict
-        finally:
-            future.cancel()  # A call that was interrupted must not continue into the next test.
 
     def _stand_still(self) -> None:
         if self._turn is not None:
