@@ -27,11 +27,12 @@ demo: $(STAMP)   ## a sound 3-node cluster passes; then the README's search find
 	$(BIN)/seatrial run --system builtin --workload log,kv --faults partition,kill,pause --duration 30s --seed 7
 	$(BIN)/python scripts/readme_story.py
 
-lint: $(STAMP)   ## ruff, clang-format and mypy --strict
+lint: $(STAMP)   ## ruff, clang-format, mypy --strict and the rules for the structure of the source
 	$(BIN)/ruff check --quiet .
 	$(BIN)/ruff format --quiet --check .
 	find src -name '*.[ch]' -exec $(BIN)/clang-format --dry-run --Werror {} +
 	$(BIN)/mypy
+	$(BIN)/pytest -q tests/tidy/test_tidy.py
 
 check: lint      ## lint, types and the tests that start no process
 	$(BIN)/pytest -q -n 2 --dist worksteal -m 'not slow and not full and not external'

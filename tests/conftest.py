@@ -63,6 +63,7 @@ def pytest_collection_finish() -> None:
     gc.enable()
     gc.collect()
     gc.freeze()
+    gc.set_threshold(50_000, 20, 50)  # Like the `seatrial` command, the tests spend less time if they collect rarely.
 
 
 @pytest.fixture(autouse=True, scope="module")

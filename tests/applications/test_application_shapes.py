@@ -235,6 +235,7 @@ def test_the_evidence_of_an_active_fault_is_read_at_the_check() -> None:
             runner.run(stack.aclose())
 
 
+@pytest.mark.full
 def test_commits_in_an_earlier_topic_of_the_same_name_do_not_count(app: Bench) -> None:
     async def recreate() -> None:
         async with administered(app.cluster.bootstrap_servers) as admin:

@@ -80,6 +80,7 @@ def test_the_next_requests_get_the_error_and_are_not_applied(shared: Shared) -> 
     assert (injection.bit, injection.evidence["requests_failed"], values_in(shared, "errors")) == (True, 2, [b"3"])
 
 
+@pytest.mark.full
 def test_a_fault_for_another_client_has_no_effect(shared: Shared) -> None:
     producer = Producer(settings_of(shared, {}))
     error, injection = under(shared, lambda: send(producer, "others"), "request-error", client_id="another")

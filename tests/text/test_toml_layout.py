@@ -2,6 +2,7 @@
 
 import tomllib
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -14,6 +15,7 @@ VALUES = st.recursive(SCALARS, lambda inner: st.lists(inner) | st.dictionaries(K
 
 @settings(derandomize=True, max_examples=60, deadline=None)
 @given(st.dictionaries(KEYS, VALUES, max_size=3))
+@pytest.mark.full
 def test_any_table_is_read_back_unchanged_at_any_depth(table):
     document = {**table, "plan": [table, {"steps": [table, table]}], "last": 1}
     assert tomllib.loads(toml_text(document)) == document

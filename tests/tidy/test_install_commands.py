@@ -18,6 +18,7 @@ def test_an_installation_by_name_is_recognized(arguments: str) -> None:
     assert BY_NAME.search(f"pip install {arguments}")
 
 
+@pytest.mark.full
 def test_nothing_tells_users_to_install_seatrial_by_name() -> None:
     trees = [(ROOT / name).rglob("*") for name in ("src", "docs", "examples", "scripts", "benchmarks")]
     files = [*ROOT.glob("*.md"), *(path for tree in trees for path in tree)]

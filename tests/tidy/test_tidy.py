@@ -11,6 +11,10 @@ from collections.abc import Iterator
 from graphlib import TopologicalSorter
 from pathlib import Path
 
+import pytest
+
+pytestmark = pytest.mark.full  # Parsing the whole source takes seconds. `make lint` runs these tests.
+
 ROOT = Path(__file__).resolve().parents[2]
 SOURCE = ROOT / "src" / "seatrial"
 MODULES = sorted(SOURCE.rglob("*.py"))

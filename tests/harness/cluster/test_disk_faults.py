@@ -174,6 +174,7 @@ def test_a_node_that_is_held_in_a_call_can_be_killed() -> None:
     with_nodes(scenario)
 
 
+@pytest.mark.full
 def test_when_the_process_that_answers_is_killed_it_is_told_and_no_node_is_blamed() -> None:
     async def scenario(cluster: ProcessCluster) -> None:
         async with cluster.machines.slow_disk(1, 1, Counter()):
@@ -194,6 +195,7 @@ def test_when_the_process_that_answers_is_killed_it_is_told_and_no_node_is_blame
     with_nodes(scenario)
 
 
+@pytest.mark.full
 def test_where_running_processes_cannot_be_held_nodes_have_to_be_started_for_it(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

@@ -66,6 +66,7 @@ def test_a_build_that_would_be_ignored_is_rejected(options, error):
         resolve(options, binary=Path("/bin/true"))
 
 
+@pytest.mark.full
 def test_a_replay_keeps_an_environment_that_the_version_does_not_prefer():
     trial = resolve({"system": "zookeeper", "version": "3.7.1", "environment": "local"})
     assert "--env local" in trial.command(Path("trial.toml"))

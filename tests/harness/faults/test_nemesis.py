@@ -265,6 +265,7 @@ def test_a_crash_of_several_nodes_omits_one_that_is_already_down(kind: str) -> N
     with_cluster(scenario, needs=["power"])
 
 
+@pytest.mark.full
 def test_a_power_failure_that_fails_halfway_leaves_no_node_down() -> None:
     async def scenario(cluster: Cluster) -> None:
         fault = registry.by_name("power-failure")()

@@ -166,6 +166,7 @@ def elect(cluster, node):
 
 
 @pytest.mark.slow
+@pytest.mark.full
 def test_faults_follow_cues_overlap_and_are_all_undone():
     async def script(cluster, until):
         for node in (1, 2, 3):
@@ -182,6 +183,7 @@ def test_faults_follow_cues_overlap_and_are_all_undone():
 
 
 @pytest.mark.slow
+@pytest.mark.full
 def test_the_oldest_outage_ends_for_a_majority_and_a_storm_without_commits_has_no_effect():
     async def script(cluster, until):
         elect(cluster, 1)

@@ -40,6 +40,7 @@ def listed(findings):
     st.booleans(),
     st.randoms(use_true_random=False),
 )
+@pytest.mark.full
 def test_each_signature_is_reported_or_accepted_by_name_in_any_order(runs, accepted, is_minimal, random):
     stored = [entry for one in accepted for entry in accepting(failure_with(*one), is_minimal=is_minimal)]
 

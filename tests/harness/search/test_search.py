@@ -16,6 +16,7 @@ ETCD = {"system": "etcd", "environment": "exact"}
 
 
 @pytest.mark.slow
+@pytest.mark.full
 def test_each_seed_gives_a_valid_trial_that_survives_its_file(tmp_path):
     space = Space.of(ETCD | {"seed": 0})
     trials = [space.trial(seed) for seed in range(20)]
@@ -48,6 +49,7 @@ def test_a_system_that_cannot_start_here_is_unknown(tmp_path, capsys):
     assert "is not an executable file" in result["reason"]
 
 
+@pytest.mark.full
 def test_the_users_choices_hold_in_every_trial():
     chosen = {"nodes": 4, "workloads": ("kv",), "options": {"snapshot_count": "7"}}
     space = Space.of(ETCD | chosen | {"faults": ("kill:leader", "latency")})

@@ -93,6 +93,7 @@ def test_a_workload_with_fixed_keys_runs_once_on_a_cluster():
         cluster.traffic("txn")
 
 
+@pytest.mark.full
 def test_named_workloads_run_twice_without_sharing_keys(simulate):
     async def body(cluster):
         for _ in range(2):

@@ -40,6 +40,7 @@ def test_a_request_cannot_load_code(cluster, name):
     assert not (root / "other.loaded").exists()
 
 
+@pytest.mark.full
 def test_an_allowed_fault_can_be_used(cluster):
     _, control, _ = cluster
     assert httpx.post(f"{control}/faults", json={"fault": "allowed.py:Mine"}, timeout=60).status_code == 201

@@ -178,6 +178,7 @@ class TestUnderTheEngine:
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("engine")
+@pytest.mark.full
 def test_each_private_key_that_is_packed_is_named(tmp_path):
     (files := tmp_path / "files").mkdir()
     (files / "key.pem").write_text(KEY)

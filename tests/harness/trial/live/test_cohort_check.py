@@ -25,6 +25,7 @@ def script(*steps):
 
 
 @pytest.mark.slow
+@pytest.mark.full
 def test_a_sound_store_accepts_most_changes_and_most_objects_are_compared_across_each_fault():
     store = Store()
     assert not store.run(trial_of("kill", "terminate", objects=30)).problems

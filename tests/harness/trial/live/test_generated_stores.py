@@ -51,6 +51,7 @@ def complaints_about(seeds):
 
 
 @pytest.mark.slow
+@pytest.mark.full
 def test_some_generated_stores_get_the_right_verdict():
     assert not complaints_about(range(QUICK))
 

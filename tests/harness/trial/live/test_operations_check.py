@@ -186,6 +186,7 @@ def test_old_keys_are_reset_if_a_change_can_and_that_is_no_anomaly(resets):
     assert ("n2" in store.purged) == resets  # No random change gets the first key.
 
 
+@pytest.mark.full
 def test_a_lost_table_and_a_fallen_counter_are_different_problems():
     def lose_tables(store):
         store.replicas = {node.id: {} for node in NODES}

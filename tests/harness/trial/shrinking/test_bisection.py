@@ -20,6 +20,7 @@ def crashing_on_loading_a_locked_cart(trials):
 
 
 @pytest.mark.slow
+@pytest.mark.full
 def test_a_crash_in_recovery_is_traced_to_the_changes_of_one_object():
     trial, store = trial_of("kill", "kill", objects=8), Store()
     store.run(trial)

@@ -19,6 +19,7 @@ def forgets_at_second_load(cart, kind):
 
 
 @pytest.mark.slow
+@pytest.mark.full
 def test_a_bug_of_the_second_restart_keeps_both_although_one_shows_another_problem():
     (run,) = shrink_sequences(TRIAL, [CASE], Bench(run=Store(counts_loads, forgets_at_second_load).attempts), "local")
     assert [fault["kind"] for fault in run.trial.plan] == ["terminate", "kill"]
