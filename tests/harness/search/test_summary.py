@@ -58,3 +58,9 @@ def test_only_a_long_script_that_may_be_reducible_comes_with_the_command_that_sh
     for finding in long.findings:
         finding.is_minimal = True
     assert command not in summary_of(long)
+
+
+def test_the_other_fields_that_differ_in_one_run_share_a_line():
+    fields = [failure("kill", name="answer-changed", error=f"range: {field}") for field in ("count", "keys", "values")]
+    summary = summary_of(searched(finished(*fields)))
+    assert summary.count(" also ") == 1 and "also answer-changed of range: keys, range: values" in summary

@@ -111,12 +111,12 @@ def _finding(finding: ShownFinding) -> Iterator[str]:
     yield from (" " * LABEL_WIDTH + printable(line) for line in story_lines(finding.story, _width() - LABEL_WIDTH))
     yield from _example(finding)
     yield from unwrapped_rows(shrink=finding.shrink, debug=finding.debug, verify=finding.verify)
-    of_same_object = [
-        one for one in finding.related if one.place and (one.title, one.replay) == (finding.title, finding.replay)
+    of_other_fields = [
+        one for one in finding.related if one.error and (one.title, one.replay) == (finding.title, finding.replay)
     ]
-    if of_same_object:
-        yield format_row("also", f"{finding.anomaly} of {', '.join(one.error for one in of_same_object)}")
-    for other in (one for one in finding.related if one not in of_same_object):
+    if of_other_fields:
+        yield format_row("also", f"{finding.anomaly} of {', '.join(one.error for one in of_other_fields)}")
+    for other in (one for one in finding.related if one not in of_other_fields):
         yield format_row("also", f"{other.title}: {other.message}")
         if other.replay != finding.replay:
             yield " " * LABEL_WIDTH + printable(other.replay)
