@@ -39,6 +39,7 @@ ROOT = Path(__file__).resolve().parents[2]
 TUTORIAL = set((ROOT / "docs/tutorial").glob("*.md"))
 PAGES = sorted({*(ROOT / "docs").rglob("*.md"), *(ROOT / "src").rglob("*.md")} - TUTORIAL)
 LATEST_RELEASE = "ae385a67"
+COMMAND_S_MAX = 1200  # It ends a hang. The longest search needs over 400 CPU seconds, and shares its cores.
 Page = Path | zipfile.Path
 # The exit statuses that each comment allows. The last two occur in earlier releases, whose pages cannot change.
 STATED = {"VALID": (0,), "INVALID": (1,), "INVALID in most runs": (0, 1), "VALID, unless it hits etcd's bug": (0, 1)}
@@ -243,7 +244,7 @@ def check_command(words: list[str], directory: Path, expected: tuple[int, ...], 
         shutil.rmtree(directory / words[words.index("--out") + 1], ignore_errors=True)
     env = {**os.environ, "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"}  # for `--app 'python ...'`
     command = [*warm.SEATRIAL, *(seeded(arguments) if expected == (0,) else arguments)]
-    done = warm.run(command, cwd=directory, env=env, timeout=500)
+    done = warm.run(command, cwd=directory, env=env, timeout=COMMAND_S_MAX)
     assert done.returncode in expected, f"{shlex.join(words)}\n{done.stdout[-3000:]}{done.stderr[-3000:]}"
     assert "Traceback" not in done.stderr
     assert words[1] != "run" or "could not run" not in done.stderr, done.stderr[-3000:]
@@ -287,7 +288,7 @@ def check_page(page: Page, tmp_path: Path, tmp_path_factory: pytest.TempPathFact
 
 @pytest.mark.slow
 @pytest.mark.full
-@pytest.mark.timeout(900)
+@pytest.mark.timeout(2 * COMMAND_S_MAX)
 @pytest.mark.parametrize("page", list(filter(commands_of, PAGES)), ids=name_of)
 def test_every_command_on_the_page_works(page, tmp_path, tmp_path_factory):
     check_page(page, tmp_path, tmp_path_factory)
@@ -295,7 +296,7 @@ def test_every_command_on_the_page_works(page, tmp_path, tmp_path_factory):
 
 @pytest.mark.slow
 @pytest.mark.full
-@pytest.mark.timeout(900)
+@pytest.mark.timeout(2 * COMMAND_S_MAX)
 @pytest.mark.parametrize("page", list(filter(commands_of, of_releases())), ids=name_of)
 def test_every_command_of_an_earlier_release_works(page, tmp_path, tmp_path_factory):
     check_page(page, tmp_path, tmp_path_factory)
