@@ -258,7 +258,7 @@ def _write_cores(replay: _Replay, options: DebugOptions) -> None:
 def _debug(trial: Trial, moment: Moment, options: DebugOptions) -> None:
     node = options.node or moment.node
     if node is None and trial.nodes > 1:
-        raise BadTrial(f"the run has {trial.nodes} nodes; choose one with --node")
+        print("no particular node is known to have gone wrong, so this opens node 1; choose another with --node")
     if not shutil.which("gdb"):
         raise CannotInspect("gdb is not installed; install it, or use --core")
     stop_ns = max(0, moment.time_ns - CALL_NS) if moment.is_given else moment.time_ns

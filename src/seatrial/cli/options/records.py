@@ -48,7 +48,9 @@ def debug(
     run_directory: Annotated[Path, Argument(help="The directory of a search, or of a run with --env exact.")],
     gdb_arguments: Annotated[list[str] | None, Argument(help="Arguments for gdb, after --.")] = None,
     *,
-    node: Annotated[int | None, Option(help="The node to debug. Default: the one that went wrong.")] = None,
+    node: Annotated[
+        int | None, Option(help="The node to debug. Default: the one that went wrong, or else node 1.")
+    ] = None,
     at: Annotated[
         str | None, Option(help="A time such as 4.2s, or an operation's number. Default: where it went wrong.")
     ] = None,
