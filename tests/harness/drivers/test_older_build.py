@@ -37,6 +37,7 @@ def substituted(command, program):
         ("env DATA=/var/store ./store", "store", "env DATA=/var/store NEW"),
         ("/usr/bin/nice -n 5 timeout 9s stdbuf -oL store", "new", "/usr/bin/nice -n 5 timeout 9s stdbuf -oL NEW"),
         ("env python3 -u store.py", "new.py", "env python3 -u NEW"),
+        ("uv run store.py", "new.py", "uv run NEW"),
         ("python3 store.py", "python3.12", "NEW store.py"),
         ("./wrap ./store", "store", "./wrap NEW"),
     ],
@@ -59,6 +60,14 @@ def test_the_program_is_replaced(command, name, expected, tmp_path):
 def test_a_binary_without_a_clear_place_is_rejected(commands, tmp_path):
     with pytest.raises(BadTrial, match="cannot tell which word"):
         load_with_binary(tmp_path, "new", **commands)
+
+
+@pytest.mark.parametrize(
+    ("command", "name"), [("java -cp lib/*:app.jar Main", "new.jar"), ("sh -c 'cd a; ./run.sh'", "new.sh")]
+)
+def test_a_word_that_names_more_than_the_program_is_not_replaced(command, name, tmp_path):
+    with pytest.raises(BadTrial, match="cannot tell which word"):
+        load_with_binary(tmp_path, name, command=command)
 
 
 def test_an_older_build_without_a_clear_place_replaces_the_first_word(tmp_path):

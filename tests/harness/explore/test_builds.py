@@ -40,9 +40,10 @@ def test_the_output_of_a_check_is_not_part_of_the_build(files_of, tmp_path):
 @pytest.mark.full
 def test_only_the_same_build_is_resumed(explore, tmp_path, capsys):
     script, progress = tmp_path / "save.sh", tmp_path / "run/progress.json"
-    sound = "echo new > next; mv next conf"
+    sound = "echo started >> $1; echo new > next; mv next conf"
+    (log := tmp_path / "save.log").touch()
     script.write_text(sound)
-    commands = ("--setup", "echo old > conf", "--check", "grep -qE 'old|new' conf", "--", "sh", script)
+    commands = ("--setup", "echo old > conf", "--check", "grep -qE 'old|new' conf", "--", "sh", script, log)
     assert explore("--faults", "kill", *commands)["validity"] == "VALID"
     stored = progress.read_text()
 
@@ -52,6 +53,7 @@ def test_only_the_same_build_is_resumed(explore, tmp_path, capsys):
     assert progress.read_text() == stored
 
     script.write_text(sound)
+    log.write_text("another run")
     verdict = explore("--resume", progress.parent)
     assert (verdict["validity"], verdict["notes"]) == ("VALID", [])
 

@@ -17,11 +17,24 @@ from seatrial.inputs import plugins
 OPTION: Final = "upgrade_from"  # the option that `--upgrade-from` sets
 PROGRAM_OPTION: Final = "seatrial.program"  # With this option, `verify` runs the program from a failure's bundle.
 _VERSION: Final = re.compile(r"v?\d+(\.\d[\w+~-]*)*")
-_WRAPPERS: Final = ("env", "nice", "ionice", "nohup", "setsid", "stdbuf", "taskset", "chrt", "prlimit", "timeout")
+_WRAPPERS: Final = (
+    "env",
+    "nice",
+    "ionice",
+    "nohup",
+    "setsid",
+    "stdbuf",
+    "taskset",
+    "chrt",
+    "prlimit",
+    "timeout",
+    "numactl",
+)
 _WRAPPER_ARGUMENT: Final = re.compile(r"-.*|\w+=.*|\d[\d.,-]*[smhd]?|0x\w+")
 _OPTION_BEFORE_VALUE: Final = re.compile(r"-[A-Za-z]|--[\w-]+")
 _ASSIGNMENT: Final = re.compile(r"[\w.-]+=")
-_INTERPRETER: Final = re.compile(r"(python|pypy)[\d.]*|(ba|da|k|z)?sh|node|ruby|perl|java")
+_INTERPRETER: Final = re.compile(r"(python|pypy)[\d.]*|(ba|da|k|z)?sh|node|ruby|perl|java|uv|poetry|npx|deno|bun")
+_COMPOUND: Final = re.compile(r"[\s:*]")  # A class path or a shell's command names more than one file.
 
 Create = Callable[[str, str | None, Mapping[str, Any]], Driver]  # from a system, its version and its options
 
@@ -97,7 +110,10 @@ def _place_of(program: Path, words: Sequence[str]) -> int | None:
     if _INTERPRETER.fullmatch(program.name):
         return first
     scripts = [at for at, name in enumerate(names) if program.suffix and name.endswith(program.suffix)]
-    return scripts[0] if len(scripts) == 1 else None
+    if len(scripts) != 1:
+        return None
+    script = words[scripts[0]]
+    return None if _COMPOUND.search(script) and not os.access(script, os.F_OK) else scripts[0]
 
 
 def _first_after_wrappers(words: Sequence[str]) -> int | None:

@@ -6,10 +6,11 @@ import hashlib
 import os
 import re
 import shutil
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
+from seatrial.harness.environments.local.linux.seccomp_confinement import OUTSIDE, Observation
 from seatrial.harness.explore.bench import Bench
 from seatrial.harness.explore.subject import Subject
 from seatrial.harness.trial.settings.model import BadTrial
@@ -35,6 +36,12 @@ def identify(bench: Bench) -> dict[str, str]:
             with path.open("rb") as file:
                 build[str(path)] = hashlib.file_digest(file, "sha256").hexdigest()[:16]
     return build
+
+
+def without_outputs(build: Mapping[str, str], observed: Iterable[Observation]) -> dict[str, str]:
+    """Omit the files that the program was seen to write, such as a log."""
+    outputs = {os.path.realpath(one.name) for one in observed if one.kind in OUTSIDE}
+    return {name: digest for name, digest in build.items() if os.path.realpath(name) not in outputs}
 
 
 def require_unchanged(earlier: Mapping[str, str], now: Mapping[str, str]) -> None:

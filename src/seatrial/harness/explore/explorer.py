@@ -175,7 +175,7 @@ async def explore(
             recorded=recorded,
             plan=plan,
             version=home.cluster.driver.program_version or home.cluster.driver.version,
-            build=earlier_build or build,
+            build=earlier_build or builds.without_outputs(build, faultless),
             timeout=home.full_timeout,
             budget=budget,
             recording_s=recording_s,

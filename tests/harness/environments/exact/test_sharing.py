@@ -2,11 +2,12 @@
 
 import base64
 import hashlib
+from pathlib import Path
 
 import pytest
 
 from seatrial.harness.environments.exact.recording import fingerprint
-from seatrial.harness.environments.exact.sharing import INCLUDE, Sharing
+from seatrial.harness.environments.exact.sharing import INCLUDE, Sharing, holds_key
 
 KEY = "-----BEGIN PRIVATE KEY-----\n" + "A" * 64 + "\n"
 CONTENTS = {"program": "\x7fELF", "key": KEY, "key.py": KEY}
@@ -53,6 +54,12 @@ def test_the_checkout_and_installed_software_are_shared_and_nothing_else(name, i
     create(home / "project/tests/system.toml")
     sharing = Sharing([home / "project/tests/system.toml"], programs)
     assert sharing.allows(create(home / name)) is is_shared
+
+
+def test_a_key_in_a_program_counts_unless_that_is_a_library_of_the_distribution():
+    program = b"\x7fELF" + KEY.encode()
+    assert holds_key(Path("/usr/local/lib/libmine.so"), program) and holds_key(Path("/usr/lib/key.pem"), KEY.encode())
+    assert not holds_key(Path("/usr/lib/x86_64-linux-gnu/libgnutls.so.30"), program)
 
 
 def test_a_test_key_of_a_library_is_shared_until_the_user_replaces_it(home):

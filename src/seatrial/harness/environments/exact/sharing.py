@@ -26,6 +26,7 @@ from seatrial.sim.shim import cache_directory
 INCLUDE: Final = "SEATRIAL_BUNDLE_INCLUDE"
 KEYED: Final = "keyed:"
 SYSTEM_FILES: Final = re.compile(r"/(usr|lib\w*|s?bin|opt|nix|snap|etc|var/lib)/")
+DISTRIBUTION_LIBRARIES: Final = re.compile(r"(/usr)?/lib\w*/")
 PACKAGE_FILES: Final = re.compile(r"/(site-packages|dist-packages|node_modules)/")
 CODE_FILES: Final = re.compile(r"\.(py|pyc|js|jar|class|rb|beam)$")
 INSTALLATION: Final = re.compile(r"(?P<prefix>.*)/(s?bin|lib\w*)/[^/]+")
@@ -167,7 +168,12 @@ def _is_program(path: str) -> bool:
 
 
 def holds_key(path: Path, content: bytes) -> bool:
-    """Return whether a file is a key store, or contains a private key in the PEM format."""
+    """Return whether a file is a key store, or contains a private key in the PEM format.
+
+    The keys in the distribution's libraries, such as GnuTLS, are public test data.
+    """
+    if content.startswith(ELF) and DISTRIBUTION_LIBRARIES.match(str(path)):
+        return False
     return path.suffix in KEY_STORES or PRIVATE_KEY.search(content) is not None
 
 
