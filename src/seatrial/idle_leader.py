@@ -8,7 +8,9 @@ follower of its predecessor.
 from __future__ import annotations
 
 from collections.abc import Collection
-from typing import Protocol
+from typing import Final, Protocol
+
+WITNESS_ROLE: Final = "declared witness"  # It stores no data, so it need not get anywhere.
 
 
 class Replica(Protocol):

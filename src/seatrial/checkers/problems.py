@@ -186,6 +186,7 @@ class OmissionKind(StrEnum):
     RESTART = "restart"  # a declared read of which no object was compared across a restart
     NODE = "node"  # a node that took no part in its cluster, by its number
     SPARE = "spare"  # such a node, if it may be idle by design, by its number
+    WITNESS = "witness"  # a node that is known to get no writes, by its number
     MEMBER = "member"  # a node that may be a witness, because no write was seen on it, by its number
     REPLICA = "replica"  # a node on which the edition expects the writes, but none was seen, by its number
     UNCONFIRMED = "unconfirmed"  # a failure beside other runs that did not recur alone, by its anomaly if it has one

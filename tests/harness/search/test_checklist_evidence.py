@@ -100,6 +100,17 @@ def test_an_item_without_its_evidence_is_not_tested(name, change, reason):
     assert shown.state is State.NOT_TESTED and reason in shown.detail
 
 
+def test_a_witness_needs_no_writes_but_its_absence_shows_no_catching_up():
+    assert "every node except node 3 reached" in outcome("replication", last=1, witnesses=[3]).detail
+    assert outcome("replication", last=1, witnesses=[2]).state is State.NOT_TESTED
+    assert outcome("follower-down", witnesses=[3]).state is State.NOT_TESTED
+
+
+def test_only_the_nodes_without_any_sign_of_the_writes_are_named():
+    shown = outcome("replication", last=None, readers=[1], has_stored=lambda node, writes: node == 2)
+    assert "none was seen on node 3;" in shown.detail
+
+
 def test_the_item_of_snapshots_says_what_it_lacks():
     assert outcome("snapshot", receipt="").lack is Lack.SNAPSHOT
     assert outcome("snapshot", receipt="", sign="node 1 wrote 1.snap").lack is Lack.TRANSFER

@@ -255,7 +255,7 @@ def _try_a_trial(trial: Trial, run: RunDirectory, report: Report) -> list[str]:
     if absence := joining_problem(trial, summary, run):
         return [absence]
     for omission in summary.not_tested:
-        if omission.kind in (OmissionKind.MEMBER, OmissionKind.SPARE):
+        if omission.kind in (OmissionKind.MEMBER, OmissionKind.SPARE, OmissionKind.WITNESS):
             report.add("note", omission.text)
     if report.has_one_server:
         report.add("observed", "only the leader serves clients; the followers refuse requests")

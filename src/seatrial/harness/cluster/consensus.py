@@ -14,7 +14,7 @@ from collections.abc import Collection, Sequence
 from dataclasses import replace
 from typing import Final
 
-from seatrial.harness.cluster.status import NodeStatus, StatusByNode, disagreement, of_group
+from seatrial.harness.cluster.status import NodeStatus, StatusByNode, disagreement, replicas_of
 from seatrial.idle_leader import committed_by_leader, has_applied
 
 STANDSTILL_S: Final = 2.0
@@ -61,7 +61,7 @@ class Consensus:
             return []
         tails = []
         for group in sorted({status.group for status in all_statuses}):
-            replicas = of_group(statuses, group)
+            replicas = replicas_of(statuses, group)
             group_agrees = disagreement({node: [status] for node, status in replicas.items()}, replicas) is None
             if group_agrees:
                 continue

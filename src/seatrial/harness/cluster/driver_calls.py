@@ -14,8 +14,10 @@ from typing import Any
 import httpx
 
 from seatrial.harness.cluster.driver import Driver, NoAnswer, Status
+from seatrial.harness.cluster.driver_edition import is_witness
 from seatrial.harness.cluster.node import Node
 from seatrial.harness.cluster.status import UP, NodeStatus
+from seatrial.idle_leader import WITNESS_ROLE
 from seatrial.inputs import plugins
 from seatrial.lifetimes import cancellation
 from seatrial.text.surrogates import encodable
@@ -86,6 +88,8 @@ async def statuses_of(
     statuses = await _reported(http, driver, node, nodes)
     if not statuses and driver.sharded:
         return (NodeStatus(node=node.id, group=driver.group, role=UP),)
+    if is_witness(driver, node.id):
+        return tuple(_of_witness(node_status(driver, node.id, status, digest=False)) for status in statuses)
     # A digest is useless if the node's position changed meanwhile, for example through background work. Then try again.
     for left in reversed(range(DIGEST_ATTEMPTS if digest and driver.implements("digest") else 0)):
         # A node that applies entries in batches changes its state before its position, so the state must be at rest.
@@ -104,6 +108,13 @@ async def statuses_of(
         if not left and value is None and all(s.applied == applied.get(s.group) for s in statuses):
             raise NoAnswer("its digest keeps changing although it reports no new entries")
     return tuple(node_status(driver, node.id, status, digest=digest) for status in statuses)
+
+
+def _of_witness(status: NodeStatus) -> NodeStatus:
+    """Omit the positions and the digest, unless the node claims to lead and must therefore have the data."""
+    if status.role == "leader":
+        return status
+    return NodeStatus(node=status.node, group=status.group, role=WITNESS_ROLE, leader=status.leader, term=status.term)
 
 
 def node_status(driver: Driver, node: int, status: Status, *, digest: bool = True) -> NodeStatus:

@@ -38,6 +38,14 @@ def declared_by(driver: object, name: str, kind: type[T]) -> T | None:
     return value if isinstance(value, kind) else None
 
 
+def is_witness(driver: object, node: int) -> bool:
+    """Return whether a driver declares that a node stores no data."""
+    listed = getattr(driver, "witnesses", None)
+    if not isinstance(listed, list | tuple | set) or node not in listed:
+        return False
+    return edition_of(driver) is not Edition.BASE or not uses_itself(driver, "witnesses")
+
+
 def takes_one_node(method: Any) -> bool:
     try:
         (name,) = inspect.signature(method).bind(None).arguments

@@ -10,6 +10,8 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final, TypeAlias
 
+from seatrial.idle_leader import WITNESS_ROLE
+
 UP: Final = "up"  # the role of a responding node if the system does not report leaders
 REPLICA: Final = "replica"  # the role of a node that does not lead, if the system does not report whom it follows
 
@@ -63,6 +65,11 @@ def of_group(statuses: StatusByNode, group: str) -> dict[int, NodeStatus]:
     }
 
 
+def replicas_of(statuses: StatusByNode, group: str) -> dict[int, NodeStatus]:
+    """Like `of_group`, but without the witnesses."""
+    return {node: status for node, status in of_group(statuses, group).items() if status.role != WITNESS_ROLE}
+
+
 def agreed_leader(statuses: StatusByNode, group: str, nodes: Collection[int]) -> int | None:
     """Return the node that claims to lead `group` and that a majority of `nodes` names in its term, or None.
 
@@ -77,7 +84,7 @@ def agreed_leader(statuses: StatusByNode, group: str, nodes: Collection[int]) ->
         followers = [
             n
             for n, s in answers.items()
-            if (s.leader == node or (s.role == REPLICA and is_alone)) and s.term == status.term
+            if (s.leader == node or (s.role in (REPLICA, WITNESS_ROLE) and is_alone)) and s.term == status.term
         ]
         if len(followers) >= majority_of(len(nodes)):
             return node
@@ -104,7 +111,7 @@ def disagreement(statuses: StatusByNode, nodes: Collection[int]) -> str | None:
             return f"node {node} does not respond"
     groups = sorted({status.group for answers in statuses.values() for status in answers})
     for group in groups:
-        answers_of_group = list(of_group(statuses, group).values())
+        answers_of_group = list(replicas_of(statuses, group).values())
         if all(s.role == UP for s in answers_of_group):
             positions = {s.node: s.last_applied for s in answers_of_group}
             if len(set(positions.values())) > 1:

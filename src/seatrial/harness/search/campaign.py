@@ -55,6 +55,7 @@ MADE_UP_BY: Final = {
     OmissionKind.RESTART: CountKind.ANSWERS_RECALLED,
     OmissionKind.NODE: CountKind.PARTICIPANTS,
     OmissionKind.SPARE: CountKind.PARTICIPANTS,
+    OmissionKind.WITNESS: CountKind.MEMBERS,
     OmissionKind.MEMBER: CountKind.MEMBERS,
     OmissionKind.REPLICA: CountKind.MEMBERS,
 }

@@ -8,7 +8,7 @@ from __future__ import annotations
 import math
 import re
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property
 from itertools import islice
@@ -37,10 +37,11 @@ from seatrial.harness.search.findings import Examination, doubts_of, examine
 from seatrial.harness.search.log_lines import LogLine, read_logs
 from seatrial.harness.search.workloads import REGISTER_WORKLOADS
 from seatrial.harness.trial.judge.established import accesses_of
-from seatrial.harness.trial.judge.participation import describe_outsiders, outsiders_in
+from seatrial.harness.trial.judge.participation import describe_outsiders, outsiders_in, witnesses_in
 from seatrial.harness.trial.judge.stored_writes import holds_all
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.history import FaultEvent, Op, OpType, StatusSample
+from seatrial.idle_leader import WITNESS_ROLE
 from seatrial.text.wording import plural
 
 ADD_POSITION: Final = "add last_applied or digest to the status"
@@ -93,6 +94,7 @@ class Records:
         is_weak: Whether a node serves by itself, because reads may be stale or the nodes exchanged no traffic.
         has_registers: False if only the workload's own checker knows what its reads must return.
         has_stored: Returns whether a node's files hold all of these writes.
+        witnesses: The nodes that are not meant to get the writes.
     """
 
     plan: FaultPlan
@@ -101,6 +103,7 @@ class Records:
     is_weak: bool = False
     has_registers: bool = True
     has_stored: Callable[[int, Sequence[Op]], bool] = lambda node, writes: False
+    witnesses: Collection[int] = ()
 
     @cached_property
     def exchanges(self) -> list[Exchange]:
@@ -178,6 +181,8 @@ def examine_item(name: ItemName, installed: str, run: RunDirectory, summary: Run
     is_silent = any(omission.kind is OmissionKind.TRAFFIC for omission in summary.not_tested)
     is_weak = is_silent or trial.consistency in set(REGISTER_LEVELS) - {LINEARIZABLE}
     has_registers = not REGISTER_WORKLOADS.keys().isdisjoint(trial.workloads)
+    witnesses = witnesses_in(summary.not_tested)  # These omit a witness that has forwarded the requests of clients.
+    witnesses |= {sample.node for sample in evidence.statuses if sample.role == WITNESS_ROLE}
     records = Records(
         FaultPlan.from_data(trial.plan),
         evidence,
@@ -185,6 +190,7 @@ def examine_item(name: ItemName, installed: str, run: RunDirectory, summary: Run
         is_weak,
         has_registers,
         lambda node, writes: holds_all(run.node(node) / "data", writes),
+        witnesses,
     )
     return structs.replace(examination, item=shown_by(name, records))
 
@@ -231,23 +237,35 @@ def outcome_of(summary: RunSummary, examination: Examination) -> Outcome:
 
 
 def _replication(records: Records) -> str:
-    nodes, writes = records.evidence.nodes, plural(len(records.writes), "write")
+    nodes = [node for node in records.evidence.nodes if node not in records.witnesses]
+    if not nodes:
+        raise NotShown("every node is listed in `witnesses`")
+    writes = plural(len(records.writes), "write")
+    exempt = f" except {node_names(sorted(records.witnesses))}" if records.witnesses else ""
     states = [_state_reached(records, node, since_ns=0, until_ns=math.inf) for node in nodes]
     if all(states):
-        return f"{writes}; every node reached {states[0]}"
-    requests = [write.request for write in records.writes]
-    if not _has_states(records) and all(records.has_stored(node, requests) for node in nodes):
-        return f"{writes}; their keys and values are in the files of every node"
+        return f"{writes}; every node{exempt} reached {states[0]}"
     unread = [node for node in nodes if not _has_returned_writes(node, records)]
-    if unread or (len(nodes) > 1 and _has_states(records)):
-        unseen = unread or [node for node, state in zip(nodes, states, strict=True) if not state]
+    if _has_states(records):
+        behind = [node for node, state in zip(nodes, states, strict=True) if not state]
+        unseen = behind if len(nodes) > 1 else unread
+    else:
+        requests = [write.request for write in records.writes]
+        unstored = [node for node in nodes if not records.has_stored(node, requests)]
+        if not unstored:
+            return f"{writes}; their keys and values are in the files of every node{exempt}"
+        unseen = [node for node in unread if node in unstored]
+    if unseen:
         raise NotShown(f"{writes} succeeded, but none was seen on {node_names(unseen)}; {ADD_POSITION}")
-    return f"{writes}; each node returned some of them"
+    return f"{writes}; each node{exempt} {'stored or returned' if unread else 'returned'} some of them"
 
 
 def _outage_and_return(records: Records) -> str:
     served = _majority_served(records)
-    returns = [_caught_up(records, outage, served) for outage in _last_of_each_node(records.outages())]
+    of_replicas = [one for one in _last_of_each_node(records.outages()) if one.nodes[0] not in records.witnesses]
+    if not of_replicas:
+        raise NotShown(f"{served}, but that node gets no writes, so it had nothing to catch up on")
+    returns = [_caught_up(records, outage, served) for outage in of_replicas]
     return f"{served}; {returns[-1]}"
 
 

@@ -108,11 +108,10 @@ def test_without_the_edition_a_lone_server_is_unknown_and_every_stranger_is_list
         result = searched(run_with(seen, Edition.BASE)).result()
         silent = cluster.having(*SILENT) - cluster.declared
         followers = cluster.having(*COPYING) - {1}
-        has_second_node = any(not seen.nodes[node].was_restarted for node in followers)
         followers_name_leader = followers and "leader" in cluster.fields
         if silent and (followers_name_leader or not cluster.links):
             assert result.validity == "UNKNOWN", vars(cluster)
-        elif not cluster.having(*STRANGERS) and (has_second_node or not silent):
+        elif not cluster.having(*STRANGERS) and (followers or not silent):
             assert result.validity == "VALID", vars(cluster)
         for node in cluster.having(*STRANGERS):
             assert f"node {node}" in str(result.not_tested), vars(cluster)

@@ -22,6 +22,7 @@ SERVER = Signs(has_served=True, storage=Storage.KEYS)
 VOLATILE = Signs(has_served=True)
 REPLICA = Signs(storage=Storage.KEYS)
 TALKER = Signs(peers=[1])
+RESTARTED_TALKER = replace(TALKER, was_restarted=True)
 CLUSTERS = {  # the nodes, and the outsiders among them
     "silent": ([SERVER, Signs(), Signs()], {2, 3}),
     "two groups": ([SERVER, REPLICA, REPLICA, Signs(peers=[5]), Signs(peers=[4])], {4, 5}),
@@ -65,14 +66,20 @@ def test_under_the_edition_a_node_that_only_talks_must_be_a_declared_witness(oth
     assert searched(declared).result().validity == "VALID"
 
 
-def test_an_idle_spare_is_only_listed_unless_the_edition_or_its_status_says_that_it_is_a_member():
-    with_spare = run(SERVER, TALKER, Signs())
-    after_restart = run(SERVER, replace(TALKER, was_restarted=True), Signs())
-    result = searched(with_spare, after_restart).result()
+@pytest.mark.parametrize("second", [REPLICA, TALKER, RESTARTED_TALKER])
+def test_an_idle_spare_is_only_listed_unless_the_edition_or_its_status_says_that_it_is_a_member(second):
+    with_spare = run(SERVER, second, Signs())
+    result = searched(with_spare).result()
     assert result.validity == "VALID" and "unless it is a spare, it has not joined" in str(result.not_tested)
-    strict = run(SERVER, REPLICA, Signs(), edition=Edition.V0_7)
-    for trial in (strict, after_restart, run(SERVER, REPLICA, Signs(stance=Stance.AGREES))):
-        assert searched(trial).result().reason.startswith("node 3 never served")
+    assert searched(run(SERVER, second, Signs(), edition=Edition.V0_7)).result().validity == "UNKNOWN"
+    for stance in (Stance.AGREES, Stance.DISSENTS):
+        with_status = run(SERVER, second, Signs(stance=stance))
+        assert searched(with_spare, with_status).result().reason.startswith("node 3 never served")
+
+
+def test_nodes_that_talk_only_at_their_start_do_not_excuse_each_other():
+    trials = run(SERVER, RESTARTED_TALKER, Signs()), run(SERVER, Signs(), RESTARTED_TALKER)
+    assert searched(*trials).result().reason.startswith("nodes 2 and 3 never served")
 
 
 def test_one_trial_clears_a_node_but_a_possible_witness_is_listed():
@@ -87,7 +94,7 @@ def test_an_unclear_trial_neither_accuses_nor_clears_a_node():
     unclear = [
         run(),
         run(SERVER, restarted),
-        run(SERVER, replace(TALKER, was_restarted=True)),
+        run(SERVER, RESTARTED_TALKER),
         run(SERVER, Signs(), is_cut_short=True),
     ]
     assert searched(*unclear).result().validity == "VALID"

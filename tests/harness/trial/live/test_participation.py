@@ -78,7 +78,7 @@ def test_a_second_group_is_outside_and_only_a_declared_witness_needs_no_writes(e
     assert run_arguments(["run", "--system", str(system), "--out", str(tmp_path / "out"), *options.split()]) == 0
     omissions = load_summary(tmp_path / "out/verdict.json").not_tested
     kinds = {int(omission.subject): omission.kind for omission in omissions if omission.subject.isdigit()}
-    assert kinds == {3: "member", 4: "replica", 5: "node", 6: "node", 7: "node"}
+    assert kinds == {3: "witness", 4: "replica", 5: "node", 6: "node", 7: "node"}
 
 
 @pytest.mark.parametrize(

@@ -97,11 +97,6 @@ class Participation:
         awaits_copies = EVERY_NODE.applies_in(edition) and self._files_show_keys
         return Part.OUTSIDER in parts or (awaits_copies and Part.UNSEEN in parts)
 
-    def may_be_spare(self, node: int) -> bool:
-        """Return whether an outsider claims no place in the cluster, and the other nodes form one without it."""
-        participants = sum(part in (Part.MEMBER, Part.UNSEEN) for part in self.parts().values())
-        return participants > 1 and self.nodes[node].stance is Stance.NONE
-
     def _part_of(self, node: int) -> Part:
         signs = self.nodes[node]
         if signs.is_member:
@@ -147,7 +142,7 @@ def account_of_nodes(seen: Participation, edition: Edition) -> Iterator[Count | 
         elif seen.is_cut_short:
             continue
         elif part is Part.OUTSIDER:
-            yield _omission_of_outsider(node, seen, edition)
+            yield _omission_of_outsider(node, seen.nodes[node].stance, edition)
         else:
             yield _omission_of(node, part, edition)
             if part is Part.UNSEEN:
@@ -157,19 +152,18 @@ def account_of_nodes(seen: Participation, edition: Edition) -> Iterator[Count | 
         yield Omission(text, OmissionKind.TRAFFIC)
 
 
-def _omission_of_outsider(node: int, seen: Participation, edition: Edition) -> Omission:
+def _omission_of_outsider(node: int, stance: Stance, edition: Edition) -> Omission:
     text = f"not tested: node {node}, which never served a request and did not follow the nodes that did"
-    if EVERY_NODE.applies_in(edition) or not seen.may_be_spare(node):
+    if EVERY_NODE.applies_in(edition) or stance is not Stance.NONE:
         return Omission(text, OmissionKind.NODE, str(node))
-    advice = f"unless it is a spare, it has not joined; to require that, add {EVERY_NODE.edition.line}"
-    return Omission(f"{text}; {advice}", OmissionKind.SPARE, str(node))
+    return Omission(f"{text}; unless it is a spare, it has not joined", OmissionKind.SPARE, str(node))
 
 
 def _omission_of(node: int, part: Part, edition: Edition) -> Omission:
     whether = f"not tested: whether node {node} has joined"
     if part is Part.WITNESS:
         text = f"{whether}, because it is a witness or its shards got no writes"
-        return Omission(text, OmissionKind.MEMBER, str(node))
+        return Omission(text, OmissionKind.WITNESS, str(node))
     text = f"{whether}, because it served no request and no write was seen on it"
     if EVERY_NODE.applies_in(edition):
         return Omission(text, OmissionKind.REPLICA, str(node))
@@ -204,8 +198,13 @@ class Attendance:
         return ""
 
     def _outsiders(self) -> set[int]:
-        spares = self._lacking(OmissionKind.SPARE, CountKind.PARTICIPANTS)
-        return self._lacking(OmissionKind.NODE, CountKind.PARTICIPANTS) - spares
+        """Idle nodes can be spares only if the others form a cluster without them."""
+        strangers = self._lacking(OmissionKind.NODE, CountKind.PARTICIPANTS)
+        idle = self._lacking(OmissionKind.SPARE, CountKind.PARTICIPANTS)
+        members = {int(node) for kind, node in self._shown if kind is CountKind.MEMBERS}
+        possible_members = members | self._lacking(OmissionKind.MEMBER, CountKind.MEMBERS)
+        is_cluster = len(possible_members - idle - strangers) > 1
+        return strangers if is_cluster else strangers | idle
 
     def _lacking(self, omitted: OmissionKind, proof: CountKind) -> set[int]:
         nodes = (node for kind, node in self._missed if kind is omitted)
@@ -215,6 +214,11 @@ class Attendance:
 def outsiders_in(omissions: Iterable[Omission]) -> set[int]:
     """Return the nodes that took no part in a run with these omissions."""
     return {int(one.subject) for one in omissions if one.kind in (OmissionKind.NODE, OmissionKind.SPARE)}
+
+
+def witnesses_in(omissions: Iterable[Omission]) -> set[int]:
+    """Return the nodes that were not meant to get the writes of a run with these omissions."""
+    return {int(one.subject) for one in omissions if one.kind is OmissionKind.WITNESS}
 
 
 def describe_outsiders(nodes: Iterable[int]) -> str:

@@ -10,6 +10,7 @@ from typing import Final
 
 from seatrial.harness.cluster.consensus import Consensus
 from seatrial.harness.cluster.status import NodeStatus, StatusByNode
+from seatrial.idle_leader import WITNESS_ROLE
 
 PAUSE_S: Final = 0.2
 PAUSE_S_MIN: Final = 0.05
@@ -51,7 +52,7 @@ async def converged(
         statuses = await ask()
         reason = consensus.disagreement(statuses, statuses.keys())
         difference = Difference(reason, in_state=False) if reason else _difference_in_state(statuses)
-        is_indexed = all(status.last_applied is not None for each in statuses.values() for status in each)
+        is_indexed = all(status.last_applied is not None for status in _replicas_in(statuses))
         lasting = lasting + 1 if difference is not None and difference.in_state and is_indexed else 0
         if difference is None:
             before, agreed_on = agreed_on, newest_states(statuses)
@@ -66,7 +67,11 @@ async def converged(
 
 
 def _all_have_digests(statuses: StatusByNode) -> bool:
-    return all(status.digest is not None for status in chain.from_iterable(statuses.values()))
+    return all(status.digest is not None for status in _replicas_in(statuses))
+
+
+def _replicas_in(statuses: StatusByNode) -> list[NodeStatus]:
+    return [status for status in chain.from_iterable(statuses.values()) if status.role != WITNESS_ROLE]
 
 
 def _difference_in_state(statuses: StatusByNode) -> Difference | None:

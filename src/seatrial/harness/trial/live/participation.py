@@ -10,7 +10,7 @@ from dataclasses import replace
 from typing import Final
 
 from seatrial.harness.cluster.connectivity import Link
-from seatrial.harness.cluster.driver_edition import edition_of
+from seatrial.harness.cluster.driver_edition import edition_of, is_witness
 from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.environments.local.cluster import ProcessCluster
 from seatrial.harness.faults.plan import FaultPlan
@@ -165,8 +165,7 @@ class ParticipationWatch:
 
     def _expects_writes(self, node: int, serving: Collection[int]) -> bool:
         driver = self._cluster.driver
-        witnesses: object = driver.witnesses  # An older driver may use the name for something else.
-        if isinstance(witnesses, list | tuple | set) and node in witnesses:
+        if is_witness(driver, node):
             return False
         return not (driver.sharded and self.stances.has_only_idle_shards(node, serving))
 

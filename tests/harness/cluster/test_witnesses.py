@@ -1,0 +1,58 @@
+"""A declared witness need not keep up with the replicas, and it excuses no other node."""
+
+import asyncio
+from dataclasses import asdict
+from itertools import product
+from types import SimpleNamespace
+
+import pytest
+
+from seatrial.api import Driver, Status
+from seatrial.checkers.base import Evidence
+from seatrial.checkers.catch_up import CatchUp
+from seatrial.harness.cluster.driver_calls import statuses_of
+from seatrial.harness.cluster.driver_edition import is_witness
+from seatrial.harness.cluster.status import agreed_leader, disagreement
+from seatrial.history import History, StatusSample
+
+NODES = (1, 2, 3)
+
+
+def statuses_with(declared, empty):
+    class System(Driver):
+        witnesses = declared
+
+        def status(self, node):
+            return Status(leader=1, term=2, applied=0 if node.id in empty else 9)
+
+    def ask(node):
+        return asyncio.run(statuses_of(None, System(), SimpleNamespace(id=node), NODES, digest=True))
+
+    return {node: ask(node) for node in NODES}
+
+
+@pytest.mark.parametrize(("declared", "empty"), list(product([set(), {3}, {1, 3}], [set(), {1}, {2}, {3}])), ids=str)
+def test_only_a_witness_that_does_not_lead_may_stay_empty(declared, empty):
+    statuses, is_sound = statuses_with(declared, empty), empty <= declared - {1}
+    assert (disagreement(statuses, NODES) is None) == is_sound
+    samples = [StatusSample(time_ns=at * 10**9, **asdict(one)) for at in range(40) for (one,) in statuses.values()]
+    verdict = CatchUp().check(Evidence(history=History(), statuses=samples, nodes=NODES))
+    assert verdict.validity.name == ("VALID" if is_sound else "INVALID")
+
+
+def test_a_witness_completes_a_majority():
+    statuses = statuses_with({3}, {3})
+    assert agreed_leader(statuses | {2: ()}, statuses[1][0].group, NODES) == 1
+
+
+def test_a_driver_without_the_edition_may_use_the_name_itself():
+    class Older(Driver):
+        witnesses = (3,)
+
+        def start(self, node):
+            return ["server", *self.witnesses]
+
+    class Newer(Older):
+        edition = "0.7"
+
+    assert [is_witness(kind(), 3) for kind in (Older, Newer)] == [False, True]
