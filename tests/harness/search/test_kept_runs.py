@@ -50,9 +50,23 @@ def campaign(engine, tmp_path):
 @pytest.mark.parametrize(("each_s", "is_hurried", "traced"), [(1, False, 2), (1, True, 1), (TRACING_S, False, 1)])
 def test_the_worst_finding_is_always_traced_and_the_others_while_there_is_time(campaign, each_s, is_hurried, traced):
     clock, notes = SimpleNamespace(now_us=count(step=each_s * 10**6).__next__), []
-    KeptRuns(campaign, TimeLimit(clock), notes.append).complete(is_hurried=is_hurried)
+    KeptRuns(campaign, TimeLimit(clock), notes.append).complete_at_end(is_hurried=is_hurried)
     directories = dict.fromkeys(first.example.directory for first, *_ in campaign.findings.grouped())
     stories = [load_summary(directory / "verdict.json").leading_story for directory in directories]
     assert [bool(story.breach or story.suspects) for story in stories] == [True, traced == 2]
     assert all((directory / "report.html").exists() for directory in directories)
     assert len(notes) == 2 - traced
+
+
+@pytest.mark.slow
+@pytest.mark.full
+def test_an_interrupt_ends_the_tracing_but_not_the_reports(campaign):
+    readings, notes = count(), []
+
+    def now_us():
+        if next(readings) == 1:
+            raise KeyboardInterrupt
+        return 0
+
+    KeptRuns(campaign, TimeLimit(SimpleNamespace(now_us=now_us)), notes.append).complete_at_end(is_hurried=False)
+    assert len(notes) == 2 and all((directory / "report.html").exists() for directory in campaign.directories)

@@ -153,7 +153,7 @@ class Coordinator:
         """Write the final reports. Raises OSError."""
         self.campaign.record(ended)
         self.reports.save(ended.problem)  # The findings are safe before they are examined, which can take long.
-        self._kept_runs.complete(is_hurried=bool(ended.problem))
+        self._kept_runs.complete_at_end(is_hurried=bool(ended.problem))
         self._count_overhead()
         result = self.reports.save(ended.problem)
         self._earlier.store(self.campaign.to_store(self.reports.began.base))

@@ -6,6 +6,7 @@ Most failed runs are soon replaced by smaller ones, so they postpone that work, 
 from __future__ import annotations
 
 import json
+import math
 import shutil
 from collections.abc import Callable, Sequence
 from typing import Final
@@ -35,8 +36,18 @@ class KeptRuns:
         self._note = note
         self._traced_s = 0.0
 
-    def complete(self, *, is_hurried: bool = False) -> None:
-        """Give each run its report and bundle. In a hurry, only the most harmful finding is traced."""
+    def complete_at_end(self, *, is_hurried: bool) -> None:
+        """In a hurry, trace only the most harmful finding. Otherwise, Ctrl-C ends the tracing but keeps the verdict."""
+        if is_hurried:
+            self.complete(traced_max=1)
+            return
+        try:
+            self.complete()
+        except KeyboardInterrupt:
+            self.complete(traced_max=0)
+
+    def complete(self, traced_max: float = math.inf) -> None:
+        """Give each run its report and bundle, beginning with the most harmful finding."""
         findings = self._campaign.findings
         leading = [first for first, *_ in findings.grouped()]
         in_order = [*dict.fromkeys([*leading, *findings.reported(), *findings.accepted()])]
@@ -44,8 +55,8 @@ class KeptRuns:
         with templates.kept():
             for number, run in enumerate(map(RunDirectory, dict.fromkeys(directories))):
                 shown = [finding for finding in in_order if finding.example.directory == run.root]
-                has_time = not is_hurried and self._has_time_to_trace
-                self._complete(run, shown, traces=has_time or number == 0)
+                has_time = number == 0 or self._has_time_to_trace
+                self._complete(run, shown, traces=has_time and number < traced_max)
 
     @property
     def _has_time_to_trace(self) -> bool:
