@@ -63,7 +63,12 @@ def test_a_binary_without_a_clear_place_is_rejected(commands, tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("command", "name"), [("java -cp lib/*:app.jar Main", "new.jar"), ("sh -c 'cd a; ./run.sh'", "new.sh")]
+    ("command", "name"),
+    [
+        ("java -cp lib/*:app.jar Main", "new.jar"),
+        ("java -cp /l/dep.jar:/b/app.jar Main", "app.jar"),
+        ("sh -c 'cd a; ./run.sh'", "new.sh"),
+    ],
 )
 def test_a_word_that_names_more_than_the_program_is_not_replaced(command, name, tmp_path):
     with pytest.raises(BadTrial, match="cannot tell which word"):

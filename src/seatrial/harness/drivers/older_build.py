@@ -34,7 +34,6 @@ _WRAPPER_ARGUMENT: Final = re.compile(r"-.*|\w+=.*|\d[\d.,-]*[smhd]?|0x\w+")
 _OPTION_BEFORE_VALUE: Final = re.compile(r"-[A-Za-z]|--[\w-]+")
 _ASSIGNMENT: Final = re.compile(r"[\w.-]+=")
 _INTERPRETER: Final = re.compile(r"(python|pypy)[\d.]*|(ba|da|k|z)?sh|node|ruby|perl|java|uv|poetry|npx|deno|bun")
-_COMPOUND: Final = re.compile(r"[\s:*]")  # A class path or a shell's command names more than one file.
 
 Create = Callable[[str, str | None, Mapping[str, Any]], Driver]  # from a system, its version and its options
 
@@ -90,7 +89,7 @@ def has_clear_place(program: Path, commands: Sequence[Sequence[str]]) -> bool:
     replaced = set()
     for words in commands:
         place = _place_of(program, words)
-        if place is None:
+        if place is None or _is_compound(words[place]):
             return False
         replaced.add(Path(words[place]).name)
     return len(replaced) == 1
@@ -110,10 +109,12 @@ def _place_of(program: Path, words: Sequence[str]) -> int | None:
     if _INTERPRETER.fullmatch(program.name):
         return first
     scripts = [at for at, name in enumerate(names) if program.suffix and name.endswith(program.suffix)]
-    if len(scripts) != 1:
-        return None
-    script = words[scripts[0]]
-    return None if _COMPOUND.search(script) and not os.access(script, os.F_OK) else scripts[0]
+    return scripts[0] if len(scripts) == 1 else None
+
+
+def _is_compound(word: str) -> bool:
+    """Return whether a word names more than one file, as a class path or a shell's command does."""
+    return bool(re.search(r"[\s:*]", word)) and not os.access(word, os.F_OK)
 
 
 def _first_after_wrappers(words: Sequence[str]) -> int | None:
