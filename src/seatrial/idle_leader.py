@@ -8,9 +8,7 @@ follower of its predecessor.
 from __future__ import annotations
 
 from collections.abc import Collection
-from typing import Final, Protocol
-
-WITNESS_ROLE: Final = "declared witness"  # It stores no data, so it need not get anywhere.
+from typing import Protocol
 
 
 class Replica(Protocol):

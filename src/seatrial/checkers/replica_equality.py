@@ -21,7 +21,7 @@ from seatrial.checkers.base import Anomaly, Evidence, Verdict
 from seatrial.checkers.counts import Count, CountKind
 from seatrial.checkers.findings import LISTED_MAX, Findings
 from seatrial.history import StatusSample
-from seatrial.idle_leader import WITNESS_ROLE, committed_by_leader, has_applied
+from seatrial.idle_leader import committed_by_leader, has_applied
 from seatrial.text.wording import plural
 
 
@@ -46,8 +46,7 @@ class ReplicaEquality:
             return replace(found.verdict(stats, doubt="; ".join(one.message for one in listed)), anomalies=listed)
         if compared:
             return replace(found.verdict(stats), reason="; ".join(_left_out(evidence.statuses)[:LISTED_MAX]))
-        witnesses = {sample.node for sample in evidence.statuses if sample.role == WITNESS_ROLE}
-        replicas = {(sample.group, sample.node) for sample in evidence.statuses if sample.node not in witnesses}
+        replicas = {(sample.group, sample.node) for sample in evidence.statuses}
         if len(replicas) > len({group for group, _ in replicas}):
             return found.verdict(stats, doubt="no two nodes reported a digest at the same applied index")
         return replace(found.verdict(stats), not_checked="no group has two replicas to compare")

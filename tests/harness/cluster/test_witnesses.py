@@ -1,7 +1,7 @@
 """A declared witness need not keep up with the replicas, and it excuses no other node."""
 
 import asyncio
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from itertools import product
 from types import SimpleNamespace
 
@@ -10,9 +10,12 @@ import pytest
 from seatrial.api import Driver, Status
 from seatrial.checkers.base import Evidence
 from seatrial.checkers.catch_up import CatchUp
+from seatrial.harness.cluster.driver import NoAnswer
 from seatrial.harness.cluster.driver_calls import statuses_of
 from seatrial.harness.cluster.driver_edition import is_witness
 from seatrial.harness.cluster.status import agreed_leader, disagreement
+from seatrial.harness.drivers.toml_schema import StatusQuery
+from seatrial.harness.drivers.toml_status import StatusReader
 from seatrial.history import History, StatusSample
 
 NODES = (1, 2, 3)
@@ -40,9 +43,21 @@ def test_only_a_witness_that_does_not_lead_may_stay_empty(declared, empty):
     assert verdict.validity.name == ("VALID" if is_sound else "INVALID")
 
 
-def test_a_witness_completes_a_majority():
+@pytest.mark.parametrize(
+    ("leader", "term", "agrees"), [(1, 2, True), (None, 0, True), (None, 90, False), (2, 2, False)]
+)
+def test_a_witness_must_follow_the_leader_unless_it_is_a_spare(leader, term, agrees):
     statuses = statuses_with({3}, {3})
-    assert agreed_leader(statuses | {2: ()}, statuses[1][0].group, NODES) == 1
+    statuses[3] = (witness := replace(statuses[3][0], leader=leader, term=term),)
+    assert (disagreement(statuses, NODES) is None) == agrees
+    assert agreed_leader(statuses | {2: ()}, witness.group, NODES) == (1 if leader == 1 else None)
+
+
+def test_only_the_answer_of_a_witness_may_lack_the_index():
+    reader = StatusReader(StatusQuery(leader="leader", last_applied="applied"), witnesses=[3])
+    assert reader.statuses('{"leader": 1}', 3, {"1": 1}) == [Status(leader=1)]
+    with pytest.raises(NoAnswer, match="applied"):
+        reader.statuses('{"leader": 1}', 2, {"1": 1})
 
 
 def test_a_driver_without_the_edition_may_use_the_name_itself():

@@ -103,7 +103,9 @@ def test_an_item_without_its_evidence_is_not_tested(name, change, reason):
 def test_a_witness_needs_no_writes_but_its_absence_shows_no_catching_up():
     assert "every node except node 3 reached" in outcome("replication", last=1, witnesses=[3]).detail
     assert outcome("replication", last=1, witnesses=[2]).state is State.NOT_TESTED
-    assert outcome("follower-down", witnesses=[3]).state is State.NOT_TESTED
+    assert outcome("replication", witnesses=[2, 3]).state is State.NOT_TESTED
+    for name in ("follower-down", "snapshot", "member-replaced"):
+        assert "nothing to catch up on" in outcome(name, witnesses=[3]).detail
 
 
 def test_only_the_nodes_without_any_sign_of_the_writes_are_named():

@@ -16,8 +16,7 @@ import httpx
 from seatrial.harness.cluster.driver import Driver, NoAnswer, Status
 from seatrial.harness.cluster.driver_edition import is_witness
 from seatrial.harness.cluster.node import Node
-from seatrial.harness.cluster.status import UP, NodeStatus
-from seatrial.idle_leader import WITNESS_ROLE
+from seatrial.harness.cluster.status import UP, NodeStatus, WitnessStatus
 from seatrial.inputs import plugins
 from seatrial.lifetimes import cancellation
 from seatrial.text.surrogates import encodable
@@ -114,7 +113,7 @@ def _of_witness(status: NodeStatus) -> NodeStatus:
     """Omit the positions and the digest, unless the node claims to lead and must therefore have the data."""
     if status.role == "leader":
         return status
-    return NodeStatus(node=status.node, group=status.group, role=WITNESS_ROLE, leader=status.leader, term=status.term)
+    return WitnessStatus(node=status.node, group=status.group, role=status.role, leader=status.leader, term=status.term)
 
 
 def node_status(driver: Driver, node: int, status: Status, *, digest: bool = True) -> NodeStatus:

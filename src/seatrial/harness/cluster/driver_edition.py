@@ -41,7 +41,7 @@ def declared_by(driver: object, name: str, kind: type[T]) -> T | None:
 def is_witness(driver: object, node: int) -> bool:
     """Return whether a driver declares that a node stores no data."""
     listed = getattr(driver, "witnesses", None)
-    if not isinstance(listed, list | tuple | set) or node not in listed:
+    if not isinstance(listed, list | tuple | set | range) or node not in listed:
         return False
     return edition_of(driver) is not Edition.BASE or not uses_itself(driver, "witnesses")
 

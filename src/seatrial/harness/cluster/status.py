@@ -10,8 +10,6 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final, TypeAlias
 
-from seatrial.idle_leader import WITNESS_ROLE
-
 UP: Final = "up"  # the role of a responding node if the system does not report leaders
 REPLICA: Final = "replica"  # the role of a node that does not lead, if the system does not report whom it follows
 
@@ -47,6 +45,16 @@ class NodeStatus:
         return ", ".join(parts)
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class WitnessStatus(NodeStatus):
+    """The status of a node that is declared to store no data. It has no indexes and no digest."""
+
+    @property
+    def is_spare(self) -> bool:
+        """Whether it seems never to have been in the group. Some libraries begin in term 1."""
+        return self.leader is None and (self.term or 0) <= 1
+
+
 StatusByNode: TypeAlias = Mapping[int, Sequence[NodeStatus]]
 
 
@@ -67,7 +75,12 @@ def of_group(statuses: StatusByNode, group: str) -> dict[int, NodeStatus]:
 
 def replicas_of(statuses: StatusByNode, group: str) -> dict[int, NodeStatus]:
     """Like `of_group`, but without the witnesses."""
-    return {node: status for node, status in of_group(statuses, group).items() if status.role != WITNESS_ROLE}
+    return {node: status for node, status in of_group(statuses, group).items() if not isinstance(status, WitnessStatus)}
+
+
+def _voters_of(statuses: StatusByNode, group: str) -> list[NodeStatus]:
+    answers = of_group(statuses, group).values()
+    return [status for status in answers if not (isinstance(status, WitnessStatus) and status.is_spare)]
 
 
 def agreed_leader(statuses: StatusByNode, group: str, nodes: Collection[int]) -> int | None:
@@ -84,7 +97,7 @@ def agreed_leader(statuses: StatusByNode, group: str, nodes: Collection[int]) ->
         followers = [
             n
             for n, s in answers.items()
-            if (s.leader == node or (s.role in (REPLICA, WITNESS_ROLE) and is_alone)) and s.term == status.term
+            if (s.leader == node or (s.role == REPLICA and is_alone)) and s.term == status.term
         ]
         if len(followers) >= majority_of(len(nodes)):
             return node
@@ -121,7 +134,8 @@ def disagreement(statuses: StatusByNode, nodes: Collection[int]) -> str | None:
         if len(leaders) != 1:
             return f"group {group} has {len(leaders)} leaders"
         for name in ("leader", "term", "commit_index", "last_applied"):
-            values = {s.node: getattr(s, name) for s in answers_of_group if (name, s.role) != ("leader", REPLICA)}
+            compared = _voters_of(statuses, group) if name in ("leader", "term") else answers_of_group
+            values = {s.node: getattr(s, name) for s in compared if (name, s.role) != ("leader", REPLICA)}
             if len(set(values.values())) > 1:
                 return f"group {group}: {name} differs: {values}"
         for status in answers_of_group:

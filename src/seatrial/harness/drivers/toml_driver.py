@@ -171,7 +171,7 @@ class TomlDriver(Driver):
         self.status_has_log = bool(status.term and status.commit_index)
         self.status_has_position = bool(status.last_applied)
         self.status_has_digest = bool(self._system.status and self._system.status.digest)
-        self._reader = StatusReader(self._system.status or StatusQuery())
+        self._reader = StatusReader(status, self._system.witnesses)
         self.message_format = self._read_message_format(problems)
         self._joined: set[int] = set()
         clients = clients_of(self._system, self._here, problems)

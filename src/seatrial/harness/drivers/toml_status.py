@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from contextlib import suppress
 from decimal import Decimal
 from typing import Final
@@ -23,9 +23,10 @@ _METRIC: Final = re.compile(r"^(\w+(?:\{.*\})?) ([-+\d.e]+)\r?$", re.MULTILINE) 
 class StatusReader:
     """Converts the answers of one cluster. `mismatch` is set while the nodes name a leader that the file cannot."""
 
-    def __init__(self, query: StatusQuery) -> None:
+    def __init__(self, query: StatusQuery, witnesses: Collection[int] = ()) -> None:
         self.mismatch: str | None = None
         self._query = query
+        self._witnesses = witnesses
         self._unknown: dict[int, str] = {}
         self._has_matched = False
 
@@ -54,10 +55,14 @@ class StatusReader:
             leader = node
         elif role is None:
             leader = self._node_named(str(find(answer, query.leader)), node, names)
-        paths = (query.term, query.commit_index, query.last_index, query.last_applied)
-        term, committed, last, applied = (_integer(answer, path) if path else None for path in paths)
+        group = _text(answer, query.shard) if query.shard else shard
+        term = _integer(answer, query.term) if query.term else None
+        if node in self._witnesses and leader != node:  # Its answer may lack the other fields.
+            return Status(group=group, leader=leader, role=role, term=term)
+        paths = (query.commit_index, query.last_index, query.last_applied)
+        committed, last, applied = (_integer(answer, path) if path else None for path in paths)
         return Status(
-            group=_text(answer, query.shard) if query.shard else shard,
+            group=group,
             leader=leader,
             role=role,
             term=term,

@@ -41,7 +41,6 @@ from seatrial.harness.trial.judge.participation import describe_outsiders, outsi
 from seatrial.harness.trial.judge.stored_writes import holds_all
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.history import FaultEvent, Op, OpType, StatusSample
-from seatrial.idle_leader import WITNESS_ROLE
 from seatrial.text.wording import plural
 
 ADD_POSITION: Final = "add last_applied or digest to the status"
@@ -181,8 +180,6 @@ def examine_item(name: ItemName, installed: str, run: RunDirectory, summary: Run
     is_silent = any(omission.kind is OmissionKind.TRAFFIC for omission in summary.not_tested)
     is_weak = is_silent or trial.consistency in set(REGISTER_LEVELS) - {LINEARIZABLE}
     has_registers = not REGISTER_WORKLOADS.keys().isdisjoint(trial.workloads)
-    witnesses = witnesses_in(summary.not_tested)  # These omit a witness that has forwarded the requests of clients.
-    witnesses |= {sample.node for sample in evidence.statuses if sample.role == WITNESS_ROLE}
     records = Records(
         FaultPlan.from_data(trial.plan),
         evidence,
@@ -190,7 +187,7 @@ def examine_item(name: ItemName, installed: str, run: RunDirectory, summary: Run
         is_weak,
         has_registers,
         lambda node, writes: holds_all(run.node(node) / "data", writes),
-        witnesses,
+        witnesses_in(summary.not_tested),
     )
     return structs.replace(examination, item=shown_by(name, records))
 
@@ -238,8 +235,8 @@ def outcome_of(summary: RunSummary, examination: Examination) -> Outcome:
 
 def _replication(records: Records) -> str:
     nodes = [node for node in records.evidence.nodes if node not in records.witnesses]
-    if not nodes:
-        raise NotShown("every node is listed in `witnesses`")
+    if records.witnesses and len(nodes) < 2:
+        raise NotShown("it requires two nodes that get the writes, but the others are witnesses or have idle shards")
     writes = plural(len(records.writes), "write")
     exempt = f" except {node_names(sorted(records.witnesses))}" if records.witnesses else ""
     states = [_state_reached(records, node, since_ns=0, until_ns=math.inf) for node in nodes]
@@ -263,9 +260,7 @@ def _replication(records: Records) -> str:
 def _outage_and_return(records: Records) -> str:
     served = _majority_served(records)
     of_replicas = [one for one in _last_of_each_node(records.outages()) if one.nodes[0] not in records.witnesses]
-    if not of_replicas:
-        raise NotShown(f"{served}, but that node gets no writes, so it had nothing to catch up on")
-    returns = [_caught_up(records, outage, served) for outage in of_replicas]
+    returns = [_caught_up(records, outage, served) for outage in of_replicas or records.outages()]
     return f"{served}; {returns[-1]}"
 
 
@@ -310,6 +305,8 @@ def _snapshot(records: Records) -> str:
     if _has_ended_before_restart(records):
         raise NotShown("its trial ended before the restart of all nodes", Lack.RESTART)
     is_absence = filling.planned.until is not None
+    if is_absence:
+        _require_replica(records, filling.nodes[0], Lack.RESTART)
     receipt = records.receipt_at(filling) if is_absence else ""
     writes = sum(write.response.time_ns < filling.end_ns for write in records.writes)
     sign = f"{node_names(filling.nodes)} logged {quoted(receipt)}" if receipt else _snapshot_taken(records)
@@ -397,9 +394,15 @@ def _last_of_each_node(outages: Sequence[Span]) -> list[Span]:
     return [*{outage.nodes: outage for outage in outages}.values()]
 
 
+def _require_replica(records: Records, absent: int, lack: Lack | None = None) -> None:
+    if absent in records.witnesses:
+        raise NotShown(f"node {absent} was away, but it gets no writes, so it had nothing to catch up on", lack)
+
+
 def _caught_up(records: Records, outage: Span, so_far: str) -> str:
     """Describe how a node was seen to catch up. Linearizable reads do not show that, because it may forward them."""
     node = outage.nodes[0]
+    _require_replica(records, node)
     if state := _state_reached(records, node, since_ns=outage.begin_ns, until_ns=outage.end_ns):
         return f"node {node} then reached {state}"
     if records.is_weak:

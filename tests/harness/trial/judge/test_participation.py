@@ -77,6 +77,10 @@ def test_an_idle_spare_is_only_listed_unless_the_edition_or_its_status_says_that
         assert searched(with_spare, with_status).result().reason.startswith("node 3 never served")
 
 
+def test_a_witness_that_forwards_requests_makes_no_cluster_of_one_server():
+    assert searched(run(SERVER, Signs(), replace(VOLATILE, expects_writes=False))).result().validity == "UNKNOWN"
+
+
 def test_nodes_that_talk_only_at_their_start_do_not_excuse_each_other():
     trials = run(SERVER, RESTARTED_TALKER, Signs()), run(SERVER, Signs(), RESTARTED_TALKER)
     assert searched(*trials).result().reason.startswith("nodes 2 and 3 never served")

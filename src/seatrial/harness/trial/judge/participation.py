@@ -99,10 +99,10 @@ class Participation:
 
     def _part_of(self, node: int) -> Part:
         signs = self.nodes[node]
+        if not signs.expects_writes:  # It may still forward the requests of clients.
+            return Part.WITNESS
         if signs.is_member:
             return Part.MEMBER
-        if not signs.expects_writes:
-            return Part.WITNESS
         if signs.stance is Stance.DISSENTS:
             return Part.OUTSIDER
         if signs.shares_files or not self.is_traffic_known:

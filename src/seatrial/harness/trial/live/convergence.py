@@ -9,8 +9,7 @@ from itertools import chain
 from typing import Final
 
 from seatrial.harness.cluster.consensus import Consensus
-from seatrial.harness.cluster.status import NodeStatus, StatusByNode
-from seatrial.idle_leader import WITNESS_ROLE
+from seatrial.harness.cluster.status import NodeStatus, StatusByNode, WitnessStatus
 
 PAUSE_S: Final = 0.2
 PAUSE_S_MIN: Final = 0.05
@@ -71,7 +70,7 @@ def _all_have_digests(statuses: StatusByNode) -> bool:
 
 
 def _replicas_in(statuses: StatusByNode) -> list[NodeStatus]:
-    return [status for status in chain.from_iterable(statuses.values()) if status.role != WITNESS_ROLE]
+    return [status for status in chain.from_iterable(statuses.values()) if not isinstance(status, WitnessStatus)]
 
 
 def _difference_in_state(statuses: StatusByNode) -> Difference | None:
