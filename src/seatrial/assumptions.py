@@ -16,6 +16,7 @@ class Edition(StrEnum):
 
     BASE = "0.6"  # for a system that declares none; proof of harm belongs here, even if its check is new
     V0_7 = "0.7"
+    V0_8 = "0.8"
 
     @classmethod
     def newest(cls) -> Edition:
