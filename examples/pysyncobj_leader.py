@@ -3,7 +3,7 @@
 seatrial run --system pysyncobj_leader.py:Led --faults kill:leader
 """
 
-from pysyncobj_dict import Dict, Registers
+from seatrial.systems.pysyncobj_dict import Dict, Registers
 
 __all__ = ["Led", "Registers"]
 

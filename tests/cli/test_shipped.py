@@ -10,6 +10,8 @@ import pytest
 from seatrial import systems
 from seatrial.cli.docs_command import FORMER_PAGES, docs_command
 from seatrial.cli.parser import run_arguments
+from seatrial.inputs import plugins
+from seatrial.inputs.files import shipped
 
 DOCS = Path(__file__).parents[2] / "docs"
 
@@ -59,6 +61,13 @@ def test_the_built_in_systems_are_copied_as_ordinary_files(tmp_path: Path) -> No
     for source in sources:
         copy = tmp_path / source.relative_to(package)
         assert not copy.is_symlink() and copy.read_bytes() == source.read_bytes()
+
+
+def test_a_stored_run_of_a_known_bug_finds_the_driver_that_was_among_the_examples() -> None:
+    pytest.importorskip("redis")
+    assert plugins.find(f"{shipped('examples')}/zoo/../redis_with_sentinel.py:Redis").__name__ == "Redis"
+    with pytest.raises(plugins.BadExtension, match="there is no file"):
+        plugins.find(f"{shipped('examples')}/zoo/redis_with_sentinel.py:Redis")
 
 
 def test_copies_from_earlier_releases_can_import_a_named_system_by_its_former_path() -> None:

@@ -400,9 +400,7 @@ def test_no_module_is_dead() -> None:
     """Each module is imported by another, is run by another (`python -m`), or is an entry point."""
     imported = {module for path in MODULES for module, _ in imports_of(path)}
     imported |= {match for path in MODULES for match in re.findall(r'"-m", "([\w.]+)"', path.read_text())}
-    imported |= {
-        f"seatrial.{name_of(path.resolve())}" for path in (ROOT / "examples").glob("*.py") if path.is_symlink()
-    }
+    imported |= {f"seatrial.{name_of(path)}" for path in MODULES if path.parent.name == "systems"}  # loaded by name
     entry_points = {"cli.launcher", "pytest_plugin", "pytest_plugin.hooks", "simtest.search.strategies", "api"}
     for path in MODULES:
         name = name_of(path)

@@ -19,6 +19,7 @@ from pathlib import Path
 from types import FrameType, ModuleType
 from typing import Final
 
+from seatrial.inputs.files import PACKAGE, shipped
 from seatrial.inputs.suggestions import unknown_name_message
 
 # A name that begins with "exec:" or "maelstrom:" is a command.
@@ -174,7 +175,7 @@ def kebab(name: str) -> str:
 
 
 def _file(path: Path) -> ModuleType:
-    path = path.resolve()
+    path = _current_place(path.resolve())
     if path in _loaded:
         return _loaded[path]
     if not path.is_file():
@@ -193,6 +194,12 @@ def _file(path: Path) -> ModuleType:
         del _loaded[path], sys.modules[name]
         raise BadExtension(f"{path} cannot be loaded: {message}") from error
     return module
+
+
+def _current_place(path: Path) -> Path:
+    """Return the source of a named system for its former copy among the examples, which stored runs of `zoo` name."""
+    source = PACKAGE / "systems" / path.name
+    return source if path.parent == shipped("examples").resolve() and source.is_file() else path
 
 
 def _module(name: str) -> ModuleType:

@@ -60,7 +60,7 @@ def test_the_driver_of_the_guide_passes_without_faults(tmp_path: Path) -> None:
 @pytest.mark.parametrize(("workload", "client"), [("stream", "Stream"), ("queue", "Queue")])
 def test_nats_keeps_what_it_acknowledged(workload: str, client: str, tmp_path: Path) -> None:
     for file in ("nats_jetstream.py", "nats_streams.py"):
-        shutil.copy(ROOT / "examples" / file, tmp_path)
+        shutil.copy(ROOT / "src/seatrial/systems" / file, tmp_path)
     words = ("--faults", "kill,partition", "--duration", "10s")
     done = verdict(tmp_path, "nats_jetstream.py:Nats", f"nats_streams.py:{client}", *words, workload=workload)
     assert done.returncode == 0, done.stdout + done.stderr
@@ -79,7 +79,7 @@ def test_what_redis_loses_is_found_in_every_kind_of_data(
     workload: str, client: str, checker: str, tmp_path: Path
 ) -> None:
     file = "redis_with_sentinel.py"
-    shutil.copy(ROOT / "examples" / file, tmp_path)
+    shutil.copy(ROOT / "src/seatrial/systems" / file, tmp_path)
     (tmp_path / "plan.toml").write_text(UNTIL_FAILOVER)
     words = ("--plan", "plan.toml", "--duration", "2s", "--load-shape", "steady")
     done = verdict(tmp_path, f"{file}:Redis", f"{file}:{client}", *words, workload=workload)

@@ -59,7 +59,7 @@ def examples(
     \b
         seatrial examples my-examples
     """
-    from seatrial.cli.docs_command import examples_command
+    from seatrial.cli.examples_command import examples_command
 
     return examples_command(directory, json=json)
 

@@ -1,1 +1,0 @@
-../src/seatrial/systems/kafka_requests.py

@@ -1,1 +1,0 @@
-../src/seatrial/systems/nats_changes.py

@@ -1,1 +1,0 @@
-../../../src/seatrial/systems/openraft-0.9/src/log.rs

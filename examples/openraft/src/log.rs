@@ -1,1 +1,0 @@
-../../../src/seatrial/systems/openraft/src/log.rs

@@ -1,1 +1,0 @@
-../../../src/seatrial/systems/openraft/src/main.rs

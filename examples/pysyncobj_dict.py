@@ -1,1 +1,0 @@
-../src/seatrial/systems/pysyncobj_dict.py

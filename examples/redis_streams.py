@@ -1,1 +1,0 @@
-../src/seatrial/systems/redis_streams.py

@@ -1,1 +1,0 @@
-../src/seatrial/systems/redis_with_sentinel.py

@@ -1,1 +1,0 @@
-../src/seatrial/systems/zookeeper_trees.py
