@@ -14,6 +14,7 @@ from seatrial.harness.drivers.packages import installer
 from seatrial.harness.drivers.packages.installer import CannotInstall, Packages, environment
 from seatrial.harness.environments.local.linux.disk_faults import unavailable
 from seatrial.harness.faults.plan import FaultPlan, parse_kinds
+from seatrial.inputs.plugins import file_of
 
 QUICKEST = "redis-everysec"
 
@@ -25,6 +26,8 @@ def test_the_control_differs_from_the_trial_and_both_can_be_built(entry: KnownBu
     for trial in (bug, control):
         parse_kinds(",".join(trial.faults))
         FaultPlan.from_data(trial.plan)
+        files = [file_of(name) for name in (trial.system, trial.client or "")]
+        assert all(file.is_file() for file in files if file)
 
 
 def test_a_row_is_replaced_when_its_bug_is_measured_again(tmp_path: Path) -> None:
