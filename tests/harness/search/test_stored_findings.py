@@ -95,7 +95,7 @@ def load_with(accepted, directory):
     return load_findings(directory / "findings.toml", BASE)
 
 
-@pytest.mark.parametrize("text", ["no", "No.", "FALSE", "0", " ", "-", "not yet", "no, we must fix it", "Todo", False])
+@pytest.mark.parametrize("text", ["no", "No.", "FALSE", "0", " ", "not yet", "no, we must fix it", False])
 def test_a_denial_does_not_accept_a_finding(text, tmp_path):
     with pytest.raises(BadTrial, match="accepted"):
         load_with(text, tmp_path)
@@ -104,8 +104,14 @@ def test_a_denial_does_not_accept_a_finding(text, tmp_path):
 @pytest.mark.parametrize(
     "text", ["yes", "no fix is planned", "not a bug", "0.3 fixes it", "no-recovery is known", "#12", "Todo: fix in 2.0"]
 )
-def test_a_reason_may_begin_like_a_denial(text, tmp_path):
+def test_a_reason_may_begin_like_a_denial(text, tmp_path, capsys):
+    assert (load_with(text, tmp_path)[0].accepted, capsys.readouterr().err) == (text, "")
+
+
+@pytest.mark.parametrize("text", ["todo".upper(), "Todo.", "tbd", "pending", "?", "-", "n/a"])
+def test_a_placeholder_accepts_a_finding_with_a_warning(text, tmp_path, capsys):
     assert load_with(text, tmp_path)[0].accepted == text
+    assert f"accepted = {text!r} accepts the finding 'replica-divergence after kill'" in capsys.readouterr().err
 
 
 def test_an_entry_keeps_what_its_failing_run_established(tmp_path):

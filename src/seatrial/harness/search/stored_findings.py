@@ -6,6 +6,7 @@ Invariant: a search writes every entry that it has read, so its file can replace
 from __future__ import annotations
 
 import re
+import sys
 from collections.abc import Collection, Hashable, Sequence
 from enum import Enum, auto
 from pathlib import Path
@@ -39,6 +40,7 @@ from seatrial.harness.trial.shrinking.sequences import Case
 from seatrial.inputs.files import toml_of
 from seatrial.inputs.structs import parse_struct
 from seatrial.text.surrogates import with_encodable_texts
+from seatrial.text.terminal import printable
 from seatrial.text.toml_layout import toml_text
 
 FORMAT: Final = 1
@@ -46,16 +48,18 @@ LOG_LINES_MAX: Final = 4
 ALWAYS_STORED: Final = ("nodes", "workloads", "seed", "operations_edition")
 KILLS: Final = frozenset({Kill.name, KillAll.name})
 HEADER: Final = "# For `seatrial search --findings`. To accept a finding, write the reason after `accepted`.\n\n"
-# A value of `accepted` that denies or postpones the decision. "no fix is planned" is a reason.
+# A value of `accepted` that denies the acceptance. "no fix is planned" is a reason.
 _DENIAL: Final = re.compile(
     r"""
-    \W+$
-    | \W* (?: n | not | off | 0 | none | null | nil | n/a | todo | tbd | pending ) \W*$
+    \s+$
+    | \W* (?: n | not | off | 0 | none | null | nil ) \W*$
     | \W* (?: no | nope | false | never | rejected | unaccepted | not (?:.yet|.accepted)+ )
       (?: \W*$ | \s*[,;:(!.] | \s+- )
     """,
     re.IGNORECASE | re.VERBOSE,
 )
+# A value that accepts a finding, although it only stands in for a reason.
+_PLACEHOLDER: Final = re.compile(r"\W+|\W*(?:to.?do|tb[acd]|fixme|xxx|wip|pending|maybe|n/a)\W*", re.IGNORECASE)
 _GENERATED_TITLE: Final = re.compile(r"(?:[a-z]|G[-\d])[\w-]*(?: after (?P<fault>[\w-]+)|$)")
 _USUAL_ANOMALY: Final = {Harm.DATA: "nonlinearizable", Harm.CRASH: PROCESS_CRASHED, Harm.OUTAGE: NO_RECOVERY}
 _KNOWN_ANOMALIES: Final = frozenset({*_USUAL_ANOMALY.values(), *HARMS, *LOSSES, *OF_STATUSES})
@@ -260,7 +264,10 @@ class _File(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
 
 
 def load_findings(path: Path, base: Trial) -> list[StoredFinding]:
-    """Read a file of findings for a search with these settings. Raises BadTrial, which names the file."""
+    """Read a file of findings for a search with these settings, and warn of each acceptance without a reason.
+
+    Raises BadTrial, which names the file.
+    """
     try:
         file = parse_struct(toml_of(path.read_bytes()), _File)
     except OSError as error:
@@ -275,6 +282,12 @@ def load_findings(path: Path, base: Trial) -> list[StoredFinding]:
                 f"{path}: the finding '{finding.title}' has accepted = {finding.accepted!r}, but any text accepts it; "
                 'write the reason to accept it, or "" to let it fail the search'
             )
+        if _PLACEHOLDER.fullmatch(finding.accepted):
+            warning = (
+                f"warning: {path}: accepted = {finding.accepted!r} accepts the finding '{finding.title}'; "
+                'write the reason, or "" to let it fail the search'
+            )
+            print(printable(warning), file=sys.stderr, flush=True)
         try:
             Prepared.of(finding.trial_for(base))
         except ValueError as error:
