@@ -120,6 +120,11 @@ class SystemEntry:
     unavailable: str | None
 
 
+def is_named(system: str) -> bool:
+    """Return whether Seatrial has the system's driver, so that the user neither wrote it nor can edit it."""
+    return system in (*DRIVERS, *BUILT_IN)
+
+
 def by_name(system: str, version: str | None, options: Mapping[str, Any]) -> Driver:
     """Return the driver for `system`, which is a built-in system's name, a TOML file or `file.py:Name`.
 
@@ -133,9 +138,8 @@ def by_name(system: str, version: str | None, options: Mapping[str, Any]) -> Dri
         raise ValueError(f"{driver.name}: ports needs `peer`, the port over which the nodes communicate")
     companions.attach(driver, partial(_create, is_companion=True))
     if older_build.OPTION in options:
-        is_named = system in (*DRIVERS, *BUILT_IN)
         try:
-            driver.older_build = older_build.driver_of(driver, system, options, by_name, is_named=is_named)
+            driver.older_build = older_build.driver_of(driver, system, options, by_name, is_named=is_named(system))
         except ValueError as error:
             raise ValueError(f"--upgrade-from {options[older_build.OPTION]}: {error}") from error
     return driver

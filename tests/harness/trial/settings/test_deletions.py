@@ -34,3 +34,13 @@ def test_deletions_are_allowed_or_listed_as_omitted(line, settings, reason, tmp_
     assert omitted_deletions(prepared.workloads, prepared.trial, prepared.driver, [])
     assert prepared.workloads[0].deletes is (reason is None)
     assert [reason in omission.text for omission in omissions] == ([] if reason is None else [True])
+
+
+@pytest.mark.parametrize(("shape", "deletes"), [("bursts", True), ("varied", False)])
+def test_a_steady_pace_changes_no_kind_of_request_even_in_a_stored_trial(shape, deletes, tmp_path):
+    (file := tmp_path / "s.toml").write_text('name = "s"\ncommand = ["true"]\nports.peer = 7000')
+    trial = Trial(system=str(file), workloads=("kv",), load_shape=shape, deletions="if-supported")
+    trial.at_steady_rate(20).save(tmp_path / "trial.toml")
+    assert [Prepared.of(one).workloads[0].deletes for one in (trial, Trial.load(tmp_path / "trial.toml"))] == [
+        deletes
+    ] * 2

@@ -14,7 +14,7 @@ import msgspec
 
 from seatrial.exit_status import print_error
 from seatrial.harness.drivers.programs import OPTION as PROGRAM_OPTION
-from seatrial.harness.drivers.registry import BUILT_IN, DRIVERS
+from seatrial.harness.drivers.registry import is_named
 from seatrial.harness.environments.exact.blocks.elf import MALFORMED
 from seatrial.harness.environments.exact.coverage import COVERAGE, Coverage
 from seatrial.harness.environments.registry import ENVIRONMENTS
@@ -74,7 +74,7 @@ def coverage_field(directory: Path, trial: Trial, lcov: Path | None, *, code_byt
     Without `lcov`, only the user's own programs are examined, and only those with at most `code_bytes_max` of code.
     """
     summary = write_lcov(directory, lcov)
-    is_users_program = trial.system not in (*DRIVERS, *BUILT_IN) or PROGRAM_OPTION in trial.options
+    is_users_program = not is_named(trial.system) or PROGRAM_OPTION in trial.options
     if lcov is None and is_users_program and (directory / COVERAGE).exists():
         _, summary = _load_source_coverage(directory, code_bytes_max=code_bytes_max)
     has_content = summary is not None and bool(summary.ran or summary.skipped)

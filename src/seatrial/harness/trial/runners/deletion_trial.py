@@ -41,7 +41,7 @@ def _is_undecided(prepared: Prepared) -> bool:
     trial = prepared.trial
     if trial.deletions or trial.recording:  # A replay must send what its recording did.
         return False
-    if trial.system in (*systems.DRIVERS, *systems.BUILT_IN) and not trial.client:
+    if systems.is_named(trial.system) and not trial.client:
         return False
     if prepared.driver.supports_deletion is True:
         return False

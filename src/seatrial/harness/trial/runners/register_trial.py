@@ -33,7 +33,7 @@ def served_workloads(trial: Trial, driver: Driver, on: str | None = None) -> tup
     This may run short trials, on the Dask scheduler `on` if there is one. Their problems are no findings.
     """
     others = tuple(name for name in trial.workloads if name not in OF_REGISTERS)
-    is_declared = driver.default_workloads or trial.system in (*systems.DRIVERS, *systems.BUILT_IN)
+    is_declared = driver.default_workloads or systems.is_named(trial.system)
     if is_declared or others in ((), trial.workloads):
         return trial.workloads
     if client := Settings(client=trial.client, clients=driver.clients).client_of("kv"):

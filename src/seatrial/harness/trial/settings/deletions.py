@@ -33,7 +33,7 @@ def omitted_deletions(
 
 def _candidates(workloads: Sequence[Workload], trial: Trial, driver: Driver) -> list[KvWorkload]:
     """A search deletes keys wherever it can, and a single run only if the system has declared that it may."""
-    is_wanted = trial.load_shape == "bursts" or driver.supports_deletion is True
+    is_wanted = trial.has_search_requests or driver.supports_deletion is True
     if not is_wanted or trial.runs_in.is_simulated:
         return []
     return [workload for workload in workloads if isinstance(workload, KvWorkload)]

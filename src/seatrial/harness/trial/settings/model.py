@@ -82,7 +82,9 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     rate: float | None = None  # operations per second of each workload; 0 means no limit
     value_size: int | None = None  # in bytes
     load_shape: Literal["steady", "varied", "bursts"] | None = None  # None: steady, but quiet during the last fault
-    # Whether the load shape `bursts` deletes keys. With None, a separate cluster first shows whether that is safe.
+    # Whether the clients send a search's further kinds of request. None: only with the load shape `bursts`.
+    is_searched: bool | None = None
+    # Whether those requests delete keys. With None, a separate cluster first shows whether that is safe.
     deletions: Literal["always", "if-supported", "never"] | None = None
     read_from: Literal["leader", "followers"] = "leader"
     client: str | None = None
@@ -147,6 +149,14 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         if self.operations_edition is None:
             return self.format is not None
         return self.operations_edition == Edition.BASE.value
+
+    @property
+    def has_search_requests(self) -> bool:
+        return self.load_shape == "bursts" if self.is_searched is None else self.is_searched
+
+    def at_steady_rate(self, rate: float) -> Self:
+        """Return the trial with the same kinds of request, which are sent at an even pace."""
+        return msgspec.structs.replace(self, load_shape="steady", rate=rate, is_searched=self.has_search_requests)
 
     @property
     def has_cohort(self) -> bool:
@@ -276,7 +286,7 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         A handwritten or stored plan cannot be expressed as options, so for such a trial the command names the
         trial file `stored`.
         """
-        has_script = self.plan or self.stored_plan or self.has_cohort
+        has_script = self.plan or self.stored_plan or self.has_cohort or self.is_searched
         # The engine's recording is beside the file, and no option chooses the edition of the operations.
         if has_script or self.runs_in.has_engine or self.operations_edition == Edition.BASE.value:
             return shlex.join(["seatrial", "run", str(stored)])

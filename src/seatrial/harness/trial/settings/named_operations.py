@@ -35,5 +35,5 @@ def driver_of(trial: Trial, options: Mapping[str, str]) -> Driver:
 
 
 def _has_editions(trial: Trial, driver: Driver) -> bool:
-    is_named = trial.system in (*systems.DRIVERS, *systems.BUILT_IN)
+    is_named = systems.is_named(trial.system)
     return is_named and driver.clients.get("operations") is not type(driver).clients.get("operations")

@@ -64,7 +64,7 @@ class Prepared:
                 _set_cohort(workloads, trial, plan)
             if plan.is_from_catalogue and not trial.runs_in.is_simulated:
                 enable_probes(workloads, trial)
-            if trial.load_shape == "bursts" and plan.episodes() and has_digests(driver):
+            if trial.has_search_requests and plan.episodes() and has_digests(driver):
                 _sample_reads(workloads)
             if plan.is_from_checklist:
                 _spare_followers(workloads)
@@ -81,7 +81,7 @@ class Prepared:
 
         Such checks are the limit on outages, and the user's checkers, whose assumptions are unknown.
         """
-        is_users_system = self.trial.system not in (*systems.DRIVERS, *systems.BUILT_IN)
+        is_users_system = not systems.is_named(self.trial.system)
         if is_users_system and declares_survival(self.driver):
             return ""  # The user has declared which faults may hit all nodes, so the checks must allow for them.
         if self.trial.unavailability_max_s is not None:

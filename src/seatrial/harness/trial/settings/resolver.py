@@ -177,7 +177,7 @@ def with_binary(system: str, options: Mapping[str, str], binary: Path | None) ->
     """Return the options of a system with the path of `--system-binary`, if there is one. Raises BadTrial."""
     if binary is None:
         return dict(options)
-    if system not in (*systems.DRIVERS, *systems.BUILT_IN):
+    if not systems.is_named(system):
         raise BadTrial(f"--system-binary requires a system from `seatrial list systems`, not {system}")
     return {**options, PROGRAM_OPTION: str(binary.absolute())}
 

@@ -99,7 +99,7 @@ def with_generated(trial: Trial, drawn: FaultPlan, workloads: Sequence[Workload]
 def workloads_of(trial: Trial, driver: Driver) -> tuple[Workload, ...]:
     """Create the trial's workloads for a run on real processes. Raises ValueError."""
     names = ",".join(trial.workloads)
-    isolated = trial.system not in (*systems.DRIVERS, *systems.BUILT_IN)
+    isolated = not systems.is_named(trial.system)
     workloads = by_names(
         names, read_from=trial.read_from, client=trial.client, clients=driver.clients, isolated=isolated, driver=driver
     )
@@ -119,7 +119,7 @@ def declared_workloads(trial: Trial, driver: Driver) -> list[str]:
     """Return the driver's `search_workloads`, except those whose own client --client would replace."""
     if not trial.client:
         return list(driver.search_workloads)
-    is_named = trial.system in (*systems.DRIVERS, *systems.BUILT_IN)
+    is_named = systems.is_named(trial.system)
     with_own_client = driver.search_workloads if is_named else driver.clients
     replaced = {name for name in with_own_client if takes(name, "--client")}
     return [name for name in driver.search_workloads if name not in replaced]
@@ -179,7 +179,7 @@ def _tells_state(driver: Driver) -> bool | None:
 def omitted_minorities(trial: Trial, driver: Driver) -> list[Omission]:
     """Return an omission for a trial of a search, if only its edition keeps the search from testing every minority."""
     obstacle = ANY_MINORITY.obstacle(edition_of(driver))
-    is_searched = trial.load_shape == "bursts" and trial.nodes >= 3
+    is_searched = trial.has_search_requests and trial.nodes >= 3
     if not (obstacle and is_searched and _majority_may_serve(driver)):
         return []
     return [Omission(f"not tested: {obstacle}", OmissionKind.FAULT, ANY_MINORITY.summary)]

@@ -166,7 +166,7 @@ class Script:
         longest_s = self.trial.fault_duration_s[1] if self.trial.fault_duration_s else FAILOVERS
         warm_up_us = int(max(fidelity.warm_up, STEADY_WARM_UP_MIN) * longest_s / FAILOVERS * 1e6)
         later = FaultPlan(tuple(replace(fault, at_us=fault.at_us + warm_up_us) for fault in faults))
-        return with_plan(structs.replace(self.trial, load_shape="steady", rate=STEADY_RATE), later)
+        return with_plan(self.trial.at_steady_rate(STEADY_RATE), later)
 
     def brief_storm(self, fault: Injected, failovers: float) -> Trial | None:
         """Return a trial with the rules that injected this fault, for a few failover times, or None if it had none."""

@@ -176,7 +176,7 @@ def _without_faults(failure: Attempt, signature: Signature) -> Trial:
         seconds, requests = LOAD_S[0], min(requests, REQUESTS_FOR_WRONG_DATA)
     rate = _within(RATES, requests / seconds)
     if failure.trial.load_shape == "bursts":  # Its own rate applies only between the bursts.
-        trial = structs.replace(trial, load_shape="steady", rate=float(math.ceil(rate)))
+        trial = trial.at_steady_rate(float(math.ceil(rate)))
     return structs.replace(trial, duration_s=max(trial.duration_s, seconds))
 
 
