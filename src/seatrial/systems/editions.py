@@ -1,8 +1,11 @@
 """Chooses the operations of a named system by the edition of its driver."""
 
+import inspect
 from typing import Any
 
 from seatrial.api import Driver
+
+EDITIONS = ("0.7", "0.8")  # Any other value, such as "enterprise", describes the system itself.
 
 
 def clients_with(operations: type, driver: Driver, named: type[Driver]) -> Any:
@@ -10,7 +13,7 @@ def clients_with(operations: type, driver: Driver, named: type[Driver]) -> Any:
 
     A user's subclass of the `named` driver keeps its clients if it declares no edition, or has chosen its own.
     """
-    has_edition = type(driver) is named or hasattr(driver, "edition")
+    has_edition = type(driver) is named or inspect.getattr_static(driver, "edition", None) in EDITIONS
     if has_edition and driver.clients is named.clients:
         return {**driver.clients, "operations": operations}
     return driver.clients

@@ -96,12 +96,12 @@ def test_a_sound_description_is_ready(tmp_path, capsys):
     status, report = doctor(describe(tmp_path), capsys)
     assert (status, report["problem"]) == (0, [])
     on_edition, on_witness = report["note"]
-    assert on_edition == 'without edition = "0.7", the newest checks only warn; see `seatrial docs editions`'
+    assert on_edition == 'without edition = "0.8", the newest checks only warn; see `seatrial docs editions`'
     assert on_witness.startswith("not tested: whether node 2 has joined")
     assert "store.py" in report["command"][1] and "id = 2" in report["file"][1]
     assert 'follower, leader 1\n  answer: {"leader": 1}' in report["status"][1]
     assert report["write"] and report["read"] and "is VALID" in report["trial"][0]
-    assert report["add"][0].splitlines()[1:] == ['edition = "0.7"', 'serves = "leader"']
+    assert report["add"][0].splitlines()[1:] == ['edition = "0.8"', 'serves = "leader"']
     assert any(check.startswith("FAILED      all nodes restart") for check in report["check"])
     assert report["bug"][0].startswith("probably a bug")
 

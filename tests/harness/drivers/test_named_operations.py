@@ -9,6 +9,7 @@ from collections import Counter
 
 import pytest
 
+from seatrial.assumptions import Edition
 from seatrial.api import Address, Node, Request, Rng
 from seatrial.harness.drivers.registry import by_name
 from seatrial.harness.workloads.operations_workload import OperationsWorkload
@@ -37,7 +38,15 @@ def test_the_first_change_creates_an_object_and_the_last_reset_discards_it(syste
     assert [one.name for one in changes if one.resets][-1:] == last_reset
 
 
-@pytest.mark.parametrize(("attributes", "has_them"), [({}, False), ({"edition": "0.7"}, True)])
+@pytest.mark.parametrize(
+    ("attributes", "has_them"),
+    [
+        ({}, False),
+        ({"edition": "enterprise"}, False),
+        ({"edition": property(lambda self: 1 / 0)}, False),
+        *(({"edition": edition.value}, edition is not Edition.BASE) for edition in Edition),
+    ],
+)
 def test_a_subclass_of_redis_gets_the_operations_only_with_the_edition(attributes, has_them):
     module = pytest.importorskip("seatrial.systems.redis_with_sentinel", exc_type=ImportError)
     driver = type("Mine", (module.Redis,), attributes)()

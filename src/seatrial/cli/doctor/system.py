@@ -398,6 +398,8 @@ def _edition_to_add(prepared: Prepared, report: Report) -> list[str]:
     if not can_declare or edition_of(driver) is newest:
         return []
     report.add("note", f"without {newest.line}, the newest checks only warn; see `seatrial docs editions`")
+    if (declared := edition_of(driver)) is not Edition.BASE:  # A second line would make a system file invalid.
+        return [f"{newest.line}  # in place of {declared.line}"]
     if (own := getattr(driver, "edition", None)) not in (None, *Edition):
         report.add("note", f"edition = {own!r:.40} is taken for the driver's own attribute, so rename that first")
     return [newest.line]

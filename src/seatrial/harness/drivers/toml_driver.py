@@ -2,7 +2,7 @@
 
 # Only name, command and the port `peer` are required. ./FILE is a file beside this one.
 name = "mystore"
-edition = "0.7"                         # enables the checks and requests that this release added
+edition = "0.8"                         # enables the checks and requests that this release added
 command = ["mystore", "--id", "{node}", "--data", "{data_dir}", "--listen", "{peer_address}", "{peers}"]
 image = "mystore:1.2"                   # runs `command` in this image; optional: entrypoint, user, data,
                                         # working_dir, stop_signal

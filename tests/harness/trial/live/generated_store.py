@@ -101,7 +101,7 @@ class Case:
             habits=habits,
             accepted=rng.choice(problems) if rng.random() < 0.4 else "",
             nodes=nodes,
-            edition=rng.choice(list(Edition)),
+            edition=rng.choice([Edition.BASE, Edition.V0_7]),
             episode=rng.randrange(EPISODES),
             deadline=(rng.randrange(EPISODES + 1), 10 ** rng.uniform(-3, 1.6)) if rng.random() < 0.5 else None,
             seed=seed,
