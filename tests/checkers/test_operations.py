@@ -51,10 +51,10 @@ def confirmed(*values, **how):
     return [*survey(*values, **how), *survey(*values, at=200, **how), Controlled(("n2",))]
 
 
-def checker_of(log, first=(OLD, OLD), survives=("kill",), declared=DECLARED, **fields):
+def checker_of(log, first=(OLD, OLD), survives=("kill",), declared=DECLARED, has_edition=True, **fields):
     log = [Change("put", "n2"), *survey(*first, at=0, purpose=Purpose.CALIBRATION), *log]
     return Operations(
-        OperationsRecord(declared=declared, log=log, survives=survives, expects_replication=True, **fields)
+        OperationsRecord(declared=declared, log=log, survives=survives, expects_replication=has_edition, **fields)
     )
 
 
@@ -177,6 +177,36 @@ def test_a_change_that_is_no_longer_accepted_after_a_fault_is_named(last):
 def test_row_numbers_and_roles_that_move_within_a_list_fail_only_under_the_edition(before, after, anomaly):
     old, new = ({"rows": [dict(zip("xyz", row, strict=False)) for row in rows]} for rows in (before, after))
     assert judged(confirmed(new, new), first=(old, old))[0] == [anomaly]
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "anomaly"),
+    [
+        ([(0, 10), (1, 20)], [(0, 20), (1, 10)], "list-rearranged"),
+        ([("1", 10), ("2", 20)], [("1", 20), ("2", 10)], "list-rearranged"),
+        ([(2, 10.5), (1, 20.5)], [(2, 20.5), (1, 10.5)], "list-rearranged"),
+        ([(0, 10), (1, 20)], [(0, 20), (1, 30)], "answer-changed"),
+        ([("a", 10), ("b", 20)], [("a", 20), ("b", 10)], "answer-changed"),
+        ([(0, "a", 10), (1, "b", 20)], [(0, "a", 20), (1, "b", 10)], "answer-changed"),
+    ],
+)
+def test_without_an_edition_numbered_rows_may_come_in_any_order(before, after, anomaly):
+    old, new = ({"rows": [dict(zip("xyz", row, strict=False)) for row in rows]} for rows in (before, after))
+    assert judged(confirmed(new, new), first=(old, old), has_edition=False)[0] == [anomaly]
+    between_nodes = anomaly.replace("answer-changed", "different-answers")
+    assert judged(survey(old, new), first=(old, old), has_edition=False)[0] == [between_nodes]
+
+
+@pytest.mark.parametrize(
+    ("log", "anomaly"),
+    [
+        (survey(OLD, REFUSED), "unreplicated-change"),
+        (survey(OLD, DISCONNECTED), "unreplicated-change"),
+        (confirmed(REFUSED, REFUSED), "unreadable-object"),
+    ],
+)
+def test_without_an_edition_an_object_is_unreadable_only_if_no_node_shows_it(log, anomaly):
+    assert judged(log, has_edition=False)[0] == [anomaly]
 
 
 def test_the_node_that_serves_an_object_may_change():

@@ -321,6 +321,8 @@ class Comparison:
             found += rules.fallen_counters(replies, self._floors(question))
             if earlier is not None and over_time:
                 found += rules.over_time(replies, earlier, habits)
+        if not self.expects_replication:
+            found = [milder for mismatch in found for milder in rules.without_edition(mismatch, habits)]
         by_signature: dict[Signature, Mismatch] = {}
         for mismatch in found:
             if not self._is_explained(mismatch):

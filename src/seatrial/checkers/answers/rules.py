@@ -138,14 +138,27 @@ def _by_field(mismatch: Mismatch) -> list[Mismatch]:
     ]
 
 
-def _unless_rearranged(mismatch: Mismatch, is_ignored: Callable[[str], bool]) -> Mismatch:
+def without_edition(mismatch: Mismatch, habits: Habits) -> Iterator[Mismatch]:
+    """Yield a mismatch under the name that it has for a system without an edition.
+
+    A node that refuses a read which another node answers may be a standby, and numbered rows may come in any order.
+    Both then get the name of an anomaly that only warns.
+    """
+    if mismatch.signature.anomaly != UNREADABLE or not mismatch.replies.answers:
+        is_ignored = habits.is_ignored_over_time if mismatch.may_be_expiry else habits.is_ignored
+        yield _unless_rearranged(mismatch, is_ignored, is_strict=False)
+    elif not habits.is_declared_ignored(HTTP_STATUS):
+        yield replace(mismatch, signature=refusal_by_one_node(mismatch.question.read))
+
+
+def _unless_rearranged(mismatch: Mismatch, is_ignored: Callable[[str], bool], *, is_strict: bool = True) -> Mismatch:
     """Give a milder name to the mismatch of one field if a sound system could have rearranged its list in that way."""
     if mismatch.actual is None or mismatch.signature.anomaly not in (DIFFERENT_ANSWERS, ANSWER_CHANGED):
         return mismatch
     for path in mismatch.differences:
         if not path.endswith(ELEMENTS):
             return mismatch
-        if not is_rearrangement(mismatch.expected, mismatch.actual, field_of(path), is_ignored):
+        if not is_rearrangement(mismatch.expected, mismatch.actual, field_of(path), is_ignored, is_strict=is_strict):
             return mismatch
     return replace(mismatch, signature=Signature(LIST_REARRANGED, mismatch.signature.error))
 
