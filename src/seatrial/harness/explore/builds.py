@@ -1,4 +1,8 @@
-"""Identifies the build that an exploration tests, so that `--resume` does not count the passes of another one."""
+"""Identifies the build that an exploration tests, so that `--resume` does not count the passes of another one.
+
+Invariant: only compiled programs, and code that a finding would copy anyway, have a digest that anyone can compute.
+Any other file may hold a password, so its digest is keyed.
+"""
 
 from __future__ import annotations
 
@@ -6,10 +10,13 @@ import hashlib
 import os
 import re
 import shutil
+import sys
 from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
+from seatrial.harness.environments.exact.sharing import CODE_FILES, ELF, KEYED, keyed_digest
 from seatrial.harness.environments.local.linux.seccomp_confinement import OUTSIDE, Observation
 from seatrial.harness.explore.bench import Bench
 from seatrial.harness.explore.subject import Subject
@@ -22,35 +29,105 @@ NOT_COMPARED: Final = (
 )
 _WORD: Final = re.compile(r"""[^\s'"`=:;,&|<>()\[\]\0]+""")  # A possible path in a command or a system file.
 _KERNEL_FILES: Final = ("/proc/", "/sys/", "/dev/")
+_OUR_FILES: Final = re.compile(r"/bin/sh|.*/seatrial/(harness|systems)/[\w/]+\.py")  # Commands start in that shell.
+_PYTHON: Final = re.compile(r".*/(python|pypy)[\d.]*")
+_INTERPRETER_DIRECTORY: Final = re.compile(rb"\A#! *\S*/")  # An installer writes its own location into a script.
+_WITHOUT_KEY: Final = f"{KEYED}none"
 
 
-def identify(bench: Bench) -> dict[str, str]:
-    """Return the version of a bench's system, and a digest of each of its files and images."""
+class Part(NamedTuple):
+    """A file, an image or a version: the text to store for it, and each text that an exploration may have stored."""
+
+    stored: str
+    known_as: frozenset[str]
+
+
+@dataclass(frozen=True)
+class Build:
+    """The parts of a system by name. `runs_our_python` says whether Seatrial's own interpreter starts its nodes."""
+
+    parts: Mapping[str, Part]
+    runs_our_python: bool = False
+
+    def to_store(self, observed: Iterable[Observation]) -> dict[str, str]:
+        """Return the digests of the user's program, without the files that it was seen to write, such as a log."""
+        outputs = {os.path.realpath(one.name) for one in observed if one.kind in OUTSIDE}
+        names = (name for name in self.parts if not self._is_ours(name) and os.path.realpath(name) not in outputs)
+        return {name: self.parts[name].stored for name in names}
+
+    def continuing(self, earlier: Mapping[str, str]) -> tuple[dict[str, str], list[str]]:
+        """Return the digests to store for a resumed exploration, and a note if some could not be compared.
+
+        Raises BadTrial if a part of the earlier build differs. Further files may be the program's own output.
+        """
+        stored, changed, not_compared = {}, [], []
+        for name, digest in earlier.items():
+            if self._is_ours(name):
+                continue
+            candidates = [name] if name in self.parts else self.parts  # The file may have been installed elsewhere.
+            if same := next((one for one in candidates if digest in self.parts[one].known_as), None):
+                stored[same] = self.parts[same].stored
+            elif _has_another_key(digest):
+                stored[name] = digest
+                not_compared.append(name)
+            else:
+                changed.append(name)
+        if changed:
+            raise BadTrial(
+                f"--resume: {', '.join(changed)} changed after this exploration began, so its results no longer apply; "
+                "undo the change, or explore again without --resume"
+            )
+        note = (
+            f"Seatrial could not compare {', '.join(not_compared)}, because its cache lacks the key of the stored "
+            "digests. If such a file has changed, explore again without --resume."
+        )
+        return stored, [note] if not_compared else []
+
+    def _is_ours(self, name: str) -> bool:
+        return bool(_OUR_FILES.fullmatch(name) or (self.runs_our_python and _PYTHON.fullmatch(name)))
+
+
+def identify(bench: Bench) -> Build:
+    """Return the version of a bench's system, and the digests of its files and images."""
     driver, command = bench.cluster.driver, bench.launch(1)
     argv = [driver.program_path or "", *command.argv]
-    build = dict(driver.image_digests)
+    texts = dict(driver.image_digests)
     if driver.program_version:
-        build["the program's version"] = driver.program_version
+        texts["the program's version"] = driver.program_version
+    parts = {name: Part(text, frozenset([text])) for name, text in texts.items()}
+    copied = bench.subject.with_absolute_paths().files()
     for path in files_of(bench.subject, argv, command.environment.get("PATH")):
         if not bench.cluster.run.holds(path):
-            with path.open("rb") as file:
-                build[str(path)] = hashlib.file_digest(file, "sha256").hexdigest()[:16]
-    return build
+            is_script = path in copied and bool(bench.subject.program or CODE_FILES.search(path.name))
+            parts[str(path)] = part_of(path, is_script=is_script)
+    return Build(parts, runs_our_python=sys.executable in argv)
 
 
-def without_outputs(build: Mapping[str, str], observed: Iterable[Observation]) -> dict[str, str]:
-    """Omit the files that the program was seen to write, such as a log."""
-    outputs = {os.path.realpath(one.name) for one in observed if one.kind in OUTSIDE}
-    return {name: digest for name, digest in build.items() if os.path.realpath(name) not in outputs}
+def part_of(path: Path, *, is_script: bool) -> Part:
+    """Return the digests of a file. `is_script` says whether the subject runs it, so that findings hold a copy."""
+    with path.open("rb") as file:
+        whole = hashlib.file_digest(file, "sha256")  # Release 0.7.0 stored this one for every file.
+        file.seek(0)
+        start = file.read(len(ELF))
+        portable = whole
+        if start.startswith(b"#!"):
+            portable = hashlib.sha256(_INTERPRETER_DIRECTORY.sub(b"#!", start + file.read()))
+    plain, keyed = portable.hexdigest()[:16], _keyed(portable.digest())
+    known_as = frozenset([whole.hexdigest()[:16], plain, keyed]) - {_WITHOUT_KEY}
+    return Part(plain if is_script or start == ELF else keyed, known_as)
 
 
-def require_unchanged(earlier: Mapping[str, str], now: Mapping[str, str]) -> None:
-    """Raise BadTrial if a part of the earlier build differs. Further files may be the program's own output."""
-    if changed := [name for name, digest in earlier.items() if now.get(name) != digest]:
-        raise BadTrial(
-            f"--resume: {', '.join(changed)} changed after this exploration began, so its results no longer apply; "
-            "undo the change, or explore again without --resume"
-        )
+def _keyed(content: bytes) -> str:
+    """Return a keyed digest, followed by the digest of no content, which identifies the key."""
+    try:
+        return f"{keyed_digest(content)}/{keyed_digest(b'').removeprefix(KEYED)}"
+    except (OSError, RuntimeError):  # An exploration needs no writable cache.
+        return _WITHOUT_KEY
+
+
+def _has_another_key(digest: str) -> bool:
+    key = digest.partition("/")[2]
+    return digest.startswith(KEYED) and (not key or key != _keyed(b"").partition("/")[2])
 
 
 def files_of(subject: Subject, argv: Sequence[str], search_path: str | None) -> list[Path]:

@@ -86,7 +86,7 @@ class Checkpoint(msgspec.Struct, frozen=True, kw_only=True):
     findings: list[tuple[Injection, ...]] = []  # The faults of each finding so far.
     observed: frozenset[Observation] = frozenset()  # These two are the ledger of the experiments that have passed.
     unchecked: tuple[ledger.Untested, ...] = ()
-    build: dict[str, str] = {}  # See `builds.identify`. Release 0.6.0 and earlier did not store it.
+    build: dict[str, str] = {}  # See `builds.Build`. Release 0.6.0 and earlier did not store it.
 
 
 Progress = Callable[
@@ -160,7 +160,7 @@ async def explore(
         progress("recording", ())
         home = await stack.enter_async_context(open_bench(subject))
         build, earlier_build = builds.identify(home), resumed.build if resumed else {}
-        builds.require_unchanged(earlier_build, build)
+        continued_build, not_compared = build.continuing(earlier_build)
         budget = Budget(limits.budget_s, may_overrun=limits.may_overrun)  # The installation does not count.
         recorded = await _record(home, limits, probes=resumed is None)
         recording_s, faultless = budget.spent_s, home.take_observed()
@@ -175,11 +175,11 @@ async def explore(
             recorded=recorded,
             plan=plan,
             version=home.cluster.driver.program_version or home.cluster.driver.version,
-            build=earlier_build or builds.without_outputs(build, faultless),
+            build=continued_build or build.to_store(faultless),
             timeout=home.full_timeout,
             budget=budget,
             recording_s=recording_s,
-            notes=_notes(home.subject, recorded),
+            notes=[*_notes(home.subject, recorded), *not_compared],
             assertions=take_verdict(home),
             faultless=faultless,
             observed={*faultless, *(resumed.observed if resumed else ())},
