@@ -9,8 +9,8 @@ from collections import Counter
 
 import pytest
 
-from seatrial.assumptions import Edition
 from seatrial.api import Address, Node, Request, Rng
+from seatrial.assumptions import Edition
 from seatrial.harness.drivers.registry import by_name
 from seatrial.harness.workloads.operations_workload import OperationsWorkload
 from seatrial.history import OpType
