@@ -104,6 +104,9 @@ nav:
       - reference/episodes.md
       - reference/support.md
       - reference/workloads.md
+      - reference/system-file.md
+      - reference/anomalies.md
+      - reference/output.md
       - reference/systems.md
       - reference/histories.md
       - reference/outcomes.md

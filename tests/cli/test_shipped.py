@@ -8,7 +8,8 @@ from pathlib import Path
 import pytest
 
 from seatrial import systems
-from seatrial.cli.docs_command import FORMER_PAGES, docs_command
+from seatrial.cli.docs_command import docs_command
+from seatrial.cli.former_pages import FORMER_PAGES
 from seatrial.cli.parser import run_arguments
 from seatrial.inputs import plugins
 from seatrial.inputs.files import shipped
@@ -38,7 +39,8 @@ def test_every_page_is_listed_and_printed_by_its_full_or_short_name(capsys: pyte
         assert name in listed
         for spelling in (name, f"docs/{name}.md", path.stem):
             assert docs_command(spelling) == 0
-            assert capsys.readouterr().out == path.read_text(), spelling
+            page, _, entries = capsys.readouterr().out.partition(path.read_text())
+            assert not page and (not entries or entries.startswith("\n# `")), spelling
     assert run_arguments(["docs", "glosary"]) == 2
     assert "did you mean 'glossary'" in capsys.readouterr().err
 

@@ -14,6 +14,7 @@ import textwrap
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from enum import Enum
+from itertools import groupby
 from pathlib import Path
 from types import ModuleType
 from typing import Literal, get_args, get_origin
@@ -29,10 +30,10 @@ from seatrial.checkers.registry import MODELS, OPERATIONS
 from seatrial.checkers.txn import levels as isolation
 from seatrial.checkers.txn.levels import ALIASES as LEVEL_ALIASES
 from seatrial.cli.parser import command_line
+from seatrial.cli.schema_command import described_keys
 from seatrial.harness.cluster import spec
 from seatrial.harness.cluster.machine_faults import NEEDS, FileCall
 from seatrial.harness.drivers import registry as systems
-from seatrial.harness.drivers import toml_driver
 from seatrial.harness.drivers.own_server import OwnDriver
 from seatrial.harness.environments.registry import ENVIRONMENTS
 from seatrial.harness.faults import registry as faults
@@ -61,6 +62,7 @@ from seatrial.sim import case, world
 from seatrial.sim.faults import KINDS
 from seatrial.sim.net.links import Link
 from seatrial.sim.zygote import Zygote
+from seatrial.text.names import registry
 
 REFERENCE = Path(__file__).resolve().parents[2] / "docs" / "reference"
 REGENERATE = "SEATRIAL_REWRITE=1 pytest tests/docs/test_reference.py"
@@ -232,7 +234,7 @@ def pytest_plugin_page() -> Iterator[str]:
 
 
 def systems_page() -> Iterator[str]:
-    yield "# Systems and the system file"
+    yield "# Systems and environments"
     yield "## Systems"
     yield "`--system` accepts these values."
     summaries = {shown_name(entry.name): entry.summary for entry in systems.systems()}
@@ -241,8 +243,51 @@ def systems_page() -> Iterator[str]:
     yield "`--env` selects [the environment](../start/choose.md#environments)."
     yield descriptions("Environment", {name: environment.summary for name, environment in ENVIRONMENTS.items()})
     yield "## System file"
-    yield "To test [your own system](../guides/your-own-system.md), describe it in a TOML file."
-    yield f"```toml\n{after_first_paragraph(toml_driver)}\n```"
+    yield "To test your own system, describe it in [a system file](system-file.md)."
+
+
+def entries(listed: Iterable[registry.Entry]) -> Iterator[str]:
+    for section, of_section in groupby(listed, lambda entry: entry.section):
+        yield f"## {section}"
+        for entry in of_section:
+            yield f"### `{entry.name}`"
+            yield registry.as_markdown(entry)
+
+
+def anomalies_page() -> Iterator[str]:
+    yield "# Anomalies"
+    yield (
+        "An anomaly is a kind of problem that Seatrial reports. `seatrial docs NAME` prints one of these entries, and "
+        "`seatrial list anomalies` prints one line for each. Your own checkers choose their own names."
+    )
+    yield from entries(registry.anomalies())
+    yield "## Broken rules"
+    yield (
+        "Under `--env exact`, Seatrial explains a lost or stale value by the first rule of replication that a node "
+        "broke. A broken rule alone never fails a run."
+    )
+    yield table(
+        ("Rule", "What was observed", "The node that `seatrial debug` opens"),
+        [(f"`{rule.name}`", rule.observed, rule.debugged) for rule in registry.rules()],
+    )
+
+
+def system_file_page() -> Iterator[str]:
+    yield "# The system file"
+    yield (
+        "A system file is a TOML file that describes how to start and query your system. Only `name`, `command` and "
+        "the port `peer` are required. Write the plain keys above the first table. `seatrial docs KEY` prints one of "
+        "these entries, and `seatrial schema system` prints a JSON Schema for your editor."
+    )
+    yield from entries(described_keys())
+
+
+def output_page() -> Iterator[str]:
+    yield "# The words of a summary"
+    yield "`seatrial docs WORD` prints one of these entries. [Anomalies](anomalies.md) have their own page."
+    for section, labels in groupby(registry.labels(), lambda label: label.section):
+        yield f"## {section}"
+        yield table(("Word", "Meaning"), [(f"`{label.name}`", label.meaning) for label in labels])
 
 
 def fenced(text: str, language: str) -> str:
@@ -635,6 +680,9 @@ PAGES: dict[str, Callable[[], Iterator[str]]] = {
     "cli": cli,
     "pytest-plugin": pytest_plugin_page,
     "systems": systems_page,
+    "system-file": system_file_page,
+    "anomalies": anomalies_page,
+    "output": output_page,
     "workloads": workloads_page,
     "faults": faults_page,
     "support": support,

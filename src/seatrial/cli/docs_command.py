@@ -1,44 +1,18 @@
-"""`seatrial docs` and `seatrial examples`, which provide the documentation and examples without a checkout."""
+"""`seatrial docs`, which prints a page of the manual without a checkout, or explains a name."""
 
 from __future__ import annotations
 
 import sys
+from collections.abc import Collection
 from json import dumps
 from pathlib import Path
 from typing import Final
 
+from seatrial.cli.former_pages import FORMER_PAGES
 from seatrial.exit_status import print_error
 from seatrial.inputs.files import PACKAGE, shipped
-from seatrial.inputs.suggestions import unknown_name_message
+from seatrial.inputs.suggestions import SHOWN_MAX, nearest
 
-# The page names of earlier releases, each with the pages that now have its contents.
-FORMER_PAGES: Final = {
-    "client-programs": "guides/connect-a-client",
-    "environments": "start/choose",
-    "etcd-bug": "guides/named-systems",
-    "quick-reference": "guides/pytest",
-    "drivers": "guides/write-a-driver",
-    "examples": "reference/pytest-examples",
-    "how-to": "guides/inject-faults guides/machine-faults guides/search-and-ci guides/named-systems "
-    "start/ci guides/check-history start/choose server/running",
-    "process-faults": "concepts/fault-reach",
-    "reading-from-followers": "server/follower-reads",
-    "reference": "reference/cli reference/pytest-plugin reference/systems reference/workloads reference/outcomes "
-    "reference/faults reference/histories reference/files",
-    "search": "guides/search-and-ci",
-    "server-design": "server/design",
-    "simulator": "server/simulation",
-    "testing-with-pytest": "guides/pytest",
-    "testing-your-own-cluster": "guides/your-own-system",
-    "tutorial/1-first-trial": "start/first-run",
-    "tutorial/2-reading-a-report": "start/report",
-    "tutorial/3-finding-a-real-bug": "guides/named-systems",
-    "tutorial/4-your-own-system": "guides/your-own-system",
-    "tutorial/5-your-own-program-in-the-simulator": "guides/simulate-asyncio",
-    "vocabulary": "concepts/glossary",
-    "your-application": "guides/kafka-application",
-    "zoo": "reference/known-bugs",
-}
 # Generated lists that are kept beside the tests that they describe.
 TEST_LISTS: Final = {"mutants": "tests/simtest/mutants/README.md", "scenarios": "tests/server/scenarios/README.md"}
 # Pages about the built-in server that are kept beside its source.
@@ -61,8 +35,26 @@ def _pages() -> dict[str, Path]:
     return pages | {name: shipped(path) for name, path in TEST_LISTS.items()}
 
 
+def _pages_called(name: str, pages: Collection[str]) -> list[str]:
+    """Return the pages that a name stands for. It may omit the directory, or be a name of an earlier release."""
+    if name in pages:
+        return [name]
+    short_names = {full.rpartition("/")[2]: full for full in pages}
+    former = FORMER_PAGES.get(name) or FORMER_PAGES.get(name.rpartition("/")[2])
+    return (former or short_names.get(name, "")).split()
+
+
+def _unknown_name_message(name: str, pages: Collection[str]) -> str:
+    from seatrial.cli.name_entries import all_names
+
+    meant = nearest(name, [*all_names(), *(full.rpartition("/")[2] for full in pages)])
+    suggestion = f"; did you mean {meant!r}?" if meant else "."
+    lists = "`seatrial docs` lists the pages, and `seatrial list anomalies` the anomalies"
+    return f"there is no page or name {name[:SHOWN_MAX]!r}{suggestion} {lists}"
+
+
 def docs_command(page: str | None, *, json: bool = False) -> int:
-    """Print one page, or the list of pages, and return the exit status. The page's directory may be omitted."""
+    """Print a page, the entries of a name, or the list of pages, and return the exit status."""
     pages = _pages()
     if page is None:
         titles = {name: path.read_text().partition("\n")[0].removeprefix("# ") for name, path in pages.items()}
@@ -71,15 +63,14 @@ def docs_command(page: str | None, *, json: bool = False) -> int:
         print(dumps({"pages": titles}) if json else "\n".join(lines))
         return 0
     name = page.removeprefix("docs/").removesuffix(".md")
-    short_names = {full.rpartition("/")[2]: full for full in pages}
-    former = FORMER_PAGES.get(name) or FORMER_PAGES.get(name.rpartition("/")[2])
-    if name in pages:
-        selected = [name]
-    elif former or name in short_names:
-        selected = (former or short_names[name]).split()
-    else:
-        return print_error(unknown_name_message("page", name.rpartition("/")[2], short_names))
-    text = "\n".join(pages[full].read_text() for full in selected)
+    sections = [pages[full].read_text() for full in _pages_called(name, pages)]
+    if "/" not in page and not page.endswith(".md"):
+        from seatrial.cli.name_entries import explanations_of  # It imports the drivers and the faults.
+
+        sections += explanations_of(name)  # They come last, so that a page of the same name cannot hide them.
+    if not sections:
+        return print_error(_unknown_name_message(name.rpartition("/")[2], pages))
+    text = "\n".join(sections)
     if json:
         print(dumps({"text": text}))
     elif sys.stdout.isatty():
@@ -89,26 +80,4 @@ def docs_command(page: str | None, *, json: bool = False) -> int:
         Console().print(Markdown(text))
     else:
         print(text, end="")
-    return 0
-
-
-def examples_command(directory: Path, *, json: bool = False) -> int:
-    """Copy the examples into the directory and print their paths. Returns the exit status."""
-    root = shipped("examples")
-    files = {
-        directory / path.relative_to(root): path.read_bytes()
-        for path in sorted(root.rglob("*"))
-        if path.is_file() and "__pycache__" not in path.parts
-    }
-    for path, content in files.items():
-        if path.exists() and path.read_bytes() != content:
-            return print_error(
-                f"{path} already exists with different contents; choose a directory: seatrial examples DIR"
-            )
-    for path, content in files.items():
-        if not path.exists():
-            path.parent.mkdir(parents=True, exist_ok=True)
-            path.write_bytes(content)
-    names = list(map(str, files))
-    print(dumps({"files": names}) if json else "\n".join(names))
     return 0

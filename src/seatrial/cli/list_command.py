@@ -16,6 +16,7 @@ from seatrial.harness.trial.settings.model import BadTrial
 from seatrial.harness.workloads import registry as workloads
 from seatrial.inputs.suggestions import unknown_name_message
 from seatrial.inputs.system_names import shown_name
+from seatrial.text.names.registry import anomalies, by_name, first_sentence
 
 
 def _systems() -> dict[str, str]:
@@ -35,6 +36,10 @@ def _environments() -> dict[str, str]:
     return {name: _line(environment.summary, environment.unavailable()) for name, environment in ENVIRONMENTS.items()}
 
 
+def _anomalies() -> dict[str, str]:
+    return {name: first_sentence(entry.observed) for name, entry in by_name(anomalies()).items()}
+
+
 def _line(summary: str, unavailable: str | None) -> str:
     return summary if unavailable is None else f"not available: {unavailable}"
 
@@ -45,6 +50,7 @@ _LISTS: Mapping[str, Callable[[], Mapping[str, str]]] = {
     "workloads": workloads.names,
     "checkers": checkers.names,
     "environments": _environments,
+    "anomalies": _anomalies,
 }
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Iterator
 from typing import Any, Final, get_type_hints
 
 import msgspec
@@ -17,9 +18,12 @@ from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.trial.settings.model import BadTrial, Trial
 from seatrial.harness.trial.settings.table import SETTINGS
 from seatrial.inputs.suggestions import unknown_name_message
+from seatrial.text.names import registry
+from seatrial.text.names.registry import KeyEntry
 
 Schema = dict[str, Any]
 DIALECT: Final = "https://json-schema.org/draft/2020-12/schema"
+TYPE_NAMES: Final = {"object": "a table", "array": "a list", "string": "text in quotes", "integer": "a number"}
 
 
 def _generate(root: type, *parts: type) -> Schema:
@@ -28,10 +32,70 @@ def _generate(root: type, *parts: type) -> Schema:
     return {"$schema": DIALECT, **definitions.pop(root.__name__), "$defs": definitions}
 
 
-def _system() -> Schema:
+def _types_of_system() -> Schema:
     schema = _generate(SystemFile, Packages)
     schema["properties"]["packages"] = {"$ref": "#/$defs/Packages"}
     return schema
+
+
+def _system() -> Schema:
+    schema, entries = _types_of_system(), registry.by_name(registry.system_keys())
+    for path, key in keys_in(schema):
+        if path in entries:
+            key["description"] = entries[path].meaning
+    return schema
+
+
+def keys_in(schema: Schema) -> Iterator[tuple[str, Schema]]:
+    """Yield the path and the schema of each key, at any depth. `*` stands for a name that the user chooses."""
+
+    def below(part: Schema, path: str) -> Iterator[tuple[str, Schema]]:
+        if "$ref" in part:
+            yield from below(schema["$defs"][part["$ref"].rpartition("/")[2]], path)
+        for choice in part.get("anyOf", ()):
+            yield from below(choice, path)
+        if isinstance(value := part.get("additionalProperties"), dict):
+            yield from below(value, f"{path}*.")
+        for name, key in part.get("properties", {}).items():
+            yield path + name, key
+            yield from below(key, f"{path}{name}.")
+
+    return below(schema, "")
+
+
+def described_keys() -> list[KeyEntry]:
+    """Return the registry's entries for the keys of a system file, with the values and defaults of the schema."""
+    keys = dict(keys_in(_types_of_system()))
+    return [
+        msgspec.structs.replace(
+            entry, values=_values_of(keys[entry.name]), default=entry.default or _default_of(keys[entry.name])
+        )
+        for entry in registry.system_keys()
+    ]
+
+
+def _values_of(key: Schema) -> str:
+    """Return a sentence on the values that a key accepts, or "" if it accepts any."""
+    choices = [choice for choice in key.get("anyOf", [key]) if choice.get("type") != "null"]
+    text = key.get("description") or " or ".join(map(_describe_type, choices))
+    if choices[0].get("type") == "boolean":
+        text = "`true` or `false`"
+    if "enum" in choices[0]:
+        text = " or ".join(f"`{json.dumps(value)}`" for value in choices[0]["enum"] if value)
+    return text and f"{text[0].upper()}{text[1:]}."
+
+
+def _describe_type(choice: Schema) -> str:
+    kind = "object" if "$ref" in choice else choice.get("type", "")
+    return str(choice.get("description") or TYPE_NAMES.get(kind, ""))
+
+
+def _default_of(key: Schema) -> str:
+    default = key.get("default")
+    if "default" not in key and "$ref" not in key and key.get("type") != "object":
+        return "None. It is required."
+    is_unset = default in (None, "", [], ()) or isinstance(default, dict)
+    return "None." if is_unset else f"`{json.dumps(default)}`."
 
 
 def _plan() -> Schema:

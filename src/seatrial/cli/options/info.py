@@ -9,11 +9,13 @@ from seatrial.inputs.click_commands import Argument, Json
 
 
 def catalogue(
-    what: Annotated[str, Argument(help="What to list: systems, faults, workloads, checkers or environments.")],
+    what: Annotated[
+        str, Argument(help="What to list: systems, faults, workloads, checkers, environments or anomalies.")
+    ],
     *,
     json: Json = False,
 ) -> int:
-    """List the systems, faults, workloads, checkers or environments.
+    """List the systems, faults, workloads, checkers, environments or anomalies.
 
     The list also shows what this host lacks to use each one.
 
@@ -30,17 +32,19 @@ def catalogue(
 def docs(
     page: Annotated[
         str | None,
-        Argument(help="The documentation page to show, such as first-run. Without it, all pages are listed."),
+        Argument(help="A page, or a name that Seatrial has printed. Without it, all pages are listed."),
     ] = None,
     *,
     json: Json = False,
 ) -> int:
-    """Print a page of the documentation.
+    """Print a page of the documentation, or explain a name.
+
+    A name can be an anomaly, a broken rule, a label of a summary, a key of a system file, or a fault.
 
     Example:
 
     \b
-        seatrial docs first-run
+        seatrial docs lost-write
     """
     from seatrial.cli.docs_command import docs_command
 

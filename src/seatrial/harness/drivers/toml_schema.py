@@ -130,7 +130,7 @@ OperationEntry = Annotated[
 
 
 class SystemFile(Table, frozen=True):
-    """A system's TOML file. `toml_driver` documents the keys."""
+    """A system's TOML file. Each key has an entry in text/names/keys.toml."""
 
     name: Name
     command: Command = ()

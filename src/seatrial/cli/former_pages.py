@@ -1,0 +1,31 @@
+"""The page names of earlier releases, each with the pages that now have its contents."""
+
+from typing import Final
+
+FORMER_PAGES: Final = {
+    "client-programs": "guides/connect-a-client",
+    "environments": "start/choose",
+    "etcd-bug": "guides/named-systems",
+    "quick-reference": "guides/pytest",
+    "drivers": "guides/write-a-driver",
+    "examples": "reference/pytest-examples",
+    "how-to": "guides/inject-faults guides/machine-faults guides/search-and-ci guides/named-systems "
+    "start/ci guides/check-history start/choose server/running",
+    "process-faults": "concepts/fault-reach",
+    "reading-from-followers": "server/follower-reads",
+    "reference": "reference/cli reference/pytest-plugin reference/systems reference/workloads reference/outcomes "
+    "reference/faults reference/histories reference/files",
+    "search": "guides/search-and-ci",
+    "server-design": "server/design",
+    "simulator": "server/simulation",
+    "testing-with-pytest": "guides/pytest",
+    "testing-your-own-cluster": "guides/your-own-system",
+    "tutorial/1-first-trial": "start/first-run",
+    "tutorial/2-reading-a-report": "start/report",
+    "tutorial/3-finding-a-real-bug": "guides/named-systems",
+    "tutorial/4-your-own-system": "guides/your-own-system",
+    "tutorial/5-your-own-program-in-the-simulator": "guides/simulate-asyncio",
+    "vocabulary": "concepts/glossary",
+    "your-application": "guides/kafka-application",
+    "zoo": "reference/known-bugs",
+}
