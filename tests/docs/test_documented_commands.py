@@ -38,7 +38,7 @@ ROOT = Path(__file__).resolve().parents[2]
 # scripts/readme_story.py runs the commands of the README and of the tutorial, whose pages share one directory.
 TUTORIAL = set((ROOT / "docs/tutorial").glob("*.md"))
 PAGES = sorted({*(ROOT / "docs").rglob("*.md"), *(ROOT / "src").rglob("*.md")} - TUTORIAL)
-LATEST_RELEASE = "ae385a67"
+LATEST_RELEASE = "01106e1a"
 COMMAND_S_MAX = 1200  # It ends a hang. The longest search needs over 400 CPU seconds, and shares its cores.
 Page = Path | zipfile.Path
 # The exit statuses that each comment allows. The last two occur in earlier releases, whose pages cannot change.

@@ -24,7 +24,7 @@ from seatrial.harness.environments.registry import EXACT
 
 CORPUS = Path(__file__).with_name("corpus")
 USERS = tomllib.loads((CORPUS / "users.toml").read_text())
-COMMITS = {"0.4.0": "1268d4fa", "0.5.0": "6c81ff5d", "0.6.0": "ae385a67"}  # oldest first
+COMMITS = {"0.4.0": "1268d4fa", "0.5.0": "6c81ff5d", "0.6.0": "ae385a67", "0.7.0": "01106e1a"}  # oldest first
 RELEASE = os.environ.get("SEATRIAL_RELEASE")
 COMMANDS = """
 seatrial() { python3 -m seatrial "$@"; }

@@ -6,6 +6,7 @@ TOML system, and exact/ an INVALID one. 0.4.0 adds a search, searched/, and an e
 0.5.0 adds stormed/, a VALID run with a storm, and its runs test examples/raftkv.c.
 0.6.0 adds operated/ and scripted/, which are VALID, and found/, a search whose findings are scripts. Its searched/
 tests the declared operations of examples/onekv.c. test_aaf3af6.py checks data/.
+test_01106e1a.py checks the stored runs of 0.7.0.
 """
 
 import enum
@@ -30,7 +31,7 @@ from seatrial.cli.parser import command_line, run_arguments
 from seatrial.harness.environments.local.linux.disk_faults import unavailable
 from seatrial.harness.environments.registry import EXACT
 
-RELEASES = ("10572d9d", "f97a83e3", "1268d4fa", "6c81ff5d", "ae385a67")
+RELEASES = ("10572d9d", "f97a83e3", "1268d4fa", "6c81ff5d", "ae385a67", "01106e1a")
 ARCHIVES = {name: zipfile.ZipFile(Path(__file__).with_name(f"{name}.zip")) for name in RELEASES}
 LINES = {line for archive in ARCHIVES.values() for line in archive.read("api.txt").decode().splitlines()}
 API = [line.split(maxsplit=1) for line in sorted(LINES)]
