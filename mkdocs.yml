@@ -54,7 +54,6 @@ nav:
       - guides/long-searches.md
   - Connect your system:
       - guides/connect-a-client.md
-      - guides/grpc.md
       - guides/own-model.md
       - guides/write-a-driver.md
       - guides/editions.md
