@@ -60,7 +60,6 @@ nav:
       - start/rust.md
   - Other systems:
       - guides/named-systems.md
-      - guides/sql-databases.md
       - guides/images.md
       - guides/compose.md
       - guides/maelstrom.md
