@@ -65,7 +65,6 @@ nav:
       - guides/maelstrom.md
   - Test a cluster:
       - start/choose.md
-      - start/first-run.md
       - guides/broken-rules.md
       - guides/exact-replay.md
       - guides/inject-faults.md
@@ -78,7 +77,6 @@ nav:
       - guides/troubleshooting.md
   - Test a storage engine:
       - guides/explore.md
-      - guides/machine-faults.md
       - guides/failpoints.md
       - guides/message-filters.md
       - guides/go-and-rust-tests.md

@@ -47,4 +47,4 @@ EOF
   tests/harness/faults/test_nemesis.py::test_cancelling_heals_before_it_goes_on \
   tests/harness/proxy/test_ours.py \
   "tests/docs/test_documented_commands.py::test_every_command_on_the_page_works[docs/guides/your-own-system.md]" \
-  "tests/docs/test_documented_commands.py::test_every_command_on_the_page_works[docs/start/first-run.md]"
+  "tests/docs/test_documented_commands.py::test_every_command_on_the_page_works[docs/guides/inject-faults.md]"
