@@ -4,23 +4,27 @@ from typing import Final
 
 FORMER_PAGES: Final = {
     "client-programs": "guides/connect-a-client",
+    "drivers": "guides/write-a-driver",
     "environments": "start/choose",
     "etcd-bug": "guides/named-systems",
-    "quick-reference": "guides/pytest",
-    "drivers": "guides/write-a-driver",
     "examples": "reference/pytest-examples",
-    "how-to": "guides/inject-faults guides/machine-faults guides/search-and-ci guides/named-systems "
-    "start/ci guides/check-history start/choose server/running",
+    "first-run": "guides/inject-faults",
+    "grpc": "guides/connect-a-client",
+    "how-to": "guides/inject-faults guides/search-and-ci guides/named-systems start/ci guides/check-history "
+    "start/choose server/running",
+    "machine-faults": "guides/inject-faults",
     "process-faults": "concepts/fault-reach",
+    "quick-reference": "guides/pytest",
     "reading-from-followers": "server/follower-reads",
     "reference": "reference/cli reference/pytest-plugin reference/systems reference/workloads reference/outcomes "
     "reference/faults reference/histories reference/files",
     "search": "guides/search-and-ci",
     "server-design": "server/design",
     "simulator": "server/simulation",
+    "sql-databases": "guides/named-systems",
     "testing-with-pytest": "guides/pytest",
     "testing-your-own-cluster": "guides/your-own-system",
-    "tutorial/1-first-trial": "start/first-run",
+    "tutorial/1-first-trial": "guides/inject-faults",
     "tutorial/2-reading-a-report": "start/report",
     "tutorial/3-finding-a-real-bug": "guides/named-systems",
     "tutorial/4-your-own-system": "guides/your-own-system",
