@@ -17,6 +17,7 @@ from seatrial.checkers.budget import OutOfBudget, paused_gc
 from seatrial.checkers.durability import Durability, with_lost_writes
 from seatrial.checkers.formats.loader import StoredHistory, load_suspects
 from seatrial.checkers.formats.records import StoredOp
+from seatrial.checkers.formats.spellings import READS
 from seatrial.checkers.kafka.partition_log import PartitionLog
 from seatrial.checkers.kafka.read_cycles import with_read_cycles
 from seatrial.checkers.linear.checker import Linearizability
@@ -91,13 +92,36 @@ def judge(
         if isinstance(checker, Linearizability):
             checker = checker.within(seconds_max, memory_bytes_max)
         if (whole := stored.whole) is None:
-            return _judge(stored, model, checker, Durability(initial), requires_durability=durability)
+            check = partial(_judge, model=model, checker=checker, durability=Durability(initial))
+            return _without_guessing(stored, partial(check, requires_durability=durability))
         losses = Durability(initial, only_keys=whole.lossy_keys, acknowledged=whole.acknowledged)
         verdict = _judge(stored, model, checker, losses, requires_durability=durability)
         stats = {**verdict.stats, "transactions": whole.transactions - whole.aborted}
         if not whole.is_complete:
             stats |= {"holds": [], "unproven": [], "notes": [*stats.get("notes", ()), _ONLY_SUSPECTS]}
         return replace(verdict, stats=stats, examined=whole.transactions)
+
+
+def _without_guessing(stored: StoredHistory, check: Callable[[StoredHistory], Verdict]) -> Verdict:
+    """Return a verdict that does not depend on the meaning of an unknown field.
+
+    Such a field cannot be ignored in a `cas`, nor if no read has a value. Elsewhere, it matters only to a violation.
+    """
+    if not stored.guesses:
+        return check(stored)
+    has_values = any(op.f in READS and op.type is OpType.OK and op.value is not None for op in stored.ops)
+    decisive = [(op, one) for op, one in stored.guesses if one.f == "cas" or (one.f in READS and not has_values)]
+    if not decisive:
+        verdict = check(stored)
+        if verdict.validity is not Validity.INVALID:
+            return verdict
+        lines = {line for anomaly in verdict.anomalies for line in anomaly.detail["lines"]}
+        decisive = [(op, one) for op, one in stored.guesses if op.line in lines]
+    verdict = check(stored.without_guesses())
+    if verdict.validity is Validity.INVALID:
+        return verdict
+    op, guess = (decisive or stored.guesses)[0]
+    return replace(verdict, validity=Validity.UNKNOWN, not_checked="", reason=f"{op.place}: {guess.describe()}")
 
 
 def judge_suspects(

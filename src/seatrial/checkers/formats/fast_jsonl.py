@@ -20,8 +20,9 @@ from typing import Any, Final, NamedTuple, TypeAlias, cast
 import msgspec
 
 from seatrial.checkers.budget import progress
+from seatrial.checkers.formats.extra_fields import extras_of
 from seatrial.checkers.formats.ordering import is_coarse, separate_equal_times
-from seatrial.checkers.formats.records import StoredOp
+from seatrial.checkers.formats.records import OWN_FIELDS, StoredOp
 from seatrial.checkers.linear.columns import NEVER
 from seatrial.history import OpType
 
@@ -54,6 +55,10 @@ class PlainOp(msgspec.Struct, gc=False):
     value: Scalar | list[Scalar | tuple[int, int]] = None
     error: str | None = None
     node: int | None = None
+
+
+class _UsualOp(PlainOp, forbid_unknown_fields=True, gc=False):
+    """An event without further fields, which needs no second look."""
 
 
 class _Block(NamedTuple):
@@ -112,7 +117,6 @@ class PlainOps(Sequence[StoredOp]):
 
     def _read(self) -> Iterator[list[PlainOp]]:
         """Yield blocks of events in line order, with `index` set to their position in time order."""
-        decoder = msgspec.json.Decoder(PlainOp)
         position, latest, text = 0, -1, b""
         with self._path.open("rb") as file:
             progress.file = file
@@ -127,7 +131,7 @@ class PlainOps(Sequence[StoredOp]):
                 if not (lines := text[: text.rfind(b"\n") + 1] if more else text):
                     continue
                 try:
-                    ops = decoder.decode_lines(lines)
+                    ops = _decode_lines(lines)
                 except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
                     raise NotPlain from error
                 if len(ops) != lines.count(b"\n") + (not lines.endswith(b"\n")):
@@ -184,6 +188,23 @@ class PlainOps(Sequence[StoredOp]):
         for place, op in enumerate(ops, block.first):
             op.index = place
         return ops
+
+
+_DECODE_USUAL: Final = msgspec.json.Decoder(_UsualOp).decode_lines
+_DECODE_ANY: Final = msgspec.json.Decoder(PlainOp).decode_lines
+
+
+def _decode_lines(lines: bytes) -> list[PlainOp]:
+    """Raise NotPlain if an event has further fields that may hold its result."""
+    try:
+        return cast(list[PlainOp], _DECODE_USUAL(lines))
+    except msgspec.ValidationError:
+        ops = _DECODE_ANY(lines)
+    # Only a line of a cas, or one without a value, is decoded again.
+    for op, line in zip(ops, filter(bytes.strip, lines.split(b"\n")), strict=False):
+        if (op.value is None or op.f == "cas") and extras_of(msgspec.json.decode(line), OWN_FIELDS):
+            raise NotPlain
+    return ops
 
 
 def _is_answer(op: PlainOp, asked: PlainOp) -> bool:

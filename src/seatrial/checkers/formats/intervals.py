@@ -9,30 +9,61 @@ Invariant: an operation counts as failed only if its record says so. After any o
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterable, Mapping
 from functools import lru_cache
-from typing import Final
+from typing import Final, NamedTuple
 
+from seatrial.checkers.formats import spellings
 from seatrial.checkers.formats.decoding import UnreadableHistory
+from seatrial.checkers.formats.spellings import READS, RETURNED, WRITTEN, Guess, first, flag
 from seatrial.checkers.formats.transaction_values import is_transaction
 from seatrial.history import Json
 
 _CALL: Final = ("call", "start", "invoke", "begin", "called", "started", "invoked")
 _RETURN: Final = ("return", "end", "ret", "complete", "finish", "returned", "ended", "completed", "finished")
 _SUFFIXES: Final = ("ns", "us", "ms", "timestamp", "time", "ts", "at")
+_NEVER: Final = 2**63 - 1  # Porcupine needs a time of return, so its users give this one to a request that has none.
 _NUMBERED: Final = {"0": "get", "1": "put", "2": "append"}  # as in Porcupine's key-value model
-_SWAPPED: Final = (("arg1", "arg2"), ("from", "to"), ("old", "new"), ("expected", "new"), ("expected", "value"))
+_OPERATION: Final = ("f", "op", "operation", "optype", "kind", "method", "type")
+_CLIENT: Final = ("client", "clientid", "process", "thread", "worker")
+_OUTPUT: Final = ("output", "result", "response")
+_OLD: Final = ("arg1", "from", "old", "expected", "expect", "oldvalue", "expectedvalue")
+_NEW: Final = ("arg2", "to", "new", "newvalue", "desired", "value")
+_STATUS: Final = ("status", "outcome")
+_ERROR: Final = ("error", "err")
+_NO_ERROR: Final = ("ok", "nil", "<nil>", "none", "null")
+_NO_KEY: Final = ("errnokey", "nokey", "notfound", "keynotfound")
 _OUTCOMES: Final = {
     **dict.fromkeys(("ok", "success", "true"), "ok"),
-    **dict.fromkeys(("fail", "failed"), "fail"),
-    **dict.fromkeys(("info", "unknown", "timeout", "error", "pending", "false"), "info"),
+    **dict.fromkeys(("fail", "failed", "mismatch"), "fail"),
+    **dict.fromkeys(("info", "unknown", "timeout", "timedout", "indeterminate", "error", "pending", "false"), "info"),
 }
+_OF_REQUEST: Final = frozenset({*_CALL, *_RETURN, *_OPERATION, *_CLIENT, *_OLD, *_NEW, *WRITTEN, "key", "node"})
+_OF_OUTCOME: Final = (*_STATUS, *_ERROR, *spellings.SUCCEEDED, *spellings.SWAPPED, *spellings.UNANSWERED)
+_KNOWN: Final = _OF_REQUEST | {"input", *RETURNED, *_OF_OUTCOME, *spellings.FOUND, *spellings.NOT_FOUND}
+
+
+class Interval(NamedTuple):
+    """The events of one record, the fields that were ignored, and the guess that its completion needed, if any."""
+
+    events: list[dict[str, Json]]
+    ignored: list[str]
+    guess: Guess | None = None
+
+
+class _Outcome(NamedTuple):
+    """The type of a completion and its error. Unless `is_stated`, it is "ok" only because the operation returned."""
+
+    kind: str
+    error: Json = None
+    is_stated: bool = True
 
 
 @lru_cache(maxsize=1024)
 def _name(field: str) -> str:
     """Normalize a field's name, for example `ClientId` to `clientid` and `call_time_ns` to `call`."""
-    name = bare = field.lower().replace("_", "").replace("-", "")
+    name = bare = spellings.plain(field)
     for suffix in _SUFFIXES:
         if (bare := bare.removesuffix(suffix)) in (*_CALL, *_RETURN):
             return bare
@@ -45,44 +76,77 @@ def has_interval(fields: Iterable[str]) -> bool:
     return not names.isdisjoint(_CALL) and (not names.isdisjoint(_RETURN) or "type" not in names)
 
 
-def _first(record: Mapping[str, Json], *names: str) -> Json:
-    return next((record[name] for name in names if record.get(name) is not None), None)
-
-
 def _fields(value: Json) -> dict[str, Json]:
     return {_name(name): one for name, one in value.items()} if type(value) is dict else {}
 
 
-def events(record: Mapping[str, Json], line: int) -> list[dict[str, Json]]:
+def _unknown(value: Json) -> dict[str, Json]:
+    """Return the fields of an object that have no known meaning, under their own names, except empty ones."""
+    fields = value.items() if type(value) is dict else ()
+    return {name: one for name, one in fields if name and one not in (None, "") and not _is_known(_name(name), one)}
+
+
+def _is_known(name: str, value: Json) -> bool:
+    return name in _KNOWN and (name != "timeout" or spellings.as_flag(value) is not None or value == 0)
+
+
+def _word(value: Json) -> str:
+    return spellings.plain(str(value).replace(" ", "")) if type(value) in (str, bool) else ""
+
+
+def read(record: dict[str, Json], line: int) -> Interval:
     """Return the invocation of an operation, and its completion if it returned. Raises UnreadableHistory."""
-    flat = _fields(dict(record))
-    given, output = flat.get("input"), _first(flat, "output", "result", "response")
-    request, response = flat | _fields(given), flat | _fields(output)
-    value = _first(request, "value", "val", "arg") if given is None or type(given) is dict else given
+    flat = _fields(record)
+    given, output = flat.get("input"), first(flat, *_OUTPUT)
+    request, reply = flat | _fields(given), _fields(output)
+    value = first(request, *WRITTEN) if given is None or type(given) is dict else given
     f = _operation(request, value, line)
     if f == "cas":
-        value = next(([request[old], request[new]] for old, new in _SWAPPED if {old, new} <= request.keys()), value)
-    is_read = f in ("read", "get", "dequeue", "generate")
-    client = _first(flat, "client", "clientid", "process", "thread", "worker")
-    common = {"f": f, "client": client or 0, "key": request.get("key"), "node": flat.get("node")}
-    call, end = _first(flat, *_CALL), _first(flat, *_RETURN)
+        old, new = ([request[name] for name in names if name in request][:1] for names in (_OLD, _NEW))
+        value = old + new if old and new else value
+    of_record, of_input, of_output = _unknown(record), _unknown(given), _unknown(output)
+    if value is None and f in spellings.WRITES and request.keys().isdisjoint(WRITTEN) and of_input:
+        raise spellings.write_without_value(f, of_input, line)
+    ignored = [*of_record, *of_input, *of_output]
+    common = {"f": f, "client": first(flat, *_CLIENT) or 0, "key": request.get("key"), "node": flat.get("node")}
+    call, end = first(flat, *_CALL), first(flat, *_RETURN)
     if call is None:
         raise UnreadableHistory("the operation has no time of its call", line)
-    invocation = {**common, "type": "invoke", "time": call, "value": None if is_read else value}
-    kind, error = _outcome(f, response, output, line)
-    if end is None or (end in (0, -1) and end != call) or kind == "info":
-        return [invocation]
-    if type(output) is dict and ("value" in _fields(output) or "val" in _fields(output) or "input" in flat):
-        output = _first(_fields(output), "value", "val")
-    if response.get("exists") is False or response.get("found") is False:
-        value = None if is_read else value
-    elif (is_read and ("output" in flat or "result" in flat)) or ((is_read or f == "txn") and output is not None):
-        value = output
-    return [invocation, {**common, "type": kind, "time": end, "value": value, "error": error}]
+    invocation = {**common, "type": "invoke", "time": call, "value": None if f in READS else value}
+    response = flat | reply
+    returned, remark = _returned(f, value, flat, output)
+    outcome = _outcome(f, response, remark, line)
+    never_returned = (end in (0, -1) and end != call) or (type(end) in (int, float) and end >= _NEVER)
+    if end is None or never_returned or outcome.kind == "info":
+        return Interval([invocation], ignored)
+    is_absent = f in READS and _says_absent(response)
+    completion = {**common, "type": outcome.kind, "time": end, "error": outcome.error}
+    events = [invocation, {**completion, "value": None if is_absent else returned}]
+    # Beside an output, only a flag can be a part of the result.
+    beside = {name: one for name, one in of_record.items() if type(output) is not dict or type(one) is bool}
+    suspects = of_output | {name: one for name, one in beside.items() if not spellings.is_metadata(name)}
+    if outcome.kind != "ok" or is_absent:
+        return Interval(events, ignored)
+    if remark is False or (f == "cas" and remark not in (None, "", value)):  # A write may return false on success.
+        suspects[f"result = {json.dumps(remark, default=str):.40}"] = remark
+    unclear = _unclear(f, suspects, returned, is_stated=outcome.is_stated)
+    return Interval(events, ignored, Guess(f, unclear) if unclear else None)
+
+
+def _unclear(f: str, unknown: Mapping[str, Json], returned: Json, *, is_stated: bool) -> tuple[str, ...]:
+    """Return the unknown fields that may hold the result of an operation, because no known field does."""
+    if f in READS and returned is None:
+        return tuple(unknown)
+    if is_stated or (f in READS and returned):
+        return ()
+    if f == "cas":
+        return tuple(unknown)
+    # A read that failed often has the zero value of its type, and a flag that says so.
+    return tuple(name for name, one in unknown.items() if not spellings.is_metadata(name) and (one or f not in READS))
 
 
 def _operation(request: Mapping[str, Json], value: Json, line: int) -> str:
-    f = _first(request, "f", "op", "operation", "optype", "kind", "method", "type")
+    f = first(request, *_OPERATION)
     if f is None and value and is_transaction(value):
         return "txn"
     if type(f) is int and "key" in request:
@@ -92,18 +156,65 @@ def _operation(request: Mapping[str, Json], value: Json, line: int) -> str:
     return f.strip().lower()
 
 
-def _outcome(f: str, response: Mapping[str, Json], output: Json, line: int) -> tuple[str, Json]:
-    """Return the type of an operation's completion, and its error."""
-    error = _first(response, "error", "err") or None
-    names = ("status", "outcome", "ok", "success", *(["type"] if str(response.get("type")) in _OUTCOMES else []))
-    outcome = output if f == "cas" and type(output) is bool else _first(response, *names)
-    if response.get("unknown") or (error and outcome is None):
-        return "info", error
-    if outcome is False and not error and f == "cas":
-        return "fail", "mismatch"
-    if outcome is False and not error and "exists" in response:  # Porcupine's etcd model sets `ok` only for a cas
-        return "ok", None
-    kind = "ok" if outcome is None else _OUTCOMES.get(str(outcome).strip().lower())
+def _returned(f: str, value: Json, flat: Mapping[str, Json], output: Json) -> tuple[Json, Json]:
+    """Return the value of a completion, and a result that is not that value, and so may name the outcome."""
+    reply = _fields(output)
+    result = first(reply, "result", "res") if type(output) is dict else output
+    if f not in READS and f != "txn":
+        return value, result
+    if type(output) is dict and ("input" in flat or not reply.keys().isdisjoint(("value", "val"))):
+        name = next((name for name in RETURNED if name in reply), None)
+        returned = reply[name] if name else None
+        return value if returned is None and f == "txn" else returned, None if returned is result else result
+    if "input" not in flat and value is not None and _word(output) in _OUTCOMES and type(output) is str:
+        return value, output  # A table has the columns `value` and `result`.
+    if output is not None or (f in READS and ("output" in flat or "result" in flat)):
+        return output, None
+    return first(flat, *RETURNED) if value is None else value, None
+
+
+def _says_absent(response: Mapping[str, Json]) -> bool:
+    is_not_found = flag(response, spellings.FOUND) is False or bool(flag(response, spellings.NOT_FOUND))
+    return is_not_found or any(_word(response.get(name)) in _NO_KEY for name in (*_ERROR, *_STATUS))
+
+
+def _outcome(f: str, response: Mapping[str, Json], remark: Json, line: int) -> _Outcome:
+    """Return the outcome of an operation that has returned. Raises UnreadableHistory."""
+    error = first(response, *_ERROR)
+    status = first(response, *_STATUS, *(["type"] if str(response.get("type")) in _OUTCOMES else []))
+    if response.get("unknown") or any(flag(response, [name]) for name in spellings.UNANSWERED):
+        return _Outcome("info")
+    if f in READS and (_word(error) in _NO_KEY or _word(status) in _NO_KEY):
+        return _Outcome("ok")
+    is_stated = error is not None or flag(response, spellings.UNANSWERED) is not None
+    # Go writes an error as {} if it has no exported fields.
+    error = "error" if error == {} else None if not error or _word(error) in _NO_ERROR else error
+    succeeded = flag(response, spellings.SUCCEEDED)
+    stated = (status, first(response, *spellings.SUCCEEDED) if succeeded is None else succeeded)
+    names_outcome = _word(remark) in _OUTCOMES and (f == "cas" or remark is not False)
+    word = next((one for one in stated if one is not None), remark if names_outcome else None)
+    kind = ("info" if error else "ok") if word is None else _OUTCOMES.get(_word(word))
     if kind is None:
-        raise UnreadableHistory(f"the outcome must be ok, fail or unknown, not {str(outcome)[:80]}", line)
-    return kind, error
+        raise UnreadableHistory(f"the outcome must be ok, fail or unknown, not {str(word)[:80]}", line)
+    if f == "cas":
+        return _outcome_of_cas(_Outcome(kind, error, word is not None), word, response, remark)
+    if word is False and not error and "exists" in response:  # Porcupine's etcd model sets `ok` only for a cas
+        return _Outcome("ok")
+    return _Outcome(kind, error, is_stated or word is not None)
+
+
+def _outcome_of_cas(request: _Outcome, word: Json, response: Mapping[str, Json], remark: Json) -> _Outcome:
+    """Return the outcome of a `cas`, given that of its request. An answered request need not have swapped."""
+    if request.error:
+        return request
+    swapped = flag(response, spellings.SWAPPED)
+    if swapped is None:
+        swapped = spellings.as_flag(remark)
+    if swapped is not None:
+        return request if request.kind != "ok" and word is not remark else _swapped(swapped)
+    is_refused = flag(response, spellings.SUCCEEDED) is False and request.kind == "ok"
+    return _swapped(False) if is_refused or _word(word) in ("false", "mismatch") else request
+
+
+def _swapped(has_swapped: bool) -> _Outcome:
+    return _Outcome("ok") if has_swapped else _Outcome("fail", "mismatch")

@@ -27,7 +27,22 @@ with neither invocations nor times supports no claim about real time or lost wri
 
 **One record for each operation.** As in Porcupine, a record may have the times `call` and `return` (or `start` and
 `end`) in place of `type`. It has an `op`, a `key` and a `value`, which may be nested in `input`, and the result in
-`output`. The outcome is unknown if it has no `return` or has an `error`, unless its `status` is `ok` or `fail`.
+`output`. The outcome is unknown if it has an `error`, unless its `status` is `ok` or `fail`. It is also unknown if
+`return` is missing, -1 or the largest 64-bit integer. These names are understood, in any case, with or without `_`:
+
+| to say | names |
+| --- | --- |
+| what a read returned | `value`, `val`, `v`, `data`, `result`, `res`, `output`, `response`, `read_value` |
+| | or `return_value` |
+| that a read found nothing | false in `exists`, `found` or `present`; true in `not_found`, `missing` or `absent` |
+| whether a `cas` swapped | `swapped`, `succeeded`, `applied`, `matched`, `cas_ok`, `cas_success`, `ok`, `success` |
+| that the outcome is unknown | true in `unknown`, `timeout`, `timed_out`, `indeterminate`, `ambiguous`, `uncertain`, |
+| | `pending` or `failed` |
+
+**Unknown fields.** An operation may have an unknown field, and no known field for its result. The verdict is then
+UNKNOWN if it is a `cas`, if no read has a known value, or if a violation depends on that result. The message names the
+field. Other unknown fields only cause a warning. An event with a `type` may also use the names above for its value, or
+to say that a `cas` did not swap.
 
 **Pairing.** A response belongs to its client's request. If a client has several requests in flight, `f`, `key` and
 `value` identify the right one. If these fields are ambiguous, the verdict is UNKNOWN and names the line. The verdict is
@@ -109,6 +124,7 @@ from seatrial.checkers.formats.normalize import NOTHING, translate
 from seatrial.checkers.formats.ordering import has_times, put_in_order, separate_equal_times
 from seatrial.checkers.formats.pairing import Pairs, pair, pair_by_line
 from seatrial.checkers.formats.records import StoredOp, StoredRecords, key_text, read_records
+from seatrial.checkers.formats.spellings import Guess
 from seatrial.checkers.formats.transaction_values import is_same_transaction
 from seatrial.checkers.kafka.log_columns import LogHistory, logs_of
 from seatrial.checkers.kafka.log_records import LOG_OPERATIONS
@@ -166,6 +182,15 @@ class StoredHistory:
     faults: Sequence[StoredOp] = ()  # the events of Jepsen's nemesis, as the file has them
     edn_strings: Collection[str] | None = None  # None unless the file is EDN, in which any other text was a keyword
     whole: Whole | None = None  # None if every event was loaded
+    guesses: Sequence[tuple[StoredOp, Guess]] = ()  # the completions whose result may be in an unknown field
+    requests: Sequence[int] = ()  # if there are guesses: for each event, the position of its invocation, or -1
+
+    def without_guesses(self) -> StoredHistory:
+        """Return the history in which the operations of `guesses` have an unknown outcome."""
+        guessed = {id(op) for op, _ in self.guesses}
+        ops = [replace(op, type=OpType.INFO) if id(op) in guessed else op for op in self.ops]
+        history = History.paired(cast(list[Op], ops), self.requests)
+        return dataclasses.replace(self, history=history, ops=ops, guesses=())
 
 
 def history_in(path: Path) -> Path:
@@ -275,6 +300,8 @@ def _load_any(
         has_real_time=has_real_time,
         faults=records.faults,
         edn_strings=records.edn_strings,
+        guesses=records.guesses,
+        requests=requests if records.guesses else (),
     )
 
 

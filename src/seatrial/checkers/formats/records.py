@@ -16,8 +16,10 @@ from typing import Final, TypeAlias
 
 import msgspec
 
-from seatrial.checkers.formats import csv_table, edn, intervals, jepsen_log
+from seatrial.checkers.formats import csv_table, edn, intervals, jepsen_log, spellings
 from seatrial.checkers.formats.decoding import DEPTH_MAX, TOO_DEEP, TOO_LONG, StoredText, UnreadableHistory, whole_lines
+from seatrial.checkers.formats.extra_fields import Extras, extras_of
+from seatrial.checkers.formats.spellings import Guess
 from seatrial.checkers.formats.transaction_values import TransactionValues, is_transaction
 from seatrial.history import Json, OpType
 from seatrial.text.wording import plural
@@ -58,6 +60,13 @@ class StoredOp(msgspec.Struct, gc=False):
         return f"line {self.line}"
 
 
+class _UsualOp(StoredOp, forbid_unknown_fields=True, gc=False):
+    """An event without further fields, which needs no second look."""
+
+
+OWN_FIELDS: Final = frozenset(StoredOp.__struct_encode_fields__)
+
+
 @dataclass(slots=True)
 class StoredRecords:
     """The events in file order. `warnings` describe what was skipped."""
@@ -68,6 +77,9 @@ class StoredRecords:
     faults: list[StoredOp] = field(default_factory=list)  # the events of Jepsen's nemesis
     has_intervals: bool = False  # each record was a whole operation, so its two events have the same line
     edn_strings: set[str] | None = None  # None unless the file is EDN, in which any other text was a keyword
+    guesses: list[tuple[StoredOp, Guess]] = field(default_factory=list)  # completions that may have been misread
+    ignored: dict[str, None] = field(default_factory=dict)  # the unknown fields of whole operations
+    extras: list[tuple[StoredOp, Extras]] = field(default_factory=list)  # the events whose further fields may matter
     _names: dict[str, str] = field(default_factory=dict)
     _keys: dict[str, str] = field(default_factory=dict)
     _transactions: TransactionValues = field(default_factory=TransactionValues)
@@ -88,6 +100,31 @@ class StoredRecords:
             if op.client is None:
                 op.client = op.process
             (self.faults if op.client in _NOT_CLIENTS else self.ops).append(op)
+
+    def note_extras(self, op: StoredOp, event: Json) -> None:
+        if isinstance(event, dict) and (extras := extras_of(event, OWN_FIELDS)):
+            self.extras.append((op, extras))
+
+    def apply_extras(self) -> None:
+        """Use the further fields of events. A value counts only if its operation never has one under the usual name.
+
+        Raises UnreadableHistory.
+        """
+        with_value = {(op.type, op.f) for op in self.ops if op.value is not None} if self.extras else set()
+        respelled = {(op.type, op.f) for op, extras in self.extras if extras.value is not None}
+        for op, extras in self.extras:
+            if extras.has_not_swapped:
+                op.type, op.error = OpType.FAIL, "mismatch"
+            elif (op.type, op.f) in with_value:
+                continue
+            elif (op.type, op.f) in respelled:
+                op.value = extras.value
+                if op.f == "txn" and type(op.value) is list:
+                    self._transactions.normalize(op.value)
+            elif op.type is OpType.INVOKE:
+                raise spellings.write_without_value(op.f, extras.unknown, op.line)
+            else:
+                self.guesses.append((op, Guess(op.f, extras.unknown)))
 
     def drop_repeats(self) -> None:
         """Remove duplicated records, which occur if exports overlap or a log is shipped twice.
@@ -133,6 +170,7 @@ def read_records(path: Path, only_lines: Sequence[int] | None = None) -> StoredR
         if not block.isspace() and not _add_json_lines(block, numbers, records):
             # An array, multi-line objects or damage. Use the slower parser, which reports exact lines.
             _scan(b"".join((block, *(later for _, later in blocks))), numbers.start, records)
+    records.apply_extras()
     records.drop_repeats()
     if records.ops and (unknown := _unknown_fields(records)):
         records.warnings.append(unknown)
@@ -144,7 +182,7 @@ def read_records(path: Path, only_lines: Sequence[int] | None = None) -> StoredR
 def _add_json_lines(block: bytes, numbers: range, records: StoredRecords) -> bool:
     """Add the events of some whole lines, and return True, if each line is one event in JSON or is empty."""
     try:
-        ops = msgspec.json.Decoder(StoredOp).decode_lines(block)
+        ops, events = _decode_lines(block)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
         return False
     lines: Sequence[int] = numbers
@@ -160,7 +198,17 @@ def _add_json_lines(block: bytes, numbers: range, records: StoredRecords) -> boo
         if intervals.has_interval(records.fields):
             return False
     records.add(ops, lines)
+    for op, event in zip(ops, events, strict=False):
+        records.note_extras(op, event)
     return True
+
+
+def _decode_lines(block: bytes) -> tuple[Sequence[StoredOp], Sequence[Json]]:
+    """Return the events of some lines. If any has further fields, return them as plain objects too."""
+    try:
+        return msgspec.json.Decoder(_UsualOp).decode_lines(block), ()
+    except msgspec.ValidationError:
+        return msgspec.json.Decoder(StoredOp).decode_lines(block), msgspec.json.Decoder().decode_lines(block)
 
 
 def _may_be_deep(text: bytes) -> bool:
@@ -183,10 +231,12 @@ def _require_shallow(values: Iterable[Json], line: int) -> None:
 def _unknown_fields(records: StoredRecords) -> str:
     """Return a warning that lists the file's unknown fields, or an empty string.
 
-    There is a warning only if no record has a key or no record has a time. One of the unknown fields may then be the
-    missing one under another name.
+    Events often have further fields, so they get a warning only if none has a key or none has a time. One of the
+    unknown fields may then be the missing one under another name.
     """
-    unknown = [name for name in records.fields if name and name not in StoredOp.__struct_encode_fields__]
+    if records.ignored:
+        return f"ignored {spellings.unknown_fields(records.ignored)}"
+    unknown = [name for name in records.fields if name and name not in OWN_FIELDS]
     if not unknown or records.has_intervals:
         return ""
     has_time = any(time is not None for op in records.ops for time in (op.time_ns, op.time, op.timestamp))
@@ -207,9 +257,16 @@ def _scan(text: bytes, line: int, records: StoredRecords) -> None:
                 _require_shallow(value.values(), number)
             if count == 1 and not records.ops:
                 records.has_intervals = intervals.has_interval(value) and value.get("type") != "invoke"
-        events = intervals.events(value, number) if records.has_intervals and isinstance(value, dict) else [value]
+        if records.has_intervals and isinstance(value, dict):
+            events, ignored, guess = intervals.read(value, number)
+            ops = [_event(one, number) for one in events]
+            records.ignored |= dict.fromkeys(ignored)
+            records.guesses += [(ops[-1], guess)] if guess else []
+        else:
+            ops = [_event(value, number)]
+            records.note_extras(ops[0], value)
         place = number if number != before else f"{number}, record {count}"
-        records.add([_event(one, number) for one in events], [place] * len(events))
+        records.add(ops, [place] * len(ops))
         before = number
 
 

@@ -1,0 +1,53 @@
+"""Reads the fields that an event has beyond Seatrial's own, such as `result` in place of `value`.
+
+The `type` of an event states its outcome, so only two things can be elsewhere: its value, and whether a `cas` that was
+answered has swapped.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from typing import Final, NamedTuple
+
+from seatrial.checkers.formats import spellings
+from seatrial.history import Json
+
+_REPLIES: Final = ("result", "res", "output", "response")
+_WITH_VALUE: Final = {"ok": spellings.READS | {"txn"}, "invoke": spellings.WRITES}
+
+
+class Extras(NamedTuple):
+    """The meaning of an event's further fields.
+
+    Attributes:
+        has_not_swapped: Whether it is an answered `cas` that did not take effect.
+        value: A value under another name, if the event lacks one.
+        unknown: The fields that may hold that value.
+    """
+
+    has_not_swapped: bool = False
+    value: Json = None
+    unknown: tuple[str, ...] = ()
+
+
+def extras_of(event: Mapping[str, Json], own_names: Collection[str]) -> Extras | None:
+    """Return the meaning of the fields that are not among `own_names`, or None if they cannot matter."""
+    kind, f = str(event.get("type")), str(event.get("f")).strip().removeprefix(":").lower()
+    is_answered_cas = (kind, f) == ("ok", "cas")
+    if not is_answered_cas and (event.get("value") is not None or f not in _WITH_VALUE.get(kind, ())):
+        return None
+    further = {name: value for name, value in event.items() if name and name not in own_names and value is not None}
+    fields = {spellings.plain(name): value for name, value in further.items()}
+    if type(reply := spellings.first(fields, *_REPLIES)) is dict:
+        fields = {spellings.plain(name): value for name, value in reply.items()}
+        further = {name: value for name, value in reply.items() if value is not None}
+    if is_answered_cas:
+        swapped = spellings.flag(fields, (*spellings.SWAPPED, *spellings.SUCCEEDED))
+        has_not_swapped = swapped is False or (swapped is None and spellings.as_flag(reply) is False)
+        return Extras(has_not_swapped=True) if has_not_swapped else None
+    if spellings.flag(fields, spellings.FOUND) is False or spellings.flag(fields, spellings.NOT_FOUND):
+        return None
+    if (value := spellings.first(fields, *(spellings.RETURNED if kind == "ok" else spellings.WRITTEN))) is not None:
+        return Extras(value=value)
+    unknown = tuple(name for name in further if not spellings.is_metadata(name))
+    return Extras(unknown=unknown) if unknown else None

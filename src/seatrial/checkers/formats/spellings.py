@@ -1,0 +1,97 @@
+"""The names that other tools give to the fields of an operation, and the guesses that an unknown name leaves.
+
+Names are compared in lower case, without `_`, `-` and `?`.
+
+Invariant: no verdict depends on a field that was not understood without saying so.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from functools import lru_cache
+from typing import Final, NamedTuple
+
+from seatrial.checkers.formats.decoding import UnreadableHistory
+from seatrial.history import Json
+
+READS: Final = frozenset({"read", "get", "dequeue", "generate"})
+WRITES: Final = frozenset({"write", "put", "append", "add", "enqueue", "broadcast"})
+WRITTEN: Final = ("value", "val", "arg", "v", "data", "newvalue")
+RETURNED: Final = ("value", "val", "readvalue", "returnvalue", "v", "data", "result", "res", "output", "response")
+FOUND: Final = ("exists", "found", "present")
+NOT_FOUND: Final = ("notfound", "missing", "absent")
+SWAPPED: Final = ("swapped", "succeeded", "applied", "matched", "casok", "cassuccess")
+SUCCEEDED: Final = ("ok", "success")
+UNANSWERED: Final = ("unknown", "timeout", "timedout", "indeterminate", "ambiguous", "uncertain", "pending", "failed")
+# These describe a request or its server, and so do not say whether it took effect.
+METADATA: Final = frozenset({
+    *("id", "opid", "requestid", "index", "seq", "term", "version", "revision", "rev", "server", "leader", "host"),
+    *("latency", "duration", "elapsed", "attempt", "attempts", "retries", "metadata", "time", "timestamp"),
+})  # fmt: skip
+_UNITS: Final = ("ns", "us", "ms")
+_FLAGS: Final = {"true": True, "yes": True, "false": False, "no": False}
+_NAMED_MAX: Final = 5
+
+
+class Guess(NamedTuple):
+    """The unknown fields of a completion that has no known result, and so was read as a plain success."""
+
+    f: str
+    fields: tuple[str, ...]
+
+    def describe(self) -> str:
+        names: tuple[str, ...]
+        if self.f == "cas":
+            question, names = "whether it swapped", (*SWAPPED, *SUCCEEDED)
+        elif self.f in READS:
+            question, names = "what it returned", RETURNED
+        else:
+            question, names = "whether it took effect", (*SUCCEEDED, "status", "error")
+        return (
+            f"the {self.f} has {unknown_fields(self.fields)}, and no known field says {question}; the names that "
+            f"Seatrial understands are {', '.join(names)}, and for an unknown outcome {', '.join(UNANSWERED)}"
+        )
+
+
+@lru_cache(maxsize=1024)
+def plain(field: str) -> str:
+    """Normalize a field's name, for example `Timed_Out` to `timedout`."""
+    return field.lower().replace("_", "").replace("-", "").removesuffix("?")
+
+
+def is_metadata(field: str) -> bool:
+    name = plain(field)
+    return name in METADATA or (name.endswith(_UNITS) and name[:-2] in METADATA)
+
+
+def first(fields: Mapping[str, Json], *names: str) -> Json:
+    return next((fields[name] for name in names if fields.get(name) is not None), None)
+
+
+def as_flag(value: Json) -> bool | None:
+    """Return the meaning of a boolean, also as a spreadsheet writes it, or None for any other value."""
+    return value if type(value) is bool else _FLAGS.get(value.strip().lower()) if type(value) is str else None
+
+
+def flag(fields: Mapping[str, Json], names: Iterable[str]) -> bool | None:
+    """Return the first of these fields that is a boolean, or 0 or 1. A `timeout` of 1 may be a duration."""
+    for name in names:
+        if (value := fields.get(name)) is None:
+            continue
+        if type(value) is int and value in (0, 1) and name != "timeout":
+            return bool(value)
+        if (meaning := as_flag(value)) is not None:
+            return meaning
+    return None
+
+
+def unknown_fields(names: Iterable[str]) -> str:
+    """Return text such as "the unknown field 'Payload'"."""
+    listed = [f"{name!r:.60}" for name in names]
+    more = f" and {len(listed) - _NAMED_MAX:,} more" if len(listed) > _NAMED_MAX else ""
+    return f"the unknown field{'s' * (len(listed) > 1)} {', '.join(listed[:_NAMED_MAX])}{more}"
+
+
+def write_without_value(f: str, names: Iterable[str], line: Json) -> UnreadableHistory:
+    why = f"the {f} has {unknown_fields(names)} but no value, whose name must be one of {', '.join(WRITTEN)}"
+    return UnreadableHistory(why, line)

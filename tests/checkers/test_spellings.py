@@ -1,0 +1,182 @@
+"""A result is read under its usual names, and no verdict depends on a field that was not understood."""
+
+import json
+
+import pytest
+
+from seatrial.cli.parser import run_arguments
+
+NEVER = 2**63 - 1
+PUT_1, PUT_2 = ({"Op": "put", "Key": "x", "Value": value} for value in (1, 2))
+GET, CAS = {"Op": "get", "Key": "x"}, {"Op": "cas", "Key": "x", "Expect": 1, "Desired": 2}
+WRONG_CAS = CAS | {"Expect": 7}
+
+
+@pytest.fixture
+def check(tmp_path, capsys):
+    def checked(records):
+        text = records if isinstance(records, str) else "".join(json.dumps(record) + "\n" for record in records)
+        (tmp_path / "history").write_text(text)
+        run_arguments(["check", str(tmp_path / "history"), "--json"])
+        return json.loads(capsys.readouterr().out)
+
+    return checked
+
+
+def after_put(*operations):
+    """Return Porcupine's records of a put of 1 and of these (input, output) pairs, one after the other."""
+    return [
+        {"ClientId": 0, "Input": given, "Call": 10 * number + 1, "Output": output, "Return": 10 * number + 5}
+        for number, (given, output) in enumerate([(PUT_1, {}), *operations])
+    ]
+
+
+def got(value):
+    return GET, {"Value": value}
+
+
+@pytest.mark.parametrize("name", ["Result", "VAL", "read_value", "returnValue", "data"])
+@pytest.mark.parametrize(("value", "validity"), [(1, "VALID"), (2, "INVALID")])
+def test_a_read_has_its_value_under_any_usual_name(check, name, value, validity):
+    verdict = check(after_put((GET, {name: value})))
+    assert (verdict["validity"], verdict["warnings"]) == (validity, [])
+
+
+@pytest.mark.parametrize(
+    "output",
+    [
+        {"swapped": False},
+        {"Succeeded": 0},
+        {"Result": False},
+        {"ok": False},
+        {"status": "mismatch"},
+        False,
+        {"status": "ok", "success": False},
+        {"ok": True, "Applied": "FALSE"},
+        {"Err": "", "Swapped": False},
+    ],
+    ids=str,
+)
+def test_a_cas_that_did_not_swap_has_no_effect_and_had_a_reason(check, output):
+    assert check(after_put((WRONG_CAS, output), got(1)))["validity"] == "VALID"
+    assert check(after_put((CAS, output), got(2)))["validity"] == "INVALID"
+    assert check(after_put((CAS, output), got(1)))["validity"] == "INVALID"
+
+
+@pytest.mark.parametrize("output", [{"Swapped": True, "Revision": 7}, {"result": "OK"}, {}, True, [1, 2]], ids=str)
+def test_a_cas_that_swapped_has_its_effect(check, output):
+    assert check(after_put((CAS, output), got(2)))["validity"] == "VALID"
+    assert check(after_put((CAS, output), got(1)))["validity"] == "INVALID"
+
+
+@pytest.mark.parametrize(
+    "mark", [{"timeout": True}, {"TimedOut": 1}, {"Unknown": False, "Failed": True}, {"Err": {}}, {"Err": "ErrMaybe"}]
+)
+def test_a_marked_call_has_an_unknown_outcome(check, mark):
+    history = after_put((PUT_2, mark), got(1), got(2), (GET, {"Value": 0, **mark}), (CAS, {"Swapped": False, **mark}))
+    assert check(history)["validity"] == "VALID"
+
+
+def test_a_call_that_returns_at_the_end_of_time_has_an_unknown_outcome(check):
+    *history, last = after_put(got(1), got(0))
+    assert check([*history, last | {"Return": NEVER}])["validity"] == "VALID"
+    assert check([*history, last])["validity"] == "INVALID"
+
+
+@pytest.mark.parametrize("absent", [{"Present": False}, {"NotFound": True}, {"Err": "ErrNoKey"}])
+def test_a_read_may_find_nothing(check, absent):
+    assert check(after_put((GET | {"Key": "y"}, {"Value": 0, **absent})))["validity"] == "VALID"
+    assert check(after_put((GET, {"Value": 1, **absent})))["validity"] == "INVALID"
+
+
+@pytest.mark.parametrize(
+    ("operations", "understood"),
+    [
+        ([(CAS, {"Mystery": False}), got(2)], "swapped"),
+        ([(CAS, {"Mystery": False}), got(1)], "swapped"),
+        ([(GET, {"Mystery": 1})], "result"),
+        ([(GET | {"Key": "y"}, {"Mystery": 9})], "result"),
+        ([got(1), (GET, {"Value": 0, "Mystery": True})], "timeout"),
+        ([(PUT_2, {"Mystery": True}), got(1)], "timeout"),
+        ([({"Op": "put", "Key": "x", "Mystery": 2}, {}), got(2)], "val"),
+    ],
+)
+def test_a_verdict_that_depends_on_an_unknown_field_is_unknown(check, operations, understood):
+    verdict = check(after_put(*operations))
+    assert verdict["validity"] == "UNKNOWN"
+    assert "unknown field 'Mystery'" in verdict["reason"] and understood in verdict["reason"]
+
+
+@pytest.mark.parametrize(
+    ("operations", "validity"),
+    [
+        ([(PUT_2, {"Mystery": True}), got(2)], "VALID"),
+        ([got(1), (GET | {"Key": "y"}, {"Mystery": 3})], "VALID"),
+        ([(CAS, {"Swapped": True, "Mystery": 3}), got(2)], "VALID"),
+        ([(GET, {"Value": 2, "Mystery": True})], "INVALID"),
+        ([(CAS, {"Mystery": False}), got(9)], "INVALID"),
+        ([(PUT_2, {"Mystery": 1, "ok": True}), got(1)], "INVALID"),
+    ],
+)
+def test_any_other_unknown_field_gets_a_warning(check, operations, validity):
+    verdict = check(after_put(*operations))
+    assert (verdict["validity"], verdict["warnings"]) == (validity, ["ignored the unknown field 'Mystery'"])
+
+
+@pytest.mark.parametrize(("operation", "read"), [((PUT_2, False), 1), ((CAS, 1), 2), ((CAS, {"Result": "lost"}), 2)])
+def test_a_result_without_a_clear_meaning_decides_nothing(check, operation, read):
+    verdict = check(after_put(operation, got(read)))
+    assert verdict["validity"] == "UNKNOWN" and "result = " in verdict["reason"]
+
+
+def test_the_revision_of_a_write_does_not_hide_a_stale_read(check):
+    assert check(after_put((PUT_2, {"Revision": 2, "latency_ms": 3}), got(1)))["validity"] == "INVALID"
+
+
+@pytest.mark.parametrize(("result", "validity"), [("timeout", "VALID"), ("fail", "VALID"), ("OK", "INVALID")])
+def test_the_column_result_of_a_table_may_hold_the_outcome(check, result, validity):
+    table = f"op,value,start,end,result\nput,1,1,2,ok\nput,2,3,4,{result}\nget,1,5,6,ok\n"
+    assert check(table)["validity"] == validity
+
+
+def events(*completions, written="value"):
+    """Return the events of a write of 1, and of operations with these completions."""
+    records = []
+    for completion in ({"f": "write", written: 1}, *completions):
+        asked = {"f": completion["f"]} if completion["f"] == "read" else completion
+        for kind, fields in (("invoke", asked), ("ok", completion)):
+            records.append({"type": kind, "client": 0, "key": "x", "time_ns": len(records), **fields})
+    return records
+
+
+def as_edn(records):
+    maps = (" ".join(f":{name} {json.dumps(value)}" for name, value in record.items()) for record in records)
+    return "".join(f"{{{one}}}\n" for one in maps)
+
+
+def as_table(records):
+    names = list(dict.fromkeys(name for record in records for name in record))
+    rows = [names, *([json.dumps(one[name]).strip('"') if name in one else "" for name in names] for one in records)]
+    return "\n".join(";".join(row) for row in rows)
+
+
+@pytest.mark.parametrize("form", [list, json.dumps, as_edn, as_table])
+@pytest.mark.parametrize(
+    ("records", "validity"),
+    [
+        (events({"f": "read", "result": 1}), "VALID"),
+        (events({"f": "read", "Result": 2}), "INVALID"),
+        (events({"f": "read", "val": 1}, written="val"), "VALID"),
+        (events({"f": "read", "mystery": 1}), "UNKNOWN"),
+        (events({"f": "read", "value": 1}, written="mystery"), "UNKNOWN"),
+        (events({"f": "read", "latency_ms": 1}), "INVALID"),
+        (events({"f": "read", "value": 1, "mystery": 1}, {"f": "read", "mystery": 1}), "INVALID"),
+        (events({"f": "cas", "value": [1, 2], "swapped": False}, {"f": "read", "value": 2}), "INVALID"),
+        (events({"f": "cas", "value": [7, 2], "swapped": False}, {"f": "read", "value": 1}), "VALID"),
+        (events({"f": "cas", "value": [1, 2], "mystery": 1}, {"f": "read", "value": 2}), "VALID"),
+    ],
+)
+def test_events_are_read_alike_in_every_format(check, form, records, validity):
+    verdict = check(form(records))
+    assert verdict["validity"] == validity
+    assert validity != "UNKNOWN" or "'mystery'" in verdict["reason"]
