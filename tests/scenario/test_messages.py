@@ -71,6 +71,9 @@ def test_filters_and_partitions_act_on_exactly_their_links(tmp_path, mode, lines
                     assert (await arrivals(cluster, 3, "1/ping", "2/pong"))["2/ping"] <= 1  # It may be in flight.
                 assert fault.bit and await fault.matched() >= 1
                 await arrivals(cluster, 3, "2/ping")
+            async with cluster.messages("drop", at=3, direction="in", types="ping", limit=2) as fault:
+                await arrivals(cluster, 3, "1/ping", "2/ping")
+            assert fault.evidence["dropped"] == 4  # two from each peer
             async with cluster.messages("delay", at=3, delay_ms=50) as fault:
                 await arrivals(cluster, 3, "2/ping")
             assert fault.evidence["delayed"] >= 4
@@ -126,6 +129,11 @@ def test_the_built_in_server_takes_the_same_settings():
             assert fault.bit
 
     asyncio.run(scenario())
+
+
+def test_the_built_in_server_rejects_a_limit():
+    driver = by_name("own", None, {"test_hooks": "true"})
+    assert "does not accept `limit`" in Messages(rule="drop", limit=2).mismatch(driver, [1, 2, 3])
 
 
 def test_a_filter_acts_once_on_the_link_between_two_targets(tmp_path):

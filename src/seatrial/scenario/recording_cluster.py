@@ -364,6 +364,7 @@ class RecordedCluster(Cluster):
         after: int = 0,
         probability: float | None = None,
         delay_ms: float = 0,
+        limit: int | None = None,
     ) -> AbstractAsyncContextManager[Injection]:
         """Drop, delay, hold, duplicate or rewrite individual Raft messages at these nodes during a block.
 
@@ -379,6 +380,7 @@ class RecordedCluster(Cluster):
             after: The number of matching messages that pass first, on each link.
             probability: The probability with which the rule acts on each further message.
             delay_ms: The delay of "delay", or the longest delay of "reorder".
+            limit: The most messages on which the rule acts, on each link. Later ones pass.
 
         Returns:
             A context manager, whose value has the methods `matched` and `wait_for_messages`.
@@ -396,6 +398,7 @@ class RecordedCluster(Cluster):
             "after": after,
             "probability": probability,
             "delay_ms": delay_ms,
+            "limit": limit,
         }
         fault = cast(Messages, build_fault(Messages.name, settings))
         context = at_nodes(self, fault, nodes, group, self._filter_rng())

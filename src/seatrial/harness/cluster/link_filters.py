@@ -43,6 +43,7 @@ class FilterHost(Protocol):
 
 class _Request(FilterRequest, frozen=True):
     after: int = 0
+    limit: int | None = None
     probability: float | None = None
 
     def covers(self, link: Link, nodes: Collection[int]) -> bool:
@@ -110,6 +111,7 @@ def _rule_of(request: _Request, declared: MessageFormat) -> FilterRule:
         action=cast(Action, "drop" if action == "lose" else action),
         types=request.messages or (() if kind in ("", "messages") else (kind,)),
         after=request.after or (int(request.value) if action == "drop" else 0),
+        limit=request.limit,
         probability=_probability_of(request, action),
         delay_s=request.value / 1e6 if is_delay else 0,
         seed=request.seed,

@@ -62,6 +62,7 @@ class Messages(Fault):
     after: Annotated[int, msgspec.Meta(ge=0)] = 0  # the number of matching messages that pass first, on each link
     probability: Annotated[float, msgspec.Meta(ge=0, le=1)] | None = None
     delay_ms: Delay = 0
+    limit: Annotated[int, msgspec.Meta(ge=1)] | None = None  # the most messages that the rule acts on, on each link
 
     @classmethod
     def draw(cls, rng: Rng) -> dict[str, Any]:
@@ -103,9 +104,8 @@ class Messages(Fault):
         default = 1 if self.rule == "duplicate" else self.value
         value = self.delay_ms * 1000 or self.value or default
         request: dict[str, Any] = {"rule": rule, "value": value}
-        request |= (
-            self._for_server(rule) if driver.test_hooks else {"after": self.after, "probability": self.probability}
-        )
+        on_links = {"after": self.after, "limit": self.limit, "probability": self.probability}
+        request |= self._for_server(rule) if driver.test_hooks else on_links
         if self.types:
             request["messages"] = self.types
         requests = [{**request, "side": side, "seed": seed} for side in SIDES[self.direction]]
@@ -115,6 +115,8 @@ class Messages(Fault):
 
     def _for_server(self, rule: str) -> dict[str, Any]:
         """Express `after` and `probability` by the built-in server's rules, each of which has one parameter."""
+        if self.limit:
+            raise ValueError("the built-in server does not accept `limit`; end the filter after `wait_for_messages`")
         action, _, kind = rule.partition("-")
         match action, self.after, self.probability:
             case "count", _, _:
@@ -140,6 +142,8 @@ class Messages(Fault):
             text += f", for {self.delay_ms:g} ms"
         if self.after:
             text += f", after the first {self.after}"
+        if self.limit:
+            text += f", at most {self.limit}"
         return text if self.probability is None else f"{text}, with probability {self.probability:g}"
 
     async def inject(self, cluster: Cluster, nodes: tuple[int, ...], rng: Rng) -> AsyncGenerator[Effect, None]:

@@ -214,3 +214,12 @@ def test_a_pattern_matches_a_whole_type_or_its_end():
 def test_a_bad_format_is_rejected(new_wire, declared, error):
     with pytest.raises(ValueError, match=error):
         new_wire(**declared)
+
+
+@pytest.mark.parametrize(("after", "arrived"), [(0, "b2 a4 a5"), (1, "a1 b2 a5")])
+def test_a_filter_with_a_limit_lets_later_messages_pass(new_wire, after, arrived):
+    wire = new_wire(**LINES, allows=("drop",))
+    attached = wire.attach("drop", "a*", after=after, limit=2)
+    wire.from_client(b"a1\nb2\na3\na4\na5\n")
+    assert wire.at_server.decode().split() == arrived.split()
+    assert attached.report().counters == {"matched": 4, "dropped": 2}

@@ -31,12 +31,16 @@ COUNTERS: Final = {
 
 
 class FilterRule(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """An action on the messages of some types. On each link, the first `after` of them pass."""
+    """An action on the messages of some types. On each link, the first `after` of them pass.
+
+    With a `limit`, it selects at most that many messages on each link.
+    """
 
     action: Action
     links: frozenset[Link] = frozenset()
     types: tuple[str, ...] = ()  # empty means all
     after: int = 0
+    limit: int | None = None
     probability: float = 1.0
     delay_s: float = 0.0
     seed: int = 0
@@ -87,6 +91,7 @@ class Filter:
         self.is_active = True
         self.error = ""
         self._matched: Counter[Link] = Counter()
+        self._selected: Counter[Link] = Counter()
         self._affected: Counter[str] = Counter()
         self._types: Counter[str] = Counter()
         self._by_pattern = Counter(dict.fromkeys(rule.types, 0))
@@ -106,7 +111,10 @@ class Filter:
             return False
         self._by_pattern.update(patterns)
         self._matched[link] += 1
-        return self._matched[link] > self.rule.after and self._rngs[link].chance(self.rule.probability)
+        is_in_range = self._matched[link] > self.rule.after and self._selected[link] != self.rule.limit
+        is_selected = is_in_range and self._rngs[link].chance(self.rule.probability)
+        self._selected[link] += is_selected
+        return is_selected
 
     def act(self, fate: Fate, link: Link, now: float, *, may_duplicate: bool) -> None:
         match self.rule.action:
