@@ -67,14 +67,22 @@ def test_under_the_edition_a_node_that_only_talks_must_be_a_declared_witness(oth
 
 
 @pytest.mark.parametrize("second", [REPLICA, TALKER, RESTARTED_TALKER])
-def test_an_idle_spare_is_only_listed_unless_the_edition_or_its_status_says_that_it_is_a_member(second):
+def test_an_idle_spare_is_only_listed_unless_the_edition_or_its_status_speaks_against_it(second):
     with_spare = run(SERVER, second, Signs())
     result = searched(with_spare).result()
     assert result.validity == "VALID" and "unless it is a spare, it has not joined" in str(result.not_tested)
     assert searched(run(SERVER, second, Signs(), edition=Edition.V0_7)).result().validity == "UNKNOWN"
-    for stance in (Stance.AGREES, Stance.DISSENTS):
-        with_status = run(SERVER, second, Signs(stance=stance))
-        assert searched(with_spare, with_status).result().reason.startswith("node 3 never served")
+    dissenting = run(SERVER, second, Signs(stance=Stance.DISSENTS))
+    assert searched(with_spare, dissenting).result().reason.startswith("node 3 never served")
+
+
+@pytest.mark.parametrize(
+    ("second", "edition", "validity"),
+    [(REPLICA, Edition.BASE, "VALID"), (REPLICA, Edition.V0_7, "UNKNOWN"), (Signs(), Edition.BASE, "UNKNOWN")],
+)
+def test_a_spare_may_name_the_primary_of_a_cluster_without_an_edition(second, edition, validity):
+    result = searched(run(SERVER, second, Signs(stance=Stance.AGREES), edition=edition)).result()
+    assert result.validity == validity and "node 3" in str(result.not_tested)
 
 
 def test_a_witness_that_forwards_requests_makes_no_cluster_of_one_server():

@@ -3,8 +3,8 @@
 A node has joined if it serves clients, stores their keys, or reports their writes in its status. Traffic never
 shows that, because a refused request to join is traffic too. Every other node is listed as not tested. Under edition
 0.7, it also withholds VALID from a search, unless the system says that the node gets no writes. Without the edition,
-it may be a witness, a slow copy or a spare. It then withholds VALID only if the observations contradict its status, or
-if a single server is all that took part.
+it may be a witness, a slow copy or a spare. It then withholds VALID only if its status disagrees with those of the
+others, or if a single server is all that took part. A spare may know the leader from its configuration.
 """
 
 from __future__ import annotations
@@ -154,7 +154,7 @@ def account_of_nodes(seen: Participation, edition: Edition) -> Iterator[Count | 
 
 def _omission_of_outsider(node: int, stance: Stance, edition: Edition) -> Omission:
     text = f"not tested: node {node}, which never served a request and did not follow the nodes that did"
-    if EVERY_NODE.applies_in(edition) or stance is not Stance.NONE:
+    if EVERY_NODE.applies_in(edition) or stance is Stance.DISSENTS:
         return Omission(text, OmissionKind.NODE, str(node))
     return Omission(f"{text}; unless it is a spare, it has not joined", OmissionKind.SPARE, str(node))
 
