@@ -2,11 +2,13 @@
 
 import json
 import shlex
+from pathlib import Path
 
 import pytest
 
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.drivers.older_build import substitute_program
+from seatrial.harness.drivers.registry import by_name
 from seatrial.harness.trial.settings.model import BadTrial, Trial
 from seatrial.harness.trial.settings.planned import with_stored_plan
 
@@ -77,3 +79,35 @@ def test_a_word_that_names_more_than_the_program_is_not_replaced(command, name, 
 
 def test_an_older_build_without_a_clear_place_replaces_the_first_word(tmp_path):
     assert substituted("python3 -m store", tmp_path / "old") == "NEW -m store"
+
+
+@pytest.mark.parametrize(
+    ("command", "expected"),
+    [
+        ("java -cp /l/dep.jar:/b/app.jar Main", "java -cp /l/dep.jar:/old/app.jar Main"),
+        ("java -cp 'app.jar:/my libs/*:webapp.jar' Main", "java -cp /old/app.jar:/my libs/*:webapp.jar Main"),
+        ("java --class-path=b/app.jar:conf Main", "java --class-path=/old/app.jar:conf Main"),
+        ("env CLASSPATH=lib/*:b/app.jar java Main", "env CLASSPATH=lib/*:/old/app.jar java Main"),
+        ("java -jar app-2.0.jar", "java -jar NEW"),
+    ],
+)
+def test_an_older_jar_replaces_one_entry_of_a_class_path(command, expected):
+    assert substituted(command, Path("/old/app.jar")) == expected
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        "java -cp lib/* Main",
+        "java -cp dep.jar:app-2.0.jar Main",
+        "java -cp a/app.jar:b/app.jar Main",
+        "./start",
+        "sh -c 'java -jar b/app.jar'",
+    ],
+)
+def test_an_older_jar_without_a_clear_place_is_rejected_at_once(command, tmp_path):
+    (file := tmp_path / "s.toml").write_text(
+        f'name = "s"\nports.peer = 7000\ncommand = {json.dumps(shlex.split(command))}'
+    )
+    with pytest.raises(ValueError, match=r"--upgrade-from .* cannot tell which jar"):
+        by_name(str(file), None, {"upgrade_from": "/old/app.jar"})

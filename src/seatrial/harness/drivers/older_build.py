@@ -12,6 +12,7 @@ from typing import Any, Final
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.cluster.node import Node
 from seatrial.harness.drivers import programs
+from seatrial.harness.drivers.toml_driver import TomlDriver
 from seatrial.inputs import plugins
 
 OPTION: Final = "upgrade_from"  # the option that `--upgrade-from` sets
@@ -63,7 +64,10 @@ def driver_of(newer: Driver, system: str, options: Mapping[str, Any], create: Cr
         older = create(system, None, {**shared, programs.OPTION: source})
     else:
         older = create(system, None, shared)
-        substitute_program(older, Path(source).expanduser().absolute())
+        program = Path(source).expanduser().absolute()
+        for command in older.preview_commands() if isinstance(older, TomlDriver) else ():
+            with_program(command, program)  # This fails before any node starts.
+        substitute_program(older, program)
     if dict(older.ports) != dict(newer.ports):
         raise ValueError(f"both builds must have the same ports, but they have {older.ports} and {newer.ports}")
     if bool(older.container) != bool(newer.container):
@@ -72,16 +76,39 @@ def driver_of(newer: Driver, system: str, options: Mapping[str, Any], create: Cr
 
 
 def substitute_program(driver: Driver, program: Path) -> None:
-    """Make the driver's command run `program`, in place of its own program, or of the first word if that is unclear."""
+    """Make the driver's command run `program` in place of its own."""
     own_command = driver.start
 
     def start(node: Node) -> Sequence[object]:
-        words = list(own_command(node))
-        words[_place_of(program, list(map(str, words))) or 0] = program
-        return words
+        return with_program(own_command(node), program)
 
     is_script = program.is_file() and not os.access(program, os.X_OK) and program.name != Path(driver.program).name
     vars(driver).update(start=start, program=driver.program if is_script else str(program), version_command=())
+
+
+def with_program(command: Sequence[object], program: Path) -> list[object]:
+    """Return the command with another build of its program. If its place is unclear, it replaces the first word.
+
+    A jar replaces only one jar, and never a whole class path or the JVM. Raises ValueError if its place is unclear.
+    """
+    words = list(map(str, command))
+    place = _place_of(program, words)
+    replacement: object = program
+    if program.suffix == ".jar" and (place is None or _is_compound(words[place]) or not words[place].endswith(".jar")):
+        place, replacement = _class_path_with(program, words)
+    return [replacement if at == (place or 0) else word for at, word in enumerate(command)]
+
+
+def _class_path_with(jar: Path, words: Sequence[str]) -> tuple[int, str]:
+    """Return the index of the only word that lists a jar of this name, and that word with `jar` in its place."""
+    entry = re.compile(rf"(?<![^:=])(?:[^:=]*/)?{re.escape(jar.name)}(?![^:])")
+    places = [at for at, word in enumerate(words) for _ in entry.finditer(word) if words[at - 1] != "-c"]
+    if len(places) != 1:
+        raise ValueError(
+            f"cannot tell which jar of `{' '.join(words):.300}` the file {jar.name} replaces; give it the name of one "
+            "entry of the class path, or describe that build in a system file of its own"
+        )
+    return places[0], entry.sub(lambda _: str(jar), words[places[0]])
 
 
 def has_clear_place(program: Path, commands: Sequence[Sequence[str]]) -> bool:
