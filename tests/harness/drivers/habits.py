@@ -11,6 +11,7 @@ forgets-term    After each start, the term is 0 and the leader is null until the
 late-replay     After a restart, the first read finds nothing.
 skips-no-op     The status has indexes, and the last committed entry is always one that is not applied.
 never-applies   The status has indexes, and the applied index stays 0.
+needs-token     Every request except that for the status needs the header `Authorization: Bearer 7`.
 """
 
 import itertools
@@ -52,12 +53,17 @@ class Handler(BaseHTTPRequestHandler):
     def body(self):
         return self.rfile.read(int(self.headers["Content-Length"])).decode()
 
+    def lacks_token(self):
+        return "needs-token" in habits and self.headers["Authorization"] != "Bearer 7"
+
     def do_GET(self):
         key = self.path.partition("?")[0]
         if key == "/status":
             is_electing = "forgets-term" in habits and next(polls) < 3
             leader, term = (None, 0) if is_electing else ({"id": 1}, 5)
             return self.reply(200, json.dumps({"leader": leader, "term": term, "snapshot": None, **indexes()}))
+        if self.lacks_token():
+            return self.reply(401)
         if node != "1" and "stale" not in habits:
             return self.reply(503, "not the leader")
         if key in values and not next(blind_reads, False):
@@ -66,6 +72,8 @@ class Handler(BaseHTTPRequestHandler):
 
     def do_PUT(self):
         value = self.body()
+        if self.lacks_token():
+            return self.reply(401)
         if node != "1":
             return self.reply(400, "not the leader")
         store(self.path.partition("?")[0], value)

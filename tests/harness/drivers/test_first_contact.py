@@ -14,6 +14,9 @@ from seatrial.harness.drivers.toml_driver import TomlDriver
 from seatrial.harness.drivers.toml_schema import StatusQuery
 from seatrial.harness.drivers.toml_status import StatusReader
 from seatrial.harness.environments.registry import EXACT
+from seatrial.harness.trial.settings.model import BadTrial
+from seatrial.harness.trial.settings.prepared import Prepared
+from seatrial.harness.trial.settings.resolver import resolve
 
 pytest_plugins = ["pytester"]
 STORE = Path(__file__).with_name("habits.py")
@@ -214,6 +217,8 @@ def test_the_control_api_lists_the_endpoints_of_the_file(tmp_path):
     ("table", "message"),
     [
         ("[client]\ntimeout = 3", "needs exactly one of"),
+        ('[client]\nconsistency = "eventually"', "did you mean 'eventual'"),
+        ('[client]\nheaders = { a = "b\\r\\nc: d" }', "not a valid HTTP header"),
         (f'{JSON_CLIENT}command = ["x"]', "needs exactly one of"),
         ('[client]\npython = "client.py:Register"', "Registers"),
         ('[client]\npython = "absent.py:Registers"', "absent.py"),
@@ -229,3 +234,26 @@ def test_the_control_api_lists_the_endpoints_of_the_file(tmp_path):
 def test_a_mistake_in_the_file_is_named(tmp_path, table, message):
     with pytest.raises(ValueError, match=message):
         TomlDriver(describe(tmp_path, more=table))
+
+
+def test_a_consistency_level_needs_no_other_client(tmp_path):
+    file = describe(tmp_path, more='[client]\nconsistency = "eventual"')
+    (workload,) = Prepared.of(resolve({"system": str(file)})).workloads
+    assert (workload.kind, workload.consistency) == (None, "eventual")
+    assert resolve({"system": str(file), "consistency": "linearizable"}).consistency == "linearizable"
+
+
+@pytest.mark.slow
+@pytest.mark.full
+def test_the_default_interface_sends_the_headers_of_the_file(tmp_path, capsys):
+    table = '[client]\nheaders = { Authorization = "Bearer 7" }'
+    assert run(describe(tmp_path, "needs-token", table), capsys)["validity"] == "VALID"
+
+
+def test_a_client_of_another_workload_is_told_how_to_choose_it(tmp_path):
+    (tmp_path / "jobs.py").write_text(
+        "from seatrial.api import Client\nclass Jobs(Client):\n    enqueue = dequeue = drain = print"
+    )
+    file = describe(tmp_path, more='[client]\npython = "jobs.py:Jobs"')
+    with pytest.raises(BadTrial, match=r'read and write; .* default_workloads = \["queue"\]'):
+        Prepared.of(resolve({"system": str(file)}))

@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, Final
 
+from seatrial.checkers.weak_registers import REGISTER_LEVELS
 from seatrial.harness.drivers.toml_schema import ClientTable, HttpRequest, SystemFile
 from seatrial.harness.workloads.described_client import FORMS, DescribedClient, RequestTemplate
 from seatrial.harness.workloads.program_client import program_client
@@ -31,6 +32,8 @@ def clients_of(system: SystemFile, here: Path, problems: list[str]) -> dict[str,
         return {}
     if errors := [f"[client] {error}" for error in _errors(table, system)]:
         problems += errors
+        return {}
+    if table.keeps_default_client:
         return {}
     attributes: dict[str, Any] = {"any_node": True} if table.any_node else {}
     if table.timeout:
@@ -81,8 +84,15 @@ def _errors(table: ClientTable, system: SystemFile) -> Iterator[str]:
     """Yield a message for each mistake in a [client] table."""
     is_http = any(getattr(table, key) for key in HTTP_KEYS)
     given_clients = [client for client in (table.command, table.python, is_http) if client]
-    if len(given_clients) != 1:
-        yield "needs exactly one of: command, python, or the requests read and write"
+    if table.keeps_default_client:
+        yield from _header_errors(table)
+        if table.consistency not in ("", *REGISTER_LEVELS):
+            yield unknown_name_message("consistency level", table.consistency, REGISTER_LEVELS)
+    elif len(given_clients) != 1:
+        yield (
+            "needs exactly one of: command, python, or the requests read and write; "
+            "the default HTTP interface accepts only consistency and headers"
+        )
     elif is_http:
         yield from _http_errors(table, system)
 
@@ -100,6 +110,10 @@ def _http_errors(table: ClientTable, system: SystemFile) -> Iterator[str]:
             re.compile(getattr(table, key))
         except re.error as error:
             yield f"{key} is not a valid regular expression ({error})"
+    yield from _header_errors(table)
+
+
+def _header_errors(table: ClientTable) -> Iterator[str]:
     for name, text in table.headers.items():
         if not re.fullmatch(r"[\w-]+: [ -~]*", f"{name}: {text}", re.ASCII):
             yield f"headers: {name!r} = {text!r} is not a valid HTTP header"

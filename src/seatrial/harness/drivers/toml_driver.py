@@ -21,7 +21,7 @@ from seatrial.harness.cluster.node import Address, Node
 from seatrial.harness.drivers.toml_client import clients_of
 from seatrial.harness.drivers.toml_operations import operations_client
 from seatrial.harness.drivers.toml_placeholders import Placeholders, fill, problems_in
-from seatrial.harness.drivers.toml_schema import DRIVER_METHODS, IMAGE_KEYS, Peers, StatusQuery, load
+from seatrial.harness.drivers.toml_schema import DRIVER_METHODS, IMAGE_KEYS, ClientTable, Peers, StatusQuery, load
 from seatrial.harness.drivers.toml_status import StatusReader
 from seatrial.harness.environments.containers.container import join_command
 from seatrial.harness.environments.containers.images import source_of
@@ -60,6 +60,8 @@ class TomlDriver(Driver):
         self._joined: set[int] = set()
         clients = clients_of(self._system, self._here, problems)
         self.clients = {self._workload_named(name): client for name, client in clients.items()}
+        table = self._system.client
+        self.default_client = table if table and table.keeps_default_client else ClientTable()
         self.default_workloads = tuple(map(self._workload_named, self.default_workloads))
         self.search_workloads = tuple(map(self._workload_named, self.search_workloads))
         if self._system.client and not self.search_workloads:
@@ -265,6 +267,7 @@ class TomlDriver(Driver):
             endpoints=endpoints,
             ready=fill(health.url, words) if health and health.url else None,
             sessions=bool(given.get("sessions")),
+            http_headers=self.default_client.headers,
         )
 
     async def ready(self, node: Node) -> None:

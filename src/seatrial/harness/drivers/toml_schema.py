@@ -83,6 +83,11 @@ class ClientTable(Table, frozen=True):
     any_node: Flag = False
     workloads: Names = ()
 
+    @property
+    def keeps_default_client(self) -> bool:
+        """Whether it only adds headers or a consistency level to the default HTTP interface."""
+        return self == ClientTable(headers=self.headers, consistency=self.consistency)
+
 
 class StatusQuery(Table, frozen=True):
     url: Name = ""
@@ -212,7 +217,7 @@ class SystemFile(Table, frozen=True):
         """Whether one of the operations is the request with which the default client deletes a key."""
         tables = [entry for entry in self.operations.values() if isinstance(entry, OperationTable)]
         requests = {(table.method.upper(), table.path) for table in tables}
-        return self.client is None and ("DELETE", "/api/v1/kv/{key}") in requests
+        return (self.client or ClientTable()).keeps_default_client and ("DELETE", "/api/v1/kv/{key}") in requests
 
     @property
     def actions(self) -> dict[str, str | tuple[str, ...]]:

@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Sequence
 from enum import StrEnum
+from functools import partial
 
 import httpx
 
@@ -81,14 +82,15 @@ async def _ask(http: httpx.AsyncClient, endpoint: Endpoint) -> tuple[Dialect | N
 
     Returns (protocol, description of the response). The protocol is None if the node is not ready or not recognized.
     """
+    get = partial(http.get, headers=endpoint.http_headers)
     try:
-        version = await http.get(f"{endpoint.http}/version")
+        version = await get(f"{endpoint.http}/version")
         if version.status_code == 200 and "etcdserver" in version.text:
             return Dialect.ETCD, ""
-        ready = await http.get(endpoint.ready or f"{endpoint.http}/readyz")
+        ready = await get(endpoint.ready or f"{endpoint.http}/readyz")
         if ready.status_code == 404 and endpoint.ready is None:
             # There is no readiness route, so treat a response to a read as ready.
-            ready = await http.get(f"{endpoint.http}{A_KEY}")
+            ready = await get(f"{endpoint.http}{A_KEY}")
             if ready.status_code == 404:
                 return Dialect.SEATRIAL, ""
     except httpx.HTTPError as error:

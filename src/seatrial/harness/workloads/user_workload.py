@@ -10,7 +10,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Generator, Sequence
 from dataclasses import replace
 from functools import partial
-from typing import Any, ClassVar
+from typing import Any, ClassVar, Final
 
 from seatrial.checkers.base import Checker
 from seatrial.checkers.custom import as_checker
@@ -254,6 +254,15 @@ def integer(answer: Any, method: str) -> int | None:
         ) from None
 
 
+# The methods by which a client shows that it is meant for another of Seatrial's workloads.
+_METHODS: Final = {
+    "queue": ("enqueue", "dequeue"),
+    "stream": ("append", "final_read"),
+    "txn": ("txn",),
+    "bank": ("transfer",),
+}
+
+
 def require_methods(workload: str, kind: type[Client], names: Sequence[str]) -> None:
     """Raise BadExtension if the client class lacks one of these methods."""
     missing = [name for name in names if not callable(getattr(kind, name, getattr(kind, "__getattr__", None)))]
@@ -263,9 +272,20 @@ def require_methods(workload: str, kind: type[Client], names: Sequence[str]) -> 
             f"the workload {workload} needs {needed}; pass --client FILE.py:NAME or exec:COMMAND"
         )
     if missing:
-        raise plugins.BadExtension(
-            f"the workload {workload} needs {kind.__name__} to implement {' and '.join(missing)}"
-        )
+        text = f"the workload {workload} needs {kind.__name__} to implement {' and '.join(missing)}"
+        if (fitting := next((name for name, methods in _METHODS.items() if _has_all(kind, methods)), None)) not in (
+            None,
+            workload,
+        ):
+            text += (
+                f"; it has the methods of the workload {fitting}, so pass --workload {fitting}, or set "
+                f'default_workloads = ["{fitting}"] in the system\'s file or driver'
+            )
+        raise plugins.BadExtension(text)
+
+
+def _has_all(kind: type[Client], methods: Sequence[str]) -> bool:
+    return all(callable(getattr(kind, name, None)) for name in methods)
 
 
 async def prepared(

@@ -21,6 +21,7 @@ from seatrial.harness.cluster.survival import objection_on_only_node
 from seatrial.harness.drivers import older_build
 from seatrial.harness.drivers import registry as systems
 from seatrial.harness.drivers.programs import OPTION as PROGRAM_OPTION
+from seatrial.harness.drivers.toml_driver import TomlDriver
 from seatrial.harness.environments.registry import real_environment_for
 from seatrial.harness.faults.plan import ALL_KINDS, NO_KINDS, every_kind
 from seatrial.harness.faults.registry import by_name as fault_by_name
@@ -151,6 +152,8 @@ def _declared_register_level(driver: Driver, trial: Trial) -> str | None:
         return None
     if not {"kv", "set", "operations"}.issuperset(declared_workloads(trial, driver)):
         return None  # A search omits the workloads to which its level does not apply.
+    if isinstance(driver, TomlDriver) and driver.default_client.consistency:
+        return driver.default_client.consistency
     client = driver.clients.get("kv")
     if not (isinstance(client, type) and issubclass(client, Client)):
         return None
