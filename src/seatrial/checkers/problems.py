@@ -17,6 +17,7 @@ NO_RECOVERY: Final = "no-recovery"
 REQUEST_HANGS: Final = "request-hangs"
 MAJORITY_STALLS: Final = "majority-stalls"
 STOP_HANGS: Final = "stop-hangs"
+UNDECLARED_HABIT: Final = "undeclared-habit"  # This is only ever a warning.
 # Every problem fails a search. Every problem but these also makes a single run or a test INVALID.
 VALIDITY_OF_A_RUN: Final[Mapping[str, Validity]] = {
     NO_RECOVERY: Validity.UNKNOWN,
@@ -184,6 +185,7 @@ class OmissionKind(StrEnum):
     OPERATION = "operation"  # an operation that was never sent or never accepted
     FIELD = "field"  # a part of the answers or statuses that was not compared
     RESTART = "restart"  # a declared read of which no object was compared across a restart
+    READ = "read"  # a declared read that a search must compare in some other trial, by its name
     NODE = "node"  # a node that took no part in its cluster, by its number
     SPARE = "spare"  # such a node, if it may be idle by design, by its number
     WITNESS = "witness"  # a node that is known to get no writes, by its number

@@ -29,6 +29,9 @@ class Declaration(Struct, frozen=True, kw_only=True, omit_defaults=True):
     has_key: bool = True
     deferred: bool = False
     atomic: bool = True
+    unordered: tuple[str, ...] = ()
+    volatile: tuple[str, ...] = ()
+    settles_within: float = 0
 
 
 class Question(NamedTuple):

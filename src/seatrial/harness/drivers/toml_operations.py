@@ -97,6 +97,9 @@ def _operation(name: str, entry: OperationTable, table: ClientTable, base: type[
         deferred=entry.deferred,
         atomic=entry.atomic,
         after=entry.after,
+        unordered=entry.unordered,
+        volatile=entry.volatile,
+        settles_within=entry.settles_within,
     )
 
 

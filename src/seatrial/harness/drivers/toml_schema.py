@@ -119,6 +119,9 @@ class OperationTable(Table, frozen=True):
     body: Annotated[str | None, Meta(description="text in quotes")] = None
     reads: Annotated[bool | None, Meta(description="true or false")] = None
     ignore: Names = ()
+    unordered: Names = ()
+    volatile: Names = ()
+    settles_within: Annotated[float, Meta(ge=0, description="a number of seconds")] = 0
     grows: Names = ()
     expires: Flag = False
     resets: Flag = False

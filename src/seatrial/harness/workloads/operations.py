@@ -19,6 +19,7 @@ from seatrial.inputs.suggestions import unknown_name_message
 
 Method = TypeVar("Method", bound=Callable[..., Any])
 NUMBERS: Final = Integers(1, 8)  # for a change that declares no arguments
+SETTLING_S_MAX: Final = 120
 _MARK: Final = "declared_operation"
 
 
@@ -44,10 +45,17 @@ class Operation:
     deferred: bool = False
     atomic: bool = True
     after: Sequence[str] = ()
+    unordered: Sequence[str] = ()
+    volatile: Sequence[str] = ()
+    settles_within: float = 0
 
     def __post_init__(self) -> None:
         if not isinstance(self.weight, int | float) or not 0 < self.weight < math.inf:
             raise ValueError(f"weight must be a number above 0, not {self.weight!r}")
+        if not isinstance(self.settles_within, int | float) or not 0 <= self.settles_within <= SETTLING_S_MAX:
+            raise ValueError(f"settles_within must be from 0 to {SETTLING_S_MAX} seconds, not {self.settles_within!r}")
+        if not self.reads and (self.unordered or self.settles_within):
+            raise ValueError("unordered and settles_within describe a read, but this operation is a change")
         if not (self.reads and self.arguments):
             return
         for name, one in self.arguments.by_name.items():
@@ -103,6 +111,9 @@ class Operation:
             atomic=bool(self.atomic),
             resets=bool(self.resets),
             has_key=self.has_key,
+            unordered=tuple(self.unordered),
+            volatile=tuple(self.volatile),
+            settles_within=self.settles_within,
         )
 
 
@@ -118,6 +129,9 @@ def operation(
     deferred: bool = False,
     atomic: bool = True,
     after: Sequence[str] = (),
+    unordered: Sequence[str] = (),
+    volatile: Sequence[str] = (),
+    settles_within: float = 0,
 ) -> Callable[[Method], Method]:
     """Declare a method of a `Client` as one of the system's operations, which the workload `operations` sends.
 
@@ -138,8 +152,12 @@ def operation(
         deferred: Whether the system stores a change only some time after its response, so that a crash may undo it.
         atomic: False if a fault may leave a change half done, for example because it consists of several requests.
         after: The changes that an object should get before this operation. Until then, a read is not sent.
+        unordered: The paths of the lists in a read's answer whose order may vary, or `["*"]` for all.
+        volatile: The paths of the fields that a restart may discard, such as a login, or `["*"]` for the whole object.
+            For a change, this applies only to the objects that have received it.
+        settles_within: The seconds within which a read shows a change, such as the refresh interval of an index.
     """
-    for name, paths in (("ignore", ignore), ("grows", grows)):
+    for name, paths in (("ignore", ignore), ("grows", grows), ("unordered", unordered), ("volatile", volatile)):
         if isinstance(paths, str):
             raise TypeError(f"{name} must be a list of paths, such as [{paths!r}]")
     if isinstance(after, str):
@@ -162,6 +180,9 @@ def operation(
                 deferred=deferred,
                 atomic=atomic,
                 after=after,
+                unordered=unordered,
+                volatile=volatile,
+                settles_within=settles_within,
             )
         except ValueError as error:
             raise ValueError(f"operation {name}: {error}") from None
