@@ -45,6 +45,8 @@ runs:
         mkdir -p "$RUNNER_TEMP/seatrial-bin"
         ln -sf "$RUNNER_TEMP/seatrial-venv/bin/seatrial" "$RUNNER_TEMP/seatrial-bin/"
         echo "$RUNNER_TEMP/seatrial-bin" >> "$GITHUB_PATH"
+        name='from seatrial.harness.environments.exact.build import engine_name; print(engine_name())'
+        echo "engine=$("$RUNNER_TEMP/seatrial-venv/bin/python" -I -c "$name")" >> "$GITHUB_OUTPUT"
     - id: namespaces
       name: Allow the user namespaces that exact replay requires
       shell: bash
@@ -59,6 +61,11 @@ runs:
         path: ~/.cache/seatrial/zoo
         key: seatrial-${{ runner.os }}-${{ runner.arch }}-${{ inputs.artifact }}-${{ github.run_id }}
         restore-keys: seatrial-${{ runner.os }}-${{ runner.arch }}-${{ inputs.artifact }}-
+    - name: Cache the compiled engine
+      uses: actions/cache@v4
+      with:
+        path: ~/.cache/seatrial/exact/engine-*
+        key: seatrial-engine-${{ runner.os }}-${{ runner.arch }}-${{ steps.install.outputs.engine }}
     - id: learned
       name: Restore the number of earlier trials, to continue with new seeds
       uses: actions/cache/restore@v4

@@ -9,6 +9,8 @@ from pathlib import Path
 
 import pytest
 
+from seatrial.harness.environments.exact.build import engine_name
+
 yaml = pytest.importorskip("yaml")
 ROOT = Path(__file__).resolve().parents[2]
 ACTION = yaml.safe_load((ROOT / "action.yml").read_text())
@@ -22,7 +24,7 @@ def run_step(name, directory, *, programs=Path(sys.executable).parent, **inputs)
     values = {f"${{{{ inputs.{key} }}}}": value for key, value in given.items()}
     values["${{ steps.python.outputs.python-path }}"] = sys.executable
     environment = {key: values[expression] for key, expression in SCRIPTS[name].get("env", {}).items()}
-    environment |= {key: str(directory / key) for key in ("GITHUB_STEP_SUMMARY", "GITHUB_PATH")}
+    environment |= {key: str(directory / key) for key in ("GITHUB_STEP_SUMMARY", "GITHUB_PATH", "GITHUB_OUTPUT")}
     environment |= {"RUNNER_TEMP": str(directory), "GITHUB_ACTION_PATH": str(ROOT)}
     environment["PATH"] = f"{programs}:{os.environ['PATH']}"
     command = ["bash", "--noprofile", "--norc", "-eo", "pipefail", "-c", SCRIPTS[name]["run"]]
@@ -100,6 +102,7 @@ def test_the_action_installs_seatrial(tmp_path):
     assert done.returncode == 0, done.stderr
     program = Path((tmp_path / "GITHUB_PATH").read_text().strip()) / "seatrial"
     assert subprocess.check_output([program, "--version"], text=True).startswith("seatrial ")
+    assert (tmp_path / "GITHUB_OUTPUT").read_text() == f"engine={engine_name()}\n"
 
 
 @pytest.mark.slow

@@ -17,10 +17,12 @@ from pathlib import Path
 from typing import Final
 
 from seatrial.harness.cluster.errors import CannotRunHere
+from seatrial.harness.environments.exact.cache_lock import making
 from seatrial.sim.shim import cache_directory
 
 SOURCES: Final = Path(__file__).with_name("engine")
 BUILD_TIMEOUT_S: Final = 300
+FLAGS: Final = ("-O1",)  # The engine spends its time in the kernel, so -O2 would only take longer to compile.
 # These parts run inside the sandbox, so they are compiled without the flags that a caller adds.
 PART_FLAGS: Final = ("-O2", "-nostdlib", "-fno-stack-protector", "-Wl,--build-id=none")
 SHARED: Final = ("-fPIC", "-shared")
@@ -45,16 +47,22 @@ def require_platform() -> None:
         raise CannotRunHere(f"the engine requires Linux on x86-64, and this is {sys.platform} on {platform.machine()}")
 
 
-def built(flags: Sequence[str] = ("-O2",)) -> Path:
+def engine_name(flags: Sequence[str] = FLAGS) -> str:
+    """Return the name of the engine's file in the cache. The GitHub action uses it as the key of its own cache."""
+    return f"engine-{source_digest()}-{short_digest(' '.join(flags).encode())[:4]}"
+
+
+def built(flags: Sequence[str] = FLAGS) -> Path:
     """Return the path of the engine, and compile it with `flags` unless it is cached. Raises CannotRunHere."""
     require_platform()
-    engine = cache_directory() / "exact" / f"engine-{source_digest()}-{short_digest(' '.join(flags).encode())[:4]}"
+    engine = cache_directory() / "exact" / engine_name(flags)
     if engine.exists():
         return engine
     try:
         engine.parent.mkdir(parents=True, exist_ok=True)
-        with tempfile.TemporaryDirectory(dir=engine.parent) as scratch:
-            _compile(Path(scratch), flags).replace(engine)
+        with making(engine), tempfile.TemporaryDirectory(dir=engine.parent) as scratch:
+            if not engine.exists():
+                _compile(Path(scratch), flags).replace(engine)
     except (OSError, subprocess.TimeoutExpired) as error:
         raise CannotRunHere(f"the engine cannot be built in {engine.parent}: {error}") from error
     return engine
@@ -68,7 +76,7 @@ def _compile(scratch: Path, flags: Sequence[str]) -> Path:
         print("compiling the exact engine, which is needed only once …", file=sys.stderr, flush=True)
 
     def run(*arguments: str | Path) -> str:
-        command = [compiler, "-std=gnu11", "-Wall", "-Wextra", *map(str, arguments)]
+        command = [compiler, "-std=gnu11", "-pipe", "-Wall", "-Wextra", *map(str, arguments)]
         done = subprocess.run(command, cwd=scratch, capture_output=True, text=True, timeout=BUILD_TIMEOUT_S)
         if done.returncode != 0:
             raise CannotRunHere(f"{compiler} failed: {done.stderr.strip()[-4000:]}")

@@ -19,6 +19,7 @@ import seatrial
 from seatrial.harness.cluster.errors import CannotRunHere
 from seatrial.harness.drivers.packages import installer
 from seatrial.harness.environments.exact.build import short_digest
+from seatrial.harness.environments.exact.cache_lock import making
 from seatrial.harness.environments.exact.execution import HOME
 from seatrial.sim.shim import cache_directory
 
@@ -74,13 +75,17 @@ def compile_modules(modules: Sequence[str], variables: Mapping[str, str], warm_u
     paths = [*PACKAGE.rglob("*.py"), *filter(Path.exists, map(Path, [*site.getsitepackages(), *fetched]))]
     installed = str(sum(path.stat().st_mtime_ns for path in paths))  # An edit or an installation changes it.
     stamp = Path(variables["PYTHONPYCACHEPREFIX"], "stamp")
-    if stamp.exists() and stamp.read_text() == installed:
-        return
+    with making(stamp.parent):
+        if stamp.exists() and stamp.read_text() == installed:
+            return
+        _run_python(f"import sys; sys.path += {fetched!r}; import {', '.join(modules)}\n{warm_up}", variables)
+        with suppress(OSError):  # Without the stamp, the next run only repeats this.
+            stamp.write_text(installed)
+
+
+def _run_python(code: str, variables: Mapping[str, str]) -> None:
     writing = {name: value for name, value in variables.items() if name != "PYTHONDONTWRITEBYTECODE"}
-    code = f"import sys; sys.path += {fetched!r}; import {', '.join(modules)}\n{warm_up}"
     command = [sys.executable, "-P", "-c", code]
     done = subprocess.run(command, env=writing, capture_output=True, text=True, timeout=COMPILE_TIMEOUT_S)
     if done.returncode != 0:
         raise CannotRunHere(f"{sys.executable} cannot import Seatrial: {done.stderr.strip()[-500:]}")
-    with suppress(OSError):  # Without the stamp, the next run only repeats this.
-        stamp.write_text(installed)

@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from seatrial.harness.environments.exact.build import short_digest
+from seatrial.harness.environments.exact.cache_lock import making
 from seatrial.sim.shim import cache_directory
 
 ANALYSIS_SOURCES: Final = ("elf.py", "golang.py", "functions.py", "decoding.py", "tables.py")
@@ -47,7 +48,10 @@ def _serve(channel: socket.socket) -> None:
             if not descriptors:
                 return
             try:
-                _write_table(Path(os.fsdecode(path)), descriptors[0])
+                table = Path(os.fsdecode(path))
+                with making(table):
+                    if not table.exists():
+                        _write_table(table, descriptors[0])
             except Exception as error:  # The engine ends the run with this message.
                 channel.send(f"{type(error).__name__}: {error}".encode(errors="replace"))
             else:
