@@ -37,6 +37,10 @@ def test_one_function_at_three_separate_violations_is_a_pattern_among_other_hold
     assert [hold.time_ns // MS for hold in pattern.holds if hold.block.offset == 0] == [100, 500, 900]
 
 
+def test_two_violations_are_too_few_for_an_explanation():
+    assert not pattern_of([(110, 115), (510, 515)], [(100, 0), (500, 0)]).is_repeated
+
+
 def test_violations_at_one_time_count_once():
     assert not pattern_of([(101, 102), (105, 106), (110, 111)], [(100, 0)]).is_repeated
 
@@ -105,9 +109,13 @@ def test_a_hold_in_the_answer_to_a_status_request_explains_nothing(checker, is_e
     run = RunDirectory(tmp_path)
     anomaly = {"name": "anomaly", "message": "", "time_ns": 110 * MS, "node": 1}
     checkers = [{"checker": checker, "validity": "INVALID", "anomalies": [anomaly]}]
-    run.verdict.write_text(json.dumps({"validity": "INVALID", "checkers": checkers}))
+    stories = [{"signature": {"anomaly": "anomaly"}}]
+    run.verdict.write_text(json.dumps({"validity": "INVALID", "checkers": checkers, "stories": stories}))
     run.history.touch()
     hold = Hold(node=1, thread=2, block=Block("program", 0), time_ns=100 * MS, duration_ns=20 * MS)
     program = ProgramCoverage(path="store", hash="program", blocks=1, reached={0: 0})
     Coverage(programs=[program], holds=[hold]).save(tmp_path)
-    assert bool(explanations_of(run, None, lambda path: None)) == is_explained
+    fields = explanations_of(run, None, lambda path: None)
+    steps = [step["text"] for story in fields.get("stories", ()) for step in story["steps"]]
+    assert steps == ["a thread of node 1 is held in store at the offset 0x0, until 0.120 s"] * is_explained
+    assert "explanations" not in fields

@@ -48,6 +48,13 @@ def with_missing_writes(is_missing, faults, statuses=()):
     return evidence_of(operations, faults, statuses)
 
 
+def with_lost_writes(writes, faults, statuses=()):
+    """Each of the writes is a time and a node."""
+    operations = [(time_s, node, "write", f"k{time_s}", 1) for time_s, node in writes]
+    operations += [(60, at, "read", f"k{time_s}", None) for time_s, _ in writes for at in NODES]
+    return evidence_of(operations, faults, statuses)
+
+
 def explain(checker, evidence):
     verdicts = run_checkers([checker], evidence)
     assert verdicts[0].anomalies
@@ -76,15 +83,15 @@ def test_several_nodes_are_described_by_the_role_that_they_share(terms, successo
     statuses += leading(3, terms[2], [successor_s])
     faults = fault(0, "partition", 1, 10) + fault(1, "partition", 2, 20)
     statuses.sort(key=lambda sample: sample.time_ns)
-    evidence = with_missing_writes(lambda at, node, _: (at, node) in {(11.25, 1), (21.5, 2)}, faults, statuses)
+    evidence = with_lost_writes([(11.2, 1), (11.25, 1), (21.5, 2)], faults, statuses)
     (one,) = explain(Durability(), evidence)
-    assert one.sentence.startswith(f"nodes 1 and 2, each as {role}, acknowledged both lost writes during ")
+    assert one.sentence.startswith(f"nodes 1 and 2, each as {role}, acknowledged all 3 lost writes during ")
 
 
 @pytest.mark.parametrize(("next_term", "subject"), [(1, "node 1, as a deposed leader,"), (3, "node 1")])
 def test_a_leader_that_may_have_been_elected_again_is_not_called_deposed(next_term, subject):
     statuses = leading(1, 1, range(11)) + leading(2, 2, [10.5]) + leading(1, next_term, [11.3])
-    evidence = with_missing_writes(lambda at, node, _: (at, node) == (11.25, 1), fault(0, "partition", 1, 10), statuses)
+    evidence = with_lost_writes([(11.1, 1), (11.2, 1), (11.25, 1)], fault(0, "partition", 1, 10), statuses)
     (one,) = explain(Durability(), evidence)
     assert one.sentence.startswith(f"{subject} acknowledged ")
 
@@ -96,7 +103,7 @@ def test_the_culprit_is_found_among_other_faults(seed):
     number, kind, victim, begin_s = rng.choice(plan)
     first_s = begin_s if kind == "isolate" else begin_s - 2
     faults = [event for planned in plan for event in fault(*planned)]
-    evidence = with_missing_writes(lambda at, node, _: node == victim and first_s < at < first_s + 2, faults)
+    evidence = with_lost_writes([(first_s + delay_s, victim) for delay_s in (0.5, 1, 1.5)], faults)
     (one,) = explain(Durability(), evidence)
     assert (one.nodes, one.faults) == ((victim,), (number,))
 
@@ -116,11 +123,24 @@ def test_diverged_writes_name_the_node_that_lacks_them():
     )
 
 
-def test_a_stale_read_is_related_only_to_a_fault_on_its_node():
-    operations = [(1, 1, "write", "k", 1), (10.5, 2, "write", "k", 2), (11, 1, "read", "k", 1), (60, 1, "read", "k", 2)]
-    (one,) = explain(Linearizability(), evidence_of(operations, fault(0, "isolate", 1, 10)))
-    assert one.sentence == 'node 1 answered the stale read during "isolate node 1" at 10.0 s'
-    assert explain(Linearizability(), evidence_of(operations, fault(0, "isolate", 3, 10))) == []
+def with_stale_reads(count, faults):
+    steps = [(1, 1, "write", 1), (10.5, 2, "write", 2), (11, 1, "read", 1), (30, 1, "read", 2), (60, 1, "read", 2)]
+    return evidence_of(
+        [(at, node, f, f"k{key}", value) for key in range(count) for at, node, f, value in steps], faults
+    )
+
+
+def test_stale_reads_are_related_only_to_a_fault_on_their_node():
+    (one,) = explain(Linearizability(), with_stale_reads(3, fault(0, "isolate", 1, 10)))
+    assert one.sentence == 'node 1 answered all 3 stale reads during "isolate node 1" at 10.0 s'
+    assert explain(Linearizability(), with_stale_reads(3, fault(0, "isolate", 3, 10))) == []
+
+
+@pytest.mark.parametrize("count", [1, 2])
+def test_one_or_two_operations_are_not_explained(count):
+    cut = fault(0, "isolate", 1, 10)
+    assert explain(Linearizability(), with_stale_reads(count, cut)) == []
+    assert explain(Durability(), with_lost_writes([(11 + n / 10, 1) for n in range(count)], cut)) == []
 
 
 @pytest.mark.parametrize(("power_s", "counts"), [(3, False), (11, True), (30, False)])
@@ -181,21 +201,6 @@ def test_a_long_series_of_losses_is_related_to_the_partition_that_begins_it():
     evidence = with_missing_writes(lambda at, node, _: node == 2 and 10 < at < 35, fault(0, "isolate", 2, 10))
     (one,) = explain(Durability(), evidence)
     assert one.sentence == 'node 2 acknowledged all 25 lost writes in the 24.5 s after "isolate node 2" at 10.0 s'
-
-
-@pytest.mark.parametrize(
-    ("digests", "sentence"),
-    [("aab", "node 3 alone differs from the others"), ("abc", "nodes 1, 2 and 3 differ from each other")],
-)
-def test_a_divergence_names_the_faults_since_the_last_agreement(digests, sentence):
-    statuses = [
-        StatusSample(time_ns=time_s * SECOND, node=node, group="g", role="follower", last_applied=time_s, digest=digest)
-        for time_s, states in ((8, "aaa"), (20, digests))
-        for node, digest in zip(NODES, states, strict=True)
-    ]
-    faults = fault(0, "pause", 3, 1) + fault(1, "maintenance", 3, 10) + fault(2, "kill", 3, 11)
-    (one,) = explain(ReplicaEquality(), evidence_of([], faults, statuses))
-    assert one.sentence == f'{sentence}, at 20.0 s, after "maintenance node 3" at 10.0 s and "kill node 3" at 11.0 s'
 
 
 @pytest.mark.parametrize(("crashed", "at_s", "kinds"), [((1, 2), 10, {"kill"}), ((1,), 10, set()), (NODES, 1, set())])

@@ -23,10 +23,10 @@ NODES = (1, 2, 3)
 class Store:
     """Three nodes that have soundly replicated some writes. Node 1 leads term 1. Each event takes a millisecond."""
 
-    def __init__(self, storing=NODES, encode=bytes):
+    def __init__(self, storing=NODES, encode=bytes, answer=lambda _: b"."):
         self.now, self.events, self.ops, self.statuses, self.faults = 0, [], [], [], []
         self.sizes, self.encode = Counter(), encode
-        self.audit = None
+        self.audit, self.answer = None, answer
         self.report(1, 1, *NODES)
         for number in range(5):
             with self.writing(1, f"kv.{number}", 20 + number):
@@ -80,7 +80,7 @@ class Store:
         for node in followers:
             self.send(leader, node, self.record)
             self.store(node, syncs)
-            self.send(node, leader)
+            self.send(node, leader, self.answer(self.sizes[node]))
 
     def commit(self, *followers):
         with self.writing(1):
@@ -157,6 +157,28 @@ def test_the_node_that_did_not_sync_is_named(store, lazy):
     store.elect(3, 2, voter=lazy)
     store.read(3, asking=lazy)
     assert store.breach() == (Rule.SYNC, lazy)
+
+
+@pytest.mark.parametrize(
+    ("answer", "term", "blamed"),
+    [
+        (b'{"ok": true, "index": 106}', 1, (Rule.SYNC, 2)),
+        (b'{"ok": false, "index": 99}', 1, (Rule.REPLICATE, 1)),
+        (b'{"no": true, "index": 106}', 1, (Rule.REPLICATE, 1)),
+        (b'{"ok": true, "index": 106}', 2, (Rule.REPLICATE, 1)),
+    ],
+)
+def test_a_follower_that_answers_without_storing_is_named_unless_it_has_refused(answer, term, blamed):
+    store = Store(answer=lambda number: b'{"ok": true, "index": %d}' % number)
+    store.report(1, term, 2)
+    with store.writing(1):
+        store.store(1)
+        store.send(1, 2, store.record)
+        store.send(2, 1, answer)
+    store.elect(3, 3, voter=2)
+    store.read(3, asking=2)
+    assert store.breach() == blamed
+    assert store.life().breach.text.startswith(f"node {blamed[1]} ")
 
 
 @pytest.mark.parametrize("syncs", [True, False])

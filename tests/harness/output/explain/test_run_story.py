@@ -74,6 +74,10 @@ def true_sentences(evidence):
             yield f"{subject} it is the leader of term {status.term}, with {log}"
         if before and status.last_index < before.last_index:
             yield f"{subject} its last index is {status.last_index}, down from {before.last_index}"
+        others = [one.digest for one in evidence.statuses if one.last_applied == status.last_applied]
+        if others.count(status.digest) == 1:
+            for one in (one for one in evidence.statuses if one.last_applied == status.last_applied):
+                yield f"{at(one)}: node {status.node} alone differs from the others"
     for response, request in evidence.history.answered():
         if request and request.f == "write":
             what = f"the lost write (write {request.key} 1), sent at {at(request)}"
@@ -85,7 +89,7 @@ def assert_is_true_and_whole(story, evidence, end_ns):
     assert set(lines) <= set(true_sentences(evidence))
     times = [step.time_ns for step in story.steps]
     assert times == sorted(times)
-    assert all(float(time_s) * SECOND <= end_ns for time_s in re.findall(r"([\d.]+) s\b", " ".join(lines)))
+    assert all(round(float(time_s) * SECOND) <= end_ns for time_s in re.findall(r"([\d.]+) s\b", " ".join(lines)))
     earlier = sum(event.type == "inject" and event.time_ns <= end_ns for event in evidence.faults)
     told = sum(step.fault is not None for step in story.steps)
     assert (told, story.omitted_faults) == (min(earlier, FAULTS_MAX), earlier - told)
@@ -99,6 +103,7 @@ def test_the_story_of_a_divergence_ends_there_and_names_the_node_that_differs(se
     story = story_of(ReplicaEquality(), evidence)
     assert (story.node, story.seen_ns // SECOND) == (node, from_s)
     assert story.onset_ns < from_s * SECOND
+    assert f"node {node} alone differs from the others" in [step.text for step in story.steps]
     assert_is_true_and_whole(story, evidence, story.seen_ns)
 
 

@@ -10,7 +10,7 @@ from seatrial.harness.output.explain.affected import Affected, AffectedOperation
 from seatrial.harness.output.explain.timing import RECORDING_NS, FaultSpan, FaultTiming, Relation, link_of
 
 LAST_LOSS_NS_MAX: Final = 1_000_000_000
-ENCLOSED_MIN: Final = 3  # Fewer operations often fall within a fault by chance.
+OPERATIONS_MIN: Final = 3  # Fewer operations often share a node or a fault by chance.
 ENCLOSED_SHARE: Final = 0.8
 SERIES_MIN: Final = 20
 
@@ -53,7 +53,7 @@ def _within_faults(group: AffectedOperations, spans: Sequence[FaultSpan]) -> lis
         if len(active) == 1:
             by_kind[active[0].kind].append((one, FaultTiming("during", active[0])))
     largest = max(by_kind.values(), key=len, default=[])
-    return largest if len(largest) >= max(ENCLOSED_MIN, ENCLOSED_SHARE * len(group.operations)) else []
+    return largest if len(largest) >= max(OPERATIONS_MIN, ENCLOSED_SHARE * len(group.operations)) else []
 
 
 def _series(group: AffectedOperations, spans: Sequence[FaultSpan]) -> list[tuple[Affected, FaultTiming]]:

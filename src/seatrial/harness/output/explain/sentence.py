@@ -1,20 +1,20 @@
 """Words what the operations behind an anomaly have in common: the node, its role, the interval and the fault.
 
 Invariant: a sentence states only what the records show, and claims no cause. Without a pattern, there is none.
+One or two operations are no pattern, because any operation has some node and is near some fault.
 """
 
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from typing import Final
 
-from seatrial.checkers.base import Anomaly, Evidence, Verdict
+from seatrial.checkers.base import Evidence, Verdict
 from seatrial.checkers.problems import LOSSES
 from seatrial.harness.faults.base import node_names
 from seatrial.harness.output.explain.affected import Affected, AffectedOperations, Fate, affected_groups
-from seatrial.harness.output.explain.divergence import REPLICA_DIVERGENCE, divergence_of
-from seatrial.harness.output.explain.patterns import ENCLOSED_SHARE, pattern_of
+from seatrial.harness.output.explain.patterns import ENCLOSED_SHARE, OPERATIONS_MIN, pattern_of
 from seatrial.harness.output.explain.roles import DEPOSED, Roles
 from seatrial.harness.output.explain.stale_reads import common_node
 from seatrial.harness.output.explain.timing import RECORDING_NS, FaultSpan, FaultTiming, spans_of
@@ -37,8 +37,8 @@ def explanations(verdicts: Sequence[Verdict], evidence: Evidence) -> list[Explan
 
 def _of_checker(verdict: Verdict, evidence: Evidence, spans: Sequence[FaultSpan]) -> Iterator[Explanation]:
     patterns = [(group, pattern_of(group, spans)) for group in affected_groups(verdict, evidence.history)]
-    unlinked = [group for group, linked in patterns if not linked]
-    patterns = [(group, linked) for group, linked in patterns if linked]
+    unlinked = [group for group, linked in patterns if not linked and len(group.operations) >= OPERATIONS_MIN]
+    patterns = [(group, linked) for group, linked in patterns if len(linked) >= OPERATIONS_MIN]
     patterns.sort(key=lambda pattern: _strength(pattern[1]))
     strongest = {group.anomaly: (group, linked) for group, linked in patterns}
     if LOSSES.isdisjoint(strongest) and (of_node := _of_common_node(verdict, evidence, spans)):
@@ -50,9 +50,6 @@ def _of_checker(verdict: Verdict, evidence: Evidence, spans: Sequence[FaultSpan]
         is_unexplained = group.symptom is Fate.LOST and group.anomaly not in strongest
         if is_unexplained and Roles(evidence.statuses).common_to(group.operations) == DEPOSED:
             yield _explanation(group, group.operations, _between(group.operations), (), evidence.statuses)
-    divergences = [one for one in verdict.anomalies if one.name == REPLICA_DIVERGENCE]
-    if divergences:
-        yield from _of_divergence(min(divergences, key=lambda one: one.time_ns or 0), evidence.statuses, spans)
 
 
 def _of_common_node(verdict: Verdict, evidence: Evidence, spans: Sequence[FaultSpan]) -> Explanation | None:
@@ -62,7 +59,7 @@ def _of_common_node(verdict: Verdict, evidence: Evidence, spans: Sequence[FaultS
     if group is None:
         return None
     linked = pattern_of(group, spans)
-    if len(linked) >= ENCLOSED_SHARE * len(group.operations):
+    if len(linked) >= max(OPERATIONS_MIN, ENCLOSED_SHARE * len(group.operations)):
         return _explain(group, linked, evidence.statuses)
     return _explanation(group, group.operations, _between(group.operations), (), evidence.statuses)
 
@@ -104,7 +101,7 @@ def _explanation(
     verb = VERBS.get(group.symptom, "acknowledged")
     clauses = [f"{subject} {verb} {_share(len(operations), group)} {when}"]
     if missing_on := frozenset.intersection(*(one.missing_on for one in operations)):
-        clauses.append(f"{'it is' if len(operations) == 1 else 'they are'} missing on {node_names(sorted(missing_on))}")
+        clauses.append(f"they are missing on {node_names(sorted(missing_on))}")
     discarded = sum(fault.observed("writes_lost") or 0 for fault in faults)
     if discarded:
         clauses.append(f"this discarded {plural(discarded, 'file write')} that had not been synced")
@@ -120,10 +117,6 @@ def _explanation(
 
 
 def _share(count: int, group: AffectedOperations) -> str:
-    if group.total == 1:
-        return f"the {group.symptom.value}"
-    if count == group.total == 2:
-        return f"both {group.symptom.value}s"
     everything = plural(group.total, group.symptom.value)
     if count == group.total:
         return f"all {everything}"
@@ -154,8 +147,7 @@ def _relative_to_end(linked: Sequence[tuple[Affected, FaultTiming]], name: str) 
     if len(late) < len(linked):
         return f"during or after {name}" if late else f"during {name}"
     were_sent_during = all(one.request.time_ns >= link.fault.begin_ns for one, link in linked)
-    subject = "it was" if len(linked) == 1 else "they were"
-    return f"after {name} had ended; {subject} {'sent' if were_sent_during else 'in flight'} during it"
+    return f"after {name} had ended; they were {'sent' if were_sent_during else 'in flight'} during it"
 
 
 def _completed_as_fault_ended(operation: Affected, fault: FaultSpan) -> bool:
@@ -171,27 +163,3 @@ def _name(faults: Sequence[FaultSpan]) -> str:
     if len(faults) == 1:
         return first
     return f"{first} or {plural(len(faults) - 1, f'other {faults[0].kind} fault')}"
-
-
-def _of_divergence(
-    anomaly: Anomaly, statuses: Iterable[StatusSample], spans: Sequence[FaultSpan]
-) -> Iterator[Explanation]:
-    """Name the replicas whose state no other has, and the faults on them since they last agreed with the others."""
-    divergence = divergence_of(anomaly, statuses)
-    if divergence is None:
-        return
-    nodes, agreed_ns, differed_ns = divergence
-    faults = [span for span in spans if any(map(span.hits, nodes)) and span.overlaps(agreed_ns, differed_ns)]
-    kinds = {span.kind for span in faults}
-    if len(kinds) != 1 and len(faults) != 2:
-        return
-    after = _name(faults) if len(kinds) == 1 else " and ".join(_name([span]) for span in faults)
-    difference = "alone differs from the others" if len(nodes) == 1 else "differ from each other"
-    yield Explanation(
-        anomaly=anomaly.name,
-        sentence=f"{node_names(nodes)} {difference}, at {differed_ns / 1e9:.1f} s, after {after}",
-        nodes=nodes,
-        faults=tuple(span.injected.id for span in faults),
-        begin_ns=agreed_ns,
-        end_ns=differed_ns,
-    )

@@ -14,6 +14,7 @@ from typing import Final, NamedTuple
 
 from seatrial.checkers.txn.ops import identity
 from seatrial.harness.output.explain.affected import Affected, AffectedOperations, Fate
+from seatrial.harness.output.explain.patterns import OPERATIONS_MIN
 from seatrial.history import History, OpType
 
 SHARE_MIN: Final = 0.7  # of the affected operations, on one node
@@ -98,7 +99,7 @@ def _most_affected(affected: Collection[Affected], every: Sequence[Affected]) ->
     node, count = Counter(one.node for one in affected).most_common(1)[0]
     share = count / len(affected)
     usual = sum(one.node == node for one in every) / len(every)
-    if node is None or share < SHARE_MIN or share <= usual:
+    if node is None or count < OPERATIONS_MIN or share < SHARE_MIN or share <= usual:
         return 1.0, None
     divergence = share * math.log(share / usual)  # for Chernoff's bound
     if share < 1:

@@ -16,14 +16,14 @@ from seatrial.checkers.answers.drawn import describe
 from seatrial.checkers.answers.log import PREFIX
 from seatrial.checkers.base import Anomaly, Evidence, Verdict
 from seatrial.checkers.problems import NO_RECOVERY, Problem
+from seatrial.harness.faults.base import node_names
 from seatrial.harness.output.explain.affected import Affected, Fate, affected_groups, cited_operations
 from seatrial.harness.output.explain.divergence import REPLICA_DIVERGENCE, divergence_of
+from seatrial.harness.output.explain.elections import Election, Elections
 from seatrial.harness.output.explain.hangs import first_hung_request
-from seatrial.harness.output.explain.roles import LEADER
 from seatrial.harness.output.explain.timing import FaultSpan, spans_of
 from seatrial.harness.output.report.summary import Step, Story
 from seatrial.history import History, Op, OpType, StatusSample
-from seatrial.text.wording import plural
 
 FAULTS_MAX: Final = 12
 CHANGES_MAX: Final = 16
@@ -37,18 +37,24 @@ FATES: Final = (Fate.LOST, Fate.DIVERGED, Fate.STALE, Fate.DUPLICATED)
 
 
 class Onset(NamedTuple):
-    """The node that went wrong, a time shortly before it did, and the operations that show it."""
+    """The node that went wrong, a time shortly before it did, and the operations or steps that show it."""
 
     node: int | None = None
     time_ns: int | None = None
     operations: Sequence[tuple[Fate | None, Affected]] = ()
     wrong: Affected | None = None
+    steps: Sequence[Step] = ()
 
 
-def stories_of(problems: Sequence[Problem], verdicts: Sequence[Verdict], evidence: Evidence) -> list[Story]:
-    """Return a story for each problem."""
+def stories_of(
+    problems: Sequence[Problem], verdicts: Sequence[Verdict], evidence: Evidence, logged: Iterable[Election] = ()
+) -> list[Story]:
+    """Return a story for each problem. `logged` holds the elections that the nodes' logs show."""
+    if not problems:
+        return []
+    elections = Elections(evidence, logged)
     spans = [span for span in spans_of(evidence.faults) if span.injected.targets]  # A storm itself has no targets.
-    return [_story_of(problem, problems, verdicts, evidence, spans) for problem in problems]
+    return [_story_of(problem, problems, verdicts, evidence, spans, elections) for problem in problems]
 
 
 def _story_of(
@@ -57,6 +63,7 @@ def _story_of(
     verdicts: Sequence[Verdict],
     evidence: Evidence,
     spans: Sequence[FaultSpan],
+    elections: Elections,
 ) -> Story:
     onset = _onset_of(problem, verdicts, evidence, spans)
     responses_ns = [operation.response.time_ns for _, operation in onset.operations]
@@ -64,13 +71,15 @@ def _story_of(
     earlier = [span for span in spans if span.begin_ns <= end_ns]
     focus_ns = evidence.duration_ns if onset.time_ns is None else onset.time_ns
     told = sorted(earlier, key=lambda span: abs(span.begin_ns - focus_ns))[:FAULTS_MAX]
-    changes = [*_elections(evidence.statuses), *_truncations(evidence.statuses)] if told else []
-    changes = [step for step in changes if step.time_ns <= end_ns]
+    elected = elections.until(end_ns)
+    truncations = [step for step in _truncations(evidence.statuses) if step.time_ns <= end_ns]
+    is_eventful = bool(told) or any(one.time_ns > BEFORE_STATUS_NS for one in elected) or len(elected) > 1
     # The other fields and objects of the declared reads are findings of their own, and no steps towards this one.
     others = [other for other in problems if other is not problem and not (problem.keys and other.keys)]
     steps = [
         *(_step_of_fault(span, end_ns, evidence.history) for span in told),
-        *sorted(changes, key=lambda step: abs(step.time_ns - focus_ns))[:STATUSES_MAX],
+        *(_nearest_changes(elected, truncations, focus_ns) if is_eventful else ()),
+        *onset.steps,
         *(_step_of_operation(fate, operation) for fate, operation in onset.operations),
         *_changes_of_object(problem, evidence.history, end_ns),
         *(_step_of_problem(other) for other in others if _seen_ns(other) < end_ns),
@@ -85,6 +94,15 @@ def _story_of(
         omitted_faults=len(earlier) - len(told),
         seen_ns=None if end_ns == math.inf else int(end_ns),
     )
+
+
+def _nearest_changes(elections: Sequence[Election], truncations: Sequence[Step], focus_ns: int) -> list[Step]:
+    """Return the elections just before and after a time, and as many of the other changes near it as fit."""
+    steps = [one.as_step() for one in elections]
+    earlier = sum(step.time_ns <= focus_ns for step in steps)
+    adjacent = steps[max(0, earlier - 1) : earlier + 1]
+    ranked = sorted([*steps, *truncations], key=lambda step: (step not in adjacent, abs(step.time_ns - focus_ns)))
+    return ranked[:STATUSES_MAX]
 
 
 def _changes_of_object(problem: Problem, history: History, end_ns: float) -> list[Step]:
@@ -140,15 +158,18 @@ def _onset_on_node(problem: Problem, anomaly: Anomaly, evidence: Evidence, spans
     if problem.time_ns is None:
         return Onset(problem.node)
     nodes, since_ns = [problem.node], max(0, problem.time_ns - BEFORE_STATUS_NS)
+    steps = []
     if anomaly.name == REPLICA_DIVERGENCE and (divergence := divergence_of(anomaly, evidence.statuses)):
         nodes, since_ns = list(divergence.nodes), divergence.agreed_ns
+        difference = "alone differs from the others" if len(nodes) == 1 else "differ from each other"
+        steps = [Step(time_ns=divergence.differed_ns, text=f"{node_names(divergence.nodes)} {difference}")]
     if problem.keys:  # Either of the two nodes whose answers differ may be the wrong one.
         nodes, since_ns = list(reversed(anomaly.detail["nodes"])), anomaly.detail.get("first_ns", 0)
     for span in reversed(spans):
         stopped = [node for node in nodes if node in span.injected.targets]
         if span.is_crash and stopped and since_ns <= span.end_ns <= problem.time_ns:
-            return Onset(stopped[0], span.begin_ns)
-    return Onset(problem.node if problem.node in nodes else nodes[0], since_ns)
+            return Onset(stopped[0], span.begin_ns, steps=steps)
+    return Onset(problem.node if problem.node in nodes else nodes[0], since_ns, steps=steps)
 
 
 def _step_of_fault(span: FaultSpan, end_ns: float, history: History) -> Step:
@@ -174,21 +195,6 @@ def _interrupted_operations(span: FaultSpan, history: History) -> list[str]:
     unanswered = [op for op in first_events.values() if op.type is OpType.INFO and op.node == span.injected.held_node]
     names = {op.f for op in unanswered if is_particular(op)}
     return sorted(name.removeprefix(DECLARED_CHANGE).removeprefix(DECLARED_READ) for name in names)
-
-
-def _elections(statuses: Iterable[StatusSample]) -> Iterator[Step]:
-    """Yield the first status of each leader in the first group that has one."""
-    group = None
-    known: set[tuple[int, int | None]] = set()
-    for sample in statuses:
-        if sample.role != LEADER or group not in (None, sample.group) or (sample.node, sample.term) in known:
-            continue
-        group = sample.group
-        known.add((sample.node, sample.term))
-        term = "" if sample.term is None else f" of term {sample.term}"
-        log = "" if sample.last_index is None else f", with {plural(sample.last_index, 'entry', 'entries')}"
-        log += "" if sample.commit_index is None else f", {sample.commit_index:,} committed"
-        yield Step(time_ns=sample.time_ns, text=f"node {sample.node} reports that it is the leader{term}{log}")
 
 
 def _truncations(statuses: Iterable[StatusSample]) -> Iterator[Step]:

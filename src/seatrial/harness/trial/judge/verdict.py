@@ -15,6 +15,7 @@ from contextlib import suppress
 from dataclasses import fields, is_dataclass, replace
 from functools import partial
 from numbers import Integral
+from pathlib import Path
 from typing import Any
 
 import msgspec
@@ -34,6 +35,7 @@ from seatrial.harness.output.explain.timing import crashes_between_states, crash
 from seatrial.harness.output.report.client_errors import most_common_errors
 from seatrial.harness.output.rundir import RunDirectory, write_whole
 from seatrial.harness.trial.judge.conditions import ASSUMPTIONS, Claims
+from seatrial.harness.trial.judge.logged_elections import logged_elections
 from seatrial.harness.trial.judge.reached import count_log_lines, reached
 from seatrial.harness.trial.judge.result import Result
 from seatrial.harness.trial.settings.model import Trial
@@ -163,9 +165,10 @@ def described(verdict: dict[str, Json], verdicts: Sequence[Verdict], evidence: E
     These are the explanations of the anomalies, the clients' errors, and the situations that the run reached. Each is
     computed separately, so that an error in one loses only that field.
     """
+    logged = logged_elections(RunDirectory(Path(verdict["run_directory"]))) if verdict.get("run_directory") else ()
     compute_by_field: dict[str, Callable[[], object]] = {
         "explanations": lambda: explanations(verdicts, evidence),
-        "stories": lambda: stories_of(msgspec.convert(verdict["problems"], list[Problem]), verdicts, evidence),
+        "stories": lambda: stories_of(msgspec.convert(verdict["problems"], list[Problem]), verdicts, evidence, logged),
         "client_errors": lambda: most_common_errors(evidence.history),
         "reached": lambda: reached(evidence, verdicts),
     }

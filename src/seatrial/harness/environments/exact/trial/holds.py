@@ -23,7 +23,7 @@ from seatrial.harness.environments.exact.coverage import Block, Coverage, Hold, 
 from seatrial.harness.environments.exact.execution import ErrorExit
 from seatrial.harness.environments.exact.loops import Place as Place
 from seatrial.harness.output.explain.hangs import HANG_NS, first_hung_request
-from seatrial.harness.output.report.summary import AnomalySummary, Explanation, load_summary
+from seatrial.harness.output.report.summary import AnomalySummary, Explanation, RunSummary, Step, load_summary
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.judge.run_record import Observations
 from seatrial.history import History, Json, Op
@@ -63,7 +63,7 @@ Places: TypeAlias = Mapping[Block, Place]
 
 
 class Pattern(NamedTuple):
-    """Violations, and the holds that they overlap. It `is_repeated` if that happened at several separate times."""
+    """Violations, and the holds that they overlap. It `is_repeated` at `OCCASIONS_MIN` separate times."""
 
     violations: list[Sequence[Window]]
     holds: list[Hold]
@@ -78,6 +78,7 @@ def explanations_of(
 
     A hold is a time for which the engine suspended one thread while the others ran. The new explanation is about the
     first kind of anomaly, or about a hang if there is no anomaly. Return {} if no holds coincide with that.
+    One or two violations often overlap a hold by chance, so such a hold only becomes a step in the field `stories`.
     """
     summary, coverage = load_summary(run.verdict), Coverage.of_run(run.root)
     if not coverage.holds:
@@ -96,10 +97,23 @@ def explanations_of(
     pattern = find_pattern(violations, coverage.holds, places)
     if pattern is None:
         return {}
-    by_holds = _explain(name, pattern, len(violations))
-    # One violation often overlaps a hold by chance, so only a repeated pattern precedes the other explanations.
-    ordered = [by_holds, *summary.explanations] if pattern.is_repeated else [*summary.explanations, by_holds]
-    return {"explanations": msgspec.to_builtins(ordered)}
+    if not pattern.is_repeated:
+        return _stories_with_hold(summary, name, pattern, places)
+    return {"explanations": msgspec.to_builtins([_explain(name, pattern, len(violations)), *summary.explanations])}
+
+
+def _stories_with_hold(summary: RunSummary, anomaly: str, pattern: Pattern, places: Places) -> dict[str, Json]:
+    """Return the field `stories`, with the most suspicious hold as a step of the anomaly's first story."""
+    hold = next(hold for hold in pattern.holds if places[hold.block] == pattern.places[0])
+    until = f"until {(hold.time_ns + hold.duration_ns) / 1e9:.3f} s"
+    step = Step(time_ns=hold.time_ns, text=f"a thread of node {hold.node} is held in {pattern.places[0].text}, {until}")
+    stories = list(summary.stories)
+    for number, story in enumerate(stories):
+        if story.signature.anomaly == anomaly and step.time_ns <= (story.seen_ns or math.inf):
+            steps = sorted((*story.steps, step), key=lambda step: step.time_ns)
+            stories[number] = msgspec.structs.replace(story, steps=tuple(steps))
+            return {"stories": msgspec.to_builtins(stories)}
+    return {}
 
 
 def _explain_hang(run: RunDirectory, coverage: Coverage, find_file: Callable[[str], Path | None]) -> Explanation | None:
@@ -217,7 +231,7 @@ def find_pattern(violations: Sequence[Sequence[Window]], holds: Sequence[Hold], 
         violations=matching_violations,
         holds=matching_holds,
         places=[place for place in ranked_places if place.function in suspect_functions],
-        is_repeated=occasions > 1,
+        is_repeated=occasions >= OCCASIONS_MIN,
     )
 
 
@@ -297,7 +311,7 @@ def _explain(anomaly: str, pattern: Pattern, total: int) -> Explanation:
     """Describe where threads were held during the violations of a pattern, out of `total` violations of the anomaly."""
     ranked = [place.text for place in pattern.places]
     where = " or ".join(ranked) if len(ranked) <= PLACES_NAMED else f"{', '.join(ranked[:PLACES_NAMED])} or nearby"
-    when = "the violation" if total == 1 else f"{len(pattern.violations)} of {total} violations"
+    when = f"{len(pattern.violations)} of {total} violations"
     ops = [window.op for windows in pattern.violations for window in windows if window.op is not None]
     return Explanation(
         anomaly=anomaly,

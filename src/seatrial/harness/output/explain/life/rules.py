@@ -16,6 +16,7 @@ from seatrial.fault_traits import Trait
 from seatrial.harness.faults.base import node_names
 from seatrial.harness.output.explain.life.copies import Copy
 from seatrial.harness.output.explain.life.events import Event, Kind, Observation
+from seatrial.harness.output.explain.life.refusals import is_refusal
 from seatrial.harness.output.explain.life.subjects import Subject
 from seatrial.harness.output.explain.life.terms import answers_to, campaign_ns, rival_of, second_leader
 from seatrial.harness.output.explain.life.timeline import TIME, Election, Timeline
@@ -139,17 +140,18 @@ def _acknowledged_early(value: Value) -> Iterator[Observation]:
     deadline_ns = min([value.miss.end_ns, *(one.time_ns for one in value.elections_without if one.time_ns > time_ns)])
     # If enough copies were made in time and no power failure took them, the haste did no harm.
     is_breach = not value.is_enough(value.writers(deadline_ns) - set(lost_unsynced))
-    text = f"{value.describe_promise()} when {_only(synced, value)} had synced it"
+    caveat = "" if value.needs_majority else ", as far as the files can be read"
+    promise = f"{value.describe_promise()} when {_only(synced, value)} had synced it"
+    text = promise + caveat
     if unsynced := sorted(written - synced):
-        text += f"; {node_names(unsynced)} had written it without a completed sync"
+        text = f"{promise}; {node_names(unsynced)} had written it without a completed sync{caveat}"
     elif not written:
-        text = f"{value.describe_promise()} when no node had written it to its data directory"
-    if not value.needs_majority:
-        text += ", as far as the files can be read"
+        text = f"{value.describe_promise()} when no node had written it to its data directory{caveat}"
     hasty = _hasty_answers(value)
     if leader.node in synced and value.is_enough({*synced, *hasty}):
         node = min(hasty, key=lambda node: (node not in lost_unsynced, hasty[node].time_ns))
-        text += f"; node {node} had received it and then answered node {leader.node}"
+        omitted = "syncing" if node in written else "storing"
+        text = f"node {node} received {value.name} and answered node {leader.node} without {omitted} it; then {promise}"
         event = value.first_write(node) if node in written else hasty[node]
         yield Observation(Rule.SYNC, node, time_ns, text, event, is_breach)
     elif value.is_enough(written) and leader.node in unsynced:
@@ -183,8 +185,7 @@ def _hasty_answers(value: Value) -> dict[int, Event]:
             answer = next(iter(timeline.between(node, Kind.SEND, leader.node, written.time_ns, leader.end_ns)), None)
         if answer is None or not timeline.between(leader.node, Kind.RECEIVE, node, answer.time_ns, leader.end_ns):
             continue
-        # A node that ran on and never wrote it has probably refused it.
-        if written or timeline.events(node, Kind.START, answer.time_ns, value.miss.end_ns):
+        if written or not is_refusal(answer, timeline):
             answers[node] = answer
     return answers
 
