@@ -1,21 +1,39 @@
-"""A run earns CPU time by its virtual time, its requests and the cost of its start."""
-
-from contextlib import nullcontext
+"""A run gives a reason to leave the engine only if the engine ended it, or refused a call and something went wrong."""
 
 import pytest
 
-from seatrial.harness.output.report.console import Progress
-from seatrial.harness.trial.runners.pace import Pace, TooSlow
+from seatrial.checkers.base import Anomaly, Validity, Verdict
+from seatrial.checkers.problems import Doubt, DoubtKind
+from seatrial.harness.environments.exact.departures import ENGINE, Departures
+from seatrial.harness.output.report.summary import RunSummary
+from seatrial.harness.trial.judge.result import Result
+from seatrial.harness.trial.runners.pace import why_unsuited
+from seatrial.history import History
+
+FAILED = Verdict(checker="kv", validity=Validity.INVALID, anomalies=(Anomaly(name="lost-write", message="lost"),))
+PASSED = Verdict(checker="kv", validity=Validity.VALID, examined=1)
+REFUSAL = Departures(refused=["sendto with MSG_OOB"])
 
 
 @pytest.mark.parametrize(
-    ("start_s", "elapsed_s", "requests", "is_slow"),
-    [(1, 3, 50, True), (1, 30, 50, False), (1, 3, 5000, False), (20, 3, 50, False)],
+    ("departures", "verdict", "reason"),
+    [
+        (REFUSAL, FAILED, "the engine did not carry out sendto with MSG_OOB, unlike --env local"),
+        (REFUSAL, PASSED, ""),
+        (Departures(absent=["io_uring_setup"]), FAILED, ""),
+        (Departures(), FAILED, ""),
+    ],
 )
-def test_forty_cpu_seconds(start_s, elapsed_s, requests, is_slow):
-    pace = Pace(iter([100, 100 + start_s, 140 + start_s]).__next__)
-    pace.require()  # The system is still being built.
-    pace.begin()
-    pace.advance(Progress(elapsed_s=elapsed_s, duration_s=60, ok=requests, fail=0, info=0))
-    with pytest.raises(TooSlow, match="used 40 CPU s") if is_slow else nullcontext():
-        pace.require()
+def test_a_checked_run(departures, verdict, reason):
+    doubts = Result.of(departures.review([verdict]), History([])).doubts
+    assert why_unsuited(RunSummary(doubts=tuple(doubts))) == reason
+
+
+def test_a_fault_without_an_effect_is_no_reason_even_after_a_refusal():
+    doubts = Doubt(DoubtKind.FAULT_WITHOUT_EFFECT, "kill"), Doubt(DoubtKind.UNDECIDED, REFUSAL.describe(), ENGINE)
+    assert why_unsuited(RunSummary(doubts=doubts)) == ""
+
+
+def test_a_run_that_was_not_checked():
+    assert why_unsuited(RunSummary.not_run("it was too slow\nnode 1 logged this", ENGINE)) == "it was too slow"
+    assert why_unsuited(RunSummary.not_run("the engine is what this system's command is called")) == ""

@@ -107,7 +107,7 @@ class ExactCluster(ProcessCluster):
     def _harness_cause(self, node: int, exited: NodeExited, process: NodeProcess) -> str | None:
         for number, what in DEPARTURES.items():
             if os.strerror(number).lower() in exited.log_tail.lower() or errno.errorcode[number] in exited.log_tail:
-                return f"{exited.summary}; it may need {what}, so try --env local"
+                return f"{exited.summary}; it may need {what}, unlike --env local"
         return None
 
 

@@ -25,7 +25,7 @@ class Departures:
     def describe(self) -> str:
         parts = []
         if self.refused:
-            parts.append(f"the engine did not carry out {', '.join(self.refused)}, so try --env local")
+            parts.append(f"the engine did not carry out {', '.join(self.refused)}, unlike --env local")
         if self.absent:
             parts.append(f"like some Linux hosts, the engine lacks {', '.join(self.absent)}")
         return "; ".join(parts)

@@ -52,6 +52,7 @@ class Settings:
         template: The process ID of an engine with a template, a copy of which runs in place of the command.
         spin_s: The CPU time after which a thread that makes no system call ends the run.
         restless_calls: If set, the number of calls after which a node that neither waits nor moves data ends the run.
+        lag_s: If set, the run ends when it is this far behind its virtual time, as `engine/pace.c` measures that.
     """
 
     seed: int
@@ -83,6 +84,7 @@ class Settings:
     template: int | None = None
     spin_s: int = SPIN_S
     restless_calls: int | None = None
+    lag_s: int | None = None
 
 
 class ErrorExit(NamedTuple):
@@ -107,6 +109,7 @@ class Execution:
         inputs: The host's files and directories that programs opened.
         paths: Each use ("named", "listed" or "opened") of a path of the host, whether or not the path exists.
         computing_at: Where a thread was when it had used up `spin_s` or `restless_calls`.
+        lag_ns: The furthest that the run has been behind its virtual time.
     """
 
     ending: str = "failed"
@@ -126,6 +129,7 @@ class Execution:
     visits: list[tuple[int, Block]] = field(default_factory=list)  # with their times
     stacks: list[Stack] = field(default_factory=list)
     computing_at: Block | None = None
+    lag_ns: int = 0
 
 
 def execute(
@@ -229,6 +233,8 @@ def _parse(lines: Iterable[str]) -> Execution:
             execution.stacks.append(Stack.parse(rest, execution.coverage.programs))
         elif kind == "computing":
             execution.computing_at = execution.coverage.block_at(*map(int, rest.split()))
+        elif kind == "lag":
+            execution.lag_ns = int(rest)
         elif kind == "refused":
             execution.departures.refused.append(rest)
         elif kind == "absent":

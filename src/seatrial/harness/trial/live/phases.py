@@ -74,7 +74,14 @@ class CouldNotRun(Exception):
 
 
 class EngineFailed(CouldNotRun):
-    """The engine could not run the system, which may well run on real processes."""
+    """The engine could not run the system, which may well run on real processes.
+
+    The first line of `reason` is about the engine. Any further lines describe what became of the run.
+    """
+
+    def __init__(self, reason: str) -> None:
+        super().__init__(f"--env exact: {reason}")
+        self.reason = reason
 
 
 class Audience(Protocol):

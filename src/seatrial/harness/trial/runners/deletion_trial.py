@@ -18,7 +18,7 @@ from msgspec.structs import replace
 from seatrial.harness.drivers import registry as systems
 from seatrial.harness.output.report.console import Console
 from seatrial.harness.output.rundir import RunDirectory
-from seatrial.harness.trial.live.phases import CouldNotRun
+from seatrial.harness.trial.live.phases import CouldNotRun, EngineFailed
 from seatrial.harness.trial.settings.deletions import allow_deletions
 from seatrial.harness.trial.settings.prepared import Prepared
 from seatrial.harness.workloads.kv_register import KvWorkload
@@ -53,7 +53,9 @@ def _deletes_keys(prepared: Prepared, run: Run) -> bool:
     of_registers = tuple(name for name, workload in named if isinstance(workload, KvWorkload))
     trial = replace(prepared.trial, faults=(), plan=(), generated=None, duration_s=DURATION_S, bundle=False)
     trial = replace(trial, workloads=of_registers, value_size=None, deletions="always")
-    probe = dataclasses.replace(Prepared.of(trial), postpones_report=True, budget_s=prepared.budget_s)
+    probe = dataclasses.replace(
+        Prepared.of(trial), postpones_report=True, budget_s=prepared.budget_s, ends_if_slow=prepared.ends_if_slow
+    )
     with (
         tempfile.TemporaryDirectory(prefix="seatrial-deletion-", ignore_cleanup_errors=True) as directory,
         closing(Console(sys.stderr, quiet=True)) as console,
@@ -61,6 +63,8 @@ def _deletes_keys(prepared: Prepared, run: Run) -> bool:
         Path(directory).chmod(0o711)  # A node may run as another user.
         try:
             verdict = run(probe, RunDirectory(Path(directory, "run")), console)
-        except CouldNotRun:
+        except CouldNotRun as error:
+            if prepared.ends_if_slow and isinstance(error, EngineFailed):  # The trial would only show that again.
+                raise
             return False
     return not verdict["problems"]

@@ -1,31 +1,30 @@
-"""Ends a run for which the engine needs far more CPU time than real processes would need wall time.
+"""Says whether a run shows that the engine does not suit its system, and measures the CPU time of runs.
 
-CPU time is compared, so that the load of the host decides nothing.
+The engine itself measures the pace of a run (`environments/exact/engine/pace.c`).
 """
 
 from __future__ import annotations
 
 import resource
-import signal
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
-from typing import Final
+from contextlib import suppress
 
 import psutil
 
-from seatrial.harness.output.report.console import Progress
-
-CHECK_EVERY_S: Final = 2.0
-# The CPU seconds that a run may use.
-START_S: Final = 90.0
-GRACE_S: Final = 8.0
-PER_VIRTUAL_S: Final = 2.0
-PER_REQUEST_S: Final = 0.01  # A burst of requests takes almost no virtual time.
-STARTS: Final = 2  # Its restarts may cost this many times as much as the start of the cluster.
+from seatrial.checkers.problems import DoubtKind
+from seatrial.harness.environments.exact.departures import ENGINE
+from seatrial.harness.output.report.summary import RunSummary
 
 
-class TooSlow(BaseException):
-    """The engine is too slow for the system. This interrupts a run, so no handler of errors may catch it."""
+def why_unsuited(summary: RunSummary) -> str:
+    """Return, as one line, the reason that a run gives to leave the engine, or "" if it gives none.
+
+    The engine has either ended the run, or has refused a system call in a run in which something else went wrong.
+    """
+    doubts = [doubt for doubt in summary.doubts if doubt.kind is not DoubtKind.FAULT_WITHOUT_EFFECT]
+    refusal = next((doubt for doubt in doubts if doubt.identity == (DoubtKind.UNDECIDED, ENGINE)), None)
+    if refusal is not None:
+        return refusal.text if len(doubts) > 1 else ""
+    return next((doubt.text.partition("\n")[0] for doubt in doubts if doubt.subject == ENGINE), "")
 
 
 def cpu_of_descendants_s() -> float:
@@ -45,48 +44,3 @@ def own_cpu_s() -> float:
 
 def cpu_of_tree_s() -> float:
     return own_cpu_s() + cpu_of_descendants_s()
-
-
-class Pace:
-    """The CPU time that one run has earned by its progress."""
-
-    def __init__(self, cpu_s: Callable[[], float] = cpu_of_descendants_s) -> None:
-        self._cpu_s = cpu_s
-        self._began_s: float | None = None
-        self._start_s = 0.0
-        self._progress: Progress | None = None
-
-    def begin(self) -> None:
-        """Note that the cluster starts. Building the system and the engine does not count."""
-        self._began_s = self._cpu_s()
-
-    def advance(self, progress: Progress) -> None:
-        if self._progress is None:
-            self._start_s = self._spent_s()
-        self._progress = progress
-
-    def _spent_s(self) -> float:
-        return 0 if self._began_s is None else self._cpu_s() - self._began_s
-
-    def require(self) -> None:
-        """Raise TooSlow if the run has used more than it has earned."""
-        spent_s, progress = self._spent_s() - self._start_s, self._progress
-        allowed_s, task = START_S, "the start of the cluster"
-        if progress is not None:
-            requests = progress.ok + progress.fail + progress.info
-            allowed_s = GRACE_S + STARTS * self._start_s + PER_VIRTUAL_S * progress.elapsed_s + PER_REQUEST_S * requests
-            task = f"{progress.elapsed_s:.1f} s of a trial"
-        if spent_s > allowed_s:
-            self._began_s = None  # The clean-up must not be interrupted.
-            raise TooSlow(f"the engine is too slow for this system: it used {spent_s:.0f} CPU s on {task}")
-
-    @contextmanager
-    def enforced(self) -> Iterator[None]:
-        """Interrupt the block with TooSlow. This needs the main thread."""
-        handler = signal.signal(signal.SIGALRM, lambda number, frame: self.require())
-        signal.setitimer(signal.ITIMER_REAL, CHECK_EVERY_S, CHECK_EVERY_S)
-        try:
-            yield
-        finally:
-            signal.setitimer(signal.ITIMER_REAL, 0)
-            signal.signal(signal.SIGALRM, handler)

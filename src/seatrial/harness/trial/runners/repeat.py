@@ -15,7 +15,7 @@ import tempfile
 import time
 import uuid
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import closing, nullcontext
+from contextlib import closing
 from dataclasses import dataclass
 from functools import partial
 from itertools import count, islice, takewhile
@@ -41,9 +41,8 @@ from seatrial.harness.trial.runners.dask_runner import COUNT_EVERY_S, DaskWorker
 from seatrial.harness.trial.runners.dispatch import complete_run, describe_failure, run_in_environment
 from seatrial.harness.trial.runners.finished import Finished, Usage
 from seatrial.harness.trial.runners.guests import dismiss_guests, guest_of
-from seatrial.harness.trial.runners.pace import Pace, TooSlow, own_cpu_s
+from seatrial.harness.trial.runners.pace import own_cpu_s
 from seatrial.harness.trial.runners.repeat_summary import RepeatedRuns, describe_run
-from seatrial.harness.trial.runners.slow_start import STARTING
 from seatrial.harness.trial.runners.workers import Call, Lost, Workers
 from seatrial.harness.trial.settings.model import BadTrial, Trial
 from seatrial.harness.trial.settings.obstacles import require_workable_plan
@@ -323,20 +322,15 @@ def _run_here(root: Path, keep_going: bool, job: Job) -> Finished:
 class _SparseConsole(Console):
     """Prints the progress at intervals of real time, because a virtual second may take only milliseconds."""
 
-    def __init__(self, pace: Pace | None) -> None:
+    def __init__(self) -> None:
         super().__init__(sys.stderr, every_s=0)
-        self._pace = pace
         self._printed_at = time.monotonic()
 
     def phase(self, name: str) -> None:
         self._phase = name
-        if self._pace and name == STARTING:
-            self._pace.begin()
         print(f"{name} …", file=sys.stderr)
 
     def progress(self, progress: Progress) -> None:
-        if self._pace:
-            self._pace.advance(progress)
         if time.monotonic() >= self._printed_at + PROGRESS_EVERY_S:
             self._printed_at = time.monotonic()
             super().progress(progress)
@@ -347,13 +341,16 @@ def _result_of(job: Job, run: RunDirectory, keep_going: bool, footprint: Footpri
     try:
         prepared = Prepared.of(resolve({"seed": job.seed}, fields))
         prepared = dataclasses.replace(
-            prepared, postpones_report=True, budget_s=job.budget_s, observe_cluster=footprint.observe
+            prepared,
+            postpones_report=True,
+            budget_s=job.budget_s,
+            ends_if_slow=job.ends_if_slow,
+            observe_cluster=footprint.observe,
         )
-        pace = Pace() if job.ends_if_slow else None
-        with run_output(run.root, run.root), pace.enforced() if pace else nullcontext():
-            verdict = run_in_environment(prepared, run, _SparseConsole(pace), quiet=True, keep_going=keep_going)
-    except (EngineFailed, TooSlow) as error:
-        return RunSummary.not_run(describe_failure(error, run), ENGINE)
+        with run_output(run.root, run.root):
+            verdict = run_in_environment(prepared, run, _SparseConsole(), quiet=True, keep_going=keep_going)
+    except EngineFailed as error:
+        return RunSummary.not_run(error.reason, ENGINE)
     except (Exception, KeyboardInterrupt) as error:
         return RunSummary.not_run(describe_failure(error, run))
     return RunSummary.of(verdict)

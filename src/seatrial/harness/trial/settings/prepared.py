@@ -43,6 +43,7 @@ class Prepared:
     plan: FaultPlan  # those and the handwritten ones
     postpones_report: bool = False  # until `runners.dispatch.complete_run`, and with it the bundle
     budget_s: float | None = None  # of a search, which a node that never waits must not exceed by much
+    ends_if_slow: bool = False  # whether the engine ends the run if it is too slow for the system
     observe_cluster: Callable[[ProcessCluster], None] = lambda _: None  # is called before and after the load
 
     @classmethod

@@ -2,8 +2,8 @@
  *
  * 1. At most one traced thread runs at a time. All others are in a ptrace stop.
  * 2. Real time can end a run, but it never changes one.
- * 3. The engine signals only processes that it started. It has no clean-up of its own: it is the first process of a PID
- *    namespace, and the kernel ends the others when it exits.
+ * 3. The engine signals only processes that it started. It is the first process of a PID namespace, so the kernel ends
+ *    the others however the engine exits.
  */
 #pragma once
 #define _GNU_SOURCE
@@ -105,6 +105,7 @@ typedef struct {
     u64 repeats, repeats_since; /* The number of its repeated failures since this time. */
     u64 next_round;             /* The time until which the latest round of any of its loops pauses. */
     u64 restless_until;         /* It runs ahead of the clock while the process calls without waiting. */
+    u64 charged_computing;      /* Its real CPU time in user mode, as far as pace.c has counted it. */
 } Process;
 
 /* The end of a named pipe that a thread has opened. `inode` is 0 if there is none. */
@@ -164,7 +165,7 @@ typedef long Handler(Thread *t);
 /* main.c */
 typedef struct {
     u64 seed, until, branch_at, branch_seed, trace_from, trace_origin, spin_seconds, restless_calls, capture_bytes;
-    u64 follow_node, follow_from, follow_until, follow_writes;
+    u64 lag_seconds, follow_node, follow_from, follow_until, follow_writes;
     u64 flow_from, flow_process, flow_buffer;
     u64 inspector, disassembler, parking; /* Sockets to the caller, or 0. */
     u64 template;                         /* The engine that keeps the template of the harness, or 0. */
@@ -233,6 +234,7 @@ Thread *find_thread(pid_t tid);
 u64 start_time(pid_t pid);
 void note_exit(pid_t tid, int status);
 void collect_dead(void);
+void end_processes(void);
 const char *program_name(const Thread *t);
 
 /* tracing.c and spin.c */
@@ -251,11 +253,19 @@ int probe(Thread *t, u64 *ticks);
 
 /* loops.c */
 const struct Block *innermost_own_block(const Thread *t);
+bool is_read(long number);
 void watch_for_loop(Thread *t, long result, bool is_work);
 void pause_spinner(Thread *t);
 void watch_for_restlessness(Thread *t, long result);
 void report_computing(const Thread *t);
 void report_loops(const Process *process);
+
+/* pace.c */
+extern volatile sig_atomic_t has_ticked;
+void begin_pace(void);
+void charge_turn(void);
+void credit_response(void);
+void report_pace(void);
 
 /* launch.c */
 void launch(void);

@@ -55,7 +55,7 @@ const Block *innermost_own_block(const Thread *t) {
     return block;
 }
 
-static bool is_read(long number) {
+bool is_read(long number) {
     return number == SYS_read || number == SYS_readv || number == SYS_recvfrom || number == SYS_recvmsg;
 }
 

@@ -51,6 +51,7 @@ static void parse(int argc, char **argv) {
         {"follow_writes", 1, NULL, 'W'},
         {"spin_s", 1, NULL, 'S'},
         {"restless_calls", 1, NULL, 'R'},
+        {"lag_s", 1, NULL, 'L'},
         {"report", 1, NULL, 'r'},
         {"files_in", 1, NULL, 'i'},
         {"files_out", 1, NULL, 'e'},
@@ -87,6 +88,7 @@ static void parse(int argc, char **argv) {
         case 'U': options.follow_until = number(optarg); break;
         case 'S': options.spin_seconds = number(optarg); break;
         case 'R': options.restless_calls = number(optarg); break;
+        case 'L': options.lag_seconds = number(optarg); break;
         case 'r': options.report = optarg; break;
         case 'i': options.import = optarg; break;
         case 'e': options.export = optarg; break;

@@ -62,6 +62,7 @@ void begin_recording(void) {
     hash = calls = shared->phase = 0;
     EACH_THREAD(t) t->cpu_time = t->process->cpu_time = 0;
     seed_streams(~options.seed);
+    begin_pace();
     report("begin");
 }
 
@@ -86,11 +87,13 @@ _Noreturn void finish(const char *how, int status) {
         report("failure cannot copy the run's files to %s: %s", options.export, strerror(errno));
         how = "failed";
     }
+    report_pace();
     report("end %s %d %lu %lu %016lx", how, status, shared ? NOW : 0, calls, hash);
     bool written = !fclose(report_file);
     written &= close_call_log();
     written &= close_capture();
     written &= close_flow();
+    end_processes();
     _exit(written && strcmp(how, "failed") ? 0 : ENGINE_FAILED);
 }
 

@@ -87,6 +87,7 @@ static bool finish_call(Thread *t) {
     slow_down_polling(t, result);
     watch_for_loop(t, result, is_work(t->call.number));
     watch_for_restlessness(t, result);
+    if (!t->process->node && is_read(t->call.number) && result > 0) credit_response();
     t->in_call = false;
     t->call.futex = 0;
     if (result == NO_RESULT || t->dead) return false;
@@ -123,6 +124,7 @@ static void take_turn(Thread *t) {
     t->cpu_time += CALL_NS + NOW - began;
     t->process->cpu_time += CALL_NS + NOW - began;
     count_clock_reads(node);
+    charge_turn();
     if (t->in_call && !t->dead) {
         apply_rules(t);
         visit_site(t);

@@ -24,7 +24,8 @@ typedef struct {
 } State;
 
 static void tick(int number) {
-    (void)number; /* The signal only interrupts the wait for a thread. */
+    (void)number;
+    has_ticked = true; /* The signal also interrupts the wait for a thread. */
 }
 
 void start_watchdog(void) {

@@ -46,9 +46,28 @@ const char *program_name(const Thread *t) {
 
 /* Threads die in an order that the kernel chooses, so a death has no effect before `collect_dead`. */
 void note_exit(pid_t tid, int status) {
-    if (tid == root) finish("exited", WIFEXITED(status) ? WEXITSTATUS(status) : 128 + WTERMSIG(status));
     Thread *t = find_thread(tid);
     if (t) t->dead = any_died = true;
+    if (tid == root) finish("exited", WIFEXITED(status) ? WEXITSTATUS(status) : 128 + WTERMSIG(status));
+}
+
+/* The kernel would also end the remaining processes when the engine exits, but it would discard their CPU time. */
+void end_processes(void) {
+    size_t living = 0;
+    EACH_THREAD(t) {
+        if (t->dead) continue;
+        syscall(SYS_pidfd_send_signal, t->process->pidfd, SIGKILL, NULL, 0);
+        living++;
+    }
+    for (int status; living;) {
+        pid_t tid = waitpid(-1, &status, __WALL);
+        if (tid < 0 && errno != EINTR) return;
+        Thread *t = tid > 0 && !WIFSTOPPED(status) ? find_thread(tid) : NULL;
+        if (!t) continue;
+        t->dead = true;
+        living--;
+    }
+    while (waitpid(-1, NULL, WNOHANG | __WALL) > 0) continue;
 }
 
 /* A thread that has been sent SIGKILL has left its ptrace stop. Its death can kill others. */

@@ -10,7 +10,6 @@ import json
 import os
 import shlex
 import shutil
-import signal
 import sys
 import tempfile
 from collections.abc import Iterable, Mapping
@@ -75,6 +74,7 @@ SPARE_S: Final = 7200
 SPARE_DURATIONS: Final = 5
 SPIN_S_MIN: Final = 10  # A node may compute for this long, however short the search's budget is.
 RESTLESS_CALLS_PER_S: Final = 5_000  # the calls that the engine makes in a CPU second for each of three nodes
+LAG_S_MAX: Final = 6  # The engine does not suit a system whose run falls this far behind its virtual time.
 OUTPUT_LINES_KEPT: Final = 10
 PLAN_FIELDS: Final = ("seed", "plan", "faults", "generated", "duration_s")
 POSTPONED: Final = "postponed"  # This directory of a run holds the next two files until the run is completed.
@@ -155,6 +155,8 @@ class ExactRun:
         if self._prepared.budget_s is not None:
             spin_s = round(min(max(self._prepared.budget_s, SPIN_S_MIN), SPIN_S))
             settings = replace(settings, spin_s=spin_s, restless_calls=spin_s * RESTLESS_CALLS_PER_S)
+        if self._prepared.ends_if_slow and not isinstance(self.launcher, BundleLauncher):  # Its engine may be older.
+            settings = replace(settings, lag_s=LAG_S_MAX, spin_s=LAG_S_MAX)  # The lag is checked only between turns.
         execution = self.launcher.execute(ARGUMENTS, replace(settings, **changes), self._show)
         settle_client_log(self.run)
         return execution
@@ -183,8 +185,7 @@ class ExactRun:
         if execution.ending == "failed":
             places = self._places_of([execution.computing_at], execution)
             where = "".join(f"; it was in {place.text}" for place in places.values())
-            has_looped = any(status == -signal.SIGXCPU for _, status, _, _ in execution.error_exits)
-            raise (CouldNotRun if has_looped else EngineFailed)(f"--env exact: {execution.failure}{where}")
+            raise EngineFailed(execution.failure + where)
         if execution.ending == "until":
             raise CouldNotRun(f"the trial had not finished after {execution.elapsed_ns / 1e9:.0f} virtual seconds")
         if not path.exists():
@@ -194,8 +195,10 @@ class ExactRun:
         if outcome.problem:
             loops = self._check_loops(execution, healed_ns=0, origin_ns=0)
             causes = [anomaly.message for verdict in loops for anomaly in verdict.anomalies[:1]]
-            causes += [outcome.problem, self.launcher.divergence(execution), execution.departures.describe()]
-            raise (EngineFailed if execution.departures.refused else CouldNotRun)("; ".join(filter(None, causes)))
+            problem = "; ".join(filter(None, [*causes, outcome.problem, self.launcher.divergence(execution)]))
+            if execution.departures.refused:
+                raise EngineFailed(f"{execution.departures.describe()}\n{problem}")
+            raise CouldNotRun("; ".join(filter(None, [problem, execution.departures.describe()])))
         return outcome
 
     def conclude(self, execution: Execution) -> dict[str, Json]:
