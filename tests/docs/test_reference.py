@@ -288,6 +288,13 @@ def output_page() -> Iterator[str]:
     for section, labels in groupby(registry.labels(), lambda label: label.section):
         yield f"## {section}"
         yield table(("Word", "Meaning"), [(f"`{label.name}`", label.meaning) for label in labels])
+    yield "## Reasons for UNKNOWN"
+    yield "In `verdict.json`, each of the `doubts` has one of these names as its `subject` or its `kind`."
+    yield table(("Name", "Meaning"), [(codes(one.names), _meaning_with_remedy(one)) for one in registry.doubts()])
+
+
+def _meaning_with_remedy(doubt: registry.DoubtEntry) -> str:
+    return " ".join(text for _, text in doubt.paragraphs() if text)
 
 
 def fenced(text: str, language: str) -> str:

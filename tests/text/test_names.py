@@ -9,12 +9,15 @@ from pathlib import Path
 import pytest
 
 import seatrial
+from seatrial.checkers.problems import Doubt, DoubtKind
+from seatrial.checkers.stops import StopKind
 from seatrial.checkers.txn import levels
 from seatrial.cli.parser import run_arguments
 from seatrial.cli.schema_command import SCHEMAS, described_keys, keys_in
 from seatrial.harness.drivers.toml_schema import load
 from seatrial.harness.explore.records import Harm
 from seatrial.harness.output.report.life import Rule
+from seatrial.harness.output.report.summary import RunSummary, remedy_for
 from seatrial.text.names import registry
 
 SOURCE = Path(seatrial.__file__).parent
@@ -83,8 +86,17 @@ def test_the_tables_of_anomalies_and_rules_have_entries():
     assert {rule.name for rule in registry.rules()} == set(Rule)
 
 
+def test_each_kind_of_doubt_has_an_entry_and_the_remedy_follows_its_subject():
+    assert not {*DoubtKind, *StopKind} - registry.by_name(registry.doubts()).keys()
+    lost, undecided = Doubt(DoubtKind.INCOMPLETE, "", StopKind.NODE_LOST), Doubt(DoubtKind.UNDECIDED, "", "set")
+    assert "--env local" in RunSummary.not_run("it cannot run under the engine", "engine").remedy
+    assert "seatrial doctor" in RunSummary.not_run("no such program").remedy
+    assert remedy_for([undecided, lost]) == remedy_for([lost]) != remedy_for([undecided]) != ""
+    assert remedy_for([Doubt(DoubtKind.HOST, "starved of CPU: use a lower --rate", "harness-kept-up")]) == ""
+
+
 def test_each_label_of_a_summary_has_an_entry():
-    pattern = re.compile(r'(?:Paragraph|_row)\(\s*"([a-z][a-z ]*)"')
+    pattern = re.compile(r'(?:Paragraph|\b(?:format_)?rows?)\(\s*"([a-z][a-z ]*)"')
     paths = [*(SOURCE / "cli").rglob("*.py"), *(SOURCE / "harness").glob("[os]*/**/*.py")]
     used = {label for path in paths for label in pattern.findall(path.read_text())}
     assert {"replay", "warning"} <= used

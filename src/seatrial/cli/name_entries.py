@@ -18,6 +18,7 @@ def _entries() -> Iterator[tuple[str, Entry]]:
     """Yield each entry, with the kind of thing that it names."""
     yield from (("an anomaly", entry) for entry in registry.anomalies())
     yield from (("a rule of replication", entry) for entry in registry.rules())
+    yield from (("a reason for UNKNOWN", entry) for entry in registry.doubts())
     yield from (("a key of a system file", entry) for entry in described_keys())
     yield from (("a word of a summary", entry) for entry in registry.labels())
     lists = {

@@ -1,18 +1,21 @@
 """Lays out text so that it fits one terminal screen.
 
-Invariant: control characters are escaped, and a paragraph without a `keep` limit is never shortened.
+Invariant: control characters are escaped, and a paragraph without `keep` or `brief` is never shortened.
 """
 
 from __future__ import annotations
 
+import shutil
+import sys
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final
 from unicodedata import east_asian_width
 
 from seatrial.text.terminal import printable_block, printable_line
 
 COLUMNS, ROWS = 80, 24
+COLUMNS_MIN, COLUMNS_MAX = 40, 100
 LABEL_COLUMNS: Final = 9
 CHARACTERS_MAX: Final = 4 * COLUMNS * ROWS  # No more than this is laid out of a paragraph that may be shortened.
 
@@ -25,6 +28,7 @@ class Paragraph:
         keep: The number of rows to which the text may be shortened, or None if it must be complete.
         rank: Paragraphs of a higher rank are shortened first.
         verbatim: Whether to leave the wrapping to the terminal, so that the text can be copied.
+        brief: A shorter text that replaces it if the screen is full, for a text whose end must not be cut off.
     """
 
     label: str
@@ -33,23 +37,53 @@ class Paragraph:
     keep: int | None = None
     rank: int = 0
     verbatim: bool = False
+    brief: str = ""
+    label_columns: int = LABEL_COLUMNS
 
 
-def lay_out(paragraphs: Sequence[Paragraph], rows_max: int | None = ROWS) -> list[tuple[str, str, str]]:
+def terminal_columns() -> int:
+    """Return the width to which text on standard output is wrapped."""
+    return max(COLUMNS_MIN, min(COLUMNS_MAX, shutil.get_terminal_size().columns)) if sys.stdout.isatty() else COLUMNS
+
+
+def lay_out(
+    paragraphs: Sequence[Paragraph], rows_max: int | None = ROWS, columns: int = COLUMNS
+) -> list[tuple[str, str, str]]:
     """Return the label, text and style of each line. Paragraphs are shortened until `rows_max` rows hold them."""
-    wrapped = [_lines(one, shorten=rows_max is not None) for one in paragraphs]
-    rows = sum(_rows(label + text) for lines in wrapped for label, text in lines)
-    excess = 0 if rows_max is None else rows - rows_max
+    wrapped = [_lines(one, columns, shorten=rows_max is not None) for one in paragraphs]
+
+    def rows_in(lines: Sequence[tuple[str, str]]) -> int:
+        return sum(_rows(label + text, columns) for label, text in lines)
+
+    excess = 0 if rows_max is None else sum(map(rows_in, wrapped)) - rows_max
     for place in sorted(range(len(paragraphs)), key=lambda place: (paragraphs[place].rank, place), reverse=True):
-        lines, keep = wrapped[place], paragraphs[place].keep
-        if excess > 0 and keep is not None and len(lines) > keep:
-            kept = max(keep, len(lines) - excess)
-            excess -= len(lines) - kept
-            del lines[kept:]
-            if lines:
-                label, text = lines[-1]
-                lines[-1] = label, _split(text, COLUMNS - len(label) - 2)[0] + " …"
+        if excess > 0:
+            shorter = _shortened(paragraphs[place], wrapped[place], excess, columns)
+            excess -= rows_in(wrapped[place]) - rows_in(shorter)
+            wrapped[place] = shorter
     return [(*line, one.style) for one, lines in zip(paragraphs, wrapped, strict=True) for line in lines]
+
+
+def _shortened(paragraph: Paragraph, lines: list[tuple[str, str]], excess: int, columns: int) -> list[tuple[str, str]]:
+    """Return a paragraph's lines with up to `excess` fewer, as far as it allows."""
+    if paragraph.brief:
+        return min(lines, _lines(replace(paragraph, text=paragraph.brief), columns, shorten=False), key=len)
+    if paragraph.keep is None or len(lines) <= paragraph.keep:
+        return lines
+    kept = lines[: max(paragraph.keep, len(lines) - excess)]
+    return [*kept[:-1], *((label, _whole_words(text, columns - len(label) - 2) + " …") for label, text in kept[-1:])]
+
+
+def _whole_words(text: str, columns: int) -> str:
+    """Return the start of a text that is at most `columns` wide. Only a single word that is too long is cut."""
+    start, *rest = _split(text, columns)
+    ends_a_word = not rest or rest[0].startswith(" ")
+    return start if ends_a_word else start.rpartition(" ")[0].rstrip() or start
+
+
+def as_text(paragraphs: Sequence[Paragraph], rows_max: int | None = None) -> str:
+    """Return paragraphs as they are printed on standard output, without styles."""
+    return "\n".join((label + text).rstrip() for label, text, _ in lay_out(paragraphs, rows_max, terminal_columns()))
 
 
 def first_screen(text: str) -> str:
@@ -63,9 +97,9 @@ def first_screen(text: str) -> str:
     return "\n".join(shown if shown == lines else [*shown, "  --verbose prints the rest."])
 
 
-def rows_of(lines: Sequence[str]) -> int:
+def rows_of(lines: Sequence[str], columns: int = COLUMNS) -> int:
     """Return the number of rows that lines take on the screen."""
-    return sum(_rows(part) for line in lines for part in line.split("\n"))
+    return sum(_rows(part, columns) for line in lines for part in line.split("\n"))
 
 
 def clipped(text: str, columns: int) -> str:
@@ -110,25 +144,25 @@ def _clean(text: str) -> str:
     return printable_line(text).replace("\t", " ")
 
 
-def _rows(line: str) -> int:
-    return max(1, -(-_width(line) // COLUMNS))
+def _rows(line: str, columns: int = COLUMNS) -> int:
+    return max(1, -(-_width(line) // columns))
 
 
-def _lines(paragraph: Paragraph, *, shorten: bool) -> list[tuple[str, str]]:
-    label = paragraph.label and paragraph.label.ljust(LABEL_COLUMNS - 1) + " "
+def _lines(paragraph: Paragraph, columns: int, *, shorten: bool) -> list[tuple[str, str]]:
+    label = paragraph.label and paragraph.label.ljust(paragraph.label_columns - 1) + " "
     if paragraph.verbatim:
         return [(label, printable_line(paragraph.text))]
     text = paragraph.text[:CHARACTERS_MAX] if shorten and paragraph.keep is not None else paragraph.text
     # The text may come from a node or a user, so only its first line may start in the first column.
     parts = text.split("\n") if label else printable_block(text).split("\n")
-    lines = [line for part in parts for line in _wrap(_clean(part), COLUMNS - len(label))]
+    lines = [line for part in parts for line in _wrap(_clean(part), columns - len(label), has_label=bool(label))]
     return [(" " * len(label) if number else label, line) for number, line in enumerate(lines)]
 
 
-def _wrap(text: str, columns: int) -> list[str]:
+def _wrap(text: str, columns: int, *, has_label: bool) -> list[str]:
     """Break text at spaces. Further lines are indented, unless a label already sets them off."""
     indent = text[: min(len(text) - len(text.lstrip(" ")), columns // 4)]
-    hanging = indent + "  " if indent or columns == COLUMNS else ""
+    hanging = indent + "  " if indent or not has_label else ""
     lines, gap = [indent], ""
     for word in text.lstrip(" ").split(" "):
         for part in _split(word, columns - len(hanging)):

@@ -110,4 +110,4 @@ def accepting(*failures, is_minimal=True):
 
 
 def summary_of(campaign):
-    return " ".join(format_summary("store", campaign.result()).split())
+    return " ".join(format_summary("store", campaign.result(), verbose=True).split())

@@ -71,7 +71,7 @@ def test_large_values_are_refused_only_if_the_trial_stopped_for_that():
     campaign.add(large, finished(doubt="HTTP 413", stop="large-values-refused"))
     assert campaign.to_data()["validity"] == "UNKNOWN"
     campaign.add(BASE, finished())
-    assert summary_of(campaign).startswith("VALID") and "skipped large values: HTTP 413" in summary_of(campaign)
+    assert summary_of(campaign).startswith("VALID") and "not tested large values: HTTP 413" in summary_of(campaign)
     campaign.add(large, finished(outage, doubt="HTTP 503"))
     assert [one["anomaly"] for one in campaign.to_data()["findings"]] == ["no-recovery"]
 
@@ -91,7 +91,7 @@ def test_a_size_is_unusable_only_if_it_is_unusual_and_has_never_run(order):
 def test_each_omission_of_a_trial_is_printed(tmp_path):
     campaign = searched(finished(omitted=["not tested: a crash of all", "b <i>"]), finished(omitted=["b <i>"]))
     campaign.add(BASE, finished(omitted=["b <i>"]))
-    assert "omitted in 1 of 3 trials, not tested: a crash of all omitted b <i>" in summary_of(campaign)
+    assert "not tested in 1 of 3 trials, a crash of all not tested b <i>" in summary_of(campaign)
 
 
 def covering(*offsets):

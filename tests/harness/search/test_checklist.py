@@ -42,7 +42,7 @@ def test_the_list_is_complete_before_its_one_bug_is_shrunk(tmp_path, width):
     assert len(result.findings) == 1
     assert [job.seed // 1_000_000 for job in pool.started[:5]] == [1, 2, 3, 6, 8]
     assert replayed(journals_in(tmp_path / "a")[0]).shown_checklist() == result.checklist
-    assert "FAILED      all nodes restart" in format_summary("s", result)
+    assert "FAILED      all nodes restart" in format_summary("s", result, verbose=True)
     assert "&lt;b&gt;seen" in (tmp_path / "a" / result.report).read_text()
     cases = [case for case in ElementTree.fromstring(format_junit(result)) if case.get("name").startswith("checklist")]
     assert sorted(case[0].tag for case in cases) == ["failure"] * 4 + ["skipped"] * 4 + ["system-out"]
@@ -53,7 +53,7 @@ def test_the_list_takes_nothing_from_the_drawn_trials(tmp_path):
     search_in(tmp_path / "a", with_list, budget_s=10)
     result = search_in(tmp_path / "b", without, budget_s=10, runs=99)
     assert [job.trial for job in with_list.started[5:]] == [job.trial for job in without.started]
-    assert "skipped  the checklist requires" in format_summary("s", result)
+    assert "not tested  the checklist requires" in format_summary("s", result, verbose=True)
 
 
 def test_items_alone_do_not_make_a_search_valid(tmp_path):
@@ -65,7 +65,7 @@ def test_items_alone_do_not_make_a_search_valid(tmp_path):
 def test_an_accepted_finding_fails_no_case(tmp_path):
     accepted = accepted_loss(tmp_path / "a")
     result = search_in(tmp_path / "b", pool_of(loses_after_kill), budget_s=10, findings=accepted)
-    assert "accepted    all nodes restart" in format_summary("s", result)
+    assert "accepted    all nodes restart" in format_summary("s", result, verbose=True)
     assert ElementTree.fromstring(format_junit(result)).get("failures") == "0"
 
 

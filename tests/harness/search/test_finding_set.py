@@ -57,7 +57,7 @@ def test_each_signature_is_reported_or_accepted_by_name_in_any_order(runs, accep
     assert {signature for signatures, _, _ in runs for signature in signatures} == {*reported, *passed}
     assert set(passed) <= {signature for signature, _ in accepted}
     assert (result["validity"] == "INVALID") == bool(reported)
-    text, junit = format_summary("store", whole), format_junit(whole).decode()
+    text, junit = format_summary("store", whole, verbose=True), format_junit(whole).decode()
     assert all(signature.describe() in text and signature.describe() in junit for signature in reported)
     shuffled = result_of(random.sample(runs, len(runs))).to_data()
     assert (shuffled["validity"], listed(shuffled["findings"])) == (result["validity"], reported)

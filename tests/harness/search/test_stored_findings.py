@@ -29,7 +29,7 @@ def test_a_stored_finding_is_accepted_seen_again_or_no_longer_seen(tmp_path, mon
     campaign = searched(other, stored=stored)
     result = campaign.result()
     assert (result.validity, result.no_longer_seen) == ("INVALID", ["replica-divergence after kill"])
-    assert "not seen replica-divergence after kill" in format_summary("store", result)
+    assert "not seen    replica-divergence after kill" in format_summary("store", result)
     assert [one.accepted for one in campaign.to_store(BASE)] == ["later", ""]
     assert stored[0].trial_for(BASE).plan[0]["when"] == {"site": "file"}
 
@@ -43,7 +43,7 @@ def test_only_an_entry_that_is_shown_to_be_fixed_is_a_pass(passes, label, is_ski
     (tmp_path / "findings.toml").write_text(encode_findings(campaign.to_store(BASE)))
     result = searched(finished(), stored=load_findings(tmp_path / "findings.toml", BASE), passes=passes).result()
     assert (result.validity, b"<skipped" in format_junit(result)) == ("VALID", is_skipped)
-    assert f"{label} replica-divergence after kill" in format_summary("store", result)
+    assert f"{label}    replica-divergence after kill" in format_summary("store", result)
 
 
 TEN_WORDS = "panic the log of the group has no entry after"

@@ -3,6 +3,7 @@
 from xml.etree import ElementTree
 
 import pytest
+from msgspec import structs
 from tests.harness.search.made_up import failure, finished, searched, summary_of
 
 from seatrial.harness.output.report.html import render_search
@@ -41,13 +42,14 @@ def test_junit_fails_for_each_problem_and_has_an_error_if_the_search_has_no_verd
 def test_a_long_message_is_wrapped_but_a_command_stays_on_one_line():
     directory = "a long path " * 12
     campaign = searched(finished(failure("kill"), directory=directory, omitted=["a long reason " * 20]))
-    lines = format_summary("store", campaign.result()).splitlines()
-    assert [line.split()[0] for line in lines if len(line) > 100] == ["replay", "debug", "verify"]
-    assert f"verify   seatrial verify '{directory}'" in lines
+    lines = format_summary("store", campaign.result(), verbose=True).splitlines()
+    assert all(directory.strip() in line for line in lines if len(line) > 80)
+    assert f"verify      seatrial verify '{directory}'" in lines
 
 
-def test_a_fault_that_never_took_effect_is_listed_as_untested():
-    assert "faults kill 1 untested pause" in summary_of(searched(finished(), kinds=["kill", "pause"]))
+def test_a_fault_that_never_took_effect_is_listed_as_not_tested():
+    summary = summary_of(searched(finished(), kinds=["kill", "pause"]))
+    assert "faults kill 1 " in summary and "not tested faults that never took effect: pause" in summary
 
 
 def test_only_a_long_script_that_may_be_reducible_comes_with_the_command_that_shrinks_it():
@@ -64,3 +66,11 @@ def test_the_other_fields_that_differ_in_one_run_share_a_line():
     fields = [failure("kill", name="answer-changed", error=f"range: {field}") for field in ("count", "keys", "values")]
     summary = summary_of(searched(finished(*fields)))
     assert summary.count(" also ") == 1 and "also answer-changed of range: keys, range: values" in summary
+
+
+def test_junit_cases_have_distinct_names_and_times_that_add_up_to_the_search():
+    result = searched(finished(failure("kill"))).result()
+    one, suffixed = result.findings[0], structs.replace(result.findings[0], title="replica-divergence after kill (2)")
+    suite = ElementTree.fromstring(format_junit(structs.replace(result, findings=[one, one, suffixed], wall_s=24.5)))
+    assert [case.get("name").removeprefix(one.title) for case in suite] == ["", " (3)", " (2)", "search"]
+    assert sum(float(case.get("time")) for case in suite) == float(suite.get("time")) == 24.5

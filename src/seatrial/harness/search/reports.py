@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
 
@@ -16,6 +16,7 @@ from seatrial.harness.search.campaign import Campaign
 from seatrial.harness.search.directory import FINDINGS, OVERVIEW, RESULT
 from seatrial.harness.search.journal import Began
 from seatrial.harness.search.result import SearchResult
+from seatrial.harness.search.short_names import ShortNames
 from seatrial.harness.search.stored_findings import encode_findings
 from seatrial.inputs.system_names import shown_name
 
@@ -30,6 +31,7 @@ class Reports:
     began: Began
     root: Path
     kept_rounds: int = 0
+    names: ShortNames = field(default_factory=ShortNames)
 
     @property
     def system(self) -> str:
@@ -52,7 +54,9 @@ class Reports:
 
     def save(self, problem: str = UNFINISHED) -> SearchResult:
         """Write the files, and return the content of search.json. Raises OSError."""
-        result = structs.replace(self.result(problem), report=str(self.root / OVERVIEW))
+        result = self.result(problem)
+        findings = self.names.given_to(result.findings, self.root)
+        result = structs.replace(result, findings=findings, report=str(self.root / OVERVIEW))
         if self.campaign.totals.coverage.programs:
             self.campaign.totals.coverage.save(self.root)
         if entries := self.campaign.to_store(self.began.base):

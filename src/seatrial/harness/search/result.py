@@ -26,6 +26,7 @@ class ShownGroup(msgspec.Struct, frozen=True, kw_only=True):
     faults: int
     run_directory: str
     replay: str
+    remedy: str = ""  # for a doubt whose message does not end with one
 
 
 class ShownFinding(ShownGroup, frozen=True, kw_only=True):
@@ -47,6 +48,8 @@ class ShownFinding(ShownGroup, frozen=True, kw_only=True):
     shrink: str
     reproduction: Reproduction | None
     verify: str
+    number: int = 0  # It stays the same while the search runs. Only a reported finding has one.
+    short_name: str = ""  # a path such as found/1, which links to `run_directory`
 
 
 class Verified(msgspec.Struct, frozen=True):
@@ -109,6 +112,7 @@ class SearchResult(msgspec.Struct, frozen=True, kw_only=True):
     why_not_exact: str = ""
     report: str = ""
     findings_file: str = ""
+    wall_s: float = 0.0  # 0 for a merge
     # These two keys are released, but a search no longer varies its earlier episodes.
     varied_trials: int = 0
     kept_rounds: int = 0

@@ -1,38 +1,32 @@
-"""The text that `seatrial search` prints, from the content of search.json."""
+"""The text that `seatrial search` prints, from the content of search.json: the details, and then the last screen."""
 
 from __future__ import annotations
 
-import shutil
-import sys
 import textwrap
-from collections.abc import Iterator, Sequence
-from typing import Any, Final
+from collections.abc import Iterator
+from typing import Any
 
 from seatrial.checkers.counts import describe_counts
 from seatrial.harness.output.report.junit import junit
 from seatrial.harness.search.checklist import ShownItem, State
+from seatrial.harness.search.gaps import has_run, not_tested, novelty, warnings_of
+from seatrial.harness.search.last_screen import commands_for, describe_effort, last_screen, verdict_of
 from seatrial.harness.search.result import SearchResult, ShownFinding, ShownGroup
 from seatrial.harness.search.story import story_lines
+from seatrial.text.ending import LABEL_WIDTH as LABEL_WIDTH
+from seatrial.text.ending import row
+from seatrial.text.screen import as_text, terminal_columns
 from seatrial.text.terminal import printable
 from seatrial.text.wording import plural
 
-WIDTH: Final = 100
-WIDTH_MIN: Final = 40
-LABEL_WIDTH: Final = 9
-STATE_WIDTH: Final = 12
-STALLED: Final = "writes stopped while one node was away, which is a bug in a system that needs only a majority"
-MESSAGE_CHARACTERS: Final = 360
+
+def format_summary(system: str, result: SearchResult, *, verbose: bool = False) -> str:
+    """Return the last screen of a search. With `verbose`, all details precede it."""
+    return (f"{_details(system, result)}\n\n" if verbose else "") + last_screen(system, result)
 
 
-def _novelty(result: SearchResult) -> str:
-    """Name what a search can see to be new. Without coverage, that is only a log message."""
-    return "new code or behavior" if result.situations.code else "new behavior"
-
-
-def format_summary(system: str, result: SearchResult) -> str:
-    found = plural(len(result.findings), "finding")
-    effort = plural(result.trials, "trial")
-    lines = [f"{result.validity}  {printable(system)}: {found} in {effort} ({result.cpu_s:.0f} CPU s)"]
+def _details(system: str, result: SearchResult) -> str:
+    lines = [as_text([verdict_of(system, result)])]
     if result.reason:
         lines.append(format_row("note", result.reason))
     if has_run(result.checklist):
@@ -45,10 +39,8 @@ def format_summary(system: str, result: SearchResult) -> str:
     for entry in result.verified:
         lines += ["", format_row("not seen" if entry.doubt else "fixed", entry.title)]
         lines.append(format_row("", entry.doubt or entry.evidence))
-    for warning in result.edition_warnings:
+    for warning in warnings_of(result):
         lines += ["", format_row("warning", warning)]
-    if stalled := [item.name for item in result.checklist if item.has_stalled]:
-        lines += ["", format_row("warning", f"{STALLED} ({', '.join(stalled)})")]
     for group in result.unknown:
         lines += _group("unknown", group.message, group)
     for group in result.exceptions:
@@ -56,24 +48,19 @@ def format_summary(system: str, result: SearchResult) -> str:
     return "\n".join([*lines, "", *_coverage(result)])
 
 
-def has_run(checklist: Sequence[ShownItem]) -> bool:
-    """Return false if one reason has prevented all items."""
-    return len({item.detail for item in checklist}) > 1
-
-
 def item_heading(item: ShownItem) -> str:
     failed = "accepted" if item.is_accepted else "FAILED"
-    return (failed if item.state is State.FAILED else item.state).ljust(STATE_WIDTH) + item.title
+    return (failed if item.state is State.FAILED else item.state).ljust(LABEL_WIDTH) + item.title
 
 
 def item_lines(item: ShownItem, margin: int = 0) -> list[str]:
-    indent, detail = " " * (STATE_WIDTH + 2), printable(" ".join(item.detail.split()))
-    lines = textwrap.wrap(detail, _width() - margin - len(indent), break_on_hyphens=False)
+    indent, detail = " " * (LABEL_WIDTH + 2), printable(" ".join(item.detail.split()))
+    lines = textwrap.wrap(detail, terminal_columns() - margin - len(indent), break_on_hyphens=False)
     return [printable(item_heading(item)), *(indent + line for line in lines)]
 
 
 def _case_of(item: ShownItem) -> dict[str, Any]:
-    case = {"checker": f"checklist: {item.title}", "validity": "VALID"}
+    case = {"checker": f"checklist: {item.title}", "validity": "VALID", "duration_s": item.cpu_s}
     if item.state is State.PASSED:
         return case | {"output": item.detail}
     if item.state is State.FAILED and not item.is_accepted:
@@ -100,17 +87,20 @@ def format_junit(result: SearchResult) -> bytes:
         cases += map(_case_of, result.checklist)
     is_unknown = result.validity == "UNKNOWN"
     cases.append({"checker": "search", "validity": "UNKNOWN" if is_unknown else "VALID", "reason": result.reason})
-    return junit({"checkers": cases})
+    return junit({"checkers": cases, "duration_s": result.wall_s or result.cpu_s})
 
 
 def _finding(finding: ShownFinding) -> Iterator[str]:
     """Yield the lines that present one finding on the console."""
     yield ""
     known = "" if finding.is_new else ", as in an earlier search"
-    yield format_row("finding", finding.title + known)
-    yield from (" " * LABEL_WIDTH + printable(line) for line in story_lines(finding.story, _width() - LABEL_WIDTH))
-    yield from _example(finding)
-    yield from unwrapped_rows(shrink=finding.shrink, debug=finding.debug, verify=finding.verify)
+    yield format_row(f"finding {finding.number or ''}", finding.title + known)
+    yield from (
+        " " * LABEL_WIDTH + printable(line) for line in story_lines(finding.story, terminal_columns() - LABEL_WIDTH)
+    )
+    replay, debug, verify = commands_for(finding)
+    yield _seen(finding)
+    yield from unwrapped_rows(replay=replay, shrink=finding.shrink, debug=debug, verify=verify)
     of_other_fields = [
         one for one in finding.related if one.error and (one.title, one.replay) == (finding.title, finding.replay)
     ]
@@ -124,49 +114,34 @@ def _finding(finding: ShownFinding) -> Iterator[str]:
 
 def _group(label: str, text: str, group: ShownGroup) -> Iterator[str]:
     yield ""
-    yield format_row(label, text[:MESSAGE_CHARACTERS])
-    yield from _example(group)
+    yield format_row(label, text)
+    yield from [format_row("remedy", group.remedy)] if group.remedy else ()
+    yield _seen(group)
+    yield from unwrapped_rows(replay=group.replay)
 
 
-def _example(group: ShownGroup) -> Iterator[str]:
+def _seen(group: ShownGroup) -> str:
     seen = f"in {plural(len(group.seeds), 'trial')}, first after {group.first_cpu_s:.0f} CPU s"
     stored = f"the stored run has {plural(group.faults, 'fault')}"
     reproduction = group.reproduction if isinstance(group, ShownFinding) else None
     if reproduction and reproduction.runs:
         stored += f", and fails under {reproduction.failed} of {reproduction.runs} other seeds"
-    yield format_row("seen", f"{seen}; {stored}")
-    yield from unwrapped_rows(replay=group.replay)
+    return format_row("seen", f"{seen}; {stored}")
 
 
 def _coverage(result: SearchResult) -> Iterator[str]:
     if effective := [f"{kind} {count:,}" for kind, count in result.faults.items() if count]:
         yield format_row("faults", ", ".join(effective))
-    if untested := [kind for kind, count in result.faults.items() if not count]:
-        yield format_row("untested", ", ".join(untested))
     if result.nodes:
         yield from _effort(result)
-    for omission in result.not_tested:
-        yield format_row("omitted", omission)
-    for nodes, why in result.unusable_nodes.items():
-        yield format_row("skipped", f"--nodes {nodes}: {why[:MESSAGE_CHARACTERS]}")
-    if result.large_values_refused:
-        yield format_row("skipped", f"large values: {result.large_values_refused[:MESSAGE_CHARACTERS]}")
-    for statement, trials in result.documented.items():
-        yield format_row("skipped", f"documented behavior in {plural(trials, 'trial')}: {statement}")
-    if result.checklist and not has_run(result.checklist):
-        yield format_row("skipped", result.checklist[0].detail)
-    if result.why_not_exact:
-        yield format_row("skipped", f"--env exact: {result.why_not_exact}")
+    for text in not_tested(result):
+        yield format_row("not tested", text)
     yield from unwrapped_rows(report=result.report, keep=result.findings_file)
 
 
 def _effort(result: SearchResult) -> Iterator[str]:
     """Yield how much the search tried, and whether more time would reach more."""
-    tried = [plural(sum(result.faults.values()), "fault")]
-    tried += [plural(result.elections, "election")] if result.elections else []
-    tried += [plural(result.operations, "acknowledged operation")]
-    sizes = ", ".join(map(str, result.nodes))
-    yield format_row("tried", f"{', '.join(tried)}; nodes: {sizes}")
+    yield format_row("tried", describe_effort(result))
     if checked := describe_counts(result.established):
         yield format_row("checked", checked)
     if result.earlier_trials:
@@ -175,9 +150,9 @@ def _effort(result: SearchResult) -> Iterator[str]:
     if result.findings:
         return
     if result.is_still_gaining:
-        yield format_row("depth", f"the search was still reaching {_novelty(result)}, so a longer one will test more")
+        yield format_row("depth", f"the search was still reaching {novelty(result)}, so a longer one will test more")
     else:
-        yield format_row("depth", f"no {_novelty(result)} in the last {result.cpu_s_since_new_situation:.0f} CPU s")
+        yield format_row("depth", f"no {novelty(result)} in the last {result.cpu_s_since_new_situation:.0f} CPU s")
 
 
 def unwrapped_rows(**by_label: str) -> list[str]:
@@ -186,14 +161,4 @@ def unwrapped_rows(**by_label: str) -> list[str]:
 
 
 def format_row(label: str, text: str) -> str:
-    return textwrap.fill(
-        printable(" ".join(text.split())),
-        _width(),
-        initial_indent=label.ljust(LABEL_WIDTH),
-        subsequent_indent=" " * LABEL_WIDTH,
-        break_on_hyphens=False,
-    )
-
-
-def _width() -> int:
-    return max(WIDTH_MIN, min(WIDTH, shutil.get_terminal_size().columns)) if sys.stdout.isatty() else WIDTH
+    return as_text([row(label, text)])

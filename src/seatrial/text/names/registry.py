@@ -1,7 +1,7 @@
-"""The registry of names: every anomaly, broken rule, label and key of a system file, from the TOML files beside it.
+"""The registry of names: every anomaly, broken rule, reason for UNKNOWN, label and key of a system file.
 
-`seatrial docs NAME`, `seatrial list anomalies`, the reference pages, the schema and the reports all read it. Its texts
-are Markdown.
+The entries are in the TOML files beside this module, and their texts are Markdown. `seatrial docs NAME`, `seatrial list
+anomalies`, the reference pages, the schema and the reports all read them.
 
 Invariant: each name that Seatrial's own code can print has an entry. tests/text/test_names.py enforces this.
 """
@@ -83,6 +83,16 @@ class LabelEntry(Entry, frozen=True, kw_only=True):
         return [("", self.meaning)]
 
 
+class DoubtEntry(Entry, frozen=True, kw_only=True):
+    """A reason for UNKNOWN, by the subject or the kind of its doubt. Without a `remedy`, each message has its own."""
+
+    meaning: str
+    remedy: str = ""
+
+    def paragraphs(self) -> list[tuple[str, str]]:
+        return [("", self.meaning), ("Remedy", self.remedy and f"{self.remedy[0].upper()}{self.remedy[1:]}.")]
+
+
 class KeyEntry(Entry, frozen=True, kw_only=True):
     """A key of a system file. Its name is its path, in which `*` stands for a name that the user chooses.
 
@@ -127,6 +137,11 @@ def rules() -> Sequence[RuleEntry]:
 @cache
 def labels() -> Sequence[LabelEntry]:
     return tuple(_load("labels.toml", LabelEntry))
+
+
+@cache
+def doubts() -> Sequence[DoubtEntry]:
+    return tuple(_load("doubts.toml", DoubtEntry))
 
 
 @cache

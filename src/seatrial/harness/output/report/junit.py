@@ -6,7 +6,7 @@ INVALID is a failure, UNKNOWN is an error, and a checker that had nothing to exa
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 from xml.etree import ElementTree
 
@@ -20,8 +20,11 @@ def junit(verdict: Mapping[str, Any]) -> bytes:
     for name, validity in (("failures", "INVALID"), ("errors", "UNKNOWN")):
         suite.set(name, str(sum(checker["validity"] == validity for checker in checkers)))
     suite.set("skipped", str(sum(map(_is_skipped, checkers))))
-    for checker in checkers:
-        case = ElementTree.SubElement(suite, "testcase", classname="seatrial", name=_text(checker["checker"]))
+    names = _distinct(_text(checker["checker"]) for checker in checkers)
+    times_s = _times_s(checkers, verdict.get("duration_s") or 0)
+    suite.set("time", f"{sum(times_s):.3f}")
+    for checker, name, time_s in zip(checkers, names, times_s, strict=True):
+        case = ElementTree.SubElement(suite, "testcase", classname="seatrial", name=name, time=f"{time_s:.3f}")
         if checker["validity"] == "INVALID":
             lines = [f"{anomaly['name']}: {anomaly['message']}" for anomaly in checker["anomalies"]]
             failure = ElementTree.SubElement(case, "failure", message=_text(lines[0]))
@@ -34,6 +37,27 @@ def junit(verdict: Mapping[str, Any]) -> bytes:
             ElementTree.SubElement(case, "system-out").text = _text(checker["output"])
     written: bytes = ElementTree.tostring(suite, encoding="utf-8", xml_declaration=True)
     return written
+
+
+def _distinct(names: Iterable[str]) -> Iterator[str]:
+    """Give each repetition of a name a suffix, because GitLab keeps only the first case with a name."""
+    names = list(names)
+    taken, last_suffix = set(names), dict[str, int]()
+    for name in names:
+        distinct = name
+        while name in last_suffix and distinct in taken:
+            last_suffix[name] += 1
+            distinct = f"{name} ({last_suffix[name]})"
+        last_suffix.setdefault(name, 1)
+        taken.add(distinct)
+        yield distinct
+
+
+def _times_s(cases: Sequence[Mapping[str, Any]], total_s: float) -> list[float]:
+    """Return the time of each case. CI services add them up, so the last one also gets the time that all share."""
+    times_s = [float(case.get("duration_s") or 0) for case in cases]
+    times_s[-1] += max(0, total_s - sum(times_s))
+    return times_s
 
 
 def _is_skipped(checker: Mapping[str, Any]) -> bool:

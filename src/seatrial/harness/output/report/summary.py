@@ -6,7 +6,7 @@ Invariant: fields that another version added or omitted are tolerated. A missing
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 import msgspec
@@ -18,6 +18,7 @@ from seatrial.checkers.stops import StopKind
 from seatrial.harness.output.report.life import Fact, Life
 from seatrial.history import STORM, Json
 from seatrial.inputs.system_names import BUILTIN, system_name
+from seatrial.text.names import registry
 from seatrial.text.surrogates import decode_json
 from seatrial.text.wording import plural as plural
 
@@ -230,6 +231,14 @@ class Story(msgspec.Struct, frozen=True, kw_only=True):
         return [when + problem.describe(), *problem.threads]
 
 
+def remedy_for(doubts: Sequence[Doubt]) -> str:
+    """Return what to do about the doubts whose own text does not say it. Any other doubt explains an undecided one."""
+    doubts = [one for one in doubts if one.kind is not DoubtKind.UNDECIDED] or doubts
+    entries = registry.by_name(registry.doubts())
+    found = (entries.get(one.subject) or entries.get(one.kind) for one in doubts)
+    return "; ".join(dict.fromkeys(entry.remedy for entry in found if entry and entry.remedy))
+
+
 class CoverageSummary(msgspec.Struct, frozen=True, kw_only=True):
     """How much of the user's source ran, its largest functions that never ran, and the code that was not counted."""
 
@@ -320,6 +329,10 @@ class RunSummary(msgspec.Struct, frozen=True, kw_only=True):
     def reason(self) -> str:
         """The doubts as one text."""
         return "; ".join(doubt.text for doubt in self.doubts)
+
+    @property
+    def remedy(self) -> str:
+        return remedy_for(self.doubts)
 
     @property
     def dead_threads(self) -> list[str]:

@@ -110,6 +110,7 @@ def _findings(summary: RunSummary, verbose: bool) -> list[Paragraph]:
         reasons = dict.fromkeys(one.brief_reason for one in undecided)
         why = [Paragraph("why", explanation.sentence, "bold") for explanation in summary.explanations[:1]]
         why += [Paragraph("stuck", text, "bold") for problem in summary.problems for text in problem.threads]
+        why += [Paragraph("remedy", summary.remedy)] if summary.remedy else []
         return [*(Paragraph("", reason) for reason in reasons), *why, Paragraph("", "This is not a pass.")]
     if not found:
         return [Paragraph("", one_sentence(summary))]

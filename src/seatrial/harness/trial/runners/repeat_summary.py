@@ -44,7 +44,7 @@ class RepeatedRuns:
         return result | ({"assertions": self._assertions} if self._assertions else {})
 
     def to_junit(self) -> bytes:
-        cases = [_in_short(run) | {"checker": f"seed {run.seed}"} for run in self.runs]
+        cases = [_in_short(run) | {"checker": f"seed {run.seed}", "duration_s": run.duration_s} for run in self.runs]
         cases += [{"checker": "all seeds", "validity": "UNKNOWN", "reason": self.problem}] if self.problem else []
         return junit({"checkers": cases})
 

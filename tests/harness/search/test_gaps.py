@@ -1,0 +1,56 @@
+"""What a search says that it did not test, and the setting that it recommends."""
+
+import pytest
+from msgspec import structs
+from tests.harness.search.made_up import finished, searched
+
+from seatrial.checkers.access import DECLARED_CHANGE
+from seatrial.checkers.counts import Count, CountKind
+from seatrial.harness.search.checklist import ShownItem, State
+from seatrial.harness.search.gaps import best_setting, count_of_not_tested, not_tested, warnings_of
+
+TERMS = Count(CountKind.STATUS_FIELDS, "term", 5)
+PASSED = ShownItem(name="a", title="a", state=State.PASSED, detail="fine")
+LACKING = ShownItem(name="b", title="b", state=State.NOT_TESTED, detail="it requires add_member")
+
+
+def result(**fields):
+    usual = {"system": "store.toml", "nodes": [3], "established": [TERMS], "is_still_gaining": False}
+    return structs.replace(searched(finished()).result(), **usual | fields)
+
+
+def test_every_kind_of_omission_is_listed_and_counted_without_a_label_of_its_own():
+    some = result(
+        faults={"kill": 1, "pause": 0, "cpu": 0},
+        not_tested=["not tested: deletions"],
+        unusable_nodes={"1": "it needs peers"},
+        why_not_exact="no namespaces",
+    )
+    listed = ["faults that never took effect: pause, cpu", "deletions", "--nodes 1: it needs peers"]
+    assert not_tested(some) == [*listed, "--env exact: no namespaces"]
+    assert count_of_not_tested(some) == "2 kinds of fault and 3 other things"
+    assert not_tested(result()) == []
+
+
+@pytest.mark.parametrize(
+    ("fields", "advice"),
+    [
+        ({"checklist": [LACKING], "established": []}, "it requires add_member"),
+        ({"established": [], "is_still_gaining": True}, "under [status]"),
+        ({"established": [], "nodes": [1], "is_still_gaining": True}, "still reaching new behavior"),
+        ({"checklist": [PASSED, LACKING]}, "'b' was not tested: it requires add_member"),
+        ({}, "under [operations]"),
+    ],
+)
+def test_the_setting_that_would_test_the_most(fields, advice):
+    assert advice in best_setting(result(**fields))
+
+
+def test_no_setting_is_recommended_that_the_system_has_or_cannot_have():
+    assert best_setting(result(system="etcd", established=[])) == ""
+    assert best_setting(result(established=[TERMS, Count(CountKind.REQUESTED, f"{DECLARED_CHANGE}add", 1)])) == ""
+
+
+def test_a_stalled_item_gives_a_warning_that_ends_with_its_remedy():
+    (warning,) = warnings_of(result(checklist=[structs.replace(LACKING, has_stalled=True)]))
+    assert "(b)" in warning and warning.endswith("set majority_serves = true to fail on it")
