@@ -1,8 +1,8 @@
 """Run the commands of the README or of the tutorial, which find, fix and verify a bug, in an empty directory.
 
-The exit status is 0 if each command ended as its page says, or if this host cannot run them. With --write, each `text`
-block is replaced by the output of the command before it, and the report's picture is taken again with Chromium. A
-comment `<!-- excerpt: PATTERN -->` before a block selects a part of that output.
+The exit status is 0 if each command ended as its page says and the finding is explained, or if this host cannot run
+them. With --write, each `text` block is replaced by the output of the command before it, and the report's picture is
+taken again with Chromium. A comment `<!-- excerpt: PATTERN -->` before a block selects a part of that output.
 """
 
 from __future__ import annotations
@@ -15,8 +15,11 @@ import subprocess
 import sys
 from pathlib import Path
 
+import msgspec
+
 from seatrial.harness.environments.registry import EXACT, LOCAL
-from seatrial.harness.search.directory import Listing
+from seatrial.harness.search.directory import RESULT, Listing
+from seatrial.harness.search.result import SearchResult
 
 ROOT = Path(__file__).resolve().parents[1]
 STORIES = {"README": [ROOT / "README.md"], "tutorial": sorted((ROOT / "docs/tutorial").glob("*.md"))}
@@ -69,6 +72,15 @@ def follow(pages: list[Path]) -> dict[Path, str]:
     return {page: BLOCK.sub(updated, page.read_text()) for page in pages}
 
 
+def require_explanation(search: Path) -> None:
+    """Exit unless the first finding has what the pages promise under the engine."""
+    finding = msgspec.json.decode((search / RESULT).read_bytes(), type=SearchResult).findings[0]
+    if not (finding.life and finding.life.breach):
+        sys.exit(f"the finding '{finding.title}' has no broken rule")
+    if not finding.debug:
+        sys.exit(f"the finding '{finding.title}' has no `seatrial debug` command")
+
+
 def take_picture(search: Path) -> None:
     listing = Listing.of(search)
     assert listing is not None
@@ -94,6 +106,8 @@ def main() -> None:
     PLACE.mkdir(parents=True)
     print(f"\nThe commands of the {arguments.story}, in {PLACE}:")
     texts = follow(STORIES[arguments.story])
+    if not reason:
+        require_explanation(PLACE / "found")
     if arguments.write:
         for page, text in texts.items():
             page.write_text(text)

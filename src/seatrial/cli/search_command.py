@@ -38,7 +38,6 @@ from seatrial.harness.trial.runners.coverage_command import (
 )
 from seatrial.harness.trial.runners.dask_runner import NoWorkers
 from seatrial.harness.trial.runners.pace import cpu_of_tree_s
-from seatrial.harness.trial.runners.register_trial import WITHOUT_REGISTERS, served_workloads
 from seatrial.harness.trial.runners.repeat import Repeats, Runner
 from seatrial.harness.trial.runners.shared_host import SharedHost
 from seatrial.harness.trial.settings.output_directory import fresh_directory, new_output, require_place_for_junit
@@ -56,6 +55,7 @@ def search_command(
     lcov: Path | None = None,
     resume: Path | None = None,
     limit: TimeLimit | None = None,
+    fails_fast: bool = False,
 ) -> int:
     """Search, shrink the findings, print the result and return the exit status. Raises BadTrial."""
     require_place_for_junit(junit_file)
@@ -65,47 +65,53 @@ def search_command(
     if "seed" not in space.fixed and earlier.memory.seed is not msgspec.UNSET:
         space = replace(space, base=structs.replace(space.base, seed=earlier.memory.seed))
     space = with_accepted_operations(space, earlier.stored)
-    if resume is not None:
-        progress.note(f"resuming {resume} after {plural(earlier.totals.trials or earlier.memory.trials, 'trial')}")
     with new_output(out, fresh_directory(space.base)) as root:
-        space = _with_served_workloads(space, repeats, limit)
         pool = (
             Runner(repeats)
             if repeats.on
             else SharedHost.of(space.base, repeats.jobs, progress.note, progress.on_slow_run)
         )
         search = Coordinator(
-            space, repeats, earlier, root=root, pool=pool, limit=limit, progress=progress, host_cpu_s=cpu_of_tree_s
+            space,
+            repeats,
+            earlier,
+            root=root,
+            pool=pool,
+            limit=limit,
+            progress=progress,
+            host_cpu_s=cpu_of_tree_s,
+            fails_fast=fails_fast,
         )
         try:
             search.begin()
             if repeats.on is None:  # The system is downloaded or built first, outside the budget.
                 with limit.enforced():
                     systems.prepare(space.driver)
-            progress.note(f"searching with --env {space.base.environment} --seed {space.base.seed}, in {root}")
-            if space.why_not_exact:
-                progress.note(f"not with --env exact: {space.why_not_exact}")
+            how_long = search.accounts.describe_end(repeats.runs)
+            progress.note(
+                f"searching with --env {space.base.environment} --seed {space.base.seed} {how_long}, in {root}"
+            )
+            _note_circumstances(progress, search, earlier, resume)
             with closing(progress):
                 ended = search.run()
-        except (KeyboardInterrupt, NoWorkers, CannotRunHere, CannotSearch) as error:
+        except KeyboardInterrupt as error:
+            limit.hurry()
             ended = Ended(problem=str(error) or INTERRUPTED)
+        except (NoWorkers, CannotRunHere, CannotSearch) as error:
+            ended = Ended(problem=str(error))
         except OSError as error:
             ended = Ended(problem=_describe_os_error(error, root))
         data = _conclude(search, ended, limit, lcov)
     return _print(search.reports.system, data, json=json, junit_file=junit_file)
 
 
-def _with_served_workloads(space: Space, repeats: Repeats, limit: TimeLimit) -> Space:
-    if "workloads" in space.fixed:
-        return space
-    try:
-        with limit.enforced():
-            served = served_workloads(space.base, space.driver, repeats.on)
-    except (OutOfTime, NoWorkers):  # The search meets the same obstacle, and reports it.
-        return space
-    if served == space.base.workloads:
-        return space
-    return replace(space, base=structs.replace(space.base, workloads=served), omitted=[WITHOUT_REGISTERS])
+def _note_circumstances(progress: Progress, search: Coordinator, earlier: Earlier, resume: Path | None) -> None:
+    if accounts := search.accounts.describe():
+        progress.note(accounts)
+    if resume is not None:
+        progress.note(f"resuming {resume} after {plural(earlier.totals.trials or earlier.memory.trials, 'trial')}")
+    if reason := search.reports.began.why_not_exact:
+        progress.note(f"not with --env exact: {reason}")
 
 
 def merge_command(directories: Sequence[Path], *, out: Path | None, json: bool, junit_file: Path | None) -> int:

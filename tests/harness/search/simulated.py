@@ -2,7 +2,7 @@
 
 import io
 import math
-from dataclasses import replace
+from dataclasses import dataclass, replace
 
 from msgspec import structs
 from tests.harness.trial.shrinking.pretend import LOST, attempt, planned
@@ -13,6 +13,7 @@ from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.output.report.summary import FaultCounts
 from seatrial.harness.search.coordinator import Coordinator
 from seatrial.harness.search.findings import Examination, failure_of
+from seatrial.harness.search.journal import JOURNAL, Journal, Ran
 from seatrial.harness.search.progress import Progress
 from seatrial.harness.search.resuming import Earlier
 from seatrial.harness.search.time_limit import TimeLimit
@@ -40,19 +41,26 @@ def examined(trial, run):
     return replace(run, examination=Examination(failures=failures, events=events, situations=["log up"]))
 
 
+@dataclass(frozen=True, kw_only=True)
 class PlainSpace(Space):
-    """Trials of two faults. One in twenty has a kill."""
+    """Trials with these lists of faults in turn. Without any, each has two faults, and one in twenty has a kill."""
 
-    def trial(self, seed, unusable=None, avoided=()):
-        return structs.replace(
-            WITH_KILL if seed % 20 == 1 else PAUSES, seed=seed, workloads=("kv",), environment=self.base.environment
-        )
+    plans: tuple = ()
+
+    def trial(self, seed, facts=None, avoided=()):
+        usual = WITH_KILL if seed % 20 == 1 else PAUSES
+        trial = planned(self.plans[(seed - self.base.seed) % len(self.plans)]) if self.plans else usual
+        return structs.replace(trial, seed=seed, workloads=("kv",), environment=self.base.environment)
+
+
+class WithEdition(Driver):
+    edition = "0.7"
 
 
 class SimulatedPool:
     """Workers and their clock. A run takes 1 to 3 s unless it `hangs`, and `spoils` may replace its result."""
 
-    base, driver = BASE, Driver()
+    base, driver = BASE, WithEdition()
 
     def __init__(self, rule=sound, width=1, hangs=lambda job: False, spoils=lambda job, run: run):
         self.rule, self.width, self.hangs, self.spoils = rule, width, hangs, spoils
@@ -95,14 +103,26 @@ class SimulatedPool:
 
 
 def begun(
-    root, pool, *, runs=None, budget_s=None, limit_s=math.inf, findings=None, resume=None, seed=0, log=None, fixed=()
+    root,
+    pool,
+    *,
+    runs=None,
+    budget_s=None,
+    limit_s=math.inf,
+    findings=None,
+    resume=None,
+    seed=0,
+    log=None,
+    fixed=(),
+    plans=(),
+    fails_fast=False,
 ):
     """Return a search that is ready to run."""
     root.mkdir()
-    space = PlainSpace(base=structs.replace(pool.base, seed=seed), driver=pool.driver, fixed=fixed)
+    space = PlainSpace(base=structs.replace(pool.base, seed=seed), driver=pool.driver, fixed=fixed, plans=plans)
     earlier = Earlier.load(space.driver.name, space.base, findings, resume)
     means = {"pool": pool, "limit": TimeLimit(pool, limit_s), "progress": Progress(log or io.StringIO())}
-    means["host_cpu_s"] = pool.host_cpu_s
+    means |= {"host_cpu_s": pool.host_cpu_s, "fails_fast": fails_fast}
     search = Coordinator(space, Repeats(runs=runs, budget_s=budget_s), earlier, root=root, **means)
     search.begin()
     return search
@@ -114,9 +134,19 @@ def search_in(root, pool, **options):
     return search.conclude(search.run())
 
 
-def accepted_loss(root):
-    """Return a findings.toml that accepts the bug of `loses_after_kill`."""
-    search_in(root, SimulatedPool(loses_after_kill), runs=2)
+def accept_all(root):
+    """Return the findings.toml of a search, in which each entry is accepted."""
     file = root / "findings.toml"
     file.write_text(file.read_text().replace('accepted = ""', 'accepted = "known"'))
     return file
+
+
+def ran_in(root):
+    """Return the records of a search's runs, in the order in which they ended."""
+    return [record for record in Journal.open(root / JOURNAL).records() if isinstance(record, Ran)]
+
+
+def accepted_loss(root):
+    """Return a findings.toml that accepts the bug of `loses_after_kill`."""
+    search_in(root, SimulatedPool(loses_after_kill), runs=2)
+    return accept_all(root)

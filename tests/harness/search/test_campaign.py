@@ -81,7 +81,7 @@ def test_a_size_is_unusable_only_if_it_is_unusual_and_has_never_run(order):
     not_started = Finished(RunSummary.not_run("needs peers"))
     campaign = searched(finished())
     campaign.add(Trial(nodes=1), not_started, is_usual_size=False)
-    assert (campaign.to_data()["validity"], campaign.unusable) == ("VALID", {1: "needs peers"})
+    assert (campaign.to_data()["validity"], campaign.facts.unusable_nodes) == ("VALID", {1: "needs peers"})
     assert campaign.to_data("interrupted")["validity"] == "UNKNOWN"
     for run in [finished(), not_started][::order]:
         campaign.add(Trial(nodes=5), run, is_usual_size=False)

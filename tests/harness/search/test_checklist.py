@@ -5,15 +5,25 @@ from xml.etree import ElementTree
 
 import pytest
 from msgspec import structs
-from tests.harness.search.simulated import SimulatedPool, accepted_loss, loses_after_kill, search_in, sound
+from tests.harness.search.simulated import (
+    SimulatedPool,
+    WithEdition,
+    accepted_loss,
+    loses_after_kill,
+    ran_in,
+    search_in,
+    sound,
+)
 
 from seatrial.checkers.problems import Signature
+from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.faults.generators.plain import has_many_writes
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.search.checklist import Checklist, Lack, Outcome, PlannedItem, State
 from seatrial.harness.search.findings import examine
 from seatrial.harness.search.journal import journals_in
 from seatrial.harness.search.merging import journals_to_merge, merge
+from seatrial.harness.search.purposes import Item
 from seatrial.harness.search.resuming import replayed
 from seatrial.harness.search.summary import format_junit, format_summary
 
@@ -78,10 +88,20 @@ def test_a_merged_item_has_failed_if_any_of_its_runs_has(tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("budget_s", "cpu_s", "writes"), [(10, 2, [200]), (60, 2, [200, 12_000]), (70, 9, [5_500, 12_000])]
+    ("budget_s", "environment", "driver", "writes"),
+    [
+        (10, "exact", WithEdition(), [200]),
+        (60, "exact", WithEdition(), [200, 12_000]),
+        (70, "local", WithEdition(), [200, 5_500, 12_000]),
+        (600, "local", Driver(), [200]),
+    ],
 )
-def test_a_long_search_writes_more_if_it_saw_no_snapshot(tmp_path, budget_s, cpu_s, writes):
-    pool = pool_of(shown=Outcome(State.NOT_TESTED, "none", lack=Lack.SNAPSHOT), cpu_s=cpu_s)
+def test_a_long_search_with_an_edition_writes_more_if_it_saw_no_snapshot(
+    tmp_path, budget_s, environment, driver, writes
+):
+    pool = pool_of(shown=Outcome(State.NOT_TESTED, "none", lack=Lack.SNAPSHOT))
+    pool.base, pool.driver = structs.replace(pool.base, environment=environment), driver
+    pool.seconds_of = lambda job: budget_s / 20
     search_in(tmp_path / "a", pool, budget_s=budget_s)
     waits = [job.trial.plan[0]["until"]["snapshot"] for job in pool.started if job.seed == 8_000_000]
     assert [wait["writes_max"] for wait in waits] == writes
@@ -100,7 +120,9 @@ def test_another_bug_in_the_short_trial_does_not_prevent_the_long_one(tmp_path):
 
     pool = pool_of(sticks, Outcome(State.NOT_TESTED, "none", lack=Lack.SNAPSHOT))
     search_in(tmp_path / "a", pool, budget_s=60)
-    assert pool.started[5].trial.plan[0]["when"]["snapshot"]["writes_max"] == 12_000
+    _, long = (ran for ran in ran_in(tmp_path / "a") if ran.purpose == Item("snapshot"))
+    (job,) = (job for job in pool.started if f"{job.place}/" in long.summary.run_directory and job.place)
+    assert job.trial.plan[0]["when"]["snapshot"]["writes_max"] == 12_000
 
 
 def test_a_finding_of_many_writes_is_measured_well_enough_to_verify_its_fix(tmp_path):
@@ -108,6 +130,7 @@ def test_a_finding_of_many_writes_is_measured_well_enough_to_verify_its_fix(tmp_
         return [Signature("lost-write")] * has_many_writes(FaultPlan.from_data(trial.plan))
 
     pool = pool_of(loses_snapshot, Outcome(State.NOT_TESTED, "none", lack=Lack.SNAPSHOT), cpu_s=9)
+    pool.base = structs.replace(pool.base, environment="local")
     (finding,) = search_in(tmp_path / "a", pool, budget_s=60).findings
     assert not finding.reproduction.is_too_vague
     first, *measured = (job.trial.plan for job in pool.started if loses_snapshot(job.trial, ()))

@@ -4,13 +4,11 @@ import asyncio
 
 import pytest
 
-from seatrial.env import RealClock, Rng
+from seatrial.env import Rng
 from seatrial.harness.search.campaign import Campaign
-from seatrial.harness.search.checklist import Checklist, Lack, Outcome, State
-from seatrial.harness.search.checklist_trials import Opening, planned_items, trial_of
+from seatrial.harness.search.checklist_trials import planned_items, trial_of
 from seatrial.harness.search.memory import Memory
 from seatrial.harness.search.schedule import next_trial
-from seatrial.harness.search.time_limit import TimeLimit
 from seatrial.harness.search.trials import Space
 from seatrial.harness.trial.settings.episode_load import load_shape_of
 from seatrial.harness.trial.settings.prepared import Prepared
@@ -49,23 +47,9 @@ def test_only_what_is_requested_and_claimed_is_tried(tmp_path, faults, nodes, li
 @pytest.mark.parametrize(("observed_s", "storm_ms"), [(0.3, 1000), (1.6, 1000), (5.2, 6000)])
 def test_storms_slow_down_to_the_observed_failover(tmp_path, observed_s, storm_ms):
     space, campaign = space_of(tmp_path, "kill"), Campaign(kinds=["kill"])
-    campaign.checklist.items = planned_items(space, 1)
-    campaign.checklist.add("leader-killed", Outcome(State.PASSED, failover_s=observed_s))
+    campaign.facts.add_failover(observed_s)
     plan = next_trial(space, campaign, Memory(system="s")).plan
     assert {fault["settings"]["failover_ms"] for fault in plan if fault["kind"] == "storm"} == {storm_ms}
-
-
-def test_a_costly_list_leaves_the_engine_but_returns_for_a_skipped_power_failure(tmp_path, engine):
-    space = Space.of({"system": space_of(tmp_path, "kill").base.system, "seed": 1})
-    checklist = Checklist(planned_items(space, 1))
-    opening = Opening(checklist, 10, TimeLimit(RealClock()))
-    assert opening.next_quick_trial(space).environment == "exact"
-    checklist.add("replication", Outcome(State.PASSED), cpu_s=12)
-    assert opening.next_quick_trial(space).environment == "local"
-    assert opening.further_trial(space, 0) is None
-    checklist.add("power-failure", Outcome(State.NOT_TESTED, lack=Lack.POWER))
-    assert opening.further_trial(space, 0).environment == "exact"
-    assert opening.further_trial(space, 0) is None
 
 
 def test_the_clients_send_during_the_restart_that_follows_a_snapshot(tmp_path):

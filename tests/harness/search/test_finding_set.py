@@ -6,6 +6,7 @@ from hypothesis import strategies as st
 from tests.harness.search.made_up import BASE, accepting, failure, finished, searched
 
 from seatrial.checkers.problems import Signature
+from seatrial.harness.search.purposes import Drawn, Study
 from seatrial.harness.search.summary import format_junit, format_summary
 
 SIGNATURES = [
@@ -48,7 +49,7 @@ def test_each_signature_is_reported_or_accepted_by_name_in_any_order(runs, accep
         campaign = searched(stored=stored)
         for signatures, faults, is_attempt in ordered:
             run = finished(*(failure_with(signature, faults) for signature in signatures))
-            (campaign.add_attempt if is_attempt else campaign.add)(BASE, run)
+            campaign.add(BASE, run, Study() if is_attempt else Drawn(0))
         return campaign.result()
 
     whole = result_of(runs)

@@ -9,9 +9,10 @@ import pytest
 from tests.harness.environments.exact.test_suspects import RAFT, fault
 
 from seatrial.harness.output.report.summary import load_summary
+from seatrial.harness.search.accounts import Accounts
 from seatrial.harness.search.campaign import Campaign
 from seatrial.harness.search.findings import examine
-from seatrial.harness.search.kept_runs import TRACING_S, KeptRuns
+from seatrial.harness.search.kept_runs import KeptRuns
 from seatrial.harness.search.time_limit import TimeLimit
 from seatrial.harness.trial.runners.repeat import Job, Repeats, run_jobs
 from seatrial.harness.trial.settings.resolver import resolve
@@ -45,28 +46,17 @@ def campaign(engine, tmp_path):
     return campaign
 
 
+def kept_runs_of(campaign, now_us):
+    limit = TimeLimit(SimpleNamespace(now_us=now_us))
+    return KeptRuns(campaign, limit, Accounts(limit, 10), lambda note: None)
+
+
 @pytest.mark.slow
 @pytest.mark.full
-@pytest.mark.parametrize(("each_s", "is_hurried", "traced"), [(1, False, 2), (1, True, 1), (TRACING_S, False, 1)])
-def test_the_worst_finding_is_always_traced_and_the_others_while_there_is_time(campaign, each_s, is_hurried, traced):
-    clock, notes = SimpleNamespace(now_us=count(step=each_s * 10**6).__next__), []
-    KeptRuns(campaign, TimeLimit(clock), notes.append).complete_at_end(is_hurried=is_hurried)
+@pytest.mark.parametrize(("each_s", "traces", "traced"), [(0, True, 2), (0, False, 0), (60, True, 1)])
+def test_the_worst_finding_is_traced_and_the_others_while_there_is_time(campaign, each_s, traces, traced):
+    kept_runs_of(campaign, count(step=each_s * 10**6).__next__).complete_at_end(traces=traces)
     directories = dict.fromkeys(first.example.directory for first, *_ in campaign.findings.grouped())
     stories = [load_summary(directory / "verdict.json").leading_story for directory in directories]
-    assert [bool(story.breach or story.suspects) for story in stories] == [True, traced == 2]
+    assert [bool(story.breach or story.suspects) for story in stories] == [traced > 0, traced == 2]
     assert all((directory / "report.html").exists() for directory in directories)
-    assert len(notes) == 2 - traced
-
-
-@pytest.mark.slow
-@pytest.mark.full
-def test_an_interrupt_ends_the_tracing_but_not_the_reports(campaign):
-    readings, notes = count(), []
-
-    def now_us():
-        if next(readings) == 1:
-            raise KeyboardInterrupt
-        return 0
-
-    KeptRuns(campaign, TimeLimit(SimpleNamespace(now_us=now_us)), notes.append).complete_at_end(is_hurried=False)
-    assert len(notes) == 2 and all((directory / "report.html").exists() for directory in campaign.directories)

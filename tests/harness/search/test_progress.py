@@ -6,12 +6,21 @@ import os
 import pty
 import termios
 
+from tests.harness.search.simulated import BASE, SimulatedPool
+
+from seatrial.harness.search.accounts import Accounts
 from seatrial.harness.search.progress import Progress, Status
+from seatrial.harness.search.purposes import Drawn
+from seatrial.harness.search.tasks import Phase, Task
+from seatrial.harness.search.time_limit import TimeLimit
 from seatrial.harness.search.totals import Totals
+from seatrial.harness.trial.runners.repeat import Job
 
 
 def status_at(spent_s, left_s=math.inf):
-    return Status(spent_s=spent_s, left_s=left_s, totals=Totals(trials=2), findings=["\x1b[2J" + "long " * 20])
+    running = {Task(BASE, Drawn(0), Phase.DRAWING): Job(BASE, 0)}
+    state = {"totals": Totals(trials=2), "accounts": Accounts(TimeLimit(SimulatedPool()), 20), "running": running}
+    return Status(spent_s=spent_s, left_s=left_s, findings=["\x1b[2J" + "long " * 20], **state)
 
 
 def test_a_log_gets_events_and_an_occasional_sign_of_life():
@@ -19,9 +28,13 @@ def test_a_log_gets_events_and_an_occasional_sign_of_life():
     progress = Progress(log)
     progress.note("found it")
     for second in range(70):
-        progress.show(status_at(second, 40 - second))
+        progress.show(status_at(second, 200 - 2 * second))
     progress.close()
-    assert log.getvalue() == "found it\n10 s left, 2 trials, 1 finding\n0 s left, 2 trials, 1 finding\n"
+    assert log.getvalue().splitlines() == [
+        "found it",
+        "random trials: 0 of 20 s; at most 3 min left, 2 trials, 1 finding",
+        "random trials: 0 of 20 s; at most 80 s left, 2 trials, 1 finding",
+    ]
 
 
 def test_a_terminal_gets_one_area_that_fits_and_is_erased_at_the_end(monkeypatch):

@@ -9,7 +9,9 @@ from tests.harness.search.drawn import ETCD, episodes_in
 from seatrial.env import Rng
 from seatrial.harness.faults import registry
 from seatrial.harness.faults.catalogue import GENERATORS
-from seatrial.harness.search.trials import Space, Unusable
+from seatrial.harness.search.facts import Facts
+from seatrial.harness.search.trials import Space
+from seatrial.harness.trial.settings.facts import Fact, Topic
 from seatrial.harness.trial.settings.model import BadTrial
 from seatrial.harness.trial.settings.prepared import Prepared
 
@@ -72,4 +74,5 @@ def test_an_avoided_value_gives_way_to_another_one(trials):
 
 
 def test_a_system_that_rejects_large_values_gets_none():
-    assert Space.of(ETCD).trial(1, unusable=Unusable(large_values=True)).value_size is None
+    refusing = Facts([Fact.observed(Topic.LARGE_VALUES, False, "HTTP 413")])
+    assert Space.of(ETCD).trial(1, refusing).value_size is None

@@ -10,15 +10,16 @@ from typing import Final
 
 from msgspec import structs
 
-from seatrial.env import RealClock
 from seatrial.harness.faults.catalogue import ItemName
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.search.campaign import examination_of
 from seatrial.harness.search.checklist import Checklist, ShownItem
 from seatrial.harness.search.checklist_evidence import outcome_of
 from seatrial.harness.search.checklist_trials import Opening, with_evidence
-from seatrial.harness.search.time_limit import TimeLimit
+from seatrial.harness.search.facts import Facts
+from seatrial.harness.search.probes import PROBES, first_facts
 from seatrial.harness.search.trials import Space
+from seatrial.harness.trial.runners.benches import take_unrecorded
 from seatrial.harness.trial.runners.repeat import Job, Repeats, Runner
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.trial.settings.prepared import Prepared
@@ -27,24 +28,35 @@ PROBABLE_BUG: Final = "probably a bug: `seatrial search` explains it, and keeps 
 UNLESS_VOLATILE: Final = "only if the system is not meant to survive that crash, omit it from survives_on_all_nodes"
 
 
-def run_checklist(checklist: Checklist, space: Space, root: Path) -> Iterator[ShownItem]:
+def run_checklist(checklist: Checklist, facts: Facts, space: Space, root: Path) -> Iterator[ShownItem]:
     """Yield each item when its trial has ended, and then those that had none. Failed runs stay in `root`."""
-    opening = Opening(checklist, budget_s=0, limit=TimeLimit(RealClock()))
+    opening = Opening(checklist)
     tried = set()
     with closing(Runner(Repeats(runs=1))) as runner:
-        while trial := opening.next_quick_trial(space) or opening.further_trial(space, searched_s=0):
-            item = opening.item_of(trial)
-            assert item is not None
-            trial = _with_certain_restart(trial) if item.name == ItemName.RESTART else trial
+        while item := opening.next_quick_trial(space) or opening.further_trial(space):
+            trial = _with_certain_restart(item.trial) if item.name == ItemName.RESTART else item.trial
             job = Job(trial, trial.seed, place="again" if item.name in tried else "")
-            ((_, run),) = runner.run_all([with_evidence(job, item, space)], root)
+            ((_, run),) = runner.run_all([with_evidence(job, item.name, space)], root)
             outcome = outcome_of(run.summary, examination_of(run))
             checklist.add(item.name, outcome, run.cpu_s)
+            facts.add_trial(trial, run.summary)
+            for fact in facts.new_in(run):
+                facts.learn(fact)
+            facts.add_failover(outcome.failover_s)
             tried.add(item.name)
             replays = dict.fromkeys(outcome.signatures, run.summary.replay)
             yield from (shown for shown in checklist.shown(replays) if shown.name == item.name)
     checklist.end()
     yield from (shown for shown in checklist.shown({}) if shown.name not in tried)
+
+
+def probed_facts(space: Space) -> Facts:
+    """Return the facts that a search has before its first trial."""
+    facts = Facts(first_facts(space))
+    for topic, probe in PROBES.items():
+        if not facts.knows(topic) and (fact := take_unrecorded(probe(space))):
+            facts.learn(fact)
+    return facts
 
 
 def advice_on(failed: ShownItem) -> str:

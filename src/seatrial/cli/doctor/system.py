@@ -6,6 +6,7 @@ Invariant: a system is ready only if a short trial without faults is VALID, in t
 from __future__ import annotations
 
 import asyncio
+import dataclasses
 import json as json_library
 import math
 import shlex
@@ -29,7 +30,7 @@ from seatrial.checkers.problems import Harm, OmissionKind
 from seatrial.checkers.txn.levels import STRONGEST
 from seatrial.checkers.weak_registers import LINEARIZABLE, REGISTER_LEVELS
 from seatrial.cli.doctor.behavior import try_operations
-from seatrial.cli.doctor.checklist import advice_on, run_checklist
+from seatrial.cli.doctor.checklist import advice_on, probed_facts, run_checklist
 from seatrial.cli.doctor.outsiders import joining_problem
 from seatrial.env import RealClock, Rng
 from seatrial.harness.cluster.driver import Driver, NoAnswer
@@ -38,7 +39,7 @@ from seatrial.harness.cluster.driver_edition import edition_of, takes_one_node
 from seatrial.harness.cluster.errors import ClusterError, NodeExited
 from seatrial.harness.cluster.fatal_errors import fatal_error_in
 from seatrial.harness.cluster.spec import ClusterSpec
-from seatrial.harness.drivers.registry import BUILT_IN, DRIVERS
+from seatrial.harness.drivers.registry import is_named
 from seatrial.harness.drivers.toml_driver import TomlDriver
 from seatrial.harness.environments.local.cluster import ProcessCluster
 from seatrial.harness.environments.local.diagnosis import (
@@ -181,7 +182,7 @@ def _report_ignored_level(prepared: Prepared, report: Report) -> None:
 
 def _report_checklist(options: Mapping[str, Any], trial: Trial, root: Path, report: Report) -> None:
     """Run the checklist. An item that fails shows a bug of the system, which is still ready for a trial."""
-    settings = {"seed": trial.seed, "environment": trial.environment, "bundle": False, "deletions": "never"}
+    settings = {"seed": trial.seed, "environment": trial.environment, "bundle": False}
     level = {"consistency": "eventual"} if report.has_stale_reads else {}
     workloads = {"workloads": report.workloads} if report.workloads else {}
     try:
@@ -189,19 +190,23 @@ def _report_checklist(options: Mapping[str, Any], trial: Trial, root: Path, repo
     except BadTrial as error:
         report.add("note", f"the checklist cannot run: {error}")
         return
-    checklist = Checklist(planned_items(space, trial.seed))
-    for item in run_checklist(checklist, space, root):
+    space = dataclasses.replace(space, fixed={*options, *workloads, "seed"})  # A search may choose the others.
+    checklist, facts = Checklist(planned_items(space, trial.seed)), probed_facts(space)
+    space = dataclasses.replace(space, base=replace(space.base, deletions="never"))
+    for item in run_checklist(checklist, facts, space, root):
         report.add("check", "\n".join(item_lines(item, margin=LABEL_WIDTH)))
         if item.state is State.FAILED:
             report.add("bug", advice_on(item))
-    if checklist.failover_s:
-        report.add("observed", f"the other nodes served {checklist.failover_s:.1f} s after they had lost their leader")
-        if space.driver.failover_time is None or checklist.slower_failover_s(space.driver.failover_time):
-            report.settings.append(f"failover_time = {math.ceil(checklist.failover_s)}")
+    for fact in facts.shown():
+        report.add("fact", fact.describe())
+    if facts.failover_s:
+        report.add("observed", f"the other nodes served {facts.failover_s:.1f} s after they had lost their leader")
+        if space.driver.failover_time is None or facts.slower_failover_s:
+            report.settings.append(f"failover_time = {math.ceil(facts.failover_s)}")
 
 
 def _report_settings(prepared: Prepared, report: Report) -> None:
-    is_editable_by_user = prepared.trial.system not in (*DRIVERS, *BUILT_IN)
+    is_editable_by_user = not is_named(prepared.trial.system)
     if report.settings and is_editable_by_user:
         place = "above the first table of the file" if isinstance(prepared.driver, TomlDriver) else "in the driver"
         report.add("add", "\n".join([f"# {place}", *report.settings]))
@@ -226,7 +231,7 @@ def _other_tunables(prepared: Prepared) -> Iterator[dict[str, str]]:
     once its values have run out, or if an option fixes it.
     """
     trial = prepared.trial
-    if trial.system in (*DRIVERS, *BUILT_IN):
+    if is_named(trial.system):
         return
     untried = {name: values[1:] for name, values in prepared.driver.tunables.items() if name not in trial.options}
     for one_value_each in zip_longest(*untried.values()):

@@ -12,10 +12,16 @@ from seatrial.inputs.click_commands import Argument, Json, Option, SystemBinary,
 
 Budget = Annotated[
     str | None,
-    Option(help="Start new trials for this much wall time. Default without --repeat: --time-limit, or 10m."),
+    Option(
+        help="Start random trials for this much wall time. The checklist and the findings take further time, which "
+        "the first line states. Default without --repeat: --time-limit, or 10m."
+    ),
 ]
 Limit = Annotated[
     str | None, Option(help="End the whole command within this time, including its shrinking and its reports.")
+]
+FailFast = Annotated[
+    bool, Option("--fail-fast", "-x", help="End at the first finding that is not accepted, once it is explained.")
 ]
 Findings = Annotated[
     Path | None,
@@ -47,6 +53,7 @@ def search(
     seed: Annotated[int | None, Option(help="The seed of the first trial. Default: a new seed.")] = None,
     budget: Budget = None,
     time_limit: Limit = None,
+    fail_fast: FailFast = False,
     repeat: Annotated[int | None, Option(help="Run at most this many trials.")] = None,
     jobs: Annotated[
         int | None, Option("--jobs", "-j", help="Concurrent trials. Default: as many as the host and the system allow.")
@@ -67,7 +74,7 @@ def search(
     Example:
 
     \b
-        seatrial search --system etcd --budget 10m
+        seatrial search --system etcd --time-limit 10m
     """
     changes = parse_options(locals()) | {"options": dict(map(key_and_value, option or ()))}
     from seatrial.env import RealClock
@@ -93,6 +100,7 @@ def search(
         lcov=lcov,
         resume=resume,
         limit=limit,
+        fails_fast=fail_fast,
     )
 
 

@@ -25,29 +25,35 @@ from seatrial.env import Rng
 from seatrial.harness.environments.exact.trial.contrast import Contrast
 from seatrial.harness.faults.generators.chains import STEP_WEIGHTS
 from seatrial.harness.faults.process import Preempt
+from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.search.checklist import Checklist, ShownItem
 from seatrial.harness.search.checklist_evidence import outcome_of
 from seatrial.harness.search.directory import remove_run
 from seatrial.harness.search.effects import like
+from seatrial.harness.search.facts import Facts
 from seatrial.harness.search.finding_set import Finding, FindingSet, Tunable, tunables_of
-from seatrial.harness.search.findings import Examination, Failure, doubts_of, may_be_due_to_engine
-from seatrial.harness.search.journal import Decided, Ended, Moved, Ran, Record, Retried, Spent, Studied
+from seatrial.harness.search.findings import Examination, doubts_of
+from seatrial.harness.search.journal import Began, Decided, Ended, Moved, Ran, Record, Retried, Spent, Studied
 from seatrial.harness.search.log_lines import template_of
+from seatrial.harness.search.purposes import Comparison, Control, Drawn, Item, NewTrial, Probe, Purpose
 from seatrial.harness.search.result import SearchResult, ShownFinding, ShownGroup, Verified
 from seatrial.harness.search.stored_findings import Cause, StoredFinding
 from seatrial.harness.search.story import story_of
 from seatrial.harness.search.totals import Totals
 from seatrial.harness.trial.judge.participation import Attendance
 from seatrial.harness.trial.runners.finished import Finished
+from seatrial.harness.trial.runners.pace import why_unsuited
+from seatrial.harness.trial.runners.register_trial import WITHOUT_REGISTERS
+from seatrial.harness.trial.settings.facts import Fact
 from seatrial.harness.trial.settings.model import Trial
-from seatrial.harness.trial.shrinking.attempts import Attempt
+from seatrial.harness.trial.shrinking.attempts import Attempt, is_unfinished
 from seatrial.harness.trial.shrinking.reproduction import Reproduction
 from seatrial.harness.trial.shrinking.verification import Answer, Verification
 from seatrial.text.wording import plural
 
+FIRST_TRIAL: Final = Drawn(0)
 KNOWN_SHARE_MAX: Final = 0.25  # While a finding has occurred in more of the trials, the next ones avoid its cause.
-UNVOUCHED_KEPT: Final = 3
 AVOIDANCE_MAX: Final = 0.9  # Other bugs may need the same value of a tunable.
 # A search does not list a trial's omission if another trial has this count for the same subject.
 MADE_UP_BY: Final = {
@@ -59,6 +65,7 @@ MADE_UP_BY: Final = {
     OmissionKind.MEMBER: CountKind.MEMBERS,
     OmissionKind.REPLICA: CountKind.MEMBERS,
 }
+FAILED_FAST: Final = "--fail-fast stops at the first finding"
 WITHIN_BLOCKS: Final = (
     "races between adjacent instructions, because threads switch only between basic blocks "
     "(a build with -fsanitize=thread or Go's -race shows them)"
@@ -97,6 +104,11 @@ def attempt_of(trial: Trial, run: Finished) -> Attempt:
     return Attempt(trial, run.summary, examination_of(run).events)
 
 
+def counts_as_trial(purpose: Purpose, run: RunSummary) -> bool:
+    """Return whether a run's doubts count. A comparison without a verdict has not cleared its failure."""
+    return isinstance(purpose, NewTrial) or (isinstance(purpose, Comparison) and is_unfinished(run))
+
+
 @dataclass(slots=True, kw_only=True)
 class Campaign:
     """The state of a search. `kinds` are its faults, and those in `required` must take effect for VALID."""
@@ -105,6 +117,7 @@ class Campaign:
     required: Collection[str] = ()
     findings: FindingSet = field(default_factory=FindingSet)
     checklist: Checklist = field(default_factory=Checklist)
+    facts: Facts = field(default_factory=Facts)
     journal: Callable[[Record], None] = lambda _: None
     totals: Totals = field(default_factory=Totals)  # The other counts omit the searches that this one continues.
     retried: list[Retried] = field(default_factory=list)
@@ -118,40 +131,65 @@ class Campaign:
     routine: set[str] = field(default_factory=set)  # the templates of the log lines of passing episodes
     effective: Counter[str] = field(default_factory=Counter)
     effective_until_end: set[str] = field(default_factory=set)  # the kinds of fault in trials that were not cut short
-    checked: Counter[int] = field(default_factory=Counter)  # the trials that reached the checkers, by number of nodes
     tunables: Counter[Tunable] = field(default_factory=Counter)  # the number of trials with each value
-    large_values_refused: str = ""  # the reason of a trial in which the system refused them before any fault
     documented: Counter[str] = field(default_factory=Counter)
     omissions: dict[Hashable, tuple[Omission, int]] = field(default_factory=dict)  # with its trials, by its identity
-    deletions: str | None = None  # what a trial has found out, for the later ones
     edition_warnings: dict[str, str] = field(default_factory=dict)  # the first message of each anomaly
     exceptions: dict[str, Group] = field(default_factory=dict)
     _doubts: dict[tuple[int | None, Hashable], Group] = field(default_factory=dict)  # with any unusual size
     _has_drawn_trial: bool = False
     _established: set[tuple[CountKind, str]] = field(default_factory=set)
     _attendance: Attendance = field(default_factory=Attendance)  # in the trials of the usual size
-    _unvouched: list[Attempt] = field(default_factory=list)  # the first failures after a call that the engine refused
+    _unvouched: list[Attempt] = field(default_factory=list)  # the failures after a call that the engine refused
+    _set_aside: list[str] = field(default_factory=list)  # Each names a run that failed only beside other clusters.
+    has_failed_fast: bool = False
     moved: Moved | None = None
     directories: set[Path] = field(default_factory=set)
 
-    def add(self, trial: Trial, run: Finished, *, is_usual_size: bool = True) -> list[Failure]:
-        """Record the result of a trial, and return its failures.
+    @classmethod
+    def of(cls, began: Began, totals: Totals | None = None) -> Campaign:
+        """Return the state before a search's first run. `totals` are those of the searches that it continues."""
+        return cls(
+            kinds=began.kinds,
+            required=began.required,
+            findings=FindingSet(began.stored),
+            checklist=Checklist(began.checklist),
+            facts=Facts(began.facts),
+            totals=totals or Totals(),
+        )
 
-        `is_usual_size` is false if the search chose another number of nodes for this trial.
-        """
-        self._record_run(trial, run, is_usual_size=is_usual_size)
-        return examination_of(run).failures
-
-    def add_attempt(self, trial: Trial, run: Finished, *, is_spoiled: bool = False) -> Attempt:
-        """Record a run that only varied a failure, or that is repeated. Its problems count, but not its doubts."""
-        return self._record_run(trial, run, is_attempt=True, is_spoiled=is_spoiled)
-
-    def _record_run(self, trial: Trial, run: Finished, **traits: bool) -> Attempt:
+    def add(
+        self,
+        trial: Trial,
+        run: Finished,
+        purpose: Purpose = FIRST_TRIAL,
+        *,
+        is_usual_size: bool = True,
+        replaced_by: Control | None = None,
+        facts: Sequence[Fact] = (),
+    ) -> Attempt:
+        """Record the result of a run. `is_usual_size` is false if the search chose another number of nodes for it."""
         attempt, examination = attempt_of(trial, run), examination_of(run)
-        examination = examination.with_variants(partial(self.findings.variant_of, run=attempt))
-        self.record(Ran(trial=trial, summary=run.summary, examination=examination, cpu_s=run.cpu_s, **traits))
-        self.contrast.add(attempt.signatures, examination.coverage)
-        self._prune(attempt.directory)
+        is_no_evidence = isinstance(purpose, Probe) or replaced_by is Control.ALONE
+        if is_no_evidence:
+            examination = Examination()
+        ran = Ran(
+            trial=trial,
+            summary=run.summary,
+            examination=examination.with_variants(partial(self.findings.variant_of, run=attempt)),
+            cpu_s=run.cpu_s,
+            purpose=purpose,
+            replaced_by=replaced_by,
+            facts=(*facts, *self.facts.new_in(run)),
+            is_attempt=replaced_by is not None or not counts_as_trial(purpose, run.summary),
+            is_usual_size=is_usual_size,
+            is_spoiled=replaced_by is not None and not is_no_evidence and bool(doubts_of(run.summary)),
+        )
+        self.record(ran)
+        if not is_no_evidence:
+            self.contrast.add(attempt.signatures, examination.coverage)
+        if replaced_by is not Control.ALONE:  # The shared host keeps that directory until the failure has recurred.
+            self._prune(attempt.directory)
         return attempt
 
     def add_verification(self, entry: StoredFinding, verification: Verification) -> None:
@@ -199,12 +237,14 @@ class Campaign:
                 self.retried.append(record)
             case Moved():
                 self.moved = record
+                self.facts.leave_engine(record.reason)
             case Spent():
                 self.totals.cpu_s += record.cpu_s
             case Ended():
                 self.cut_by_limit += record.cut
                 self.cut_repeats += record.cut_repeats
-                self.checklist.end(record.problem)
+                self.has_failed_fast |= record.has_failed_fast
+                self.checklist.end(record.problem or (FAILED_FAST if record.has_failed_fast else ""))
 
     def _apply_study(self, study: Studied) -> None:
         for finding in self.findings:
@@ -218,20 +258,25 @@ class Campaign:
         example, failures = attempt_of(ran.trial, run), ran.examination.failures
         self.totals.add(ran)
         self.routine.update(ran.examination.routine)
+        for fact in ran.facts:
+            self.facts.learn(fact)
         if ran.is_spoiled:
             self.spoiled.append(ran.summary.reason)
-            if ran.summary.was_checked and may_be_due_to_engine(ran.summary):
-                self._unvouched = [*self._unconfirmed, example][:UNVOUCHED_KEPT]
-        item = self.checklist.item_with(ran.trial.seed)
+            if ran.summary.was_checked and why_unsuited(ran.summary):
+                self._unvouched = [*self._unconfirmed, example]
         has_failed_item = bool(failures and ran.examination.item)
-        decides_item = has_failed_item or not ran.is_attempt
-        if item and decides_item:
-            self.checklist.add(item.name, outcome_of(ran.summary, ran.examination), ran.cpu_s)
-        if not ran.is_attempt:
+        if isinstance(ran.purpose, Item) and (has_failed_item or not ran.is_attempt):
+            outcome = outcome_of(ran.summary, ran.examination)
+            self.checklist.add(ran.purpose.name, outcome, ran.cpu_s)
+            self.facts.add_failover(outcome.failover_s)
+        if ran.is_attempt:
+            self._set_aside += [one.text for one in ran.summary.not_tested if one.kind is OmissionKind.UNCONFIRMED]
+        else:
             self._count(example, ran.examination)
+            self.facts.add_trial(ran.trial, ran.summary, is_usual_size=ran.is_usual_size)
             if ran.is_usual_size:
                 self._attendance.add(ran.summary.not_tested, ran.summary.established)
-            self._record_outcome(example, run, failures, is_usual_size=ran.is_usual_size)
+            self._record_outcome(example, ran)
         for failure in failures:
             was_new = self.findings.is_new(failure.problem.signature)
             finding = self.findings.add(failure, example, self.totals.cpu_s)
@@ -242,10 +287,8 @@ class Campaign:
     def _count(self, example: Attempt, examination: Examination) -> None:
         trial, summary = example.trial, example.summary
         self.trials += 1
-        self.deletions = self.deletions or summary.deletions
         self._established.update(count.identity for count in summary.established)
         self.tunables.update(tunables_of(trial))
-        self.checked += Counter({trial.nodes: summary.was_checked})
         self.effective += Counter(summary.faults.bit)
         for identity, omission in {omission.identity: omission for omission in summary.not_tested}.items():
             first, trials = self.omissions.get(identity, (omission, 0))
@@ -256,43 +299,32 @@ class Campaign:
             group = self._group(error.name, f"{error.text} ({error.place})", example)
             _add_to(self.exceptions.setdefault(template_of(error.text), group), group)
 
-    def _record_outcome(
-        self, example: Attempt, run: Finished, failures: Sequence[Failure], *, is_usual_size: bool
-    ) -> None:
+    def _record_outcome(self, example: Attempt, run: Ran) -> None:
         """Count a trial as passed, or record why it has not passed. A problem excuses only the doubts it caused."""
         trial, doubts = example.trial, doubts_of(run.summary)
         documented = [problem for problem in run.summary.problems if problem.documented]
         self.documented.update({problem.documented for problem in documented})
-        failed = {failure.problem.signature for failure in failures}
+        failed = {failure.problem.signature for failure in run.examination.failures}
         if any(doubt.caused_by in failed for doubt in doubts):
             self.cut_short += 1
         else:
             self.effective_until_end.update(kind for kind, count in run.summary.faults.bit.items() if count)
-        if not self.checklist.item_with(trial.seed):  # An item tests too little to make up for the other trials.
+        if not isinstance(run.purpose, Item):  # An item tests too little to make up for the other trials.
             self._has_drawn_trial = True
             self.passed += not (doubts or documented)
         causes = failed | {problem.signature for problem in documented}
         unexplained = [doubt for doubt in doubts if doubt.caused_by not in causes]
-        if not unexplained:
+        if not unexplained or run.summary.has_stopped_for(StopKind.LARGE_VALUES_REFUSED):
             return
         reason = "; ".join(doubt.text for doubt in unexplained)
-        if run.summary.has_stopped_for(StopKind.LARGE_VALUES_REFUSED):
-            self.large_values_refused = reason
-            return
-        size_that_may_not_start = None if is_usual_size or run.summary.was_checked else trial.nodes
+        size_that_may_not_start = None if run.is_usual_size or run.summary.was_checked else trial.nodes
         key = size_that_may_not_start, frozenset(map(_identity_of, unexplained))
         group = self._group("unknown", reason, example)
         _add_to(self._doubts.setdefault(key, group), group)
 
     @property
-    def unusable(self) -> dict[int, str]:
-        """The unusual numbers of nodes with which the system has never started, each with the reason."""
-        sizes = {nodes: group.message for (nodes, _), group in self._doubts.items() if nodes is not None}
-        return {nodes: reason for nodes, reason in sizes.items() if not self.checked[nodes]}
-
-    @property
     def doubts(self) -> list[Group]:
-        unusable = self.unusable
+        unusable = self.facts.unusable_nodes
         return [group for (nodes, _), group in self._doubts.items() if nodes not in unusable]
 
     def avoided(self) -> set[str]:
@@ -356,6 +388,8 @@ class Campaign:
 
     def shortcoming(self) -> str:
         """Return why a search without a finding is not VALID, or ""."""
+        if self.has_failed_fast and self.findings.reported():
+            return ""  # It has left out the trials on purpose.
         if absence := self._attendance.shortcoming():
             return absence
         if self.doubts:
@@ -376,12 +410,14 @@ class Campaign:
             return f"an accepted problem ended {trials} early, which can hide others: fix it, or choose other --faults"
         if self.documented and not self.passed:
             return "every trial had anomalies that the system documents, which can hide others: choose other --faults"
-        if self.large_values_refused and not self.passed:
+        if self.facts.large_values_refused and not self.passed:
             return "the system refused large values, and no other trial ran: use a longer --budget"
         return "" if self.effective else "no fault took effect"
 
     def _omitted(self) -> Iterator[str]:
         """Yield a sentence for each thing that a trial, or the whole search, did not test."""
+        if self.facts.lacks_keys:
+            yield WITHOUT_REGISTERS
         for omission, trials in self.omissions.values():
             if (MADE_UP_BY.get(omission.kind), omission.subject) in self._established:
                 continue
@@ -392,6 +428,8 @@ class Campaign:
             yield f"the rest of {plural(self.cut_short, 'trial')} that an accepted problem ended early"
             if only_there := [kind for kind in self.kinds if kind in self.effective.keys() - self.effective_until_end]:
                 yield f"{', '.join(only_there)} took effect only in such trials"
+        if self.has_failed_fast:
+            yield f"the remaining trials, because {FAILED_FAST}"
         if self.cut_by_limit:
             yield f"{plural(self.cut_by_limit, 'run')} that --time-limit ended"
         if self.cut_repeats:
@@ -400,6 +438,7 @@ class Campaign:
             yield f"{title} may be an accepted finding: the search ended before it was tried with the accepted faults"
         if self.spoiled:
             yield f"the first run of {plural(len(self.spoiled), 'trial')} that had to run again: {self.spoiled[0]:.200}"
+        yield from self._set_aside
         for run in self._unconfirmed:
             yield f"a failure that only the engine showed, which may still be a rare bug: {run.summary.replay}"
         if self.effective[Preempt.name] and self.totals.coverage.programs:
@@ -487,9 +526,10 @@ class Campaign:
             is_still_gaining=self.totals.is_still_gaining,
             situations=self.totals.situations,
             progress=self.totals.progress,
-            nodes=sorted(self.checked),
-            large_values_refused=self.large_values_refused,
-            unusable_nodes={str(nodes): why for nodes, why in self.unusable.items()},
+            nodes=sorted(self.facts.checked),
+            large_values_refused=self.facts.large_values_refused,
+            unusable_nodes={str(nodes): why for nodes, why in self.facts.unusable_nodes.items()},
+            facts=self.facts.shown(),
             faults={kind: self.totals.effective[kind] for kind in self.kinds},
         )
 

@@ -1,11 +1,10 @@
 """The state of the checklist with which a search opens.
 
-Invariant: it follows from the items that the journal begins with, and from the runs that have their seeds.
+Invariant: it follows from the items that the journal begins with, and from the runs that test them.
 """
 
 from __future__ import annotations
 
-import math
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from enum import StrEnum
@@ -19,8 +18,6 @@ from seatrial.checkers.problems import Problem, Signature
 from seatrial.harness.faults.catalogue import ItemName
 
 MESSAGE_CHARACTERS: Final = 200
-SLOW_FACTOR: Final = 2  # An observed failover includes the clients' retries, so a small excess means nothing.
-USUAL_FAILOVER_S: Final = 1.0
 WITHOUT_RINGS: Final = ", but only under the engine, which offers no io_uring"
 OUT_OF_TIME: Final = "its trial did not run in time; use `seatrial search` with a longer --budget or --time-limit"
 
@@ -91,12 +88,8 @@ class Checklist:
 
     def __init__(self, items: Iterable[PlannedItem] = ()) -> None:
         self.items = list(items)
-        self.failover_s = 0.0
         self._outcomes: dict[str, Outcome] = {}
         self.cpu_s: defaultdict[str, float] = defaultdict(float)
-
-    def item_with(self, seed: int) -> PlannedItem | None:
-        return next((item for item in self.items if item.seed == seed and not item.obstacle), None)
 
     def outcome_of(self, name: str) -> Outcome:
         obstacles = [item.obstacle for item in self.items if item.name == name]
@@ -106,7 +99,6 @@ class Checklist:
 
     def add(self, name: str, outcome: Outcome, cpu_s: float = 0.0) -> None:
         self.cpu_s[name] += cpu_s
-        self.failover_s = max(self.failover_s, outcome.failover_s)
         known = self.outcome_of(name)
         if known.signatures - outcome.signatures and outcome.signatures:
             both = known.signatures | outcome.signatures
@@ -123,11 +115,6 @@ class Checklist:
         for item in self.items:
             if self.outcome_of(item.name).state is State.PENDING:
                 self.add(item.name, Outcome(State.NOT_TESTED, reason))
-
-    def slower_failover_s(self, declared_s: float | None) -> int | None:
-        """Return the observed failover time, if faults that are scaled to the declared one would starve the system."""
-        is_slower = self.failover_s > SLOW_FACTOR * max(declared_s or 0, USUAL_FAILOVER_S)
-        return math.ceil(self.failover_s) if is_slower else None
 
     def shown(self, replays: Mapping[Signature, str]) -> list[ShownItem]:
         """Return each item once. `replays` has the command of each finding that is not accepted."""

@@ -26,6 +26,7 @@ from seatrial.harness.faults.upgrade_plans import UPGRADE, with_upgrades
 from seatrial.harness.search.quotas import within_quotas
 from seatrial.harness.search.trials import RATE, Space
 from seatrial.harness.search.workloads import OPERATIONS
+from seatrial.harness.trial.settings.facts import starts_slowly
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.trial.settings.planned import with_plan
 from seatrial.harness.trial.settings.sizing import SHORTEST_S, setting_of
@@ -49,6 +50,11 @@ TINY_LIMITS_CHANCE: Final = 0.25  # among those. Background work then overlaps t
 COSTLY_START_FACTOR: Final = 2  # so many times as many objects share the restarts of a system that starts slowly
 
 
+def may_have_cohorts(space: Space) -> bool:
+    has_operations = OPERATIONS in space.base.workloads and space.base.operations_edition != Edition.BASE.value
+    return has_operations and COHORTS.applies_in(edition_of(space.driver))
+
+
 def cohort_trial(
     space: Space,
     number: int,
@@ -59,14 +65,12 @@ def cohort_trial(
 ) -> Trial | None:
     """Return the cohort with this number, counted from 0, or None if the search can have none."""
     base, driver = space.base, space.driver
-    if OPERATIONS not in base.workloads or not COHORTS.applies_in(edition_of(driver)):
-        return None
-    if base.operations_edition == Edition.BASE.value:
+    if not may_have_cohorts(space):
         return None
     trial = _without_plan(space, number)
     rng = Rng(trial.seed).child("cohort")
     has_fixed_size = "nodes" in space.fixed or driver.node_count or 1 in unusable_nodes
-    is_single = not has_fixed_size and number % CLUSTER_PERIOD != CLUSTER_PERIOD - 1
+    is_single = not has_fixed_size and number % CLUSTER_PERIOD != 1
     for nodes in (1, base.nodes) if is_single else (base.nodes,):
         trial = replace(trial, nodes=nodes, objects=_objects_per_episode(nodes, driver, is_large=is_large))
         plan = plan_of(_episodes(_scope(space, trial, number, avoided_faults), rng))
@@ -83,10 +87,6 @@ def _objects_per_episode(nodes: int, driver: Driver, *, is_large: bool) -> int:
         return OBJECTS_IN_LONG_SEARCH
     objects = OBJECTS_ON_ONE_NODE if nodes == 1 else OBJECTS_ON_CLUSTER
     return objects * COSTLY_START_FACTOR if starts_slowly(driver) else objects
-
-
-def starts_slowly(driver: Driver) -> bool:
-    return bool(driver.start_timeout)
 
 
 def _without_plan(space: Space, number: int) -> Trial:

@@ -1,61 +1,47 @@
-"""Runs a search: it draws the trials, records their results, and follows up their failures.
+"""The loop of a search: it starts the tasks that the agenda chooses, and records each result.
 
 Invariant: a finding is announced only after it is in the journal and in findings.toml.
 """
 
 from __future__ import annotations
 
-import math
 import uuid
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from contextlib import closing
-from dataclasses import replace
-from itertools import count, islice
+from itertools import count
 from pathlib import Path
 from typing import Final
 
-from msgspec import structs
-
-from seatrial.checkers.problems import DoubtKind
-from seatrial.harness.faults.generators.plain import has_many_writes
-from seatrial.harness.faults.plan import FaultPlan
-from seatrial.harness.output.report.summary import RunSummary
+from seatrial.assumptions import Edition
+from seatrial.harness.cluster.driver_edition import edition_of
+from seatrial.harness.output.rundir import RunDirectory
+from seatrial.harness.search import cut_runs
+from seatrial.harness.search.accounts import Accounts
+from seatrial.harness.search.agenda import Agenda
 from seatrial.harness.search.campaign import Campaign, attempt_of
-from seatrial.harness.search.checklist import Checklist
-from seatrial.harness.search.checklist_trials import Opening, planned_items, why_no_checklist, with_evidence
-from seatrial.harness.search.cohorts import starts_slowly
-from seatrial.harness.search.controls import Controls
+from seatrial.harness.search.checklist_trials import planned_items, why_no_checklist, with_evidence
+from seatrial.harness.search.cohorts import may_have_cohorts
+from seatrial.harness.search.controls import reason_to_leave_engine
 from seatrial.harness.search.directory import remove_run
-from seatrial.harness.search.engine_trust import EngineTrust, reason_to_leave
-from seatrial.harness.search.finding_set import FindingSet
-from seatrial.harness.search.findings import doubts_of, examine, is_worth_keeping
-from seatrial.harness.search.follow_up import FollowUp, Work
-from seatrial.harness.search.journal import JOURNAL, Began, Ended, JournalWriter, Moved, Saved, Spent, place_of_copy
+from seatrial.harness.search.findings import examine, is_worth_keeping
+from seatrial.harness.search.journal import JOURNAL, Began, Ended, JournalWriter, Saved, Spent, place_of_copy
 from seatrial.harness.search.kept_runs import KeptRuns
 from seatrial.harness.search.memory import MEMORY
+from seatrial.harness.search.probes import first_facts
 from seatrial.harness.search.progress import Progress, Status
+from seatrial.harness.search.purposes import Cohort, Comparison, Control, Drawn, Item, Probe, Retry, Study
 from seatrial.harness.search.reports import Reports
 from seatrial.harness.search.result import SearchResult
 from seatrial.harness.search.resuming import Earlier, copy_journals
-from seatrial.harness.search.schedule import is_cohort_due, next_cohort, next_trial
+from seatrial.harness.search.state import SearchState
+from seatrial.harness.search.tasks import Task
 from seatrial.harness.search.time_limit import OutOfTime, TimeLimit
 from seatrial.harness.search.trials import Space
-from seatrial.harness.search.work_queue import Purpose, Task, WorkQueue
-from seatrial.harness.trial.judge.checking import HOST, PROCESSES
-from seatrial.harness.trial.runners.benches import Benches
 from seatrial.harness.trial.runners.finished import Finished
 from seatrial.harness.trial.runners.repeat import TRIES, Job, Pool, Repeats, abandoned
-from seatrial.harness.trial.settings.fallback import on_real_processes, without_engine_faults
-from seatrial.harness.trial.settings.model import Trial
-from seatrial.harness.trial.shrinking.attempts import Attempt, is_unfinished
 
 SAVE_EVERY_S: Final = 10.0
-RETRYING_SHARE: Final = 0.5  # of the time limit, for all stored findings together
-# A trial that the time limit ends may hang if it has run this long, and this many times as long as any other.
-STUCK_S: Final = 30.0
-STUCK_FACTOR: Final = 3
-COHORT_PERIOD: Final = 3  # One in so many of the trials that `--repeat` counts is a cohort.
-UNCONFIRMED: Final = "a trial failed under the engine, and --time-limit left no time to repeat it on real processes"
+TICK_S: Final = 1.0
 
 
 class CannotSearch(Exception):
@@ -76,52 +62,35 @@ class Coordinator:
         limit: TimeLimit,
         progress: Progress,
         host_cpu_s: Callable[[], float] = lambda: 0,
+        fails_fast: bool = False,
     ) -> None:
-        began = Began(
-            id=uuid.uuid4().hex,
-            driver=space.driver.name,
-            base=space.base,
-            kinds=space.kinds,
-            required=space.kinds if "faults" in space.fixed else (),
-            why_not_exact=space.why_not_exact,
-            omitted=space.omitted,
-            earlier=[journal.began.id for journal in earlier.journals],
-            stored=earlier.stored,
-            given=earlier.given,
-            checklist=planned_items(space, space.base.seed + earlier.memory.drawn, why_no_checklist(repeats)),
-        )
-        findings = FindingSet(earlier.stored)
-        self.campaign = Campaign(
-            kinds=began.kinds,
-            required=began.required,
-            findings=findings,
-            totals=earlier.totals,
-            checklist=Checklist(began.checklist),
-        )
+        began = _beginning_of(space, repeats, earlier)
+        self.campaign = Campaign.of(began, earlier.totals)
         self.reports = Reports(self.campaign, began, root, len(earlier.memory.rounds))
-        self._space = space
-        self._trust = EngineTrust(space)
-        self._repeats = repeats
-        self._earlier = earlier
-        self._root = root
-        self._pool = pool
-        self._limit = limit
-        self._progress = progress
-        budget_s = repeats.budget_s or 0
-        self._opening = Opening(self.campaign.checklist, budget_s, limit)
-        self._queue = WorkQueue(pool, root, limit, self._trials(), self._tick)
-        self._benches = Benches(self._queue, root, self._job_of, self._add_attempt)
-        self._follow_up = FollowUp(
-            space, self.campaign, self._benches, budget_s, progress.note, is_long_search=self._opening.is_long_search
+        self.accounts = Accounts(
+            limit,
+            repeats.budget_s,
+            has_edition=edition_of(space.driver) is not Edition.BASE,
+            has_checklist=any(not item.obstacle for item in began.checklist),
+            has_cohorts=repeats.runs is None and may_have_cohorts(space),
+            stored=len(earlier.stored),
         )
-        self._controls = Controls(self.campaign, self._queue_repeat)
-        self._kept_runs = KeptRuns(self.campaign, limit, progress.note)
+        self._state = SearchState(
+            first_space=space, space=space, campaign=self.campaign, accounts=self.accounts, note=progress.note
+        )
+        self._agenda = Agenda(self._state, repeats, earlier.memory, lambda: pool.width, fails_fast=fails_fast)
+        self._kept_runs = KeptRuns(self.campaign, limit, self.accounts, progress.note)
+        self._repeats, self._earlier, self._root = repeats, earlier, root
+        self._pool, self._limit, self._progress = pool, limit, progress
+        self._jobs: dict[Task, Job] = {}  # those that are running
+        self._places = (f"retry-{number}" for number in count(1))
+        self._longest_s = 0.0  # of a run that has ended
         self._announced: set[str] = set()
+        self._has_new_explanations = False
         self._host_cpu_s = host_cpu_s
         self._earlier_cpu_s = earlier.totals.cpu_s
         self._cpu_before_build_s = host_cpu_s()  # The caller builds the system before `run`, which does not count.
         self._build_cpu_s = self._overhead_cpu_s = 0.0
-        self._has_incomplete_runs = False
         self._saved_s = 0.0
         self._saved_runs: set[Path] = set()
 
@@ -135,64 +104,130 @@ class Coordinator:
         self.campaign.journal = JournalWriter([*copies, self._root / JOURNAL], began).append
 
     def run(self) -> Ended:
-        """Work until the budget is spent and each finding is shrunk, or until the time limit. Raises CannotSearch."""
+        """Work until the agenda has no more tasks, or until the time limit. Raises CannotSearch."""
         self._build_cpu_s = self._host_cpu_s() - self._cpu_before_build_s
+        self.accounts.start()
+        self._state.follow_facts()
         try:
             with closing(self._pool):
-                self._retry_stored()
-                self._follow_up_failures()
-                while self._queue.advance():
-                    self._follow_up_failures()
-                self._follow_up.is_last_turn = True
-                self._follow_up_failures()
+                while self._start_tasks():
+                    self._limit.require_time_for_runs()
+                    self._tick()
+                    ended = self._pool.wait(max(0, min(TICK_S, self._limit.left_for_runs_s)))
+                    self.accounts.charge(self._state.running)
+                    if ended:
+                        self._take(*ended)
         except OutOfTime:
             return self._end_at_limit()
-        return Ended()
+        self._remove_unfinished_runs()
+        return Ended(has_failed_fast=self._agenda.is_failing_fast)
 
     def conclude(self, ended: Ended) -> SearchResult:
         """Write the final reports. Raises OSError."""
         self.campaign.record(ended)
         self.reports.save(ended.problem)  # The findings are safe before they are examined, which can take long.
-        self._kept_runs.complete_at_end(is_hurried=bool(ended.problem))
+        self._kept_runs.complete_at_end(traces=not ended.problem)
         self._count_overhead()
         result = self.reports.save(ended.problem)
         self._earlier.store(self.campaign.to_store(self.reports.began.base))
         self.campaign.record(Saved())
         return result
 
-    def _retry_stored(self) -> None:
-        stored = self.campaign.findings.stored
-        with self._queue.reserving():
-            each_s = RETRYING_SHARE * max(1.0, self._limit.left_for_runs_s) / max(1, len(stored))
-            for entry in stored:
-                self._follow_up.retry(entry, self._limit.for_seconds(each_s))
+    def _start_tasks(self) -> bool:
+        """Give each free worker a task. Return whether there is a run to wait for."""
+        running = self._state.running
+        while len(running) < self._pool.width and (task := self._agenda.next_task()):
+            if isinstance(task.purpose, Drawn | Cohort):
+                self._save_memory()  # A resumed search must not count this seed again.
+            task.began_s = self._limit.spent_s
+            running.append(task)
+            self._jobs[task] = self._job_of(task)
+            self._pool.start(self._jobs[task], self._root)
+        is_explaining = any(isinstance(task.purpose, Study) for task in running)
+        if self._agenda.is_failing_fast:  # The other runs are abandoned, unless they keep every worker from it.
+            return is_explaining or len(running) >= self._pool.width
+        if self._has_new_explanations and running and not is_explaining:
+            self._has_new_explanations = False
+            self._kept_runs.complete()
+        return bool(running)
 
-    def _is_on_checklist(self) -> bool:
-        tasks = (*self._queue.running, *self._queue.waiting)
-        return self._opening.has_quick_trials or any(self._opening.item_of(task.job.trial) for task in tasks)
+    def _job_of(self, task: Task) -> Job:
+        """Only the first run of a drawn trial is `seed-N`, because other runs may share their seeds."""
+        state, purpose, trial = self._state, task.purpose, task.trial
+        is_first_run = isinstance(purpose, Drawn | Cohort) and not task.stand_ins
+        is_alone = bool(task.stand_ins) and task.stand_ins[-1].control is Control.ALONE
+        may_give_up = state.first_space.can_leave_engine and not state.campaign.facts.trusts_engine
+        job = Job(
+            trial,
+            trial.seed,
+            examine,
+            is_worth_keeping,
+            completes=False,
+            place="" if is_first_run else next(self._places),
+            budget_s=self._repeats.budget_s,
+            ends_if_slow=may_give_up and trial.runs_in.has_engine and not isinstance(purpose, Retry),
+            suspect=task.stand_ins[-1].doubted if is_alone else None,
+        )
+        return with_evidence(job, purpose.name, state.space) if isinstance(purpose, Item) else job
 
-    def _follow_up_failures(self) -> None:
-        """Shrink the findings. Nearly all of that waits for the checklist, whose results come first."""
-        follow_up = self._follow_up
-        if self._is_on_checklist():
-            if self._opening.has_spare_time and (work := follow_up.early_work()):
-                self._do(work)
-            return
-        follow_up.is_last_turn |= self._limit.is_near
-        while work := follow_up.next_work():
-            self._do(work)
-        if self._has_incomplete_runs and follow_up.has_spare_time:
-            with self._queue.reserving():
-                self._kept_runs.complete()
-            self._has_incomplete_runs = False
+    def _take(self, job: Job, run: Finished) -> None:
+        """Record the result of a run, and pass it to the control or the inquiry that follows from it."""
+        state, agenda = self._state, self._agenda
+        task = next(task for task, started in self._jobs.items() if started is job)
+        state.running.remove(task)
+        del self._jobs[task]
+        seconds = self._limit.spent_s - task.began_s
+        self._longest_s = max(self._longest_s, seconds)
+        agenda.note_end(task, seconds)
+        replaced_by = agenda.controls.queue_stand_in(task, run)
+        is_probe = isinstance(task.purpose, Probe)
+        if is_probe and not replaced_by:  # The record has its conclusion, for which it reads the run's directory.
+            task.answer(attempt_of(task.trial, run), run.cpu_s)
+        is_usual_size = task.trial.nodes == state.space.base.nodes
+        facts = agenda.probes.take_facts()
+        attempt = self.campaign.add(
+            task.trial, run, task.purpose, is_usual_size=is_usual_size, replaced_by=replaced_by, facts=facts
+        )
+        state.follow_facts()
+        if self.campaign.moved is None and (reason := reason_to_leave_engine(task, run, replaced_by)):
+            state.leave_engine(reason)
+        elif replaced_by:
+            self._progress.note_stand_in(job.seed, replaced_by, run.summary)
+        if not is_probe and replaced_by is not Control.ALONE:
+            agenda.controls.queue_comparisons(task, run)
+        if not (is_probe or replaced_by):
+            task.answer(attempt, run.cpu_s)
+        self._has_new_explanations |= isinstance(task.purpose, Study)
+        self._announce(task)
+        self._require_progress()
 
-    def _do(self, work: Work) -> None:
-        with self._queue.reserving(is_serial=work.is_serial):
-            runs = self._benches.runs
-            self._follow_up.do(work)
-            if self._benches.runs > runs:  # Hundreds of signatures may get no time, and each save describes them all.
-                self._save()
-        self._has_incomplete_runs = True
+    def _require_progress(self) -> None:
+        """A trial does not count if the system cannot start with its number of nodes."""
+        campaign, space = self.campaign, self._state.space
+        if campaign.trials - len(campaign.facts.unusable_nodes) >= TRIES and not campaign.facts.checked:
+            is_untried = space.base.runs_in.has_engine and not space.can_leave_engine
+            remedy = f"; try --env {space.without_engine.base.environment}" if is_untried else ""
+            raise CannotSearch(f"none of the first trials could be completed{remedy}")
+
+    def _end_at_limit(self) -> Ended:
+        """Record each unfinished run that prevents VALID as a trial without a verdict, and delete the others."""
+        cut = [*self._state.running, *self._agenda.controls.stand_ins]
+        for task in filter(cut_runs.is_trial, cut):
+            job = self._jobs.get(task) or self._job_of(task)
+            if reason := self._why_no_pass(task, RunDirectory(self._root / job.place / f"seed-{job.seed}")):
+                self.campaign.add(task.trial, abandoned(job, self._root, reason), task.purpose)
+        self._remove_unfinished_runs()
+        return Ended(cut=len(cut), cut_repeats=sum(isinstance(task.purpose, Comparison) for task in cut))
+
+    def _why_no_pass(self, task: Task, run: RunDirectory) -> str:
+        if (reason := cut_runs.unconfirmed_failure(task)) or task not in self._jobs:
+            return reason
+        damage = cut_runs.recorded_damage(run, self.campaign.findings.stored, self._limit)
+        return damage or cut_runs.seeming_hang(task, self._limit.spent_s - task.began_s, self._longest_s)
+
+    def _remove_unfinished_runs(self) -> None:
+        for directory in {*self._root.glob("seed-*"), *self._root.glob("retry-*/seed-*")} - self.campaign.directories:
+            remove_run(directory)
 
     def _count_overhead(self) -> None:
         """Record the CPU time that no run has reported. No run may be in progress, because it would count twice."""
@@ -202,180 +237,24 @@ class Coordinator:
             self._overhead_cpu_s += missing_s
             self.campaign.record(Spent(missing_s))
 
-    def _end_at_limit(self) -> Ended:
-        """Keep the trials that seem to hang, and delete what the other unfinished runs have left."""
-        queue = self._queue
-        for task in queue.running:
-            seconds = self._limit.spent_s - task.began_s
-            may_be_long = task.purpose is Purpose.BATCH or has_many_writes(FaultPlan.from_data(task.job.trial.plan))
-            if not may_be_long and seconds > max(STUCK_S, STUCK_FACTOR * queue.longest_s):
-                reason = f"the trial was still running after {seconds:.0f} s, when --time-limit ended it"
-                self.campaign.add(task.job.trial, abandoned(task.job, self._root, reason))
-        for directory in {*self._root.glob("seed-*"), *self._root.glob("retry-*/seed-*")} - self.campaign.directories:
-            remove_run(directory)
-        cut = [task.purpose for task in (*queue.running, *queue.waiting)]
-        return Ended(
-            problem=UNCONFIRMED if Purpose.CONFIRM in cut else "", cut=len(cut), cut_repeats=cut.count(Purpose.REPEAT)
-        )
-
-    @property
-    def _budget_left_s(self) -> float:
-        return (self._repeats.budget_s or math.inf) - self._queue.searched_s
-
-    def _trials(self) -> Iterator[Task]:
-        """Yield the checklist's trials, and then drawn ones until the budget is spent. The first always runs."""
-        items = map(self._item_task, iter(lambda: self._opening.next_quick_trial(self._space), None))
-        if not starts_slowly(self._space.driver):  # Otherwise, one item can take the whole first minute.
-            yield from islice(items, 1)
-        if self._repeats.runs is None and (cohort := self._next_cohort(Purpose.CHECKLIST)):
-            yield cohort
-        yield from items
-        for number in islice(count(), self._repeats.runs):
-            if number > 0 and self._repeats.runs is None:
-                yield from self._due_cohorts()
-            if number > 0 and self._budget_left_s <= 0:
-                return
-            is_cohorts_turn = self._repeats.runs and number % COHORT_PERIOD == COHORT_PERIOD - 1
-            if is_cohorts_turn and (cohort := self._next_cohort()):
-                yield cohort
-                continue
-            trial = next_trial(self._space, self.campaign, self._earlier.memory)
-            self._save_memory()  # A resumed search must not count this seed again.
-            yield self._first_run(self._job_of(trial), Purpose.SEARCH)
-
-    def _first_run(self, job: Job, purpose: Purpose) -> Task:
-        job = replace(job, ends_if_slow=self._trust.watches_pace_of(job.trial))
-        return Task(job, purpose, self._add_unless_spoiled)
-
-    def _item_task(self, trial: Trial) -> Task:
-        trial = structs.replace(trial, deletions=trial.deletions or self.campaign.deletions)
-        return self._first_run(self._benches.job_of(trial), Purpose.CHECKLIST)
-
-    def _queue_further_item(self) -> None:
-        if self._is_on_checklist():
-            return
-        if trial := self._opening.further_trial(self._space, self._queue.searched_s):
-            if has_many_writes(FaultPlan.from_data(trial.plan)):
-                self._progress.note("writing until a snapshot is seen")
-            self._queue.waiting.append(self._item_task(trial))
-
-    def _due_cohorts(self) -> Iterator[Task]:
-        """Yield cohorts until they have had their share, unless most of the next one would come after the budget."""
-        while self._budget_left_s > self._queue.cohort_s / 2:
-            running = [task.job.trial for task in self._queue.running]
-            cohort = self._next_cohort() if is_cohort_due(self.campaign, running) else None
-            if cohort is None:
-                return
-            yield cohort
-
-    def _next_cohort(self, purpose: Purpose = Purpose.SEARCH) -> Task | None:
-        trial = next_cohort(self._space, self.campaign, self._earlier.memory, is_large=self._opening.is_long_search)
-        if trial is None:
-            return None
-        self._save_memory()
-        return Task(self._job_of(trial), purpose, self._add_unless_spoiled)
-
     def _save_memory(self) -> None:
         for file in filter(None, (self._earlier.memory_file, self._root / MEMORY)):
             self._earlier.memory.save(file)
 
-    def _job_of(self, trial: Trial) -> Job:
-        job = Job(trial, trial.seed, examine, is_worth_keeping, completes=False, budget_s=self._repeats.budget_s)
-        item = self._opening.item_of(trial)
-        return with_evidence(job, item, self._space) if item else job
-
-    def _add_unless_spoiled(self, job: Job, run: Finished) -> None:
-        if tries := self._trust.real_tries_after(job.trial, run):
-            self.campaign.add_attempt(job.trial, run, is_spoiled=True)
-            self._progress.note(f"running seed {job.seed} on real processes: {run.summary.reason:.200}")
-            self._run_for_real(without_engine_faults(on_real_processes(job.trial)), run.summary, tries)
-            return
-        if not self._is_spoiled(job.trial, run):
-            self._add(job, run)
-            return
-        self.campaign.add_attempt(job.trial, run, is_spoiled=True)
-        self._progress.note(f"running seed {job.seed} again: {run.summary.reason:.200}")
-        self._queue.waiting.append(Task(self._benches.job_of(job.trial), Purpose.SEARCH, self._add))
-        self._controls.replace_harsher_faults()
-        self._announce(job.trial)
-
-    def _run_for_real(self, trial: Trial, doubted: RunSummary, tries: int) -> None:
-        """Queue a trial in place of one for which the engine cannot vouch. It runs until it fails, or `tries` times."""
-
-        def on_end(job: Job, run: Finished) -> None:
-            if tries > 1 and not (run.summary.problems or doubts_of(run.summary)):
-                self._add_attempt(trial, run)
-                self._run_for_real(trial, doubted, tries - 1)
-                return
-            if reason := reason_to_leave(doubted, run.summary):
-                self._leave_engine(reason)
-            self._add_unless_spoiled(job, run)
-
-        self._queue.waiting.append(Task(self._benches.job_of(trial), Purpose.CONFIRM, on_end))
-
-    def _leave_engine(self, reason: str) -> None:
-        if self.campaign.moved is None:
-            self._space = self._space.without_engine
-            self.campaign.record(Moved(environment=self._space.base.environment, reason=f"{reason:.400}"))
-            self._progress.note(f"continuing with --env {self._space.base.environment}")
-
-    def _is_spoiled(self, trial: Trial, run: Finished) -> bool:
-        """Return whether the host may have cost a trial its verdict. A doubt about the system gets no second chance."""
-        if run.lost is not None:
-            return run.lost.has_died
-        if not run.summary.was_checked:  # A system may be unable to start with an unusual number of nodes.
-            return trial.nodes == self._space.base.nodes or trial.nodes in self.campaign.checked
-        return any(doubt.kind is DoubtKind.HOST or doubt.subject in (HOST, PROCESSES) for doubt in run.summary.doubts)
-
-    def _add(self, job: Job, run: Finished) -> None:
-        campaign, trial = self.campaign, job.trial
-        failures = campaign.add(trial, run, is_usual_size=trial.nodes == self._space.base.nodes)
-        self._controls.omit_accepted_faults(attempt_of(trial, run), failures)
-        if self._opening.is_long_search:
-            self._controls.omit_reported_faults(attempt_of(trial, run), failures)
-        self._controls.replace_harsher_faults()
-        if self._opening.item_of(trial):
+    def _announce(self, task: Task) -> None:
+        """Save the files if this run has changed an item or a run that they name, and print what is new."""
+        is_item = isinstance(task.purpose, Item)
+        if is_item or self.campaign.directories != self._saved_runs:
             self._save()
-            self._progress.note_items(campaign.shown_checklist())
-        self._announce(trial)
-        self._queue_further_item()
-        # A trial is `unusable`, and does not count, if the system cannot start with its number of nodes.
-        if campaign.trials - len(campaign.unusable) >= TRIES and not campaign.checked:
-            remedy = "; try --env local" if trial.runs_in.has_engine else ""
-            raise CannotSearch(f"none of the first trials could be completed{remedy}")
-
-    def _queue_repeat(self, trial: Trial, then: Callable[[Finished], None]) -> None:
-        def on_end(job: Job, run: Finished) -> None:
-            self._add_repeat(job, run)
-            then(run)
-            self._announce(trial)
-
-        self._queue.waiting.append(Task(self._benches.job_of(trial), Purpose.REPEAT, on_end))
-
-    def _add_repeat(self, job: Job, run: Finished) -> None:
-        """A repeat without a verdict has not cleared its failure, so its doubts count as those of a trial do."""
-        if is_unfinished(run.summary):
-            self._add_unless_spoiled(job, run)
-        else:
-            self._add_attempt(job.trial, run)
-
-    def _add_attempt(self, trial: Trial, run: Finished) -> Attempt:
-        attempt = self.campaign.add_attempt(trial, run)
-        self._controls.replace_harsher_faults()
-        self._announce(trial)
-        return attempt
-
-    def _announce(self, trial: Trial) -> None:
-        """Save the files if this trial has replaced a run that they name, and announce its new findings."""
-        if self.campaign.directories != self._saved_runs:
-            self._save()
+        if is_item:
+            self._progress.note_items(self.campaign.shown_checklist())
         for finding in self.campaign.findings.reported():
             if finding.signature.describe() not in self._announced and finding.entry is None:
                 self._announced.add(finding.signature.describe())
-                self._progress.note(f"found {finding.signature.describe()} with seed {trial.seed}")
+                self._progress.note(f"found {finding.signature.describe()} with seed {task.trial.seed}")
 
     def _save(self) -> None:
-        if not self._queue.running:
+        if not self._state.running:
             self._count_overhead()
         self.reports.save()
         self._saved_s, self._saved_runs = self._limit.spent_s, self.campaign.directories
@@ -383,12 +262,31 @@ class Coordinator:
     def _tick(self) -> None:
         if self._limit.spent_s >= self._saved_s + SAVE_EVERY_S:
             self._save()
+        is_on_checklist = any(isinstance(task.purpose, Item) for task in self._jobs)
         status = Status(
             spent_s=self._limit.spent_s,
-            left_s=min(self._budget_left_s, self._limit.left_for_runs_s),
+            left_s=self.accounts.ends_within_s(is_opening=self._agenda.is_opening),
             totals=self.campaign.totals,
-            running=self._queue.running,
-            checklist=self.campaign.shown_checklist() if self._is_on_checklist() else (),
+            accounts=self.accounts,
+            running=self._jobs,
+            checklist=self.campaign.shown_checklist() if is_on_checklist else (),
             findings=[first.title for first, *_ in self.campaign.findings.grouped()],
         )
         self._progress.show(status)
+
+
+def _beginning_of(space: Space, repeats: Repeats, earlier: Earlier) -> Began:
+    return Began(
+        id=uuid.uuid4().hex,
+        driver=space.driver.name,
+        base=space.base,
+        kinds=space.kinds,
+        required=space.kinds if "faults" in space.fixed else (),
+        why_not_exact=space.why_not_exact,
+        omitted=space.omitted,
+        earlier=[journal.began.id for journal in earlier.journals],
+        stored=earlier.stored,
+        given=earlier.given,
+        checklist=planned_items(space, space.base.seed + earlier.memory.drawn, why_no_checklist(repeats)),
+        facts=first_facts(space),
+    )

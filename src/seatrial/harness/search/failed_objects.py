@@ -70,20 +70,12 @@ class FailedObjects:
         self._turns: Counter[_Symptom] = Counter()
         self._tried_fields: set[str] = set()
 
-    @property
-    def has_had_turn(self) -> bool:
-        return bool(self._turns)
+    def has_open(self) -> bool:
+        return bool(self._open_objects())
 
-    def has_open(self, *, only_new_fields: bool = False) -> bool:
-        return bool(self._open_objects(only_new_fields=only_new_fields))
-
-    def is_waiting(self, signature: Signature) -> bool:
-        """Return whether an object with this signature still awaits its turn."""
-        return any(case.signature == signature for one in self._objects for case in one.cases)
-
-    def take_batch(self, *, only_new_fields: bool = False) -> Batch:
+    def take_batch(self) -> Batch:
         """Return cases of a few objects that can share a cluster. There must be an open one."""
-        objects = self._open_objects(only_new_fields=only_new_fields)
+        objects = list(self._open_objects())
         first = min(objects, key=self._rank)
         objects = [one for one in objects if one.trial is first.trial and one.is_slow == first.is_slow]
         batch = Batch(first.trial, [])
@@ -106,7 +98,7 @@ class FailedObjects:
         self._tried_fields.add(case.signature.error)
         return case
 
-    def _open_objects(self, *, only_new_fields: bool) -> list[_Object]:
+    def _open_objects(self) -> list[_Object]:
         self._add_new_runs()
         known = self._findings.known_sequences()
         known_fields = {case.signature.error for case in known}
@@ -116,11 +108,7 @@ class FailedObjects:
                 one.keep(_outside(seen_fields, one.cases))
             one.keep([case for case in one.cases if not is_explained(case, known)])
         self._objects = [one for one in self._objects if one.cases]
-        if not only_new_fields:
-            return self._objects
-        for one in self._objects:
-            one.cases.sort(key=lambda case: case.signature.error in seen_fields)
-        return [one for one in self._objects if _outside(seen_fields, one.cases)]
+        return self._objects
 
     def _add_new_runs(self) -> None:
         findings = self._findings.of_cohorts()

@@ -128,10 +128,6 @@ def doubts_of(summary: RunSummary) -> list[Doubt]:
     return [] if all(doubt.identity == (DoubtKind.UNDECIDED, ENGINE) for doubt in doubts) else doubts
 
 
-def may_be_due_to_engine(summary: RunSummary) -> bool:
-    return any(doubt.subject == ENGINE for doubt in doubts_of(summary))
-
-
 def _routine_templates(first_lines: Mapping[str, LogLine], failures: Sequence[Failure]) -> list[str]:
     """Return the templates of a run's log lines, apart from those that first appeared with one of its failures."""
     suspected = {template for failure in failures for template in failure.lines}

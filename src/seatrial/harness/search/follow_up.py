@@ -1,310 +1,176 @@
-"""The runs of a search that it does not draw: those that shrink a finding, measure it, or retry a stored one."""
+"""The runs that explain a finding: it is shrunk, tried under the engine, and measured, in that order.
+
+All findings share one account. The one that has used least of it is next, and those that lead their groups come first.
+"""
 
 from __future__ import annotations
 
-import math
-from collections.abc import Callable, Sequence
-from dataclasses import replace
+from collections.abc import Callable, Iterator
 from functools import partial
-from typing import Final, NamedTuple
+from typing import Final
 
-from seatrial.checkers.problems import Problem, Signature
+from msgspec import structs
+
+from seatrial.checkers.problems import Signature
 from seatrial.harness.faults.generators.plain import has_many_writes
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.output.rundir import RunDirectory
-from seatrial.harness.search.campaign import Campaign
 from seatrial.harness.search.failed_objects import FailedObjects
 from seatrial.harness.search.finding_set import Finding
-from seatrial.harness.search.stored_findings import StoredFinding
-from seatrial.harness.search.trials import Space, similar_trials
-from seatrial.harness.trial.runners.benches import Benches, Budget
-from seatrial.harness.trial.settings.model import Trial
-from seatrial.harness.trial.shrinking.attempts import Attempt, Bench
-from seatrial.harness.trial.shrinking.reproduction import RUNS_MIN as CONCLUSIVE_RUNS
-from seatrial.harness.trial.shrinking.reproduction import Reproduction, measure, store_reproductions
-from seatrial.harness.trial.shrinking.sequences import shrink_sequences
-from seatrial.harness.trial.shrinking.shrink import shrink
-from seatrial.harness.trial.shrinking.verification import verify
-from seatrial.text.surrogates import encode_json
+from seatrial.harness.search.purposes import Study
+from seatrial.harness.search.retries import recurs_as
+from seatrial.harness.search.state import SearchState
+from seatrial.harness.search.tasks import Effort, Inquiry, Phase, Task
+from seatrial.harness.trial.shrinking.attempts import Attempt, Limits, Steps
+from seatrial.harness.trial.shrinking.reproduction import RUNS_MIN, Reproduction, measuring, store_reproductions
+from seatrial.harness.trial.shrinking.sequences import shrinking_sequences
+from seatrial.harness.trial.shrinking.shrink import shrinking
 from seatrial.text.wording import plural
 
-# These times are for each finding, and come on top of the search's budget. A long search gives each a share of that.
-SHRINKING_S: Final = 40.0
-SHRINKING_OVERTIME: Final = 3  # times as long, while the script is too long to be understood
-MEASURING_S: Final = 20.0
-VERIFYING_S: Final = 60.0
-SHARE_OF_BUDGET: Final = 0.1
-RUNS_MIN: Final = 5
-MEASURED_RUNS_MIN: Final = 2  # `verify` continues a vague measurement.
-# A finding gets only this share if the page shows it under another, if it has been shrunk before, or if all findings
-# together have used up their time. That is half of a long search's budget, and a multiple of a short one's.
-# One that is shown under another then gets none, and `GRACE_S` after `TOTAL_S` or that half, no finding gets any.
-MINOR_SHARE: Final = 0.2
-TOTAL_S: Final = 150.0
-TOTAL_PER_BUDGET_MAX: Final = 3
-GRACE_S: Final = 60.0
-# Cohorts can leave more work than a search has time for. Until its last turn, such a search starts a step only while
-# all steps together have taken at most this much CPU time for each second of its trials.
-URGENT_SHARE: Final = 0.5  # to shrink failed objects, or a finding that is too long to be understood
-SPARE_SHARE: Final = 0.1  # for all other steps
-# In the last turn, objects may exceed that share for this long. The fields that have had no turn get `TOTAL_S`.
-LAST_SEQUENCES_S: Final = 20.0
-UNMEASURED_RUNS: Final = 5  # of an entry that cannot be shown to be fixed
-NO_BASELINE: Final = (
-    "the entry does not record what its failing runs established, so run `seatrial verify` on the directory of "
-    "the search that found it"
-)
-
-
-class Work(NamedTuple):
-    """One step. If it `is_serial`, it makes only one run at a time."""
-
-    do: Callable[[], None]
-    is_serial: bool = False
+# A long script may never get shorter, and a rare failure may never be measured well, so each step has a limit.
+SHRINKING_S: Final = 120.0
+MEASURING_S: Final = 20.0  # `verify` continues a vague measurement.
+KEPT_SHARE: Final = 1 / 3  # of the account's remaining time, which shrinking leaves to the later steps
+SEEDS_UNDER_ENGINE: Final = 2
 
 
 class FollowUp:
-    """The work that a search's failures leave. The campaign sees every run of `benches`."""
+    """The work that a search's failures leave. `width` returns the number of runs that one step can have at once."""
 
-    def __init__(
-        self,
-        space: Space,
-        campaign: Campaign,
-        benches: Benches,
-        budget_s: float,
-        note: Callable[[str], None],
-        *,
-        is_long_search: bool = False,
-    ) -> None:
-        self._space = space
-        self._campaign = campaign
-        self._findings = campaign.findings
-        self._benches = benches
-        self._budget_s = budget_s
-        self._note = note
-        self._is_long_search = is_long_search
-        self._attempts: dict[bytes, Attempt] = {}  # by their encoded trials
-        self._shrunk: set[Finding] = set()
-        self._failed_objects = FailedObjects(campaign.findings)
-        self._cpu_s = self._sequences_s = self._last_sequences_s = 0.0
-        self._earlier_trials_cpu_s = campaign.totals.trials_cpu_s
-        self.is_last_turn = False
+    def __init__(self, state: SearchState, width: Callable[[], int]) -> None:
+        self._state = state
+        self._findings = state.campaign.findings
+        self._width = width
+        self._known: dict[bytes, Attempt] = {}  # The signatures of one run get many of the same trials.
+        self._studies: dict[Finding, Inquiry] = {}
+        self._efforts: dict[Finding, Effort] = {}
+        self._failed_objects = FailedObjects(self._findings)
+        self._of_objects: Inquiry | None = None
 
-    def early_work(self) -> Work | None:
-        """Return the first turn of the failed objects, if that is due. It turns a whole cohort into a few lines."""
-        if self._failed_objects.has_had_turn or not self._failed_objects.has_open():
+    def next_task(self, *, only_worst: bool = False) -> Task | None:
+        """Return the next run, if there is time for one. `only_worst` restricts it to the most harmful finding."""
+        decides = self._objects_decide()
+        if not (decides or self._state.accounts.has_time(Phase.FOLLOWING_UP)):
             return None
-        return Work(self._shrink_objects, is_serial=True)
+        for inquiry in self._due(only_worst=only_worst, only_objects=decides):
+            if task := inquiry.next_task():
+                task.decides = decides
+                return task
+            if inquiry.is_finished:  # It needed no run, and others may be due now.
+                return self.next_task(only_worst=only_worst)
+        return None
 
-    def next_work(self) -> Work | None:
-        """Return the most urgent step that is due."""
-        if not (self.is_last_turn or self._is_within(URGENT_SHARE)):
-            return None
-        finding = self._unshrunk()
-        is_urgent = finding is not None and _is_obscure(finding)
-        if not is_urgent and self._has_objects_to_shrink():
-            return Work(self._shrink_objects, is_serial=True)
-        if finding is None:
-            self._attempts.clear()
-            return None
-        return Work(partial(self._study, finding))
-
-    def do(self, work: Work) -> None:
-        cpu_s = self._benches.cpu_s
-        work.do()
-        self._cpu_s += self._benches.cpu_s - cpu_s
-
-    @property
-    def has_spare_time(self) -> bool:
-        return self.is_last_turn or self._is_within(SPARE_SHARE)
-
-    def _is_within(self, share: float) -> bool:
-        totals = self._campaign.totals
-        return not totals.cohorts or self._cpu_s <= share * (totals.trials_cpu_s - self._earlier_trials_cpu_s)
-
-    @property
-    def _takes_only_new_fields(self) -> bool:
-        return self._last_sequences_s > LAST_SEQUENCES_S and not self._is_within(URGENT_SHARE)
-
-    def _has_objects_to_shrink(self) -> bool:
-        if self._takes_only_new_fields and self._last_sequences_s > self._within_budget(TOTAL_S):
+    def _objects_decide(self) -> bool:
+        """Return whether only shrinking can show that the failed objects, which are all there is, are accepted."""
+        if not any(entry.accepted and entry.cases for entry in self._findings.stored):
             return False
-        return self._failed_objects.has_open(only_new_fields=self._takes_only_new_fields)
+        reported = self._findings.reported()
+        return bool(reported) and all(finding.cohorts for finding in reported) and self._has_objects()
 
-    def _shrink_objects(self) -> None:
-        batch = self._failed_objects.take_batch(only_new_fields=self._takes_only_new_fields)
-        self._note(f"shrinking the changes of {plural(len(batch.cases), 'object')}")
-        before_s = self._benches.spent_s
-        bench = self._benches.bench(Budget(SHRINKING_OVERTIME * SHRINKING_S, RUNS_MIN))
-        shrink_sequences(
-            batch.trial, batch.cases, bench, self._space.base.environment, self._findings.known_sequences()
-        )
-        self._sequences_s += self._benches.spent_s - before_s
-        if self.is_last_turn:
-            self._last_sequences_s += self._benches.spent_s - before_s
+    def _has_objects(self) -> bool:
+        return (self._of_objects is not None and not self._of_objects.is_finished) or self._failed_objects.has_open()
 
-    def _unshrunk(self) -> Finding | None:
-        """Return the next finding to shrink and measure. Those that lead their groups come first."""
-        if self.has_spare_time:
-            findings = [*self._leading(), *self._findings.reported()]
-        else:
-            findings = list(filter(_is_obscure, self._leading()))
+    def _due(self, *, only_worst: bool, only_objects: bool) -> Iterator[Inquiry]:
+        leading = [first for first, *_ in self._findings.grouped()]
+        findings = leading[:1] if only_worst else [*dict.fromkeys([*leading, *self._findings.reported()])]
+        has_objects = self._has_objects() and (not only_worst or any(finding.cohorts for finding in findings))
         undecided = self._findings.undecided()
-        due = [finding for finding in findings if finding.reproduction is None and finding not in undecided]
-        if not self.is_last_turn:  # A sequence may still replace the finding of a whole cohort.
-            due = [finding for finding in due if not finding.cohorts]
-        return min(due, key=lambda finding: bool(finding.cohorts), default=None)
+        turns: list[tuple[bool, float, Callable[[], Inquiry]]] = []
+        for finding in [] if only_objects else findings:
+            may_be_replaced = finding in undecided or (has_objects and bool(finding.cohorts))
+            if self._is_unfinished(finding) and not may_be_replaced:
+                seconds = self._efforts.setdefault(finding, Effort()).seconds
+                turns.append((finding not in leading, seconds, partial(self._study_of, finding)))
+        if has_objects:
+            turns.append((False, self._of_objects.effort.seconds if self._of_objects else 0, self._objects_inquiry))
+        if not turns:
+            self._known.clear()
+        return (inquiry() for *_, inquiry in sorted(turns, key=lambda turn: turn[:2]))
 
-    def _leading(self) -> list[Finding]:
-        return [first for first, *_ in self._findings.grouped()]
+    def _is_unfinished(self, finding: Finding) -> bool:
+        """A finding that gets a smaller run is unmeasured again."""
+        return finding.reproduction is None or (finding in self._studies and not self._studies[finding].is_finished)
 
-    def _study(self, finding: Finding) -> None:
-        share = self._share_of(finding)
-        if not share:
-            self._campaign.amend(finding, reproduction=Reproduction())
-        elif finding.case or _has_many_writes(finding) or self._shrink(finding, share):
-            self._measure(finding, _budget(share, MEASURING_S, _runs_to_measure(finding)))
+    def _study_of(self, finding: Finding) -> Inquiry:
+        if finding not in self._studies or self._studies[finding].is_finished:
+            effort = self._efforts[finding]
+            steps = self._study(finding, effort)
+            self._studies[finding] = Inquiry(steps, Study(), Phase.FOLLOWING_UP, effort, self._known)
+        return self._studies[finding]
 
-    def retry(self, entry: StoredFinding, has_time: Callable[[], bool] = lambda: True) -> None:
-        """Run the script of an earlier search's finding until it recurs, or is shown to be fixed."""
-        self._note(f"trying the stored finding: {entry.title}")
-        trial = entry.trial_for(self._space.base)
-        budget = Budget(VERIFYING_S, RUNS_MIN) if entry.reproduction.failed else Budget(VERIFYING_S, 3, UNMEASURED_RUNS)
-        draw = similar_trials(trial, entry.cause.faults)
-        is_alike = partial(self._is_alike, entry.signature)
-        verification = verify(
-            trial,
-            entry.reproduction,
-            self._benches.bench(budget, has_time),
-            counts=lambda problem: entry.describes(problem) or is_alike(problem),
-            anomalies=[signature.anomaly for signature in (entry.signature, *entry.also)],
-            draw=draw,
+    def _objects_inquiry(self) -> Inquiry:
+        if self._of_objects is None or self._of_objects.is_finished:
+            effort = self._of_objects.effort if self._of_objects else Effort()
+            self._of_objects = Inquiry(self._shrink_objects(effort), Study(), Phase.FOLLOWING_UP, effort)
+        return self._of_objects
+
+    def _shrink_objects(self, effort: Effort) -> Steps[None]:
+        decides = self._objects_decide()
+        batch = self._failed_objects.take_batch()
+        self._state.note(f"shrinking the changes of {plural(len(batch.cases), 'object')}")
+        limits = self._to_shrink(effort, effort.seconds + SHRINKING_S, is_bounded=not decides)
+        environment, known = self._state.space.base.environment, self._findings.known_sequences()
+        yield from shrinking_sequences(batch.trial, batch.cases, limits, environment, known)
+
+    def _to_shrink(self, effort: Effort, until_s: float, *, is_bounded: bool = True) -> Limits:
+        left_s = partial(self._state.accounts.left_s, Phase.FOLLOWING_UP)
+        kept_s = KEPT_SHARE * left_s()
+
+        def has_time() -> bool:
+            return effort.seconds < until_s and (not is_bounded or left_s() > kept_s)
+
+        return Limits(width=self._width, has_time=has_time)
+
+    def _study(self, finding: Finding, effort: Effort) -> Steps[None]:
+        """A script of many writes is short, and each run is costly. `verify` measures it if it has a bundle."""
+        is_costly = has_many_writes(FaultPlan.from_data(finding.example.trial.plan))
+        if is_costly and finding.example.trial.runs_in.has_engine:
+            self._state.campaign.amend(finding, reproduction=Reproduction())
+            return
+        if finding.case:
+            yield from self._try_under_engine(finding)
+        elif not is_costly:
+            yield from self._shrink(finding, effort)
+        yield from self._measure(finding, effort)
+
+    def _shrink(self, finding: Finding, effort: Effort) -> Steps[None]:
+        name, note = finding.signature.describe(), self._state.note
+        note(f"shrinking {name} from {plural(finding.example.faults, 'fault')}")
+        shrunk = yield from shrinking(
+            finding.example,
+            finding.signature,
+            self._to_shrink(effort, SHRINKING_S),
+            lambda smaller: note(f"found {name} again with {plural(smaller.faults, 'fault')}"),
         )
-        verification.obstacle = verification.obstacle or _why_not_comparable(entry, trial)
-        self._campaign.add_verification(entry, verification)
+        yield from self._try_under_engine(finding)
+        is_minimal = shrunk.is_minimal and finding.example.size <= shrunk.attempt.size
+        self._state.campaign.amend(finding, is_minimal=is_minimal)
 
-    def _is_alike(self, signature: Signature, other: Problem) -> bool:
-        """Return whether a problem counts as a recurrence. An accepted one does not."""
-        is_accepted = any(entry.accepted and entry.describes(other) for entry in self._findings.stored)
-        return other.signature == signature or (other.signature.resembles(signature) and not is_accepted)
+    def _try_under_engine(self, finding: Finding) -> Steps[None]:
+        """Only a run under the engine shows the broken rule. If it fails alike, it becomes the finding's example."""
+        trial, engine = finding.example.trial, self._state.first_space.base
+        if trial.runs_in.has_engine or not engine.runs_in.has_engine or trial.objects:
+            return
+        for step in range(SEEDS_UNDER_ENGINE):
+            (run,) = yield [structs.replace(trial, environment=engine.environment, seed=trial.seed + step)]
+            if finding.signature in run.signatures or not run.summary.was_checked:
+                return
 
-    def _bench(self, budget: Budget, is_wanted: Callable[[], bool]) -> Bench:
-        """Return a bench that runs no trial twice. The signatures of one run get many of the same trials."""
-        bench = self._benches.bench(budget, is_wanted)
-
-        def run(trials: Sequence[Trial]) -> list[Attempt]:
-            keys = [encode_json(trial) for trial in trials]
-            new = {key: trial for key, trial in zip(keys, trials, strict=True) if key not in self._attempts}
-            if new:
-                self._attempts.update(zip(new, bench.run(list(new.values())), strict=True))
-            return [self._attempts[key] for key in keys]
-
-        return replace(bench, run=run)
-
-    def _share_of(self, finding: Finding) -> float:
-        """Return the multiple of the usual times that a finding gets."""
-        if _has_many_writes(finding) and finding.example.trial.runs_in.has_engine:  # `verify` measures its bundle.
-            return 0
-        if finding.cohorts and self._failed_objects.is_waiting(finding.signature):  # Halving its objects costs more.
-            return 0
-        total_s = max(TOTAL_S, self._budget_s / 2)
-        spent_s = self._benches.spent_s - self._sequences_s
-        if spent_s > total_s + GRACE_S:
-            return 0
-        is_overdrawn = spent_s > self._within_budget(total_s)
-        if finding not in self._leading() and not self._needs_shorter_entry(finding):
-            return 0 if is_overdrawn else MINOR_SHARE
-        if is_overdrawn or finding in self._shrunk:
-            return MINOR_SHARE
-        return max(1.0, SHARE_OF_BUDGET * self._budget_s / SHRINKING_S)
-
-    def _needs_shorter_entry(self, finding: Finding) -> bool:
-        """Its entry would accept a weak signature after any of its many faults, and so hide other bugs."""
-        if finding.is_short or not self._is_long_search:
-            return False
-        is_too_broad = finding.is_matched_by_faults and len(finding.effects) > 1
-        return is_too_broad and any(first is finding for first, _ in self._findings.new_entries())
-
-    def _within_budget(self, seconds: float) -> float:
-        return min(seconds, TOTAL_PER_BUDGET_MAX * self._budget_s) if self._budget_s else seconds
-
-    def _shrink(self, finding: Finding, share: float) -> bool:
-        """Return whether it has had its turn. It gives way if another long script comes to lead its group."""
-        self._note(f"shrinking {finding.signature.describe()} from {plural(finding.example.faults, 'fault')}")
-        usual = self._benches.bench(_budget(share, SHRINKING_S, RUNS_MIN))
-        has_led = finding in self._leading()
-
-        def leader() -> Finding | None:
-            return next((group[0] for group in self._findings.grouped() if finding in group), None)
-
-        def gives_way(first: Finding | None) -> bool:
-            return has_led and first is not None and first is not finding and not first.is_short
-
-        def is_wanted() -> bool:
-            first = leader()
-            if first is None or gives_way(first):
-                return False
-            is_long_leader = first is finding and not finding.is_short
-            return usual.has_time() or is_long_leader
-
-        bench = self._bench(_budget(share, SHRINKING_OVERTIME * SHRINKING_S, RUNS_MIN), is_wanted)
-        shrunk = shrink(finding.example, finding.signature, bench, partial(self._announce, finding.signature))
-        if gives_way(leader()):
-            return False
-        self._shrunk.add(finding)
-        self._campaign.amend(finding, is_minimal=shrunk.is_minimal and finding.example.size <= shrunk.attempt.size)
-        return True
-
-    def _announce(self, signature: Signature, attempt: Attempt) -> None:
-        self._note(f"found {signature.describe()} again with {plural(attempt.faults, 'fault')}")
-
-    def _measure(self, finding: Finding, budget: Budget) -> None:
-        """Measure how often the finding's script fails. If one of these runs is smaller, the finding is due again."""
-        example = finding.example
-        bench = self._bench(budget, lambda: finding.example is example)
-        # A long script is costly, and `verify` can measure it when it has to.
-        is_wanted = finding in (self._findings.reported() if finding.is_short else self._leading())
-        counts = partial(self._is_alike, finding.signature)
+    def _measure(self, finding: Finding, effort: Effort) -> Steps[None]:
+        """Measure how often the finding's script fails. Each result is stored at once, because time may run out."""
+        example, before = finding.example, (effort.runs, effort.seconds)
         companions: set[Signature] = set()
 
-        def run(trials: Sequence[Trial]) -> Sequence[Attempt]:
-            attempts = bench.run(trials)
-            companions.update(*(attempt.signatures for attempt in attempts))
-            return attempts
+        def has_time() -> bool:
+            is_early = effort.runs < before[0] + RUNS_MIN or effort.seconds < before[1] + MEASURING_S
+            return is_early and finding.example is example
 
-        reproduction = measure(example.trial, counts, replace(bench, run=run)) if is_wanted else Reproduction()
-        if finding.example is example:
-            self._campaign.amend(finding, reproduction=reproduction, companions=frozenset(companions))
-            store_reproductions(RunDirectory(example.directory), {finding.signature: reproduction})
+        def store(reproduction: Reproduction, run: Attempt | None = None) -> None:
+            companions.update(run.signatures if run else ())
+            if finding.example is example:
+                self._state.campaign.amend(finding, reproduction=reproduction, companions=frozenset(companions))
+                store_reproductions(RunDirectory(example.directory), {finding.signature: reproduction})
 
-
-def _is_obscure(finding: Finding) -> bool:
-    """Return whether it has many faults, or is a cohort's problem that names no object, such as a crash."""
-    if finding.cohorts:
-        return False
-    trial = finding.example.trial
-    return not finding.is_short or (trial.has_cohort and not trial.only_sequence)
-
-
-def _has_many_writes(finding: Finding) -> bool:
-    """Such a script is not shrunk, because it is short and each run is costly."""
-    return has_many_writes(FaultPlan.from_data(finding.example.trial.plan))
-
-
-def _runs_to_measure(finding: Finding) -> int:
-    """A run on real processes has no bundle, so its program may be gone when `verify` needs more measurements."""
-    trial = finding.example.trial
-    return MEASURED_RUNS_MIN if trial.runs_in.has_engine or trial.has_cohort else CONCLUSIVE_RUNS
-
-
-def _why_not_comparable(entry: StoredFinding, trial: Trial) -> str:
-    if entry.reproduction.failed and not entry.reproduction.has_baseline:
-        return NO_BASELINE
-    if entry.measured_in not in ("", trial.environment):
-        return f"it failed with --env {entry.measured_in}, but ran with --env {trial.environment}"
-    return ""
-
-
-def _budget(share: float, seconds: float, runs_min: int) -> Budget:
-    """Return a share of a time and of its fewest runs. On a costly system, those runs take longer than the time."""
-    return Budget(share * seconds, math.ceil(min(1, share) * runs_min))
+        counts = partial(recurs_as, self._findings.stored, finding.signature)
+        limits = Limits(width=self._width, has_time=has_time)
+        store((yield from measuring(example.trial, counts, limits, on_run=store)))

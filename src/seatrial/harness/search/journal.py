@@ -22,8 +22,10 @@ from seatrial.harness.environments.exact.coverage import Coverage
 from seatrial.harness.output.report.summary import RunSummary, Story
 from seatrial.harness.search.checklist import PlannedItem
 from seatrial.harness.search.findings import Examination
+from seatrial.harness.search.purposes import Cohort, Control, Drawn, Item, Purpose, Study
 from seatrial.harness.search.result import Verified
 from seatrial.harness.search.stored_findings import StoredFinding
+from seatrial.harness.trial.settings.facts import Fact
 from seatrial.harness.trial.settings.model import BadTrial, Trial
 from seatrial.harness.trial.shrinking.reproduction import Reproduction
 from seatrial.text.surrogates import decode_json, encode_json
@@ -31,6 +33,7 @@ from seatrial.text.surrogates import decode_json, encode_json
 JOURNAL: Final = "journal.jsonl"
 OTHERS: Final = "journals"
 FORMAT: Final = 1
+FIRST_COHORT_OF_0_7: Final = 200_000  # the distance of its seed from that of the first drawn trial
 
 
 class Began(msgspec.Struct, frozen=True, kw_only=True, tag="began"):
@@ -48,13 +51,17 @@ class Began(msgspec.Struct, frozen=True, kw_only=True, tag="began"):
     stored: Sequence[StoredFinding] = ()
     given: int = 0  # The first so many of them are those of `--findings`.
     checklist: Sequence[PlannedItem] = ()
+    facts: Sequence[Fact] = ()  # those that were known without a run
 
 
 class Ran(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, tag="ran"):
     """A run has ended.
 
     Attributes:
-        is_attempt: Whether it only varied a failure, or was spoiled. Its problems count, but it is no trial.
+        purpose: Release 0.7.0 stored none, so its records get one when they are read.
+        replaced_by: The control whose run takes its place, if any.
+        facts: What it has shown about the system, apart from what follows from its summary.
+        is_attempt: Whether it only varied a failure, or was replaced. Its problems count, but it is no trial.
         is_usual_size: False if the search chose another number of nodes for it.
     """
 
@@ -65,6 +72,9 @@ class Ran(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, tag="ra
     is_attempt: bool = False
     is_usual_size: bool = True
     is_spoiled: bool = False
+    purpose: Purpose | None = None
+    replaced_by: Control | None = None
+    facts: Sequence[Fact] = ()
 
 
 class Studied(msgspec.Struct, frozen=True, kw_only=True, tag="studied"):
@@ -113,6 +123,7 @@ class Ended(msgspec.Struct, frozen=True, kw_only=True, tag="ended"):
     problem: str = ""
     cut: int = 0
     cut_repeats: int = 0
+    has_failed_fast: bool = False
 
 
 class Saved(msgspec.Struct, frozen=True, tag="saved"):
@@ -211,9 +222,24 @@ class Journal:
             if number == 1 or line.isspace():
                 continue
             try:
-                yield decode_json(line, cast("type[Record]", Record))
+                record = decode_json(line, cast("type[Record]", Record))
             except msgspec.DecodeError as error:
                 raise BadTrial(f"{self.path}, line {number}: {error}") from error
+            yield _with_purpose(record, self.began) if isinstance(record, Ran) and record.purpose is None else record
+
+
+def _with_purpose(ran: Ran, began: Began) -> Ran:
+    """Complete a record of release 0.7.0, which told the purposes of its runs by their seeds."""
+    item = next((item for item in began.checklist if item.seed == ran.trial.seed and not item.obstacle), None)
+    number = ran.trial.seed - began.base.seed
+    purpose: Purpose
+    if item and (ran.examination.item or not ran.is_attempt):
+        purpose = Item(item.name)
+    elif ran.is_attempt:
+        purpose = Study()
+    else:
+        purpose = Cohort(number - FIRST_COHORT_OF_0_7) if ran.trial.objects else Drawn(number)
+    return structs.replace(ran, purpose=purpose)
 
 
 def _complete_lines(path: Path) -> Iterator[bytes]:

@@ -7,6 +7,7 @@ import shutil
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 
+import msgspec
 from msgspec import structs
 
 from seatrial.checkers.problems import Signature
@@ -14,9 +15,11 @@ from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.search.campaign import Campaign
 from seatrial.harness.search.checklist import Checklist
 from seatrial.harness.search.directory import run_in
+from seatrial.harness.search.facts import Facts
 from seatrial.harness.search.finding_set import FindingSet
 from seatrial.harness.search.journal import JOURNAL, Decided, Ended, Journal, Ran, Record, Studied, journals_in
 from seatrial.harness.search.memory import MEMORY, Memory
+from seatrial.harness.search.purposes import Cohort, Drawn
 from seatrial.harness.search.reports import UNFINISHED, Reports
 from seatrial.harness.search.resuming import copy_journals, counted_once, latest_of, replayed, totals_of
 from seatrial.harness.search.stored_findings import joined
@@ -58,25 +61,38 @@ def merge(journals: Sequence[Journal], root: Path) -> tuple[Reports, str]:
         required=dict.fromkeys(kind for began in beginnings for kind in began.required),
         findings=FindingSet(joined(*(began.stored for began in beginnings))),
         checklist=Checklist(item for began in beginnings for item in began.checklist),
+        facts=Facts(beginnings[0].facts),
         totals=totals_of(earlier),
     )
     _require_same_acceptance(journals)
     sources: dict[Path, Path] = {}
     counted: set[bytes] = set()
-    first_seed = last_seed = min(began.base.seed for began in beginnings)
     for journal in journals:
         variants = campaign.findings.variants_for(replayed(journal).findings)
         for record in _moved(journal, root, sources):
-            if isinstance(record, Ran) and not record.is_attempt:
-                if not campaign.checklist.item_with(record.trial.seed):
-                    last_seed = max(last_seed, record.trial.seed)
+            if isinstance(record, Ran):
                 record = counted_once(record, counted)
             campaign.apply(_renumbered(record, variants) if isinstance(record, Ran) else record)
-    Memory(system=beginnings[0].driver, seed=first_seed, drawn=last_seed + 1 - first_seed).save(root / MEMORY)
+    _memory_after([*earlier, *journals]).save(root / MEMORY)
     for directory in {example.directory for example in campaign.examples}:
         _copy_run(sources[directory], RunDirectory(directory))
     copy_journals([*earlier, *journals], root)
     return Reports(campaign, beginnings[0], root), "; ".join(filter(None, map(_shortcoming_of, journals)))
+
+
+def _memory_after(journals: Sequence[Journal]) -> Memory:
+    """Return the state from which a search continues with seeds that none of these has used."""
+    first_seed = min(journal.began.base.seed for journal in journals)
+    drawn, cohorts = 0, 0
+    for journal in journals:
+        offset = journal.began.base.seed - first_seed
+        for ran in (record for record in journal.records() if isinstance(record, Ran)):
+            match ran.purpose:
+                case Drawn(number):
+                    drawn = max(drawn, offset + number + 1)
+                case Cohort(number):
+                    cohorts = max(cohorts, offset + number + 1)
+    return Memory(system=journals[-1].began.driver, seed=first_seed, drawn=drawn, cohorts=cohorts or msgspec.UNSET)
 
 
 def _renumbered(ran: Ran, variants: Mapping[tuple[Signature, int], int]) -> Ran:

@@ -5,14 +5,17 @@ from __future__ import annotations
 import math
 import os
 from collections import Counter
-from collections.abc import Sequence
-from dataclasses import dataclass
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
 from typing import Final, TextIO
 
+from seatrial.harness.output.report.summary import RunSummary
+from seatrial.harness.search.accounts import Accounts, duration
 from seatrial.harness.search.checklist import ShownItem, State
-from seatrial.harness.search.summary import item_heading, item_lines
+from seatrial.harness.search.purposes import Cohort, Comparison, Control, Drawn, Item, Probe, Retry
+from seatrial.harness.search.summary import item_lines
+from seatrial.harness.search.tasks import Phase, Task
 from seatrial.harness.search.totals import Totals
-from seatrial.harness.search.work_queue import Purpose, Task
 from seatrial.harness.trial.runners.repeat import Job
 from seatrial.text.terminal import printable
 from seatrial.text.wording import plural
@@ -21,13 +24,6 @@ REDRAW_EVERY_S: Final = 0.2
 SILENCE_S_MAX: Final = 30.0  # CI services end a job whose log stays silent.
 LISTED_MAX: Final = 4  # findings, and slow runs
 LOG_WIDTH: Final = 120
-ACTIVITIES: Final = {
-    Purpose.CHECKLIST: "on the checklist",
-    Purpose.SEARCH: "searching",
-    Purpose.BATCH: "on a finding",
-    Purpose.REPEAT: "repeating a failure",
-    Purpose.CONFIRM: "repeating without the engine",
-}
 ERASE_BELOW: Final = "\r\x1b[J"
 CURSOR_UP: Final = "\x1b[{rows}A"
 NO_WRAP, WRAP = "\x1b[?7l", "\x1b[?7h"  # A wide character must not add a line.
@@ -35,28 +31,53 @@ NO_WRAP, WRAP = "\x1b[?7l", "\x1b[?7h"  # A wide character must not add a line.
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Status:
-    """The state of a search. `left_s` is the time in which it still starts trials, and `findings` has their titles."""
+    """The state of a search. `left_s` is the most time that it still takes, and `findings` has their titles."""
 
     spent_s: float
     left_s: float
     totals: Totals
-    running: Sequence[Task] = ()
+    accounts: Accounts
+    running: Mapping[Task, Job] = field(default_factory=dict)
     findings: Sequence[str] = ()
     checklist: Sequence[ShownItem] = ()
 
     def headline(self) -> str:
-        parts = [] if self.left_s == math.inf else [f"{_duration(max(0, self.left_s))} left"]
+        parts = [f"at most {duration(self.left_s)} left"] if self.left_s < math.inf else []
         parts += [plural(self.totals.trials, "trial")]
         parts += [plural(self.totals.elections, "election")] if self.totals.elections else []
         return ", ".join([*parts, plural(len(self.findings), "finding")])
 
-    def workers(self) -> str:
-        busy = Counter(task.purpose for task in self.running)
-        return ", ".join(f"{busy[purpose]} {activity}" for purpose, activity in ACTIVITIES.items() if busy[purpose])
+    def phases(self) -> list[str]:
+        """Return a line for each activity of the workers, with its progress."""
+        busy = Counter(map(self._activity_of, self.running))
+        return [activity + (f" ({runs} at once)" if runs > 1 else "") for activity, runs in busy.items()]
 
+    def _activity_of(self, task: Task) -> str:
+        if task.stand_ins:
+            return f"repeating a trial {task.stand_ins[-1].control}".removesuffix(f" {Control.AGAIN}")
+        match task.purpose:
+            case Probe():
+                return "probing which requests the system knows"
+            case Retry():
+                return "trying the stored findings"
+            case Comparison(control):
+                return f"repeating a failure {control}"
+            case Item():
+                tested = [item for item in self.checklist if item.state is not State.PENDING]
+                return f"checklist: {len(tested)} of {plural(len(self.checklist), 'item')}"
+            case Cohort() if task.phase is Phase.OPENING:
+                return f"first cohort on {plural(task.trial.nodes, 'node')}"
+            case Cohort() | Drawn():
+                return f"random trials{self._time_of(Phase.DRAWING)}"
+        return f"shrinking and measuring findings{self._time_of(Phase.FOLLOWING_UP)}"
 
-def _duration(seconds: float) -> str:
-    return f"{seconds:.0f} s" if seconds < 120 else f"{seconds / 60:.0f} min"
+    def _time_of(self, phase: Phase) -> str:
+        spent_s, allowed_s = self.accounts.spent_s(phase), self.accounts.allowed_s(phase)
+        if allowed_s == math.inf:
+            return ""
+        if spent_s >= allowed_s:
+            return ": finishing the last"
+        return f": {math.floor(spent_s)} of {math.ceil(allowed_s)} s"
 
 
 class Progress:
@@ -82,6 +103,11 @@ class Progress:
                 self._items[item.name] = lines
                 self._write("".join(f"{line}\n" for line in lines))
 
+    def note_stand_in(self, seed: int, control: Control, doubted: RunSummary) -> None:
+        failure = doubted.problems[0].describe() if doubted.problems else doubted.reason
+        if failure:  # Otherwise the same control continues.
+            self.note(f"running seed {seed} {control}: {failure:.200}")
+
     def on_slow_run(self, job: Job, line: str) -> None:
         self._activities[job.place, job.seed] = f"  seed {job.seed}: {' '.join(line.split())}"
 
@@ -89,16 +115,15 @@ class Progress:
         if status.spent_s < self._shown_s + (REDRAW_EVERY_S if self._is_live else SILENCE_S_MAX):
             return
         self._shown_s = status.spent_s
-        running = {(task.job.place, task.job.seed) for task in status.running}
+        running = {(job.place, job.seed) for job in status.running.values()}
         self._activities = {key: line for key, line in self._activities.items() if key in running}
         slow = [*self._activities.values()][:LISTED_MAX]
         if not self._is_live:
-            for line in (status.headline(), *slow[:1]):
+            for line in ("; ".join([*status.phases(), status.headline()]), *slow[:1]):
                 self.note(line[:LOG_WIDTH])
             return
         findings = [f"finding  {title}" for title in status.findings[:LISTED_MAX]]
-        pending = [item_heading(item) for item in status.checklist if item.state is State.PENDING]
-        self._area = [*pending, status.headline(), f"workers  {status.workers()}", *slow, *findings]
+        self._area = [status.headline(), *status.phases(), *slow, *findings]
         self._write("")
 
     def close(self) -> None:

@@ -9,6 +9,7 @@ import msgspec
 from seatrial.checkers.counts import Count
 from seatrial.harness.output.report.life import Life
 from seatrial.harness.search.checklist import ShownItem
+from seatrial.harness.trial.settings.facts import Fact
 from seatrial.harness.trial.shrinking.reproduction import Reproduction
 from seatrial.harness.trial.shrinking.verification import Answer
 
@@ -104,6 +105,7 @@ class SearchResult(msgspec.Struct, frozen=True, kw_only=True):
     unusable_nodes: dict[str, str]
     faults: dict[str, int]
     checklist: list[ShownItem] = []
+    facts: list[Fact] = []
     system: str = ""
     environment: str = ""
     seed: int = 0

@@ -12,9 +12,7 @@ from msgspec import structs
 
 from seatrial.harness.output.rundir import write_whole
 from seatrial.harness.search.campaign import Campaign
-from seatrial.harness.search.checklist import Checklist
 from seatrial.harness.search.directory import FINDINGS, Listing
-from seatrial.harness.search.finding_set import FindingSet
 from seatrial.harness.search.findings import doubts_of
 from seatrial.harness.search.journal import OTHERS, Journal, Ran, Saved, Spent, journals_in, place_of_copy
 from seatrial.harness.search.memory import MEMORY, Memory, load_memory
@@ -93,13 +91,7 @@ def _without_copied_reasons(entries: Sequence[StoredFinding], journals: Sequence
 
 def replayed(journal: Journal) -> Campaign:
     """Return the state of one search at the end of its journal."""
-    began = journal.began
-    campaign = Campaign(
-        kinds=began.kinds,
-        required=began.required,
-        findings=FindingSet(began.stored),
-        checklist=Checklist(began.checklist),
-    )
+    campaign = Campaign.of(journal.began)
     for record in journal.records():
         campaign.apply(record)
     return campaign

@@ -13,7 +13,7 @@ from seatrial.harness.search.campaign import Campaign
 from seatrial.harness.search.cohorts import cohort_trial
 from seatrial.harness.search.finding_set import Finding
 from seatrial.harness.search.memory import Memory
-from seatrial.harness.search.trials import Space, Unusable
+from seatrial.harness.search.trials import Space
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.trial.shrinking.sequences import changes_of
 
@@ -40,7 +40,7 @@ def _projected(cpu_s: float, ended: int, running: int) -> float:
 def next_cohort(space: Space, campaign: Campaign, memory: Memory, *, is_large: bool = False) -> Trial | None:
     """Draw the next cohort and count it in `memory`, or return None if the search can have none."""
     number = memory.cohorts or 0
-    trial = cohort_trial(space, number, campaign.unusable, is_large=is_large)
+    trial = cohort_trial(space, number, campaign.facts.unusable_nodes, is_large=is_large)
     if trial is None:
         return None
     memory.cohorts = number + 1
@@ -53,7 +53,9 @@ def next_cohort(space: Space, campaign: Campaign, memory: Memory, *, is_large: b
     if number % 2:
         by_fault = [finding for finding in by_fault if finding not in avoidable]
     kinds = {finding.failure.faults[-1].fault for finding in by_fault}
-    if kinds and (without_faults := cohort_trial(space, number, campaign.unusable, kinds, is_large=is_large)):
+    if kinds and (
+        without_faults := cohort_trial(space, number, campaign.facts.unusable_nodes, kinds, is_large=is_large)
+    ):
         trial, avoidable = without_faults, [finding for finding in avoidable if finding not in by_fault]
     return replace(trial, avoided_sequences=tuple(map(_sequence_of, avoidable)) or None)
 
@@ -82,13 +84,7 @@ def next_trial(space: Space, campaign: Campaign, memory: Memory) -> Trial:
     """
     seed = space.base.seed + memory.drawn
     memory.drawn += 1
-    unusable = Unusable(
-        node_counts=set(campaign.unusable),
-        large_values=bool(campaign.large_values_refused),
-        failover_s=campaign.checklist.slower_failover_s(space.driver.failover_time),
-    )
     of_seed = space.for_seed(seed, is_interpreted=bool(campaign.totals.coverage.interpreters))
-    trial = of_seed.trial(seed, unusable=unusable, avoided=campaign.avoided())
-    trial = replace(trial, deletions=trial.deletions or campaign.deletions)
+    trial = of_seed.trial(seed, campaign.facts, campaign.avoided())
     rng = Rng(seed).child("avoid")
     return space.without(campaign.avoided_tunables(rng), trial, rng)

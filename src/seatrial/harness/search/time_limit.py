@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 import signal
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final
 
@@ -13,12 +13,15 @@ from seatrial.env import Clock
 # The runs end this much earlier, so that the kept ones can get their reports and bundles.
 REPORTING_SHARE: Final = 0.1
 REPORTING_S_MAX: Final = 60.0
-LAST_SHARE: Final = 0.3  # In this last part of the time for runs, shrinking no longer waits for trials.
-GRACE_S: Final = 5.0
+AFTER_INTERRUPT_S: Final = 2.0  # for those reports and bundles. The summary follows them.
 
 
 class OutOfTime(KeyboardInterrupt):
     """The limit has been reached. As after Ctrl-C, all processes are stopped on the way out."""
+
+
+def reporting_s(seconds: float) -> float:
+    return min(REPORTING_SHARE * seconds, REPORTING_S_MAX)
 
 
 class TimeLimit:
@@ -30,30 +33,33 @@ class TimeLimit:
         self._seconds = seconds
 
     @property
+    def is_set(self) -> bool:
+        return self._seconds < math.inf
+
+    @property
     def spent_s(self) -> float:
         return (self._clock.now_us() - self._began_us) / 1e6
 
     @property
-    def left_for_runs_s(self) -> float:
-        return self._seconds - min(REPORTING_SHARE * self._seconds, REPORTING_S_MAX) - self.spent_s
+    def left_s(self) -> float:
+        return self._seconds - self.spent_s
 
     @property
-    def is_near(self) -> bool:
-        return self.left_for_runs_s < LAST_SHARE * self._seconds
+    def left_for_runs_s(self) -> float:
+        return self.left_s - reporting_s(self._seconds)
 
-    def for_seconds(self, seconds: float) -> Callable[[], bool]:
-        """Return a function that is true for this long from now."""
-        end_s = self.spent_s + seconds
-        return lambda: self.spent_s < end_s
+    def hurry(self) -> None:
+        """Leave only a moment, because the user has interrupted the command."""
+        self._seconds = min(self._seconds, self.spent_s + AFTER_INTERRUPT_S)
 
     def require_time_for_runs(self) -> None:
         if self.left_for_runs_s <= 0:
             _expire()
 
     @contextmanager
-    def enforced(self) -> Iterator[None]:
+    def enforced(self, grace_s: float = 0) -> Iterator[None]:
         """Raise OutOfTime in a block that does not look at the clock, such as a download or the packing of a bundle."""
-        left_s = self._seconds + GRACE_S - self.spent_s
+        left_s = self.left_s + grace_s
         if left_s == math.inf:
             yield
             return

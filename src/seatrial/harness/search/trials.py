@@ -29,8 +29,10 @@ from seatrial.harness.faults.targets import Target
 from seatrial.harness.faults.upgrade_plans import UPGRADE, with_upgrades
 from seatrial.harness.search.cover import covering
 from seatrial.harness.search.episodes import LARGE, MEDIUM, SMALL, Turn, draw_episodes, due_faults
+from seatrial.harness.search.facts import Facts
 from seatrial.harness.search.quotas import within_quotas, written_bytes
 from seatrial.harness.search.workloads import OPERATIONS, supported_workloads, weighted_workloads
+from seatrial.harness.trial.settings.facts import starts_slowly
 from seatrial.harness.trial.settings.model import BadTrial, Trial
 from seatrial.harness.trial.settings.planned import with_plan
 from seatrial.harness.trial.settings.prepared import Prepared
@@ -66,18 +68,6 @@ class Settings:
     tunables: dict[str, Any]
     has_small_limits: bool
     is_brief: bool
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Unusable:
-    """The settings that the system has rejected in earlier trials, and its failover time if that proved longer."""
-
-    node_counts: Collection[int] = ()
-    large_values: bool = False
-    failover_s: float | None = None
-
-
-NOTHING_UNUSABLE: Final = Unusable()
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -140,7 +130,7 @@ class Space:
         """Small trials show a failure soon, and try many settings. They pay only if a cluster's start is cheap."""
         if self.counts_trials:
             return LARGE
-        starts_cheaply = self.base.runs_in.has_engine and not self.driver.start_timeout
+        starts_cheaply = self.base.runs_in.has_engine and not starts_slowly(self.driver)
         return SMALL if starts_cheaply else MEDIUM
 
     @property
@@ -168,19 +158,28 @@ class Space:
             return self
         return type(self)(base=replace(base, faults=faults), driver=self.driver, fixed=self.fixed)
 
-    def trial(self, seed: int, unusable: Unusable = NOTHING_UNUSABLE, avoided: Collection[str] = ()) -> Trial:
-        """Return the trial of a seed, without the `unusable` settings, and if possible without the `avoided` faults."""
+    @property
+    def can_leave_engine(self) -> bool:
+        """The user's choice of the environment holds, and so does that of a fault that needs the engine."""
+        if not self.base.runs_in.has_engine or "environment" in self.fixed:
+            return False
+        real = self.without_engine
+        return real is not self and ("faults" not in self.fixed or real.kinds == self.kinds)
+
+    def trial(self, seed: int, facts: Facts | None = None, avoided: Collection[str] = ()) -> Trial:
+        """Return the trial of a seed, within the `facts`, and if possible without the `avoided` faults."""
+        facts = facts or Facts()
         rng = Rng(seed).child("search")
         number = (seed - self.base.seed) % SEQUENCE
         settings = self._sequence[number]
-        trial = self._trial_without_plan(seed, settings, unusable, rng)
+        trial = self._trial_without_plan(seed, settings, facts, rng)
         possible = self._choices_for(trial.nodes)
         not_avoided = [choice for choice in possible if by_name(choice.kind).name not in avoided]
         scope = Scope(not_avoided or possible, setting_of(trial, self.driver))
         # A search is VALID only if each fault that the user has named took effect, even if it has only one trial.
         needs_every_fault = "faults" in self.fixed
         turn = self._turn_of(number)
-        if unusable.failover_s and not self._is_slow:
+        if facts.slower_failover_s and not self._is_slow:
             turn = dataclasses.replace(turn, is_brief=number % sum(BRIEF_WEIGHTS.values()) < BRIEF_WEIGHTS[True])
         plan = plan_of(draw_episodes(scope, turn, rng, needs_every_fault=needs_every_fault))
         if UPGRADE in self.choices:
@@ -205,14 +204,14 @@ class Space:
             due=due_faults(order, len(like), self._size),
         )
 
-    def _trial_without_plan(self, seed: int, settings: Settings, unusable: Unusable, rng: Rng) -> Trial:
-        """Return the base trial with this seed and these settings, apart from the `unusable` ones."""
-        nodes = self.base.nodes if settings.nodes in unusable.node_counts else settings.nodes
+    def _trial_without_plan(self, seed: int, settings: Settings, facts: Facts, rng: Rng) -> Trial:
+        """Return the base trial with this seed and these settings, apart from those that the facts rule out."""
+        nodes = self.base.nodes if settings.nodes in facts.unusable_nodes else settings.nodes
         trial = replace(self.base, seed=seed, nodes=nodes, workloads=settings.workloads)
-        trial = replace(trial, load_shape="bursts", rate=RATE)
-        if settings.has_large_values and not unusable.large_values:
+        trial = replace(trial, load_shape="bursts", rate=RATE, deletions=trial.deletions or facts.deletions)
+        if settings.has_large_values and not facts.large_values_refused:
             trial = self._with_large_values(trial, rng.child("values"))
-        return self.paced(trial, unusable.failover_s)
+        return self.paced(trial, facts.slower_failover_s)
 
     def paced(self, trial: Trial, observed_failover_s: float | None = None) -> Trial:
         """Scale the faults to the failover time, even on a single node, which needs about that long to serve again."""

@@ -75,6 +75,10 @@ def bench_of(rule, runs=2000, width=1, validity="VALID"):
     return Bench(run=run, width=lambda: width, has_time=lambda: len(made) < runs), made
 
 
+def attempts_of(bench, trials):
+    return [one for batch in bench.batches(trials) for one in bench.run(batch)]
+
+
 def kinds_of(attempt):
     return [event.fault for event in attempt.events if event.targets]
 

@@ -7,6 +7,7 @@ from msgspec import structs
 from tests.harness.trial.shrinking.pretend import (
     LOST,
     attempt,
+    attempts_of,
     bench_of,
     planned,
     storming,
@@ -50,5 +51,5 @@ def test_documented_behavior_is_no_signature():
 def test_a_bench_starts_no_trial_after_its_time_but_reports_all_that_it_started(width, runs):
     bench, made = bench_of(lambda trial, kinds: [], runs=4, width=width)
     trials = (structs.replace(planned([]), seed=seed) for seed in range(100))
-    assert [one.trial.seed for one in bench.attempts(trials)] == list(range(runs))
+    assert [one.trial.seed for one in attempts_of(bench, trials)] == list(range(runs))
     assert len(made) == runs

@@ -24,6 +24,7 @@ def crashing_on_loading_a_locked_cart(trials):
 def test_a_crash_in_recovery_is_traced_to_the_changes_of_one_object():
     trial, store = trial_of("kill", "kill", objects=8), Store()
     store.run(trial)
-    *_, last = bisect_cohort(trial, store.record, CRASH.signature, Bench(run=crashing_on_loading_a_locked_cart))
+    bench = Bench(run=crashing_on_loading_a_locked_cart)
+    *_, last = bench.take(bisect_cohort(trial, store.record, CRASH.signature, bench))
     assert (last.trial.only_sequence.name, last.size.changes) == ("create + add(price) + lock", 3)
     assert len(last.trial.plan) == 1

@@ -29,7 +29,7 @@ from seatrial.harness.trial.judge.checking import Checks, judge
 from seatrial.harness.trial.judge.conditions import ASSUMPTIONS, Claims
 from seatrial.harness.trial.judge.result import Result, signature_of
 from seatrial.harness.trial.judge.run_record import Observations, RunRecord, load_crashes
-from seatrial.harness.trial.judge.verdict import claims_of, described, document
+from seatrial.harness.trial.judge.verdict import claims_of, described, document, documented_fields
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.workloads import registry as workloads
 from seatrial.history import FaultEvent, History, Json, Op, Standstill, StatusSample
@@ -85,7 +85,10 @@ def check_run(run: RunDirectory, *, allow_code: bool = False, consistency: str |
     verdict["replay"] = recorded.replay or verdict["replay"]
     documented = msgspec.to_builtins(recorded.documented)
     verdict |= {"program": recorded.program} if recorded.program else {}
-    return verdict | {"versions": recorded.versions, "documented": documented}
+    verdict |= {"versions": recorded.versions, "documented": documented}
+    if driver is not None and not run.verdict.exists():  # No stored verdict says what the system documents.
+        verdict |= documented_fields(driver, result, evidence)
+    return verdict
 
 
 def _judge_without_observations(

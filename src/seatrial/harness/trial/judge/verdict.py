@@ -226,10 +226,10 @@ def with_system(
         verdict["reached"]["services_without_faults"] = unreached
     if isinstance(driver, RoutedDriver):
         verdict["reached"] |= driver.reached()
-    return verdict | {"versions": versions} | _documented(driver, result, evidence)
+    return verdict | {"versions": versions} | documented_fields(driver, result, evidence)
 
 
-def _documented(driver: Driver, result: Result, evidence: Evidence) -> dict[str, Json]:
+def documented_fields(driver: Driver, result: Result, evidence: Evidence) -> dict[str, Json]:
     """Return the fields that quote the statements by which the system's documentation allows problems of the run.
 
     Each anomaly is judged by the faults at its time, and then by each crash that can have caused it alone.

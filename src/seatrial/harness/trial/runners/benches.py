@@ -5,7 +5,9 @@ from __future__ import annotations
 import dataclasses
 import math
 import shutil
+import tempfile
 from collections.abc import Callable, Iterable, Sequence
+from contextlib import closing
 from dataclasses import dataclass
 from itertools import count
 from pathlib import Path
@@ -16,9 +18,9 @@ from seatrial.env import RealClock
 from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.runners.finished import Finished
-from seatrial.harness.trial.runners.repeat import Job
+from seatrial.harness.trial.runners.repeat import Job, Repeats, Runner
 from seatrial.harness.trial.settings.model import Trial
-from seatrial.harness.trial.shrinking.attempts import Attempt, Bench
+from seatrial.harness.trial.shrinking.attempts import Attempt, Bench, Steps, T
 from seatrial.history import FaultEvent
 
 OVERDRAFT: Final = 4  # To make its fewest runs, a bench may spend this many times its budget.
@@ -55,7 +57,7 @@ def _plain_attempt(trial: Trial, finished: Finished) -> Attempt:
 
 
 class BatchRunner(Protocol):
-    """A `Runner`, or the share of a search's workers that follows up its failures."""
+    """A `Runner` or a `SharedHost`."""
 
     @property
     def width(self) -> int: ...
@@ -73,7 +75,7 @@ class Benches:
         job_of: Callable[[Trial], Job] = _plain_job,
         attempt_of: Callable[[Trial, Finished], Attempt] = _plain_attempt,
     ) -> None:
-        self.spent_s = self.cpu_s = 0.0
+        self.spent_s = 0.0
         self.failures: dict[Signature, Attempt] = {}  # the first run with each signature
         self._runner = runner
         self._root = root
@@ -105,7 +107,6 @@ class Benches:
         self.spent_s += (
             cpu_s * min(1, CHARGED_CORES / len(jobs)) if is_virtual else (self._clock.now_us() - began_us) / 1e6
         )
-        self.cpu_s += cpu_s
         self.runs += len(jobs)
         attempts = [self._attempt_of(job.trial, by_place[job.place]) for job in jobs]
         for attempt in attempts:
@@ -115,3 +116,13 @@ class Benches:
     def remove_runs(self) -> None:
         for directory in self._root.glob("retry-*"):
             shutil.rmtree(directory, ignore_errors=True)
+
+
+def take_unrecorded(steps: Steps[T]) -> T:
+    """Take steps whose runs are not kept."""
+    with (
+        tempfile.TemporaryDirectory(prefix="seatrial-probe-", ignore_cleanup_errors=True) as directory,
+        closing(Runner(Repeats(runs=1))) as runner,
+    ):
+        Path(directory).chmod(0o711)  # A node may run as another user.
+        return Benches(runner, Path(directory)).bench(Budget(math.inf)).take(steps)

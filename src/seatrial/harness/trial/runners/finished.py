@@ -29,3 +29,4 @@ class Finished:
     examination: Any = None
     lost: Lost | None = None  # why its worker gave no result
     usage: Usage | None = None
+    is_suspect: bool = False  # whether the clusters beside it may have caused its failure

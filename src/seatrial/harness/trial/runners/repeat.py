@@ -101,6 +101,7 @@ class Job:
     place: str = ""  # a subdirectory, for a job whose seed another job may have too
     budget_s: float | None = None  # of the search that the job belongs to
     ends_if_slow: bool = False  # whether it is given up if the engine is too slow for the system
+    suspect: RunSummary | None = None  # its failure beside other clusters, because of which it now runs alone
 
 
 def repeat_command(

@@ -1,4 +1,4 @@
-"""Runs jobs side by side as far as the host allows, and repeats alone those that the others may have disturbed."""
+"""Runs jobs side by side as far as the host allows, and marks the failures that the others may have caused."""
 
 from __future__ import annotations
 
@@ -21,11 +21,10 @@ from seatrial.harness.trial.settings.model import Trial
 
 @dataclass(slots=True, eq=False)
 class _Turn:
-    """A job. `suspect` is the result of its run beside others, if it has to run again alone."""
+    """A job that is held back or running."""
 
     job: Job
     root: Path
-    suspect: RunSummary | None = None
     was_alone: bool = True
 
 
@@ -64,7 +63,7 @@ class SharedHost:
         self._start_admitted()
 
     def wait(self, timeout_s: float) -> tuple[Job, Finished] | None:
-        """Return the next job that ends in time with a result that counts."""
+        """Return the next job that ends in time. A suspect result counts only if the job also fails alone."""
         self._start_admitted()
         ended = self._workers.wait(timeout_s)
         if ended is None:
@@ -74,24 +73,28 @@ class SharedHost:
         self._running.remove(turn)
         self._capacity.learn_from(run, was_alone=turn.was_alone)
         if self._capacity.is_suspect(run, was_alone=turn.was_alone):
-            self._held.insert(0, _Turn(job, turn.root, _set_aside(run.summary, turn.root)))
-            return None
-        if turn.suspect and self._capacity.compare(turn.suspect, run.summary):
-            shutil.rmtree(turn.suspect.run_directory, ignore_errors=True)
-        elif turn.suspect:
-            run = _mentioning(turn.suspect, run)
+            return job, replace(run, summary=_set_aside(run.summary, turn.root), is_suspect=True)
+        if job.suspect and self._capacity.compare(job.suspect, run.summary):
+            shutil.rmtree(job.suspect.run_directory, ignore_errors=True)
+        elif job.suspect:
+            run = _mentioning(job.suspect, run)
         return job, run
 
     def run_all(self, jobs: Iterable[Job], root: Path) -> Iterator[tuple[Job, Finished]]:
+        """Yield the result that counts for each job. A search makes the same repetition as one of its controls."""
         try:
-            yield from run_through(self, jobs, root)
+            ended = list(run_through(self, jobs, root))
+            for job, run in ended:
+                if run.is_suspect:
+                    ((_, run),) = run_through(self, [replace(job, suspect=run.summary)], root)
+                yield job, run
         except BaseException:
             self.close()
             raise
 
     def _start_admitted(self) -> None:
         for turn in list(self._held):
-            if self._running and (turn.suspect or self._running[0].suspect):
+            if self._running and (turn.job.suspect or self._running[0].job.suspect):
                 return
             if not self._capacity.admits(turn.job.trial, [other.job.trial for other in self._running]):
                 continue

@@ -1,14 +1,14 @@
-"""A finished run as the shrinker sees it, and the function through which it has trials run."""
+"""A finished run as the shrinker sees it, and the steps in which it asks for runs."""
 
 from __future__ import annotations
 
 import math
 import sys
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import islice
 from pathlib import Path
-from typing import NamedTuple
+from typing import NamedTuple, TypeVar
 
 from seatrial.checkers.answers.sequences import Severity
 from seatrial.checkers.problems import DoubtKind, Problem, Signature
@@ -17,6 +17,8 @@ from seatrial.harness.faults.storm import Storm
 from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.history import FaultEvent
+
+T = TypeVar("T")
 
 
 def is_unfinished(run: RunSummary) -> bool:
@@ -36,6 +38,7 @@ class Size(NamedTuple):
     workloads: int
     severity: Severity = Severity.MILD  # of the faults that its only sequence met
     changes: float = 0  # of a cohort
+    is_in_real_time: bool = False  # Only a run under the engine can be traced and debugged.
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,6 +82,7 @@ class Attempt:
             workloads=len(self.trial.workloads),
             severity=self._severity,
             changes=self._changes,
+            is_in_real_time=not self.trial.runs_in.is_deterministic,
         )
 
     @property
@@ -95,25 +99,47 @@ class Attempt:
         return sum(len(sequence.changes) for sequence in self.trial.sequences or ())
 
 
+# Work that needs runs. It yields trials that can run at once, and is sent their attempts in the same order. Its caller
+# can therefore do other work between any two batches, or stop there.
+Steps = Generator[Sequence[Trial], Sequence[Attempt], T]
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Bench:
-    """The means to run trials.
+class Limits:
+    """The limits within which steps ask for runs.
 
     Attributes:
-        run: Runs several trials at once, and returns their attempts in the same order.
         width: Returns the number of trials that can run at once.
         has_time: Returns whether more may be started.
     """
 
-    run: Callable[[Sequence[Trial]], Sequence[Attempt]]
     width: Callable[[], int] = lambda: 1
     has_time: Callable[[], bool] = lambda: True
 
-    def attempts(self, trials: Iterable[Trial], needed: Callable[[], int] = lambda: sys.maxsize) -> Iterator[Attempt]:
-        """Yield an attempt for each trial while there is time. Their order does not depend on `width`.
+    def batches(
+        self, trials: Iterable[Trial], needed: Callable[[], int] = lambda: sys.maxsize
+    ) -> Iterator[list[Trial]]:
+        """Yield the trials in batches while there is time.
 
         `needed` returns how many more the caller expects to use. A batch is no larger than that.
         """
         remaining = iter(trials)
         while self.has_time() and (batch := list(islice(remaining, min(self.width(), max(1, needed()))))):
-            yield from self.run(batch)
+            yield batch
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Bench(Limits):
+    """The means to take steps without other work between them. `run` returns the attempts of a batch in its order."""
+
+    run: Callable[[Sequence[Trial]], Sequence[Attempt]]
+
+    def take(self, steps: Steps[T]) -> T:
+        """Run all trials that the steps ask for, and return their result."""
+        try:
+            batch = next(steps)
+            while True:
+                batch = steps.send(self.run(batch))
+        except StopIteration as end:
+            result: T = end.value
+            return result

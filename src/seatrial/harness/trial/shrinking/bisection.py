@@ -11,28 +11,30 @@ from seatrial.checkers.answers.sequences import Step
 from seatrial.checkers.operations import OperationsRecord
 from seatrial.checkers.problems import Signature
 from seatrial.harness.trial.settings.model import Trial
-from seatrial.harness.trial.shrinking.attempts import Attempt, Bench
+from seatrial.harness.trial.shrinking.attempts import Attempt, Limits, Steps
 from seatrial.harness.trial.shrinking.sequence_edits import Draft, simpler_drafts
 from seatrial.harness.trial.shrinking.sequences import changes_of, trial_with
 from seatrial.harness.workloads.operations import Operation
 
 
-def bisect_cohort(trial: Trial, record: OperationsRecord, signature: Signature, bench: Bench) -> Iterator[Attempt]:
-    """Yield ever smaller runs with the signature: first with half of the objects, and then with fewer changes."""
+def bisect_cohort(trial: Trial, record: OperationsRecord, signature: Signature, limits: Limits) -> Steps[list[Attempt]]:
+    """Return ever smaller runs with the signature: first with half of the objects, and then with fewer changes."""
     if trial.is_hasty:
         trial = structs.replace(trial, is_hasty=None, convergence_timeout_s=None)
     operations, drafts = changes_of(trial), _drafts_in(record)
     guesses = _guesses(drafts, operations)
     tried: list[Trial] = []
-    while bench.has_time() and (guess := next(guesses, None)):
+    failed = []
+    while limits.has_time() and (guess := next(guesses, None)):
         smaller = trial_with(trial, guess)
         if smaller in tried:
             continue
         tried.append(smaller)
-        (run,) = bench.run([smaller])
+        (run,) = yield [smaller]
         if signature in run.signatures:
             guesses = _guesses(guess, operations)
-            yield run
+            failed.append(run)
+    return failed
 
 
 def _drafts_in(record: OperationsRecord) -> list[Draft]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
-from itertools import count
+from itertools import count, islice
 from typing import Annotated, Final
 
 import msgspec
@@ -19,7 +19,7 @@ from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.output.rundir import RunDirectory, write_whole, writing
 from seatrial.harness.trial.settings.model import BadTrial, Trial
 from seatrial.harness.trial.settings.planned import with_plan
-from seatrial.harness.trial.shrinking.attempts import Bench
+from seatrial.harness.trial.shrinking.attempts import Attempt, Bench, Limits, Steps
 from seatrial.harness.trial.shrinking.baseline import Baseline, baseline_of, omissions_of
 from seatrial.inputs.structs import parse_struct_json
 from seatrial.text.surrogates import encode_json
@@ -105,7 +105,17 @@ UNMEASURED: Final = Reproduction()
 def measure(
     trial: Trial, counts: Callable[[Problem], bool], bench: Bench, so_far: Reproduction = UNMEASURED
 ) -> Reproduction:
-    """Run a script under new seeds until its rate of failure is known well enough, or the bench has no more time.
+    return bench.take(measuring(trial, counts, bench, so_far))
+
+
+def measuring(
+    trial: Trial,
+    counts: Callable[[Problem], bool],
+    limits: Limits,
+    so_far: Reproduction = UNMEASURED,
+    on_run: Callable[[Reproduction, Attempt], None] = lambda so_far, run: None,
+) -> Steps[Reproduction]:
+    """Run a script under new seeds until its rate of failure is known well enough, or there is no more time.
 
     A run fails if it has a problem that `counts`. Its verification must count those too.
     """
@@ -114,13 +124,15 @@ def measure(
     def needed() -> int:
         return RUNS_MIN - so_far.runs if so_far.failed == so_far.runs else RUNS_MAX
 
-    for tried, attempt in enumerate(bench.attempts(with_new_seeds(after_used_seeds), needed), start=1):
-        so_far = structs.replace(so_far, runs=so_far.runs + attempt.summary.was_checked)
-        if any(map(counts, attempt.problems)):
-            so_far = structs.replace(so_far.including(attempt.summary), failed=so_far.failed + 1)
-        is_known = (so_far.passes_needed or PASSES_MAX) <= FEW_PASSES
-        if is_known or so_far.failed >= FAILURES_ENOUGH or tried >= RUNS_MAX:
-            break
+    for batch in limits.batches(islice(with_new_seeds(after_used_seeds), RUNS_MAX), needed):
+        for attempt in (yield batch):
+            so_far = structs.replace(so_far, runs=so_far.runs + attempt.summary.was_checked)
+            if any(map(counts, attempt.problems)):
+                so_far = structs.replace(so_far.including(attempt.summary), failed=so_far.failed + 1)
+            on_run(so_far, attempt)
+            is_known = (so_far.passes_needed or PASSES_MAX) <= FEW_PASSES
+            if is_known or so_far.failed >= FAILURES_ENOUGH:
+                return so_far
     return so_far
 
 

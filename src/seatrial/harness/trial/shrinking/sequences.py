@@ -24,7 +24,7 @@ from seatrial.harness.faults.targets import Target
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.trial.settings.planned import with_plan
 from seatrial.harness.trial.settings.prepared import Prepared
-from seatrial.harness.trial.shrinking.attempts import Attempt, Bench
+from seatrial.harness.trial.shrinking.attempts import Attempt, Bench, Limits, Steps
 from seatrial.harness.trial.shrinking.sequence_edits import Draft, Edit, simpler_drafts
 from seatrial.harness.workloads.operation_requests import key_of
 from seatrial.harness.workloads.operations import Operation
@@ -119,9 +119,15 @@ class _Lineage:
 def shrink_sequences(
     trial: Trial, cases: Sequence[Case], bench: Bench, environment: str, known: Sequence[Case] = ()
 ) -> list[Attempt]:
+    return bench.take(shrinking_sequences(trial, cases, bench, environment, known))
+
+
+def shrinking_sequences(
+    trial: Trial, cases: Sequence[Case], limits: Limits, environment: str, known: Sequence[Case] = ()
+) -> Steps[list[Attempt]]:
     """Return a run for each distinct sequence that the cases of a trial shrink to, apart from the `known` ones.
 
-    Those runs are made in `environment` if they fail there, and even if the bench has no more time.
+    Those runs are made in `environment` if they fail there, and even if there is no more time.
     """
     operations = changes_of(trial)
     lineages = [
@@ -129,15 +135,15 @@ def shrink_sequences(
     ]
     for _ in range(ROUNDS_MAX):
         candidates = {lineage: drafts for lineage in lineages if (drafts := lineage.candidates(operations))}
-        if not (candidates and bench.has_time()):
+        if not (candidates and limits.has_time()):
             break
-        _run_round(trial, candidates, bench)
+        yield from _run_round(trial, candidates)
         lineages = _distinct(lineages)
     runs, known = [], list(known)
     for lineage in lineages:
         if not lineage.has_recurred or is_explained(lineage.best_case, known):
             continue
-        if run := _run_alone(trial, lineage, operations, bench, environment):
+        if run := (yield from _run_alone(trial, lineage, operations, environment)):
             runs.append(run)
             known += [case for problem in run.problems for case in cases_of(problem)]
     return runs
@@ -160,10 +166,10 @@ def _has_same_direction(known: Case, case: Case) -> bool:
     return case.signature.anomaly == DIFFERENT_ANSWERS or known.has_lost in (None, case.has_lost)
 
 
-def _run_round(trial: Trial, candidates: Mapping[_Lineage, Sequence[Draft]], bench: Bench) -> None:
+def _run_round(trial: Trial, candidates: Mapping[_Lineage, Sequence[Draft]]) -> Steps[None]:
     failover_s = trial.fault_duration_s[1] / FAILOVERS if trial.fault_duration_s and trial.nodes > 1 else 0
     trial = structs.replace(trial, is_hasty=True, convergence_timeout_s=max(HASTY_S_MIN, failover_s))
-    (run,) = bench.run([trial_with(trial, [*chain(*candidates.values())])])
+    (run,) = yield [trial_with(trial, [*chain(*candidates.values())])]
     first = 0
     for lineage, drafts in candidates.items():
         keys = _failed_keys(run, lineage.case.signature)
@@ -188,8 +194,8 @@ def _distinct(lineages: Iterable[_Lineage]) -> list[_Lineage]:
 
 
 def _run_alone(
-    trial: Trial, lineage: _Lineage, operations: Mapping[str, Operation], bench: Bench, environment: str
-) -> Attempt | None:
+    trial: Trial, lineage: _Lineage, operations: Mapping[str, Operation], environment: str
+) -> Steps[Attempt | None]:
     best = lineage.best
     keyless = {number for number, step in best.steps.items() if not operations[step.operation].has_key}
     drafts = [best.without(keyless), best] if keyless else [best]
@@ -203,7 +209,7 @@ def _run_alone(
     if lineage.case.severity > Severity.MILD and (gentler := _at_graceful_restart(drafts[0], trial)):
         trials.insert(0, structs.replace(trial_with(trial, [gentler]), environment=environment))
     for one in (*trials, trial_with(trial, [best] * COPIES)):
-        (run,) = bench.run([one])
+        (run,) = yield [one]
         if _failed_keys(run, lineage.case.signature):
             return run
     return None

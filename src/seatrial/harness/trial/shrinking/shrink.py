@@ -23,7 +23,7 @@ from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.judge.run_record import Observations
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.trial.settings.planned import with_plan
-from seatrial.harness.trial.shrinking.attempts import Attempt, Bench
+from seatrial.harness.trial.shrinking.attempts import Attempt, Bench, Limits, Steps
 from seatrial.harness.trial.shrinking.bisection import bisect_cohort
 from seatrial.harness.trial.shrinking.parts import (
     FEW_FAULTS,
@@ -57,40 +57,49 @@ class Shrunk:
 def shrink(
     failure: Attempt, signature: Signature, bench: Bench, on_smaller: Callable[[Attempt], None] = lambda _: None
 ) -> Shrunk:
-    """Return the smallest run with the signature that is found while the bench has time."""
+    return bench.take(shrinking(failure, signature, bench, on_smaller))
+
+
+def shrinking(
+    failure: Attempt, signature: Signature, limits: Limits, on_smaller: Callable[[Attempt], None] = lambda _: None
+) -> Steps[Shrunk]:
+    """Return the smallest run with the signature that is found while there is time."""
     if failure.trial.has_cohort:
-        failure = _with_fewer_objects(failure, signature, bench)
+        failure = yield from _with_fewer_objects(failure, signature, limits)
         on_smaller(failure)
     if failure.trial.sequences:  # They have only the episodes that they need, and refer to those by number.
-        return Shrunk(failure, is_minimal=bench.has_time() and failure.trial.only_sequence is not None)
+        return Shrunk(failure, is_minimal=limits.has_time() and failure.trial.only_sequence is not None)
     progress = _Progress.of(failure, signature)
     tried: set[bytes] = set()
     turns = count()
     for generation in count():
         rng = Rng(failure.trial.seed).child(f"shrink {generation}")
-        further = _advance(progress.tries(rng, turns, is_first=generation == 0), progress, bench, tried)
+        further = yield from _advance(progress.tries(rng, turns, is_first=generation == 0), progress, limits, tried)
         if further is None:
             break
         if further.best is not progress.best:
             on_smaller(further.best)
         progress = further
-    return Shrunk(progress.best, is_minimal=bench.has_time() or not progress.best.faults)
+    return Shrunk(progress.best, is_minimal=limits.has_time() or not progress.best.faults)
 
 
-def _with_fewer_objects(failure: Attempt, signature: Signature, bench: Bench) -> Attempt:
+def _with_fewer_objects(failure: Attempt, signature: Signature, limits: Limits) -> Steps[Attempt]:
     observed = Observations.load(RunDirectory(failure.directory))
     if not (observed and observed.claims and observed.claims.operations):
         return failure
-    runs = [failure, *bisect_cohort(failure.trial, observed.claims.operations, signature, bench)]
-    return min(runs, key=lambda run: run.size)
+    smaller = yield from bisect_cohort(failure.trial, observed.claims.operations, signature, limits)
+    return min([failure, *smaller], key=lambda run: run.size)
 
 
-def _advance(trials: Iterator[Trial], progress: _Progress, bench: Bench, tried: set[bytes]) -> _Progress | None:
+def _advance(
+    trials: Iterator[Trial], progress: _Progress, limits: Limits, tried: set[bytes]
+) -> Steps[_Progress | None]:
     """Run those trials that are new, until one makes progress."""
-    for attempt in bench.attempts(trial for trial in trials if json.encode(trial) not in tried):
-        tried.add(json.encode(attempt.trial))
-        if further := progress.after(attempt):
-            return further
+    for batch in limits.batches(trial for trial in trials if json.encode(trial) not in tried):
+        for trial, attempt in zip(batch, (yield batch), strict=True):
+            tried.add(json.encode(trial))
+            if further := progress.after(attempt):
+                return further
     return None
 
 

@@ -6,11 +6,12 @@ as the failing runs did.
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass, field, replace
-from enum import StrEnum
-from itertools import count, takewhile
-from typing import Final, NamedTuple
+from enum import Enum, StrEnum, auto
+from itertools import count
+from typing import Any, Final, NamedTuple
 
 from msgspec import structs
 
@@ -25,7 +26,7 @@ from seatrial.harness.faults.storm import Aim, Step
 from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.trial.settings.planned import with_plan
-from seatrial.harness.trial.shrinking.attempts import Attempt, Bench, is_unfinished
+from seatrial.harness.trial.shrinking.attempts import Attempt, Bench, Limits, Steps, is_unfinished
 from seatrial.harness.trial.shrinking.baseline import (
     Shortfall,
     omissions_of,
@@ -62,6 +63,14 @@ class Effort(NamedTuple):
 IN_REAL_TIME: Final = Effort(variations=8, drawn_period=8)
 FOR_EPISODES: Final = Effort(variations=12, drawn_period=2)  # A run has several variations of an episode.
 FOR_LOOSE_FAULTS: Final = Effort(variations=40, drawn_period=7)
+
+
+class _Form(Enum):
+    """How closely a run follows the finding's script."""
+
+    SCRIPT = auto()
+    VARIED = auto()
+    DRAWN = auto()
 
 
 class Answer(StrEnum):
@@ -224,18 +233,22 @@ def _listed(shortfalls: Sequence[Shortfall]) -> str:
     return f"{shown}, and {others} more" if others > 0 else shown
 
 
-def verify(
+def verify(trial: Trial, before: Reproduction, bench: Bench, **options: Any) -> Verification:
+    return bench.take(verifying(trial, before, bench, **options))
+
+
+def verifying(
     trial: Trial,
     before: Reproduction,
-    bench: Bench,
+    limits: Limits,
     *,
     counts: Callable[[Problem], bool] = lambda _: True,
     is_related: Callable[[Problem], bool] = lambda _: True,
     anomalies: Collection[str] = (),
     draw: Callable[[int], Trial] | None = None,
     on_progress: Callable[[Verification], None] = lambda _: None,
-) -> Verification:
-    """Run a finding's script until the answer means something, or the bench has no more time.
+) -> Steps[Verification]:
+    """Run a finding's script until the answer means something, or there is no more time.
 
     A wrong fix may only move the failure or change its form. So variations run too, and any problem ends the wait.
 
@@ -250,28 +263,34 @@ def verify(
     def recurs(attempt: Attempt) -> bool:
         return any(map(is_related, filter(counts, attempt.problems)))
 
-    effort = _effort_for(trial)
-    evidence = Verification(before=before, variations_needed=effort.variations, repeats=repeats_of(trial))
-    for attempt in bench.attempts(_trials(trial, evidence, draw), evidence.missing_runs):
-        variation = attempt.trial.seed - trial.seed - VARIED_SEEDS
-        is_variation = variation >= 0
-        is_drawn = is_variation and draw is not None and effort.is_drawn(variation)
-        problems = sorted(filter(counts, attempt.problems), key=lambda one: (one.signature.rank, one.signature))
-        if problems and is_drawn and _is_another_bug(attempt, trial, bench, recurs):
-            evidence.discoveries.setdefault(problems[0].signature, attempt)
-        elif problems:
-            evidence.problem = problems[0]
-            evidence.failure, evidence.is_failure_a_variation = attempt, is_variation
-            break
-        if unconfirmed := _unconfirmed_among(anomalies, attempt.summary):
-            evidence.obstacle = f"{unconfirmed}; try --jobs 1"
-        if warnings := [one for one in attempt.summary.edition_warnings if one.signature.anomaly in anomalies]:
-            evidence.obstacle = f"it has recurred as a warning: {warnings[0].describe()}"
-            break
-        evidence.add(_as_in_a_search(attempt.summary) if is_drawn else attempt.summary, is_variation=is_variation)
-        if evidence.is_hopeless:
-            break
-        on_progress(evidence)
+    evidence = Verification(before=before, variations_needed=_effort_for(trial).variations, repeats=repeats_of(trial))
+    forms: deque[_Form] = deque()  # of the trials that have been taken for a batch
+
+    def trials() -> Iterator[Trial]:
+        for one, form in _trials(trial, evidence, draw):
+            forms.append(form)
+            yield one
+
+    for batch in limits.batches(trials(), evidence.missing_runs):
+        for attempt in (yield batch):
+            form = forms.popleft()
+            is_drawn, is_variation = form is _Form.DRAWN, form is not _Form.SCRIPT
+            problems = sorted(filter(counts, attempt.problems), key=lambda one: (one.signature.rank, one.signature))
+            if problems and is_drawn and (yield from _is_another_bug(attempt, trial, limits, recurs)):
+                evidence.discoveries.setdefault(problems[0].signature, attempt)
+            elif problems:
+                evidence.problem = problems[0]
+                evidence.failure, evidence.is_failure_a_variation = attempt, is_variation
+                return evidence
+            if unconfirmed := _unconfirmed_among(anomalies, attempt.summary):
+                evidence.obstacle = f"{unconfirmed}; try --jobs 1"
+            if warnings := [one for one in attempt.summary.edition_warnings if one.signature.anomaly in anomalies]:
+                evidence.obstacle = f"it has recurred as a warning: {warnings[0].describe()}"
+                return evidence
+            evidence.add(_as_in_a_search(attempt.summary) if is_drawn else attempt.summary, is_variation=is_variation)
+            if evidence.is_hopeless:
+                return evidence
+            on_progress(evidence)
     return evidence
 
 
@@ -281,7 +300,7 @@ def _unconfirmed_among(anomalies: Collection[str], run: RunSummary) -> str:
     return next((one.text for one in unconfirmed if one.subject in anomalies), "")
 
 
-def _is_another_bug(drawn: Attempt, script: Trial, bench: Bench, recurs: Callable[[Attempt], bool]) -> bool:
+def _is_another_bug(drawn: Attempt, script: Trial, limits: Limits, recurs: Callable[[Attempt], bool]) -> Steps[bool]:
     """Return whether a drawn trial failed in another way than the script did, or only through a loss of unsynced data.
 
     Most faults can stand in for each other. But only that loss shows a missing sync, so a script without it had
@@ -296,15 +315,21 @@ def _is_another_bug(drawn: Attempt, script: Trial, bench: Bench, recurs: Callabl
     with_losses = injected.part(injected.removable, Fidelity())
     kills = map(as_kill, FaultPlan.from_data(with_losses.plan).faults)
     with_kills = with_plan(with_losses, FaultPlan(tuple(kills)))
-    passes = list(takewhile(_is_clean, _control_runs(with_kills, bench)))
-    if len(passes) < CONTROL_RUNS:
+    passes = 0
+    for batch in limits.batches(_with_control_seeds(with_kills)):
+        if not all(map(_is_clean, (yield batch))):
+            return False
+        passes += len(batch)
+    if passes < CONTROL_RUNS:
         return False
-    # A rare failure would have been absent from those runs by chance.
-    return sum(map(recurs, _control_runs(with_losses, bench))) > CONTROL_RUNS / 2
+    recurrences = 0  # A rare failure would have been absent from those runs by chance.
+    for batch in limits.batches(_with_control_seeds(with_losses)):
+        recurrences += sum(map(recurs, (yield batch)))
+    return recurrences > CONTROL_RUNS / 2
 
 
-def _control_runs(trial: Trial, bench: Bench) -> Iterator[Attempt]:
-    return bench.attempts(structs.replace(trial, seed=trial.seed + step) for step in range(CONTROL_RUNS))
+def _with_control_seeds(trial: Trial) -> list[Trial]:
+    return [structs.replace(trial, seed=trial.seed + step) for step in range(CONTROL_RUNS)]
 
 
 def _is_clean(run: Attempt) -> bool:
@@ -329,9 +354,9 @@ def _effort_for(trial: Trial) -> Effort:
     return FOR_LOOSE_FAULTS if has_loose_faults else FOR_EPISODES
 
 
-def _trials(trial: Trial, evidence: Verification, draw: Callable[[int], Trial] | None) -> Iterator[Trial]:
+def _trials(trial: Trial, evidence: Verification, draw: Callable[[int], Trial] | None) -> Iterator[tuple[Trial, _Form]]:
     """Yield the stored run's own trial, and then new seeds and variations in turn, while either is still needed."""
-    yield trial
+    yield trial, _Form.SCRIPT
     seeds, passes_needed = with_new_seeds(trial), evidence.before.passes_needed
     effort = _effort_for(trial)
     for number in count():
@@ -340,14 +365,14 @@ def _trials(trial: Trial, evidence: Verification, draw: Callable[[int], Trial] |
         if not (lacks_passes or lacks_variations):
             return
         if lacks_passes:
-            yield next(seeds)
+            yield next(seeds), _Form.SCRIPT
         if not lacks_variations:
             continue
         seed = trial.seed + VARIED_SEEDS + number
         if draw and effort.is_drawn(number):
-            yield structs.replace(draw(number // effort.drawn_period), seed=seed)
+            yield structs.replace(draw(number // effort.drawn_period), seed=seed), _Form.DRAWN
         else:
-            yield vary(structs.replace(portable(trial), seed=seed))
+            yield vary(structs.replace(portable(trial), seed=seed)), _Form.VARIED
 
 
 def vary(trial: Trial) -> Trial:

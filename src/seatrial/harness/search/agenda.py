@@ -1,0 +1,190 @@
+"""Decides which run of a search is next. `Agenda.next_task` is the whole order."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from msgspec import structs
+
+from seatrial.harness.search.accounts import HALF
+from seatrial.harness.search.checklist_trials import ItemTrial, Opening
+from seatrial.harness.search.controls import Controls
+from seatrial.harness.search.follow_up import FollowUp
+from seatrial.harness.search.memory import Memory
+from seatrial.harness.search.probes import Probes
+from seatrial.harness.search.purposes import Cohort, Drawn, Item, Retry, Study
+from seatrial.harness.search.retries import Retries
+from seatrial.harness.search.schedule import is_cohort_due, next_cohort, next_trial
+from seatrial.harness.search.state import SearchState
+from seatrial.harness.search.tasks import Phase, Task
+from seatrial.harness.trial.runners.repeat import Repeats
+
+COHORT_PERIOD: Final = 3  # One in so many of the trials that `--repeat` counts is a cohort.
+FOLLOWING_WORKERS: Final = (2, 8)  # Within these limits, findings get half of the workers while trials are drawn.
+
+Source = Callable[[], Task | None]
+
+
+class Agenda:
+    """The work of one search. `workers` returns the number of runs that can be in progress."""
+
+    def __init__(
+        self, state: SearchState, repeats: Repeats, memory: Memory, workers: Callable[[], int], *, fails_fast: bool
+    ) -> None:
+        self.probes, self.controls = Probes(state), Controls(state)
+        self._retries, self._follow_up = Retries(state, self._width), FollowUp(state, self._width)
+        self._state, self._accounts = state, state.accounts
+        self._opening = Opening(state.campaign.checklist, repeats.budget_s or 0, is_long=state.accounts.is_long)
+        self._runs = repeats.runs
+        self._memory = memory
+        self._workers = workers
+        self._fails_fast = fails_fast
+        self._item_phase = Phase.OPENING if state.accounts.has_own_opening else Phase.FOLLOWING_UP
+        self._drawn = 0  # the trials that `--repeat` counts
+        self._cohort_sizes: set[int] = set()  # their numbers of nodes
+        self._has_cohorts = True
+        self._cohort_s = 0.0  # the duration of the latest
+
+    def next_task(self) -> Task | None:
+        """Return the most urgent run that can start now."""
+        if task := self.controls.next_task() or self.probes.next_task():
+            return task
+        if self.probes.is_waiting:
+            return None
+        return next(filter(None, (source() for source in self._order())), None)
+
+    def _order(self) -> list[Source]:
+        if self.is_failing_fast:
+            return [self._worst_finding]
+        # Each kind of trial is tried once, the cheapest first. Those before the first drawn trial always run.
+        opening: list[Source] = [self._early_item, self._first_cohort, self._first_trial, self._cohort_with_replicas]
+        answers = [self._finding, *opening] if self._accounts.is_half_over else [*opening, self._finding]
+        # Without an account of their own, late items must not take the time that a finding may need.
+        rest = [self._late_item, self._trial] if self._accounts.has_own_opening else [self._trial, self._late_item]
+        return [self._retry, *answers, *rest]
+
+    @property
+    def is_failing_fast(self) -> bool:
+        """Whether `--fail-fast` has its finding. One that an entry may accept must await the runs that decide that."""
+        reported = self._state.campaign.findings.reported() if self._fails_fast else []
+        if any(finding.entry is None for finding in reported):
+            return True
+        is_deciding = any(task.phase is Phase.DECIDING for task in self._state.running)
+        return bool(reported) and self._retries.is_finished and not is_deciding
+
+    @property
+    def is_opening(self) -> bool:
+        """Whether the account of the opening may still be needed."""
+        if any(task.phase in (Phase.OPENING, Phase.DECIDING) for task in self._state.running):
+            return True
+        return not self._drawn or (self._opening.has_quick_trials and self._accounts.has_time(Phase.OPENING))
+
+    def note_end(self, task: Task, seconds: float) -> None:
+        if isinstance(task.purpose, Cohort):
+            self._cohort_s = seconds
+
+    def _width(self) -> int:
+        """Return the number of workers for stored and new findings."""
+        workers, (fewest, most) = self._workers(), FOLLOWING_WORKERS
+        if self.is_failing_fast or (self._drawn and not self._can_draw):
+            return workers
+        return min(workers, max(fewest, min(workers // 2, most)))
+
+    def _has_worker_for_findings(self) -> bool:
+        return sum(isinstance(task.purpose, Retry | Study) for task in self._state.running) < self._width()
+
+    def _retry(self) -> Task | None:
+        return self._retries.next_task() if self._has_worker_for_findings() else None
+
+    def _worst_finding(self) -> Task | None:
+        return self._follow_up.next_task(only_worst=True)
+
+    def _finding(self) -> Task | None:
+        if not self._has_worker_for_findings():
+            return None
+        task = self._follow_up.next_task()
+        if task is None and self._accounts.has_time(Phase.FOLLOWING_UP):
+            return self.controls.next_task(Phase.FOLLOWING_UP)
+        return task
+
+    def _early_item(self) -> Task | None:
+        """Items that share the time of findings get half of it before the drawn trials."""
+        phase = self._item_phase
+        kept_s = 0 if self._accounts.has_own_opening else HALF * self._accounts.allowed_s(phase)
+        if self._accounts.left_s(phase) <= kept_s:
+            return None
+        return self._item_task(self._opening.next_quick_trial(self._state.space))
+
+    def _late_item(self) -> Task | None:
+        """Return an item that has waited, or a further trial of an item that lacks evidence."""
+        accounts, space = self._accounts, self._state.space
+        has_time = accounts.has_time(self._item_phase)
+        if has_time and (item := self._opening.next_quick_trial(space)):
+            return self._item_task(item)
+        may_continue = accounts.left_in_all_s > 0 if accounts.has_own_opening else has_time
+        if not may_continue or any(isinstance(task.purpose, Item) for task in self._state.running):
+            return None
+        item = self._opening.further_trial(space)
+        if item and item.has_many_writes:
+            self._state.note("writing until a snapshot is seen")
+        return self._item_task(item)
+
+    def _item_task(self, item: ItemTrial | None) -> Task | None:
+        if item is None:
+            return None
+        trial = structs.replace(item.trial, deletions=item.trial.deletions or self._state.campaign.facts.deletions)
+        return Task(trial, Item(item.name), self._item_phase)
+
+    def _first_cohort(self) -> Task | None:
+        if self._runs is not None or self._cohort_sizes:
+            return None
+        return self._cohort(Phase.OPENING, decides=True)
+
+    def _cohort_with_replicas(self) -> Task | None:
+        """Like the checklist, it needs a budget that allows for more than one trial."""
+        has_checklist = any(not item.obstacle for item in self._state.campaign.checklist.items)
+        is_due = has_checklist and self._state.space.base.nodes not in self._cohort_sizes
+        return self._cohort(Phase.OPENING) if is_due and self._accounts.left_in_all_s > 0 else None
+
+    def _first_trial(self) -> Task | None:
+        return None if self._drawn else self._drawn_trial(decides=True)
+
+    @property
+    def _can_draw(self) -> bool:
+        return self._drawn != self._runs and self._accounts.has_time(Phase.DRAWING)
+
+    def _trial(self) -> Task | None:
+        if not self._can_draw:
+            return None
+        if self._is_cohorts_turn() and (cohort := self._cohort(Phase.DRAWING)):
+            self._drawn += self._runs is not None
+            return cohort
+        return self._drawn_trial()
+
+    def _is_cohorts_turn(self) -> bool:
+        """Cohorts get their share, unless most of the next would come after the budget."""
+        if self._runs is not None:
+            return self._drawn % COHORT_PERIOD == COHORT_PERIOD - 1
+        running = self._state.running
+        is_duration_unknown = not self._cohort_s and any(isinstance(task.purpose, Cohort) for task in running)
+        if is_duration_unknown or self._accounts.left_s(Phase.DRAWING) <= HALF * self._cohort_s:
+            return False
+        return is_cohort_due(self._state.campaign, [task.trial for task in running])
+
+    def _cohort(self, phase: Phase, *, decides: bool = False) -> Task | None:
+        state, number = self._state, self._memory.cohorts or 0
+        if not self._has_cohorts:
+            return None
+        trial = next_cohort(state.space, state.campaign, self._memory, is_large=self._accounts.is_long)
+        if trial is None:
+            self._has_cohorts = bool(self._cohort_sizes) and phase is Phase.DRAWING
+            return None
+        self._cohort_sizes.add(trial.nodes)
+        return Task(trial, Cohort(number), phase, decides=decides)
+
+    def _drawn_trial(self, *, decides: bool = False) -> Task:
+        number = self._memory.drawn
+        self._drawn += 1
+        trial = next_trial(self._state.space, self._state.campaign, self._memory)
+        return Task(trial, Drawn(number), Phase.DRAWING, decides=decides)

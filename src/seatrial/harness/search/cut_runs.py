@@ -1,0 +1,66 @@
+"""Decides which of the runs that `--time-limit` has ended prevent VALID.
+
+Invariant: damage that such a run has recorded is never discarded.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from seatrial.checkers.problems import Harm
+from seatrial.harness.faults.generators.plain import has_many_writes
+from seatrial.harness.faults.plan import FaultPlan
+from seatrial.harness.output.report.summary import RunSummary
+from seatrial.harness.output.rundir import RunDirectory
+from seatrial.harness.search.purposes import Comparison, Control, NewTrial
+from seatrial.harness.search.stored_findings import StoredFinding
+from seatrial.harness.search.tasks import Task
+from seatrial.harness.search.time_limit import OutOfTime, TimeLimit
+from seatrial.harness.trial.judge.stored_run import check_run
+
+# A trial that the time limit ends may hang if it has run this long, and this many times as long as any other.
+STUCK_S: Final = 30.0
+STUCK_FACTOR: Final = 3
+CHECKING_S: Final = 5.0  # beyond the limit, because the verdict depends on it
+
+
+def is_trial(task: Task) -> bool:
+    """Return whether the verdict would have rested on a task's result."""
+    return isinstance(task.purpose, NewTrial | Comparison)
+
+
+def unconfirmed_failure(task: Task) -> str:
+    """Describe the failure that a control was about to confirm, or return ""."""
+    for stand_in in task.stand_ins:
+        doubted = stand_in.doubted
+        if stand_in.control is Control.ON_REAL_PROCESSES and doubted.was_checked:
+            return "a trial failed under the engine, and --time-limit left no time to repeat it on real processes"
+        if stand_in.control is Control.ALONE and doubted.problems:
+            return (
+                f"the run in {doubted.run_directory} failed beside other clusters, and --time-limit left no time to "
+                f"repeat it alone: {doubted.problems[0].describe():.200}"
+            )
+    return ""
+
+
+def seeming_hang(task: Task, seconds: float, longest_s: float) -> str:
+    """Describe a trial that has run for too long, or return ""."""
+    if seconds <= max(STUCK_S, STUCK_FACTOR * longest_s) or has_many_writes(FaultPlan.from_data(task.trial.plan)):
+        return ""
+    return f"the trial was still running after {seconds:.0f} s, when --time-limit ended it"
+
+
+def recorded_damage(run: RunDirectory, stored: Sequence[StoredFinding], limit: TimeLimit) -> str:
+    """Describe the damage in an unfinished run's records, or return "". The engine stores none before a run's end."""
+    if not (run.trial.exists() and run.history.exists()):
+        return ""
+    try:
+        with limit.enforced(CHECKING_S):
+            problems = RunSummary.of(check_run(run, allow_code=True)).problems
+    except (OutOfTime, OSError, ValueError) as error:
+        return f"--time-limit ended a trial, and its records could not be checked: {error}"
+    harmful = [one for one in problems if one.signature.harm is not Harm.OUTAGE and not one.documented]
+    new = [one for one in harmful if not any(entry.accepted and entry.describes(one) for entry in stored)]
+    damage = new[0].describe() if new else ""
+    return damage and f"--time-limit ended a trial that had seen damage; use a longer one to confirm it: {damage:.200}"

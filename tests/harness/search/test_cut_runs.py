@@ -1,0 +1,59 @@
+"""A failure that the time limit has left unconfirmed prevents VALID."""
+
+from dataclasses import replace
+
+import pytest
+from msgspec import structs
+from tests.harness.search.simulated import SimulatedPool, ran_in, search_in
+
+from seatrial.checkers.problems import Signature
+from seatrial.harness.output.rundir import RunDirectory
+from seatrial.harness.search.purposes import Control
+from seatrial.history import Op, OpType
+from seatrial.text.surrogates import encode_json
+
+
+class RecordingPool(SimulatedPool):
+    """The trial with seed 2 writes a key and reads it, and is still running at the limit."""
+
+    def __init__(self, read):
+        super().__init__(hangs=lambda job: job.seed == 2)
+        self.base, self.read = structs.replace(self.base, environment="local"), read
+
+    def start(self, job, root):
+        super().start(job, root)
+        run = RunDirectory(self.running[-1][2])
+        job.trial.save(run.trial)
+        events = [("write", OpType.INVOKE, 1), ("write", OpType.OK, 1), ("read", OpType.INVOKE, None)]
+        ops = [
+            Op(index=index, time_ns=index, client=0, type=kind, f=f, key="kv.1", value=value)
+            for index, (f, kind, value) in enumerate([*events, ("read", OpType.OK, self.read)])
+        ]
+        run.history.write_bytes(b"".join(encode_json(op) + b"\n" for op in ops))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("read", "validity"), [(1, "VALID"), (None, "UNKNOWN")])
+def test_damage_in_the_records_of_a_cut_trial_is_not_discarded(read, validity, tmp_path):
+    result = search_in(tmp_path / "out", RecordingPool(read), runs=9, limit_s=20)
+    assert result.validity == validity
+    assert ["had seen damage" in group.message for group in result.unknown] == [True] * (read is None)
+    assert (tmp_path / "out/seed-2/history.jsonl").exists() is (read is None)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("alone", "validity"), [("passes", "VALID"), ("fails", "INVALID"), ("hangs", "UNKNOWN")])
+def test_a_failure_beside_other_clusters_counts_only_once_it_has_recurred_alone(alone, validity, tmp_path):
+    def rule(trial, kinds):
+        return [Signature("no-recovery")] * (trial.seed == 1)
+
+    def spoils(job, run):
+        if job.suspect and alone == "passes":
+            return replace(run, summary=structs.replace(run.summary, validity="VALID", problems=()), examination=None)
+        return replace(run, is_suspect=not job.place and job.seed == 1)
+
+    pool = SimulatedPool(rule, hangs=lambda job: job.suspect and alone == "hangs", spoils=spoils)
+    result = search_in(tmp_path / "out", pool, runs=3, limit_s=20)
+    assert result.validity == validity
+    assert [ran.replaced_by for ran in ran_in(tmp_path / "out") if ran.replaced_by] == [Control.ALONE]
+    assert ("failed beside other clusters" in str(result.unknown)) is (alone == "hangs")

@@ -1,0 +1,51 @@
+"""A probe is a recorded run that precedes all trials, and nothing that happens to it is a finding."""
+
+import pytest
+from msgspec import structs
+from tests.harness.search.simulated import SimulatedPool, ran_in, search_in
+
+from seatrial.checkers.problems import Signature
+from seatrial.harness.output.report.summary import RunSummary
+from seatrial.harness.search.purposes import Item, Probe
+from seatrial.harness.trial.runners.finished import Finished
+
+pytestmark = pytest.mark.slow
+SYSTEM = """
+name = "s"
+command = ["true"]
+ports.peer = 7000
+endpoints.http = "http://{peer_address}"
+operations.create = { method = "POST", path = "/{key}" }
+operations.describe = { path = "/{key}" }
+"""
+
+
+def pool_of(tmp_path, workloads, **options):
+    (file := tmp_path / "s.toml").write_text(SYSTEM)
+    pool = SimulatedPool(width=3, **options)
+    pool.base = structs.replace(pool.base, system=str(file), workloads=workloads, environment="local")
+    return pool
+
+
+@pytest.mark.parametrize(("crashes", "probes", "deletions"), [(False, 1, "if-supported"), (True, 2, "never")])
+def test_a_deletion_is_probed_once_for_all_workers(crashes, probes, deletions, tmp_path):
+    def rule(trial, kinds):
+        return [Signature("process-crashed")] * (crashes and trial.deletions == "always")
+
+    result = search_in(tmp_path / "out", pool_of(tmp_path, ("kv",), rule=rule), budget_s=10, fixed=["workloads"])
+    runs = ran_in(tmp_path / "out")
+    assert [ran.purpose == Probe() for ran in runs] == [True] * probes + [False] * (len(runs) - probes)
+    assert {ran.trial.deletions for ran in runs if isinstance(ran.purpose, Item)} == {deletions}
+    assert result.validity == "VALID" and not list(tmp_path.rglob("seed-*"))
+
+
+def test_a_system_without_keys_gets_only_its_other_workloads(tmp_path):
+    def spoils(job, run):
+        return Finished(RunSummary.not_run("no node speaks HTTP")) if job.trial.workloads == ("set",) else run
+
+    pool = pool_of(tmp_path, ("kv", "set", "operations"), spoils=spoils)
+    result = search_in(tmp_path / "out", pool, budget_s=10)
+    assert {ran.trial.workloads for ran in ran_in(tmp_path / "out") if isinstance(ran.purpose, Item)} == {
+        ("operations",)
+    }
+    assert "kv and set" in result.not_tested[0]

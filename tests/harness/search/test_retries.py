@@ -1,0 +1,47 @@
+"""A search runs the script of each stored finding."""
+
+from dataclasses import replace
+
+import pytest
+from msgspec import structs
+from tests.harness.search.simulated import BASE, SimulatedPool, loses_after_kill, ran_in, search_in, sound
+
+from seatrial.harness.search.purposes import Retry
+from seatrial.harness.search.stored_findings import encode_findings, load_findings
+from seatrial.harness.trial.shrinking.reproduction import Reproduction
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture
+def entry(tmp_path):
+    search_in(tmp_path / "first", SimulatedPool(loses_after_kill), runs=2)
+    (stored,) = load_findings(tmp_path / "first/findings.toml", BASE)
+    return stored
+
+
+def retried(entry, rule, root, seconds=0.1):
+    (file := root.with_suffix(".toml")).write_text(encode_findings([entry]))
+    pool = SimulatedPool(rule, spoils=lambda job, run: replace(run, cpu_s=0.5))
+    pool.seconds_of = lambda job: seconds
+    return search_in(root, pool, runs=1, findings=file)
+
+
+def test_a_stored_finding_is_seen_again_by_its_script_alone(entry, tmp_path):
+    result = retried(entry, loses_after_kill, tmp_path / "later")
+    assert [(one.title, one.is_new) for one in result.findings] == [(entry.title, False)]
+    assert sum(ran.purpose == Retry() for ran in ran_in(tmp_path / "later")) == 1 and not result.no_longer_seen
+
+
+def test_an_entry_without_a_baseline_is_not_called_fixed_until_it_has_recurred(entry, tmp_path):
+    old = structs.replace(entry, reproduction=Reproduction(4, 4))
+    assert "does not record" in retried(old, sound, tmp_path / "old").verified[0].doubt
+    retried(old, loses_after_kill, tmp_path / "again")
+    (completed,) = load_findings(tmp_path / "again/findings.toml", BASE)
+    assert retried(completed, sound, tmp_path / "new").verified[0].answer == "fixed"
+    elsewhere = structs.replace(completed, measured_in="local")
+    assert "failed with --env local" in retried(elsewhere, sound, tmp_path / "elsewhere").verified[0].doubt
+
+
+def test_a_busy_host_gives_a_retry_under_the_engine_as_many_runs_as_an_idle_one(entry, tmp_path):
+    assert retried(entry, sound, tmp_path / "busy", seconds=50).verified[0].answer == "fixed"
