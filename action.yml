@@ -18,6 +18,11 @@ inputs:
   options:
     description: More options for `seatrial search`, separated by spaces.
     default: ""
+  packages:
+    description: >-
+      More Python packages to install beside Seatrial, for a client or a driver in Python.
+      They are arguments of `pip install`, separated by spaces, such as `redis==5.2 -r requirements.txt`.
+    default: ""
   artifact:
     description: The name of the artifact that holds the reports and bundles. It must be unique in the workflow.
     default: seatrial
@@ -38,9 +43,11 @@ runs:
       shell: bash
       env:
         PYTHON: ${{ steps.python.outputs.python-path }}
+        PACKAGES: ${{ inputs.packages }}
       run: |
+        read -rd '' -a packages <<< "$PACKAGES" || true
         "$PYTHON" -m venv "$RUNNER_TEMP/seatrial-venv"
-        "$RUNNER_TEMP/seatrial-venv/bin/pip" install --quiet "$GITHUB_ACTION_PATH"
+        "$RUNNER_TEMP/seatrial-venv/bin/pip" install --quiet "$GITHUB_ACTION_PATH" "${packages[@]}"
         # Only this one program is added to the PATH, so that the job keeps its own Python.
         mkdir -p "$RUNNER_TEMP/seatrial-bin"
         ln -sf "$RUNNER_TEMP/seatrial-venv/bin/seatrial" "$RUNNER_TEMP/seatrial-bin/"
@@ -96,6 +103,10 @@ runs:
         if [ -n "$TIME_LIMIT" ]; then options+=(--time-limit "$TIME_LIMIT"); fi
         options+=(--resume "$RUNNER_TEMP/seatrial-learned-$ARTIFACT.json")
         status=0
+        # The output quotes the nodes' logs, in which the runner must not obey a line such as ::error::.
+        token="$(od -An -N16 -tx1 /dev/urandom | tr -d ' \n')"
+        echo "::stop-commands::$token"
+        trap 'printf "\n::%s::\n" "$token"' EXIT
         seatrial search --system "$SYSTEM" --budget "$BUDGET" --out "$results" --junit "$results.xml" "${options[@]}" \
           2>&1 > "$results.txt" | tee "$results.log" || status=$?
         [ ! -e "$results.xml" ] || mv "$results.xml" "$results/junit.xml"
@@ -110,12 +121,24 @@ runs:
       with:
         path: ${{ runner.temp }}/seatrial-learned-${{ inputs.artifact }}.json
         key: ${{ steps.learned.outputs.cache-primary-key }}
+    - id: collect
+      name: Collect the files to upload
+      if: always()
+      shell: bash
+      run: |
+        upload="$RUNNER_TEMP/seatrial-upload"
+        rm -rf "$upload" && mkdir "$upload"
+        cd "$RUNNER_TEMP/seatrial-results" 2> /dev/null || exit 0
+        # An artifact cannot have these characters in a file's name, so such files go into an archive.
+        rejected=$'*[":<>|*?\r\n]*'
+        without_data=(--ignore-failed-read --no-wildcards-match-slash --exclude='nodes/*/data')
+        tar "${without_data[@]}" --exclude="$rejected" -cf - . | tar -xf - -C "$upload"
+        find . -regex '.*/nodes/[^/]*/data' -prune -o -name "$rejected" -prune -print0 > "$upload.list" || true
+        if [ -s "$upload.list" ]; then tar "${without_data[@]}" -czf "$upload/other-files.tar.gz" --null -T "$upload.list"; fi
     - name: Upload the reports and bundles
       if: always()
       uses: actions/upload-artifact@v4
       with:
         name: ${{ inputs.artifact }}
         include-hidden-files: true
-        path: |
-          ${{ runner.temp }}/seatrial-results
-          !${{ runner.temp }}/seatrial-results/**/nodes/*/data
+        path: ${{ runner.temp }}/seatrial-upload

@@ -5,6 +5,7 @@ import os
 import shutil
 import subprocess
 import sys
+import tarfile
 from pathlib import Path
 
 import pytest
@@ -98,8 +99,12 @@ def test_a_finding_fails_the_job_with_its_replay_command_in_the_summary(tmp_path
 @pytest.mark.full
 @pytest.mark.timeout(900)
 def test_the_action_installs_seatrial(tmp_path):
-    done = run_step("install", tmp_path)
+    (tmp_path / "client/my_client").mkdir(parents=True)
+    (tmp_path / "client/my_client/__init__.py").touch()
+    (tmp_path / "client/pyproject.toml").write_text('[project]\nname = "my-client"\nversion = "1"\n')
+    done = run_step("install", tmp_path, packages="./client\n--no-compile")
     assert done.returncode == 0, done.stderr
+    subprocess.run([tmp_path / "seatrial-venv/bin/python", "-I", "-c", "import my_client"], check=True)
     program = Path((tmp_path / "GITHUB_PATH").read_text().strip()) / "seatrial"
     assert subprocess.check_output([program, "--version"], text=True).startswith("seatrial ")
     assert (tmp_path / "GITHUB_OUTPUT").read_text() == f"engine={engine_name()}\n"
@@ -115,3 +120,30 @@ def test_the_search_always_has_one_time_limit(tmp_path, inputs, limit):
         (tmp_path / name).chmod(0o755)
     command = run_step("test", tmp_path, programs=tmp_path, system="own", **inputs).stdout
     assert f"--time-limit {limit} " in command and command.count("--time-limit") == 1
+
+
+def test_the_runner_obeys_no_command_in_the_output_of_a_search(tmp_path):
+    (tmp_path / "seatrial").write_text("#!/bin/sh\necho '::error::log' >&2; printf '  ##[error]summary'; exit 1\n")
+    (tmp_path / "seatrial").chmod(0o755)
+    runs = [run_step("test", tmp_path, programs=tmp_path, system="own", **{"time-limit": "1m"}) for _ in range(2)]
+    first, *between, last = runs[0].stdout.splitlines()
+    token = first.removeprefix("::stop-commands::")
+    assert (len(token), between, last) == (32, ["::error::log", "  ##[error]summary"], f"::{token}::")
+    assert (runs[0].returncode, runs[0].stderr) == (1, "") and token not in runs[1].stdout
+
+
+def test_files_whose_names_an_artifact_rejects_are_uploaded_in_an_archive(tmp_path):
+    assert run_step("collect", tmp_path).returncode == 0  # The search did not start.
+    plain = ["report.html", "seed-1/nodes/1/stdout.log", "seed-1/nodes/1/logs/data"]
+    rejected = ["seed-1/nodes/1/127.0.0.1:7000.log", "seed-1/bundle/pci0000:00/cpu", "seed-1/a\nb", "seed-1/why?"]
+    files = [tmp_path / "seatrial-results" / name for name in (*plain, *rejected, "seed-1/nodes/1/data/wal:1")]
+    for file in files:
+        file.parent.mkdir(parents=True, exist_ok=True)
+        file.touch()
+    done = run_step("collect", tmp_path)
+    assert done.returncode == 0, done.stderr
+    upload = tmp_path / "seatrial-upload"
+    uploaded = {str(path.relative_to(upload)) for path in upload.rglob("*") if path.is_file()}
+    assert uploaded == {*plain, "other-files.tar.gz"} and all(file.exists() for file in files)
+    with tarfile.open(upload / "other-files.tar.gz") as archive:
+        assert {one.name.removeprefix("./") for one in archive if one.isfile()} == set(rejected)
