@@ -153,6 +153,16 @@ class Standstill:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class ProbePause:
+    """An interval in which the harness itself paused nodes, to examine the test. It is not a fault."""
+
+    time_ns: int
+    end_ns: int
+    nodes: tuple[int, ...]
+    purpose: str  # completes "Seatrial paused the nodes ..."
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class Assertion:
     """A report of one node on an assertion in its code. The SDKs report no time."""
 

@@ -6,7 +6,8 @@ import pytest
 from msgspec import structs
 from tests.harness.search.made_up import failure, finished, searched, summary_of
 
-from seatrial.harness.output.report.html import render_search
+from seatrial.harness.search.checklist import ShownItem, State
+from seatrial.harness.search.reports import render_page
 from seatrial.harness.search.summary import format_junit, format_summary
 
 
@@ -18,9 +19,22 @@ def elsewhere(tmp_path, monkeypatch):
 def test_the_systems_text_stays_text(tmp_path):
     campaign = searched(finished(failure("kill", place="\x1b[2J<b>"), omitted=["<b>"]))
     result = campaign.to_data() | {"environment": "exact", "seed": 0, "why_not_exact": ""}
-    page = render_search("store", result, tmp_path)
+    page = render_page("store", result, tmp_path)
     assert "the &lt;b&gt;message" in page and "seatrial debug gone" in page and "<b>" not in page
     assert "\x1b" not in summary_of(campaign)
+
+
+def test_the_page_leads_with_the_findings_and_explains_their_names(tmp_path):
+    result = searched(finished(failure("kill", name="lost-write"), omitted=["not tested: deletions"])).result()
+    (finding,) = result.findings
+    items = [
+        ShownItem(name=name, title=name, state=State.FAILED, detail=name, replay=finding.replay) for name in ("a", "b")
+    ]
+    named = structs.replace(finding, number=7, short_name="found/7")
+    page = render_page("store", structs.replace(result, findings=[named], checklist=items).to_data(), tmp_path)
+    marks = ['id="finding-7"', 'href="#name-lost-write"', "seatrial debug found/7", 'id="checklist"']
+    marks += ['href="#finding-7"', '<dt>Not tested</dt><dd><div class="step">deletions', 'id="name-lost-write"']
+    assert sorted(marks, key=page.index) == marks and "<code>survives_on_all_nodes</code>" in page
 
 
 def junit_cases(campaign):

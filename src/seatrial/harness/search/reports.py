@@ -8,13 +8,16 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
 
+import msgspec
 from msgspec import structs
 
 from seatrial.harness.output.report.html import render_search
 from seatrial.harness.output.rundir import write_whole
 from seatrial.harness.search.campaign import Campaign
 from seatrial.harness.search.directory import FINDINGS, OVERVIEW, RESULT
+from seatrial.harness.search.gaps import best_setting, not_tested, warnings_of
 from seatrial.harness.search.journal import Began
+from seatrial.harness.search.last_screen import commands_for
 from seatrial.harness.search.result import SearchResult
 from seatrial.harness.search.short_names import ShortNames
 from seatrial.harness.search.stored_findings import encode_findings
@@ -67,4 +70,17 @@ class Reports:
 
     def write(self, data: Mapping[str, Any]) -> None:
         write_whole(self.root / RESULT, json.dumps(data, indent=1) + "\n")
-        write_whole(self.root / OVERVIEW, render_search(self.system, data, self.root))
+        write_whole(self.root / OVERVIEW, render_page(self.system, data, self.root))
+
+
+def render_page(system: str, data: Mapping[str, Any], root: Path) -> str:
+    """Return the page for the content of search.json, with the commands and the wording of the summary."""
+    result = msgspec.convert(data, SearchResult)
+    findings = []
+    for finding, fields in zip(result.findings, data["findings"], strict=True):
+        replay, debug, verify = commands_for(finding)
+        replays = [one.replay for one in (finding, *finding.related)]  # Items of the checklist refer to these.
+        findings.append({**fields, "replay": replay, "debug": debug, "verify": verify, "replays": replays})
+    setting = best_setting(result) if result.validity == "VALID" else ""
+    limits = {"Warnings": warnings_of(result), "Not tested": not_tested(result), "Test more": [setting] * bool(setting)}
+    return render_search(system, {**data, "findings": findings}, root, limits)

@@ -172,6 +172,23 @@ def test_what_a_cluster_said_cannot_break_out_of_the_page(tmp_path: Path) -> Non
     assert json.loads(Page(path).data)["faults"][0][3] == evil
 
 
+def test_the_timeline_labels_the_pauses_that_seatrial_itself_caused(synthetic: Synthetic) -> None:
+    run = synthetic(seconds=2, rate=20).write()
+    assert "Seatrial paused" not in render(run).read_text()
+    pause = {"time_ns": 10**9, "end_ns": 125 * 10**7, "nodes": [1, 2, 3], "purpose": "to check the clients"}
+    run.observations.write_text(json.dumps({"claims": {"pauses": [pause]}}))
+    run.standstills.write_text(json.dumps({"time_ns": 0, "end_ns": 5 * 10**8, "place": "<Client>.read"}) + "\n")
+    page = render(run).read_text()
+    assert page.count('class="hit own"') == 3 and "Seatrial paused all nodes to check the clients" in page
+    assert "Seatrial was blocked by &lt;Client&gt;.read" in page
+
+
+def test_an_anomalys_name_links_to_its_entry_on_the_page(synthetic: Synthetic) -> None:
+    page = render(synthetic(seconds=20, rate=20).write("INVALID")).read_text()
+    linked = set(re.findall(r'href="#(name-[^"]+)"', page))
+    assert linked and linked <= set(re.findall(r'id="(name-[^"]+)"', page)) and "Usual causes" in page
+
+
 def test_an_empty_run_still_gives_a_page(tmp_path: Path) -> None:
     run = RunDirectory(tmp_path)
     run.history.write_text("")

@@ -5,7 +5,7 @@ from tests.harness.trial.live.in_memory import KILL, Bench, in_virtual_time
 
 from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.faults.plan import FaultPlan
-from seatrial.harness.trial.live.probes import Probes
+from seatrial.harness.trial.live.probes import PAUSE_S, Probes
 from seatrial.history import OpType
 
 
@@ -35,7 +35,10 @@ class Pausable(Bench):
 @in_virtual_time
 async def test_writes_that_never_failed_must_stop_while_all_nodes_are_paused(serves_when_paused, unserved):
     async with Pausable(serves_when_paused=serves_when_paused) as bench:
-        assert (await bench.probed(KILL)).unserved == unserved
+        claims = await bench.probed(KILL)
+        (pause,) = claims.pauses
+        assert (claims.unserved, pause.nodes) == (unserved, (1, 2, 3))
+        assert pause.end_ns - pause.time_ns == pytest.approx(PAUSE_S * 1e9, rel=0.01)
         assert (bench.pauses, bench.paused) == (3, set())
 
 

@@ -38,9 +38,11 @@ from seatrial.harness.output.report.charts import (
 from seatrial.harness.output.report.cycles import cycle_graphs
 from seatrial.harness.output.report.incident import explained, first_incident, setup_files
 from seatrial.harness.output.report.indexes import HEIGHT, draw_indexes
+from seatrial.harness.output.report.life import Fact, Life
 from seatrial.harness.output.report.life_chart import lanes_of
 from seatrial.harness.output.report.loading import Operation, RunRecords, load_run
 from seatrial.harness.output.report.log_panels import log_panels
+from seatrial.harness.output.report.names import code_spans, entries_of, entry_of
 from seatrial.harness.output.report.spacetime import draw_messages
 from seatrial.harness.output.report.summary import (
     AnomalySummary,
@@ -61,6 +63,7 @@ from seatrial.harness.output.report.timeline import (
     leader_changes,
     levels,
     node_lanes,
+    own_pauses,
     short_name,
 )
 from seatrial.harness.output.report.windows import Window, by_event, sources_of, window_of
@@ -122,11 +125,11 @@ def _environment(*, has_times: bool = True) -> jinja2.Environment:
         lstrip_blocks=True,
         undefined=jinja2.StrictUndefined,
     )
-    filters = seconds, duration, plain, thousands, short_name, without_directories
+    filters = seconds, duration, plain, thousands, short_name, without_directories, code_spans
     environment.filters |= {each.__name__: each for each in filters}
     if not has_times:
         environment.filters["seconds"] = lambda position: f"event {position:,}"
-    functions = columns_of, cycle_graphs, verdict_text.remarks, verdict_text.anomaly_count, plural
+    functions = columns_of, cycle_graphs, verdict_text.remarks, verdict_text.anomaly_count, plural, entry_of
     environment.globals |= {each.__name__: each for each in functions}
     return environment
 
@@ -137,17 +140,32 @@ def render_exploration(verdict: Mapping[str, Json]) -> str:
     return template.render(verdict=verdict, system=shown_name(str(verdict["system"])), css=_static("report.css"))
 
 
-def render_search(system: str, result: Mapping[str, Json], root: Path) -> str:
-    """Return the page for the result of `seatrial search`. It links to the reports of the runs below `root`."""
+def render_search(system: str, result: Mapping[str, Json], root: Path, limits: Mapping[str, Sequence[str]]) -> str:
+    """Return the page for the result of `seatrial search`. It links to the reports of the runs below `root`.
+
+    `limits` has the sentences on what the verdict does not cover, by their heading.
+    """
 
     def link(group: Mapping[str, Json]) -> str:
         report = RunDirectory(Path(group["run_directory"])).report
         return quote(bytes(report.relative_to(root))) if report.is_file() else ""
 
+    def breach_of(group: Mapping[str, Json]) -> Fact | None:
+        return msgspec.convert(group.get("life") or {}, Life).breach
+
+    findings = [one for first in (*result["findings"], *result["accepted"]) for one in (first, *first["related"])]
+    rules = [breach.rule for one in findings if (breach := breach_of(one))]
     template = _environment().get_template("search.html.j2")
     checked = describe_counts(msgspec.convert(result["established"], list[Count]))
     return template.render(
-        system=system, result=result, checked=checked, link=link, plural=plural, css=_static("report.css")
+        system=system,
+        result=result,
+        checked=checked,
+        link=link,
+        breach_of=breach_of,
+        limits=limits,
+        names=entries_of([*(one["anomaly"] for one in findings), *rules]),
+        css=_static("report.css"),
     )
 
 
@@ -177,6 +195,8 @@ def _context(records: RunRecords) -> dict[str, Any]:
         "end_ns": end_ns,
         "faults": faults,
         "fault_levels": levels(without_lane),
+        "own_pauses": own_pauses(records),
+        "names": entries_of(_names_in(summary)),
         "ticks": axis_ticks(end_ns),
         "fault_kinds": _fault_kinds(summary, faults),
         "nodes": nodes,
@@ -221,6 +241,14 @@ def _context(records: RunRecords) -> dict[str, Any]:
     return context | {"sections": _sections(context)}
 
 
+def _names_in(summary: RunSummary) -> list[str]:
+    """Return the run's anomalies and its broken rule."""
+    story = summary.leading_story
+    problems = [one.signature.anomaly for one in (*summary.problems, *summary.edition_warnings)]
+    rules = [story.breach.rule] if story and story.breach else []
+    return [*(anomaly.name for _, anomaly in summary.anomalies), *problems, *rules]
+
+
 def _sections(context: Mapping[str, Any]) -> list[tuple[str, str]]:
     """Return the id and the title of each section to which the page's navigation links."""
     sections = [
@@ -232,6 +260,7 @@ def _sections(context: Mapping[str, Any]) -> list[tuple[str, str]]:
         ("faults", "Faults", context["is_run"]),
         ("messages", "Messages", context["messages"]),
         ("checkers", "Checkers", context["checkers"]),
+        ("names", "Names", context["names"]),
         ("coverage", "Coverage", context["summary"].source_coverage),
         ("logs", "Logs", context["is_run"]),
         ("files", "Files", context["is_run"]),

@@ -18,7 +18,17 @@ import msgspec
 from seatrial.harness.output.record_file import RecordFile, stream_pairs
 from seatrial.harness.output.report.summary import RunSummary, load_summary
 from seatrial.harness.output.rundir import RunDirectory
-from seatrial.history import FaultEvent, MalformedRecord, MessageSeen, Op, OpType, Record, StatusSample
+from seatrial.history import (
+    FaultEvent,
+    MalformedRecord,
+    MessageSeen,
+    Op,
+    OpType,
+    ProbePause,
+    Record,
+    Standstill,
+    StatusSample,
+)
 from seatrial.text.surrogates import decode_json
 from seatrial.text.terminal import without_colors
 
@@ -81,6 +91,8 @@ class RunRecords:
     tails: Sequence[Tail]
     end_ns: int  # the time of the last record, at least 1 ms
     messages: Sequence[MessageSeen] = ()
+    pauses: Sequence[ProbePause] = ()
+    standstills: Sequence[Standstill] = ()
 
     @property
     def has_times(self) -> bool:
@@ -115,7 +127,28 @@ def load_run(run: RunDirectory) -> RunRecords:
         tails=_tails(run),
         end_ns=max(last, 1_000_000),
         messages=RecordFile(run.messages, MessageSeen),
+        pauses=_pauses(run),
+        standstills=RecordFile(run.standstills, Standstill),
     )
+
+
+class _Claims(msgspec.Struct):
+    pauses: tuple[ProbePause, ...] = ()
+
+
+class _Observations(msgspec.Struct):
+    """The part of observations.json that the report shows."""
+
+    claims: _Claims | None = None
+
+
+def _pauses(run: RunDirectory) -> Sequence[ProbePause]:
+    """Return none for a run that is unfinished or damaged, whose other records can still be shown."""
+    try:
+        claims = decode_json(run.observations.read_bytes(), _Observations).claims
+    except (OSError, msgspec.MsgspecError):
+        return ()
+    return claims.pauses if claims else ()
 
 
 def read_records(path: Path, kind: type[Record]) -> list[Record]:

@@ -11,10 +11,11 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from seatrial.fault_traits import Trait
-from seatrial.harness.output.report.loading import FaultSpan
+from seatrial.harness.output.report.loading import FaultSpan, RunRecords
 from seatrial.history import STORM, FaultEvent, Json, StatusSample
 
 GROUPS_MAX = 8
+STANDSTILLS_MAX = 50
 NAME_CHARACTERS_MAX = 32
 DOWN = "down"
 TOOK_EFFECT = "took effect"
@@ -72,6 +73,31 @@ class FaultRow:
     def acts(self) -> bool:
         """Whether this row is an injected fault, and not a skipped one or a storm, which only groups other faults."""
         return not self.skipped and self.kind != STORM
+
+
+@dataclass(frozen=True, slots=True)
+class OwnPause:
+    """An interval in which Seatrial, and neither a fault nor the system, kept nodes or clients from working."""
+
+    begin_ns: int
+    end_ns: int
+    nodes: tuple[int, ...]
+    label: str
+    text: str
+
+
+def own_pauses(records: RunRecords) -> list[OwnPause]:
+    """Return the pauses of the probes, and the longest intervals in which the harness was stalled."""
+    pauses = []
+    for one in records.pauses:
+        who = f"node {one.nodes[0]}" if len(one.nodes) == 1 else "all nodes"
+        text = f"Seatrial paused {who} {one.purpose}. This is not a fault."
+        pauses.append(OwnPause(one.time_ns, one.end_ns, one.nodes, f"Seatrial paused {who}", text))
+    for still in sorted(records.standstills, key=lambda still: still.time_ns - still.end_ns)[:STANDSTILLS_MAX]:
+        cause = f"blocked by {still.place}" if still.place else "suspended or starved of CPU"
+        text = f"Seatrial was {cause}, so it sent no requests and read no statuses."
+        pauses.append(OwnPause(still.time_ns, still.end_ns, (), "Seatrial was stalled", text))
+    return sorted((one for one in pauses if one.begin_ns < records.end_ns), key=lambda one: one.begin_ns)
 
 
 def _family(fault: FaultEvent) -> str:

@@ -33,7 +33,7 @@ from seatrial.harness.trial.judge.idleness import Idleness
 from seatrial.harness.trial.judge.participation import Participation
 from seatrial.harness.trial.judge.recovery import LONGER_WAIT, Recovery
 from seatrial.harness.workloads.unreadable import unparsable_reads
-from seatrial.history import FaultEvent, Json, Op, OpType, Standstill, StatusSample
+from seatrial.history import FaultEvent, Json, Op, OpType, ProbePause, Standstill, StatusSample
 from seatrial.text.wording import plural
 
 ASSUMPTIONS: Final = "assumptions"
@@ -60,6 +60,7 @@ class Claims:
         stores: The key prefix of each workload whose checker passes if all reads are empty, by the workload's name.
         bypasses: The traffic between nodes that was seen outside the proxies.
         unserved: A workload whose writes succeeded while all nodes were paused, if there is one.
+        pauses: The pauses with which those two were observed. Only the report reads them.
         omitted: The obligations of a generated plan that the run did not meet.
         audit_record: The observations of the audit of the recovery, which covers the workloads named in `audited`.
         audit: The verdict that releases before 0.7.0 stored instead.
@@ -75,6 +76,7 @@ class Claims:
     stores: Mapping[str, str] = field(default_factory=dict)
     bypasses: Sequence[str] = ()
     unserved: str = ""
+    pauses: Sequence[ProbePause] = ()
     omitted: Sequence[str] = ()
     audit_record: AuditRecord | None = None
     audit: Verdict | None = None

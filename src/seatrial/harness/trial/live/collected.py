@@ -169,7 +169,7 @@ class Collected:
         self.observed = replace(self._claims, majority=record)
 
     def note_probes(self, probed: Claims) -> None:
-        self.observed = replace(self._claims, bypasses=probed.bypasses, unserved=probed.unserved)
+        self.observed = replace(self._claims, bypasses=probed.bypasses, unserved=probed.unserved, pauses=probed.pauses)
 
     def note_participation(self, participation: Participation | None) -> None:
         if participation is not None:

@@ -10,7 +10,7 @@ And clients may not depend on the nodes. If no write failed under any fault, all
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from typing import Final
 
@@ -22,7 +22,7 @@ from seatrial.harness.trial.judge.conditions import Claims
 from seatrial.harness.trial.judge.recovery import Recovery
 from seatrial.harness.trial.live.participation import ParticipationWatch
 from seatrial.harness.workloads.recorder import Recorder
-from seatrial.history import FaultEvent
+from seatrial.history import FaultEvent, ProbePause
 
 INTERVAL_S: Final = 2.0
 PAUSE_S: Final = 0.25  # This is shorter than the timeouts of clients and of most systems.
@@ -38,6 +38,8 @@ class Probes:
         self._relies_on_proxies = is_proxied and any("links" in fault.needs for fault in plan.faults)
         self._found: set[Bypass] = set()
         self._problem = ""
+        self._pauses: list[ProbePause] = []
+        self._now_ns: Callable[[], int] = lambda: 0  # the history's clock, once `finish` has it
         self.participation = ParticipationWatch(cluster, plan)
 
     @property
@@ -56,10 +58,12 @@ class Probes:
 
     async def finish(self, recovery: Recovery, recorder: Recorder) -> Claims:
         """Probe the healed cluster while the load is running, and return the observations. Raises ClusterError."""
+        self._now_ns = recorder.now_ns
         bypasses = await self.find_bypasses() if self._relies_on_proxies else []
         if self._cluster.proxies is not None and not self._relies_on_proxies:
             await self._look_for_direct_traffic()
-        return Claims(bypasses=bypasses, unserved=await self._unserved(recovery, recorder))
+        unserved = await self._unserved(recovery, recorder)
+        return Claims(bypasses=bypasses, unserved=unserved, pauses=self._pauses)
 
     async def _look_for_direct_traffic(self) -> None:
         if self.participation.has_unproven_nodes():
@@ -71,7 +75,7 @@ class Probes:
         """Describe the direct traffic that is seen now, under load, or was seen earlier. Raises ClusterError."""
         for node in sorted(await self._sample()):
             if not self._found:
-                async with self._paused([node]):
+                async with self._paused([node], "to look for connections that bypass its proxies"):
                     await asyncio.sleep(PAUSE_S)
                     await self._sample()
         return describe_bypasses(self._found, self._cluster.driver.ports) or list(filter(None, [self._problem]))
@@ -82,19 +86,21 @@ class Probes:
         suspects = {part.service: one for part, one in writes.items() if one.error in ("", "mismatch")}
         if not (self._has_faults and suspects):
             return ""
-        async with self._paused(self._cluster.nodes):
+        async with self._paused(self._cluster.nodes, "to check that the clients depend on the nodes"):
             began_ns = recorder.now_ns()
             await asyncio.sleep(PAUSE_S)
             return next((service for service, one in suspects.items() if one.acknowledged_ns > began_ns), "")
 
     @asynccontextmanager
-    async def _paused(self, nodes: Sequence[int]) -> AsyncIterator[None]:
+    async def _paused(self, nodes: Sequence[int], purpose: str) -> AsyncIterator[None]:
+        began_ns = self._now_ns()
         async with AsyncExitStack() as stack:
             for node in nodes:
                 if self._cluster.node_state(node).state == "running":
                     await self._cluster.pause(node)
                     stack.push_async_callback(self._cluster.resume, node)
             yield
+        self._pauses.append(ProbePause(time_ns=began_ns, end_ns=self._now_ns(), nodes=tuple(nodes), purpose=purpose))
 
     async def _sample(self) -> set[int]:
         """Record the bypasses among the nodes and within each companion. Return the nodes with brief connections."""
