@@ -9,7 +9,7 @@ LOSSES = frozenset(
 )
 POWER = frozenset({"power-failure", "ext4-power-failure"})  # These lose the writes that were not synced.
 # A server also exits by itself when it cannot write.
-CRASHES = POWER | {"kill", "kill-all", "disk-full", "disk-error", "fail-call", "memory", "open-files"}
+CRASHES = POWER | {"kill", "kill-all", "disk-full", "disk-error", "fail-call", "short-write", "memory", "open-files"}
 RESTARTS = CRASHES | {"terminate", "restart", "wipe", "replace-node"}
 # After these, a former leader may not know that it has been replaced.
 ISOLATIONS = frozenset(

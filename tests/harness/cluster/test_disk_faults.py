@@ -29,7 +29,7 @@ from seatrial.harness.environments.local.linux.seccomp_exec import SYNCS, WRITES
 from seatrial.harness.environments.local.machine_faults import needed_at_start
 from seatrial.harness.environments.spawn import spawn_cluster
 from seatrial.harness.faults.base import injected
-from seatrial.harness.faults.machine import DelayCall, FailCall
+from seatrial.harness.faults.machine import DelayCall, FailCall, ShortWrite
 from seatrial.harness.scripted.waiting import eventually
 
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(unavailable() is not None, reason=str(unavailable()))]
@@ -138,6 +138,23 @@ def test_calls_are_chosen_by_kind_file_and_number() -> None:
             failed[f"{on} {injection.bit}"] += injection.evidence.get("calls_failed", 0)
         assert answers == [["", "EROFS", ""], ["EROFS", "EROFS", ""], ["", "", ""], ["", "", ""]]
         assert failed == {"write True": 1, "fsync True": 2, "fdatasync False": 0, "sync False": 0}
+
+    with_nodes(scenario)
+
+
+@pytest.mark.full
+def test_a_short_write_leaves_half_of_its_data_and_ends_with_its_fault() -> None:
+    async def scenario(cluster: ProcessCluster) -> None:
+        notes = cluster.data_directory(1) / "notes"
+        async with injected(ShortWrite(files="*.log"), cluster, [1], Rng(1)) as elsewhere:
+            assert await put(cluster) == ""
+        async with injected(ShortWrite(), cluster, [1], Rng(1)) as injection:
+            answers = [await put(cluster) for _ in range(3)]
+        assert answers.count("ENOSPC") == 1 and notes.read_text().startswith("x=1\nx=x=1\n")
+        assert (elsewhere.bit, injection.bit, injection.evidence) == (False, True, {"writes_cut_short": 1})
+        async with injected(ShortWrite(), cluster, [1], Rng(1)):
+            await put(cluster)
+        assert await put(cluster) == ""
 
     with_nodes(scenario)
 

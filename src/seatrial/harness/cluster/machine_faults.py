@@ -136,6 +136,15 @@ class Machines(ABC):
         """
         raise CannotRunHere(self.unsupported_reason("calls"))
 
+    def short_writes(
+        self, node: int, counted: Counter[str], *, files: str, times: int
+    ) -> AbstractAsyncContextManager[None]:
+        """Write only half of the data of a write, and fail the next write to the same file with ENOSPC.
+
+        `files` and `times` are as in `hit_calls`. `counted` receives the number of writes that were cut short.
+        """
+        raise CannotRunHere(self.unsupported_reason("calls"))
+
     def held_call(
         self, node: int, call: FileCall, *, files: str = "*", nth: int = 1
     ) -> AbstractAsyncContextManager[HeldCall]:

@@ -177,6 +177,27 @@ class FailCall(OnCalls):
         return self.hit(cluster, nodes, f"fails with {self.error}", error=self.error)
 
 
+class ShortWrite(Fault):
+    """Write only half of the targets' next write, and fail the following write to that file, as a disk that fills up.
+
+    `files` is a glob pattern. `times` is the number of writes that are cut short, or 0 for no limit.
+    """
+
+    needs: ClassVar[str] = "calls"
+    may_exit: ClassVar[bool] = True
+    explicit_only: ClassVar[bool] = True  # A search adds it from edition 0.8 on.
+    files: str = "*"
+    times: Annotated[int, msgspec.Meta(ge=0)] = 1
+
+    async def inject(self, cluster: Cluster, nodes: tuple[int, ...], rng: Rng) -> AsyncGenerator[Effect, None]:
+        which = {0: "each write", 1: "the next write"}.get(self.times, f"each of the next {self.times} writes")
+        effect = Effect(description=f"{which} of {node_names(nodes)} to {self.files} is cut short")
+        cut_short = partial(cluster.machines.short_writes, files=self.files, times=self.times)
+        async with _on_each(cut_short(node, effect.counted) for node in nodes):
+            yield effect
+        _require_calls(effect, "write" if self.files == "*" else None)
+
+
 class OpenFiles(Fault):
     """Prevent the targets from opening more files and connections than they have open now."""
 

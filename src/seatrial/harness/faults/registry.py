@@ -62,6 +62,7 @@ FAULTS: Mapping[str, type[Fault]] = {
         machine.DiskError,
         machine.DelayCall,
         machine.FailCall,
+        machine.ShortWrite,
         machine.OpenFiles,
         machine.Memory,
         machine.StallOutput,

@@ -126,6 +126,14 @@ class ExactMachines(Machines):
         finally:
             counted["calls_failed" if error else "calls_delayed"] += control(Request.REMOVE_RULE, node, rule)
 
+    @asynccontextmanager
+    async def short_writes(self, node: int, counted: Counter[str], *, files: str, times: int) -> AsyncIterator[None]:
+        rule = holds.add_rule(node, self._data(node), "short", files, nth=1, times=times, error=errno.ENOSPC)
+        try:
+            yield
+        finally:
+            counted["writes_cut_short"] += control(Request.REMOVE_RULE, node, rule)
+
     def held_call(
         self, node: int, call: FileCall, *, files: str = "*", nth: int = 1
     ) -> AbstractAsyncContextManager[HeldCall]:

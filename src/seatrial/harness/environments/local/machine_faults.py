@@ -224,6 +224,11 @@ class LocalMachines(Machines):
             return self._hit(node, counted, "calls_failed", on=on, error=getattr(errno, error), **selector)
         return self._hit(node, counted, "calls_delayed", on=on, delay_s=delay_ms / 1000, **selector)
 
+    def short_writes(
+        self, node: int, counted: Counter[str], *, files: str, times: int
+    ) -> AbstractAsyncContextManager[None]:
+        return self._hit(node, counted, "writes_cut_short", on="write", action="short", files=files, times=times)
+
     @asynccontextmanager
     async def held_call(self, node: int, call: FileCall, *, files: str = "*", nth: int = 1) -> AsyncIterator[HeldCall]:
         self.check("calls")

@@ -3,7 +3,8 @@
 
 #include <fnmatch.h>
 
-/* The layout is that of `RULE` in holds.py. A rule without a delay and an error holds the call. */
+/* The layout is that of `RULE` in holds.py. A rule without a delay and an error holds the call.
+ * A rule on "short" cuts a write short, and gives its error to the next write to the same file. */
 typedef struct {
     u64 nth, times, delay, error;
     char on[16], directory[PATH_BYTES], files[PATH_BYTES];
@@ -15,6 +16,7 @@ typedef struct Rule {
     int node;
     u64 id, seen, hits;
     char *held; /* The call at which the hold began. All later file operations of the node wait too. */
+    char full_file[PATH_BYTES]; /* The file whose next write fails, after a short write. */
 } Rule;
 
 static Rule *rules;
@@ -75,9 +77,14 @@ static bool is_below(const FileOperation *operation, const char *directory) {
     return relative(operation->target, directory) != operation->target;
 }
 
+static bool cuts_short(const Selector *selector) {
+    return !strcmp(selector->on, "short");
+}
+
 static bool has_kind(const Selector *selector, const Thread *t, const FileOperation *operation) {
     const char *on = selector->on;
     if (!strcmp(on, "any")) return strcmp(operation->kind, "flush");
+    if (cuts_short(selector)) return !strcmp(operation->kind, "write");
     if (!strcmp(on, "sync")) return operation->syncs;
     if (strcmp(on, "write")) return !strcmp(on, operation->kind) || !strcmp(on, call_name(t->call.number));
     /* Truncation allocates no blocks, so it succeeds on a full disk. */
@@ -108,7 +115,10 @@ static void stop_until(Thread *t, const Rule *rule, u64 time) {
 static void take(Rule *rule, Thread *t, const FileOperation *operation) {
     const Selector *selector = &rule->selector;
     rule->hits++;
-    if (selector->error) {
+    if (cuts_short(selector)) {
+        t->call.is_cut_short = true;
+        snprintf(rule->full_file, sizeof rule->full_file, "%s", operation->path);
+    } else if (selector->error) {
         t->call.error = selector->error;
     } else if (selector->delay) {
         stop_until(t, rule, NOW + selector->delay);
@@ -137,6 +147,11 @@ void apply_rules(Thread *t) {
     Rule *taker = NULL;
     EACH_RULE(rule) {
         if (rule->node != node || !matches(&rule->selector, t, &operation)) continue;
+        if (*rule->full_file && !strcmp(rule->full_file, operation.path)) {
+            *rule->full_file = 0;
+            t->call.error = rule->selector.error;
+            return;
+        }
         rule->seen++;
         if (!taker && is_due(rule)) taker = rule;
     }

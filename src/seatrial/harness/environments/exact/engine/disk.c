@@ -122,6 +122,11 @@ long write_to_file(Thread *t, int fd, struct iovec data, off_t offset, int optio
     if (flags & O_APPEND) start = status.st_size;
     if (flags & O_DIRECT && (start | data.iov_len) % SECTOR_BYTES) return -EINVAL; /* A tmpfs would accept it. */
     TRY(limit_write(t, start, &data.iov_len));
+    if (t->call.is_cut_short && data.iov_len) {
+        data.iov_len /= 2;
+        if (flags & O_DIRECT) data.iov_len -= data.iov_len % SECTOR_BYTES;
+        if (!data.iov_len) return -ENOSPC;
+    }
     Change *change = before_change(node, fd, start, data.iov_len);
     long written = or_error(pwritev2(fd, &data, 1, offset, options));
     if (written == -ENOSPC) fail("the run's files no longer fit in memory");

@@ -135,6 +135,7 @@ typedef struct {
     const struct Socket *lingering;
     u64 held_until, rule; /* The call does not begin before this time, because of this rule or of a site. */
     int error;            /* The error with which a rule fails the call. */
+    bool is_cut_short;    /* Whether a rule lets the call write only half of its data. */
 } Call;
 
 typedef struct Thread {

@@ -294,6 +294,8 @@ class Supervisor:
         removed = node.rules.pop(rule)
         if node.held_by == rule:
             node.held_by = 0
+        if removed.action == "short":
+            node.full_file = ""
         return {"hit": removed.hit, "unexamined": removed.unexamined}
 
     def _do_status(self, node: SupervisedNode) -> dict[str, Any]:
@@ -409,7 +411,8 @@ class Supervisor:
 
     def _decode(self, node: SupervisedNode, call: Call) -> RequestedOperation | None:
         if node.tracker is None:
-            return call.decode(node.directory, (), reads_data=False)
+            splits_writes = any(rule.action == "short" for rule in node.rules.values())
+            return call.decode(node.directory, (), reads_data=splits_writes)
         # The previous call can change the size, offset or names that this one depends on.
         if node.tracker.is_busy() and not call.concerns(node.directory, node.tracker.identities):
             return None
