@@ -76,7 +76,7 @@ IN_INTRODUCTION = re.compile(
 )
 TARGETS = {
     Target.ONE: "One random node.",
-    Target.LEADER: "The leader. The driver must report the nodes' status.",
+    Target.LEADER: "The leader. Without a status, it is the only node that acknowledges the writes of `kv` or `set`.",
     Target.FOLLOWERS: "Every node except the leader.",
     Target.MINORITY: "A random number of nodes, from one to the largest minority.",
     Target.HALF: "The largest minority: 1 of 3 nodes, or 2 of 5.",
@@ -84,6 +84,9 @@ TARGETS = {
     Target.ALL: "Every running node.",
     Target.FOLLOWER: "Any one node except the leader.",
     Target.TRIGGER: "The node on which the event of the fault's trigger occurred. Only a plan can use it.",
+    Target.LEADER_AND_FOLLOWER: "The leader and one other node.",
+    Target.SAME: "The nodes of the previous fault. Only a plan can use it.",
+    Target.OTHER_FOLLOWER: "Any one node except the leader and those of the previous fault. Only a plan can use it.",
 }
 ROLES = {
     "leader:TOPIC/PARTITION": "The leader of a Kafka partition, as in `--faults kill:leader:orders/0`.",

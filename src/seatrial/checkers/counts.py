@@ -23,6 +23,7 @@ class CountKind(StrEnum):
     CUES = "cues"  # events that triggered a fault, by kind
     CHECKS = "checks"  # final checks that were completed, by name
     READ_AFTER_CRASH = "read-after-crash"  # acknowledged writes that a read returned after a crash
+    READ_AFTER_RESTART = "read-after-restart"  # those that a read returned after all nodes had stopped in any way
     FAILOVERS = "failovers"  # changes of leader with acknowledged writes before and after
     PARTICIPANTS = "participants"  # runs in which a node may have been in its cluster, if only as a witness, by node
     MEMBERS = "members"  # runs in which a node served clients or followed their writes, by node

@@ -13,6 +13,7 @@ from seatrial.history import Json, Op
 AUDIT: Final = "recovery-audit"
 INVISIBLE_WRITE: Final = "invisible-write"
 READ_ONLY_NODES: Final = "read_only_nodes"  # a key of the verdict's statistics
+SOLE_WRITER: Final = "sole_writer"  # another one, if only one node acknowledged the writes that every node was sent
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -52,6 +53,7 @@ class AuditRecord:
 
     Attributes:
         refusals: A sentence for each step at which requests failed until the timeout.
+        acknowledged_by: The nodes that acknowledged a write themselves, instead of refusing or redirecting it.
         retries: The late retries, or None if the system has no sessions.
         advice: The words that tell the user how to raise the timeout.
         events: If a read was stale, the operations of the audit. They serve only to explain it.
@@ -62,6 +64,7 @@ class AuditRecord:
     stale_reads: Sequence[StaleRead] = ()
     refusals: Sequence[str] = ()
     read_only_nodes: Sequence[int] = ()
+    acknowledged_by: Sequence[int] = ()
     retries: Sequence[LateRetry] | None = None
     advice: str = ""
     events: Sequence[Op] = ()
@@ -73,6 +76,8 @@ def verdict_of_audit(record: AuditRecord) -> Verdict:
     stats: dict[str, Json] = {"keys": record.keys, "requests": record.requests}
     if record.read_only_nodes:
         stats[READ_ONLY_NODES] = list(record.read_only_nodes)
+    if len(record.acknowledged_by) == 1 and not record.refusals:
+        stats[SOLE_WRITER] = record.acknowledged_by[0]
     if record.retries is not None:
         found.extend(_applied_twice(retry) for retry in record.retries if retry.was_applied_again)
         stats["retries"] = len(record.retries)

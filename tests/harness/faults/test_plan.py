@@ -26,12 +26,14 @@ from seatrial.harness.faults.plan import (
 )
 from seatrial.harness.faults.registry import FAULTS
 from seatrial.harness.faults.released.sequential import QUICKEST, generate, pace_of
-from seatrial.harness.faults.targets import NEED_LEADER, Target
+from seatrial.harness.faults.targets import AFTER_ANOTHER_FAULT, NEED_LEADER, Target
 
 REAL = {"links", "messages"}  # what a cluster of processes of our own server has
 DEMO = parse_kinds("partition,kill,pause")
 seeds = st.integers(0, 2**32)
-targets = st.none() | st.sampled_from([target for target in Target if target is not Target.TRIGGER])
+targets = st.none() | st.sampled_from(
+    [target for target in Target if target not in (Target.TRIGGER, *AFTER_ANOTHER_FAULT)]
+)
 choices = st.lists(st.builds(Choice, st.sampled_from(sorted(FAULTS)), targets), max_size=6)
 
 
@@ -248,6 +250,7 @@ def test_all_kinds_are_those_that_the_cluster_can_suffer() -> None:
         "bit-flip",
         "truncate",
         "ext4-power-failure",
+        "short-write",
         *of_drivers,
         *of_requests,
     }

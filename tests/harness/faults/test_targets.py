@@ -45,6 +45,13 @@ def test_budget_is_a_minority_and_one_where_even_one_is_a_majority() -> None:
     assert [budget_of(nodes) for nodes in range(1, 8)] == [1, 1, 1, 1, 2, 2, 3]
 
 
+def test_a_target_can_depend_on_the_previous_fault() -> None:
+    view = View(nodes=(1, 2, 3), running=(1, 2, 3), leader=1, previous=(3,))
+    assert choose(Target.SAME, view, Rng(1)) == (3,)
+    assert {choose(Target.OTHER_FOLLOWER, view, Rng(seed)) for seed in range(9)} == {(2,)}
+    assert {choose(Target.LEADER_AND_FOLLOWER, view, Rng(seed)) for seed in range(9)} == {(1, 2), (1, 3)}
+
+
 def test_each_word_means_what_it_says() -> None:
     view = View(nodes=(1, 2, 3, 4, 5), running=(1, 2, 3, 4, 5), leader=4)
     rng = Rng(1)

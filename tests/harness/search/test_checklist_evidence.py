@@ -10,17 +10,18 @@ from seatrial.checkers.base import Evidence
 from seatrial.checkers.problems import Doubt, DoubtKind
 from seatrial.harness.faults.catalogue import CHECKLIST
 from seatrial.harness.faults.episodes import Scope, Setting, plan_of
-from seatrial.harness.faults.generators.plain import WITNESS
-from seatrial.harness.faults.plan import FaultPlan, PlannedFault, parse_kinds
+from seatrial.harness.faults.plan import parse_kinds
 from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.search.checklist import Lack, State
-from seatrial.harness.search.checklist_evidence import NotShown, Records, outcome_of, receipt_in, shown_by
+from seatrial.harness.search.checklist_evidence import outcome_of, shown_by
 from seatrial.harness.search.findings import Examination
-from seatrial.harness.search.log_lines import LogLine
+from seatrial.harness.search.item_records import Records
+from seatrial.harness.trial.judge.established import established_by
 from seatrial.history import FaultEvent, History, Op, OpType, StatusSample
 
 S = 10**9
 NODES = (1, 2, 3)
+FIRST_ITEMS = list(CHECKLIST)[:9]  # The later ones need edition 0.8.
 # Each write is a time, a node and whether it is acknowledged. Node 3 is away from 10 to 15 s, and node 1 from 20 to 25.
 BEFORE, DURING, REFUSED, LATER = (1, 1, True), (13, 1, True), (12, 3, False), (23, 2, True)
 
@@ -55,7 +56,8 @@ def outcome(
     plan = plan_of(CHECKLIST[name].generate(Scope(parse_kinds("kill,isolate,power-failure,replace-node"), setting)))
     faults = []
     for number, fault in enumerate(plan.faults):
-        fields = {"id": number, "fault": fault.kind, "description": "", "targets": (1 if number else 3,)}
+        targets = NODES if fault.target == "all" else (1 if number else 3,)
+        fields = {"id": number, "fault": fault.kind, "description": "", "targets": targets}
         at_ns = (10 + 10 * number) * S
         faults.append(FaultEvent(time_ns=at_ns, type="inject", **fields))
         faults.append(FaultEvent(time_ns=at_ns + 5 * S, type="heal", bit=bit, evidence={"snapshot": sign}, **fields))
@@ -64,10 +66,14 @@ def outcome(
     statuses = [replace(sample, digest=str(sample.last_applied)) for sample in statuses]
     statuses = [replace(sample, role="leader" if sample.node == 1 else "follower") for sample in statuses]
     evidence = Evidence(history=history_of(writes, readers), faults=faults, statuses=statuses, nodes=NODES)
-    return shown_by(name, Records(plan, evidence, lambda node: receipt, **fields_of_records))
+    return shown_by(
+        name, Records(plan, evidence, lambda node: receipt, counts=[*established_by(evidence)], **fields_of_records)
+    )
 
 
-@pytest.mark.parametrize(("name", "last"), [one for one in product(CHECKLIST, [9, None]) if one != ("snapshot", None)])
+@pytest.mark.parametrize(
+    ("name", "last"), [one for one in product(FIRST_ITEMS, [9, None]) if one != ("snapshot", None)]
+)
 def test_a_sound_run_passes_but_not_without_writes(name, last):
     assert outcome(name, last=last).state is State.PASSED
     assert outcome(name, last=last, writes=[REFUSED]).state is State.NOT_TESTED
@@ -76,7 +82,7 @@ def test_a_sound_run_passes_but_not_without_writes(name, last):
 @pytest.mark.parametrize(
     ("name", "change", "reason"),
     [
-        *((name, {"bit": False}, "had no effect") for name in list(CHECKLIST)[1:]),
+        *((name, {"bit": False}, "had no effect") for name in FIRST_ITEMS[1:]),
         ("replication", {"last": 5}, "none was seen on node 3"),
         ("replication", {"last": None, "readers": [1]}, "none was seen on nodes 2 and 3"),
         ("follower-down", {"writes": [BEFORE, LATER]}, "writes stalled"),
@@ -119,13 +125,6 @@ def test_the_item_of_snapshots_says_what_it_lacks():
     assert outcome("snapshot", writes=[BEFORE]).lack is Lack.WRITES
 
 
-def test_a_line_of_every_start_shows_no_snapshot():
-    starts = [LogLine(at, "3", "", "serving InstallSnapshot") for at in (0, 20)]
-    assert not receipt_in(starts, "", node=3, since_ns=10)
-    assert receipt_in(starts[1:], "", node=3, since_ns=10)
-    assert not receipt_in(starts[:1], "serving", node=3, since_ns=10)
-
-
 def test_a_failover_lasts_until_another_node_acknowledges_a_write():
     assert outcome("leader-partitioned", writes=[BEFORE, (11, 3, True), DURING]).failover_s == 3
 
@@ -151,15 +150,3 @@ def test_a_trial_without_a_verdict_neither_passes_nor_shows_a_stall():
     stalled = outcome("leader-killed", writes=[BEFORE])
     assert stalled.lack is Lack.WRITES
     assert doubted(DoubtKind.CONDITION, stalled).lack is not Lack.WRITES
-
-
-def test_a_witness_need_not_have_served_clients_but_must_have_been_down():
-    def spans(facts):
-        kill = PlannedFault(at_us=0, duration_us=1, kind="kill", target=(1,), episode_name=WITNESS)
-        injection = FaultEvent(time_ns=0, type="inject", id=0, fault="kill", description="", targets=(1,))
-        events = [injection, replace(injection, type="heal", bit=False, evidence=facts)]
-        return [*Records(FaultPlan((kill,)), Evidence(history=History(), faults=events), str).spans(bool)]
-
-    assert spans({"halted_until_ns": S})
-    with pytest.raises(NotShown, match="had no effect"):
-        spans({})

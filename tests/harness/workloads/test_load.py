@@ -38,7 +38,7 @@ def run(directory, options):
         ("--rate fast", "--rate 'fast': give a number"),
         ("--rate 0", "--rate '0': give a number"),
         ("--value-size 1GB", "--value-size '1GB': give a number of bytes"),
-        ("--value-size 2MiB", "to 512KiB"),
+        ("--value-size 5MiB", "to 4MiB"),
         ("--load-shape wild", "steady"),
         ("--workload groups --clients 3", "--clients does not apply to groups"),
         ("--workload groups --value-size 3", "but not to groups"),

@@ -31,6 +31,7 @@ from seatrial.harness.cluster.machine_faults import WITHOUT_ENGINE, WITHOUT_PACK
 from seatrial.harness.cluster.message_filters import FilterFault
 from seatrial.harness.cluster.node import Node
 from seatrial.harness.cluster.node_group import NodeGroup
+from seatrial.harness.cluster.sole_writer import Write, wait_for_sole_writer
 from seatrial.harness.cluster.status import (
     NodeStatus,
     StatusByNode,
@@ -102,6 +103,7 @@ class Cluster(NodeGroup):
     has_engine = False  # whether the nodes run under the engine of --env exact
     machines: Machines
     on_older_build: frozenset[int] = frozenset()  # the nodes that start on the build of --upgrade-from
+    probe_write: Write | None = None  # It finds the leader if the nodes do not report one.
 
     def __init_subclass__(cls, **settings: Any) -> None:
         super().__init_subclass__(**settings)
@@ -472,8 +474,9 @@ class Cluster(NodeGroup):
         """
         if self.answers_at_once:
             return {node: await self.status(node, digest=digest, timeout=timeout) for node in self.nodes}
-        answers = await asyncio.gather(*(self.status(node, digest=digest, timeout=timeout) for node in self.nodes))
-        return dict(zip(self.nodes, answers, strict=True))
+        nodes = self.nodes  # A test may change the members meanwhile.
+        answers = await asyncio.gather(*(self.status(node, digest=digest, timeout=timeout) for node in nodes))
+        return dict(zip(nodes, answers, strict=True))
 
     async def leader(self, group: str | None = None) -> int | None:
         """Find the node that claims to lead and that a majority confirms.
@@ -503,6 +506,9 @@ class Cluster(NodeGroup):
     ) -> int:
         """Wait for a node that claims to lead and that a majority of the cluster confirms.
 
+        If the system has no status, the leader is the only node that acknowledges writes. To find it, the system's
+        key-value client writes to a spare key through each node.
+
         Args:
             timeout: The time limit in seconds.
             among: Accept only one of these nodes.
@@ -514,11 +520,14 @@ class Cluster(NodeGroup):
 
         Raises:
             DeadlineExceeded: There was no such leader in time.
+            ClusterError: The system has no status, and several of its nodes acknowledge writes.
         """
-        if not self.driver.tells_leader:
-            raise ClusterError(f"the leader is unknown: the driver of {self.driver.name} does not report it")
         excluded = {other_than} if isinstance(other_than, int) else set(other_than or ())
         allowed = set(self.nodes if among is None else among) - excluded
+        if not self.driver.tells_leader:
+            if self.probe_write is None or self.driver.leaderless:
+                raise ClusterError(f"the leader is unknown: the driver of {self.driver.name} does not report it")
+            return await wait_for_sole_writer(self.probe_write, self.running, allowed, timeout)
         name = group or self.driver.group
 
         def decide(statuses: StatusByNode) -> int | None:

@@ -418,12 +418,19 @@ async def _start(cluster: Cluster, node: int) -> None:
 
 
 async def choose_nodes(
-    target: Target | Role | tuple[int, ...], cluster: Cluster, rng: Rng, *, room: int | None = None
+    target: Target | Role | tuple[int, ...],
+    cluster: Cluster,
+    rng: Rng,
+    *,
+    room: int | None = None,
+    previous: tuple[int, ...] = (),
 ) -> tuple[int, ...]:
     """Return the ids of the nodes to inject a fault into.
 
     `target` is either a tuple of ids or a selector, such as the leader. `room` limits how many nodes a selector may
-    choose. Raises NoTarget if an id is unknown or no node matches.
+    choose, and `previous` has the nodes of the plan's last fault.
+
+    Raises NoTarget if an id is unknown or no node matches.
     """
     if isinstance(target, Role):
         target = (await node_with(target, cluster),)
@@ -440,7 +447,7 @@ async def choose_nodes(
             _, leader, running = await choose_group(cluster, rng, LEADER_TIMEOUT_S)
         except DeadlineExceeded as error:
             raise NoTarget(f"there was no leader for {LEADER_TIMEOUT_S:g} s") from error
-    view = View(nodes=cluster.nodes, running=running, leader=leader, room=room)
+    view = View(nodes=cluster.nodes, running=running, leader=leader, room=room, previous=previous)
     targets = choose(target, view, rng)
     if not targets:
         raise NoTarget(f"no node matches the target {target}; the running nodes are {list(cluster.running())}")

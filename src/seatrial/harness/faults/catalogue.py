@@ -85,6 +85,14 @@ class ItemName(StrEnum):
     POWER_FAILURE = "power-failure"
     SNAPSHOT = "snapshot"
     MEMBER_REPLACED = "member-replaced"
+    QUORUM_LOST = "quorum-lost"
+    UNCOMMITTED = "uncommitted"
+    LEADER_AND_FOLLOWER = "leader-and-follower"
+    THREE_LEADERS = "three-leaders"
+    WRITE_FAILED = "write-failed"
+    WRITE_CUT_SHORT = "write-cut-short"
+    LATE_REPLIES = "late-replies"
+    LARGE_VALUE = "large-value"
 
 
 @dataclass(frozen=True, slots=True)
@@ -107,6 +115,7 @@ class Item:
         return self.without_spare_node if self.without_spare_node and setting.nodes < 3 else self.title
 
 
+# An item's seed follows from its position, so new items come last.
 CHECKLIST: Final = {
     ItemName.REPLICATION: Item(
         plain.no_fault,
@@ -127,6 +136,18 @@ CHECKLIST: Final = {
         without_spare_node="a snapshot is taken, and its writes survive a restart",
     ),
     ItemName.MEMBER_REPLACED: Item(plain.member_replaced, "a member is replaced"),
+    ItemName.QUORUM_LOST: Item(plain.quorum_lost, "the quorum is lost and regained"),
+    ItemName.UNCOMMITTED: Item(plain.leader_killed_with_tail, "the leader dies with uncommitted entries"),
+    ItemName.LEADER_AND_FOLLOWER: Item(plain.leader_and_follower_killed, "the leader and a follower fail together"),
+    ItemName.THREE_LEADERS: Item(plain.leaders_killed, "three leaders fail in quick succession"),
+    ItemName.WRITE_FAILED: Item(plain.writes_failed, "a write to the log fails, and the node restarts"),
+    ItemName.WRITE_CUT_SHORT: Item(
+        plain.writes_cut_short, "a write to the log is cut short, writes continue, and the node restarts twice"
+    ),
+    ItemName.LATE_REPLIES: Item(
+        plain.replies_late, "replies between nodes are late, while clients write through a follower"
+    ),
+    ItemName.LARGE_VALUE: Item(plain.large_value_replicated, "a value of 2 MiB is replicated or refused"),
 }
 
 

@@ -14,6 +14,7 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Final
 
+from seatrial.assumptions import Edition
 from seatrial.env import Rng
 from seatrial.fault_traits import Trait
 from seatrial.harness.cluster.driver import TOTAL_CRASHES
@@ -76,6 +77,10 @@ class Setting:
         may_spare_a_node: False if the system says that it does not serve without all its nodes.
         tells_state: Whether the statuses have a position or a digest, or None if only a run can show that.
         tells_digest: Whether they are known to have a digest.
+        has_registers: Whether a workload writes keys, so that writes can show which node acknowledges them.
+        is_leaderless: Whether the system declares that it has no leader.
+        has_sole_writer: Whether an earlier run has shown that only one node acknowledges writes.
+        edition: The system's edition, without which it gets no newer scenario.
     """
 
     nodes: int
@@ -94,6 +99,19 @@ class Setting:
     may_spare_a_node: bool = True
     tells_state: bool | None = True
     tells_digest: bool = True
+    has_registers: bool = False
+    is_leaderless: bool = False
+    has_sole_writer: bool = False
+    edition: Edition = Edition.BASE
+
+    @property
+    def can_probe_leader(self) -> bool:
+        return self.has_registers and not self.is_leaderless
+
+    @property
+    def finds_leader(self) -> bool:
+        """Whether the targets `leader` and `follower` are known to work."""
+        return self.tells_leader or (self.can_probe_leader and self.has_sole_writer)
 
     @property
     def failover_us(self) -> int:

@@ -29,6 +29,7 @@ from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.errors import CannotRunHere, ClusterError, NodeExited, StartTimedOut
 from seatrial.harness.cluster.node_group import NodeState
 from seatrial.harness.cluster.snapshots import has_snapshot
+from seatrial.harness.cluster.sole_writer import SeveralWriters
 from seatrial.harness.cluster.survival import NOT_TESTED
 from seatrial.harness.faults.base import Fault, FaultFailed, Injection, choose_nodes, injected
 from seatrial.harness.faults.outages import Never, Outages, Stopped, Unassumed
@@ -53,6 +54,7 @@ HOLD_S = 0.5
 # An ordered fault may wait for other nodes to come back, or for a majority. After this long, the later faults proceed
 # without it, because they may be what it is waiting for.
 BLOCKED_S = 2.0
+LASTING_ERRORS = (Never, FaultFailed, CannotRunHere, SeveralWriters)
 
 
 class Observer:
@@ -411,7 +413,7 @@ class _Nemesis:
                 if turn.planned.ordered:  # The later steps wait for this one.
                     deadline_ns = min(deadline_ns, self._now_ns() + int(PATIENCE_S * 1e9))
                 # Retry, because a restarting node or a missing leader is temporary.
-                if isinstance(error, (Never, FaultFailed, CannotRunHere)) or self._now_ns() >= deadline_ns:
+                if isinstance(error, LASTING_ERRORS) or self._now_ns() >= deadline_ns:
                     break
             finally:
                 self._outages.release(number)

@@ -213,26 +213,30 @@ class ReplaceNode(Wipe):
     may_exit: ClassVar[bool] = True  # A node may exit when it learns of its removal.
 
     async def leave(self, cluster: Cluster, node: int) -> None:
-        await _change_members(cluster, "remove_member", node)
+        await change_members(cluster, "remove_member", node)
 
     async def join(self, cluster: Cluster, node: int) -> None:
-        """Add the node. Some systems must know it before it starts, and others add it only once it has caught up."""
-        adding = asyncio.ensure_future(_change_members(cluster, "add_member", node))
-        try:
-            await asyncio.wait([adding], timeout=ADDED_FIRST_S)
-            cluster.on_older_build -= {node}  # Only the newer build's driver knows that the node must join.
-            if not adding.done():
-                with suppress(NodeExited):  # It may refuse to run until it is a member, and is then started again.
-                    await start_again(cluster, [node])
-            await adding
-        finally:
-            await cancel_and_wait([adding])
+        await add_member(cluster, node)
 
 
-async def _change_members(cluster: Cluster, operation: str, node: int) -> None:
+async def add_member(cluster: Cluster, node: int, timeout: float = MEMBERSHIP_S) -> None:
+    """Add a stopped node. Some systems must know it before it starts, and others add it only once it has caught up."""
+    adding = asyncio.ensure_future(change_members(cluster, "add_member", node, timeout))
+    try:
+        await asyncio.wait([adding], timeout=ADDED_FIRST_S)
+        cluster.on_older_build -= {node}  # Only the newer build's driver knows that the node must join.
+        if not adding.done():
+            with suppress(NodeExited):  # It may refuse to run until it is a member, and is then started again.
+                await start_again(cluster, [node])
+        await adding
+    finally:
+        await cancel_and_wait([adding])
+
+
+async def change_members(cluster: Cluster, operation: str, node: int, timeout: float = MEMBERSHIP_S) -> None:
     """Send a membership change to the current leader until it is accepted. Raises DeadlineExceeded."""
     last = "no response"
-    seconds = MEMBERSHIP_S + (cluster.driver.start_timeout or 0)  # The change may need a node that is still starting.
+    seconds = timeout + (cluster.driver.start_timeout or 0)  # The change may need a node that is still starting.
     try:
         async with asyncio.timeout(seconds):
             while True:

@@ -7,13 +7,14 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from functools import partial
 
 from seatrial.env import Rng
 from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.faults.base import Fault, NoTarget, choose_nodes
 from seatrial.harness.faults.episodes import is_crash
 from seatrial.harness.faults.plan import PlannedFault
-from seatrial.harness.faults.targets import budget_of
+from seatrial.harness.faults.targets import Target, budget_of
 
 # The minimum pause between healing one fault and starting a fault that was waiting for it.
 CALM_S = 0.3
@@ -44,6 +45,7 @@ class Outages:
         self._out: dict[int, tuple[int, ...]] = {}
         self._planned_end_ns: dict[int, int] = {}
         self._healed_ns = 0
+        self._previous: tuple[int, ...] = ()  # the nodes that were chosen last
 
     def release(self, number: int) -> None:
         """Give back the nodes that were chosen for a fault."""
@@ -58,10 +60,13 @@ class Outages:
         self, number: int, planned: PlannedFault, fault: Fault, rng: Rng, deadline_ns: int
     ) -> tuple[int, ...]:
         """Choose targets so that at most a minority is unavailable, waiting if necessary. Raises NoTarget."""
+        if planned.target is Target.SAME and not self._previous:
+            raise Never("the target `same` requires an earlier fault")
+        choose = partial(choose_nodes, planned.target, self._cluster, rng, previous=self._previous)
         if not fault.takes_out or planned.over_budget:
             if fault.takes_out and not planned.ordered and planned.when is None:
                 await self._others_healed(planned)
-            targets = await choose_nodes(planned.target, self._cluster, rng)
+            targets = await choose()
             if is_crash(planned):  # A node that is down cannot crash, and waiting for it would delay the others' crash.
                 targets = tuple(node for node in targets if not self._is_down(node)) or targets
             # Avoid nodes that are already unavailable, because the fault would have no effect. Explicitly named nodes
@@ -72,12 +77,12 @@ class Outages:
                 if self._now_ns() >= deadline_ns:
                     break
                 await asyncio.sleep(POLL_S)
-                targets = await choose_nodes(planned.target, self._cluster, rng)
+                targets = await choose()
         else:
             budget, needed = budget_of(len(self._cluster.nodes)), 1
             while True:
                 room = await self._room(needed, deadline_ns, 0 if planned.when else CALM_S)
-                targets = await choose_nodes(planned.target, self._cluster, rng, room=room)
+                targets = await choose(room=room)
                 if self._hit().intersection(targets) and self._now_ns() < deadline_ns:
                     # The faults would undo each other, for example by killing a node that the other has restarted.
                     if self._stop.is_set():
@@ -101,6 +106,7 @@ class Outages:
                 self.overlapped |= {number, *others}
             self._out[number] = targets
             self._planned_end_ns[number] = (planned.at_us + planned.duration_us) * 1000
+        self._previous = targets
         return targets
 
     async def _require_survival(self, fault: Fault, targets: tuple[int, ...]) -> None:

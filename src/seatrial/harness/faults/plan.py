@@ -20,7 +20,14 @@ from seatrial.fault_traits import Trait
 from seatrial.harness.faults.base import Fault
 from seatrial.harness.faults.registry import FAULTS, built_in_of, by_name
 from seatrial.harness.faults.storm import Storm
-from seatrial.harness.faults.targets import LEAVE_NO_MAJORITY, NEED_LEADER, Role, Target, parse_target
+from seatrial.harness.faults.targets import (
+    AFTER_ANOTHER_FAULT,
+    LEAVE_NO_MAJORITY,
+    NEED_LEADER,
+    Role,
+    Target,
+    parse_target,
+)
 from seatrial.harness.faults.triggers import SnapshotWait, Trigger
 from seatrial.inputs import plugins
 from seatrial.inputs.fault_names import fault_name
@@ -49,9 +56,12 @@ class Load(StrEnum):
     BACKLOG = "backlog"  # They send rapidly until the fault's `until` has counted its writes, and rest until it ends.
     BACKLOG_THEN_QUIET = "backlog-then-quiet"  # They also rest while its target catches up.
     COHORT = "cohort"  # They have changed and read many objects before it, and may be idle during it.
+    ONE_KEY = "one-key"  # They read and write a single key through every node, so that a repeated write shows.
+    LARGE_VALUE = "large-value"  # They send throughout. One large value is written before, and read afterwards.
 
 
 CHECKLIST_PURPOSE = "checklist"
+LARGE_VALUE_BYTES = 2 << 20
 BACKLOGS = (Load.BACKLOG, Load.BACKLOG_THEN_QUIET)
 
 
@@ -315,6 +325,8 @@ def parse_kinds(text: str) -> tuple[Choice, ...]:
             raise ValueError(
                 f"{word}: the target `trigger` requires a plan whose fault has the key `when` (see --plan)"
             )
+        if target in AFTER_ANOTHER_FAULT:
+            raise ValueError(f"{word}: the target `{target}` requires a plan with an earlier fault (see --plan)")
         try:
             choices.append(Choice(kind, parse_target(target) if target else None))
         except ValueError as error:
@@ -330,8 +342,8 @@ def wide_pace(shortest_s: float, longest_s: float) -> Pace:
 def require_support(choices: Sequence[Choice], nodes: int, tells_leader: bool) -> None:
     """Check that a cluster with this many nodes supports the requested faults.
 
-    Raises ValueError if a fault needs more nodes. It is also raised if a fault's target depends on the leader and the
-    system does not report its leader (`tells_leader` is false).
+    Raises ValueError if a fault needs more nodes. It is also raised if a fault's target depends on the leader and
+    neither a status nor writes can show the leader (`tells_leader` is false).
     """
     for choice in choices:
         if choice.target in NEED_LEADER and not tells_leader:

@@ -26,6 +26,9 @@ class Target(StrEnum):
     MAJORITY = "majority"  # the smallest majority: 2 of 3, 3 of 5
     ALL = "all"
     TRIGGER = "trigger"  # the node on which the event of the fault's trigger occurred
+    LEADER_AND_FOLLOWER = "leader-and-follower"
+    SAME = "same"  # the nodes of the plan's previous fault
+    OTHER_FOLLOWER = "other-follower"  # any one node but the leader and the nodes of the plan's previous fault
 
 
 class Role(str):
@@ -36,7 +39,7 @@ class Role(str):
 
 def qualified(word: str, services: Collection[str]) -> str:
     """Return the target `service:NAME` for the bare name of a service, and any other word unchanged."""
-    return f"service:{word}" if word in services and word not in list(Target) else word
+    return f"service:{word}" if word in services and word not in set(Target) - AFTER_ANOTHER_FAULT else word
 
 
 def parse_target(word: object, more: str = "") -> Target | Role:
@@ -55,22 +58,26 @@ def parse_target(word: object, more: str = "") -> Target | Role:
     )
 
 
-# Targets that leave no majority unaffected. A plan uses them only if they were explicitly requested.
-LEAVE_NO_MAJORITY = frozenset({Target.FOLLOWERS, Target.MAJORITY, Target.ALL})
-NEED_LEADER = frozenset({Target.LEADER, Target.FOLLOWER, Target.FOLLOWERS})
+# Targets that may leave no majority unaffected. A plan uses them only if they were explicitly requested.
+LEAVE_NO_MAJORITY = frozenset({Target.FOLLOWERS, Target.LEADER_AND_FOLLOWER, Target.MAJORITY, Target.ALL})
+NEED_LEADER = frozenset(
+    {Target.LEADER, Target.FOLLOWER, Target.FOLLOWERS, Target.LEADER_AND_FOLLOWER, Target.OTHER_FOLLOWER}
+)
+AFTER_ANOTHER_FAULT = frozenset({Target.SAME, Target.OTHER_FOLLOWER})
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class View:
     """The cluster state from which targets are chosen. `leader` is None if unknown.
 
-    `room` is the maximum number of nodes to choose, or None for no limit.
+    `room` is the maximum number of nodes to choose, or None for no limit. `previous` has the nodes of the last fault.
     """
 
     nodes: tuple[int, ...]
     running: tuple[int, ...]
     leader: int | None = None
     room: int | None = None
+    previous: tuple[int, ...] = ()
 
 
 def budget_of(nodes: int) -> int:
@@ -85,11 +92,17 @@ def choose(target: Target, view: View, rng: Rng) -> tuple[int, ...]:
         return ()
     if target is Target.LEADER:
         return (view.leader,) if view.leader is not None else ()
+    if target is Target.LEADER_AND_FOLLOWER:
+        return tuple(sorted(choose(Target.LEADER, view, rng) + choose(Target.FOLLOWER, view, rng)))
     if target is Target.FOLLOWERS:
         return tuple(node for node in running if node != view.leader)
     if target is Target.ALL:
         return tuple(running)
-    if target is Target.FOLLOWER:
+    if target is Target.SAME:
+        return tuple(node for node in running if node in view.previous)
+    if target is Target.OTHER_FOLLOWER:
+        running = [node for node in running if node not in view.previous]
+    if target in (Target.FOLLOWER, Target.OTHER_FOLLOWER):
         running = [node for node in running if node != view.leader]
     room = len(view.nodes) if view.room is None else view.room
     minority_max = budget_of(len(view.nodes))

@@ -1,32 +1,32 @@
 """Decides from the records of a run whether it has shown what an item of the checklist says.
 
 The checkers find what is wrong. This module asks whether a run without a problem got as far as the item's title.
+
+An item's evidence is a row of `_EVIDENCE`. Each part of a row describes what the run has shown, or raises `NotShown`.
 """
 
 from __future__ import annotations
 
 import math
-import re
 from collections import defaultdict
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
-from functools import cached_property
+from collections.abc import Callable, Mapping, Sequence
 from itertools import islice
-from typing import Final, NamedTuple
+from textwrap import shorten
+from typing import Final
 
 from msgspec import structs
 
-from seatrial.checkers.access import DECLARED_CHANGE, access_of, is_read_name
 from seatrial.checkers.base import Evidence
-from seatrial.checkers.problems import DoubtKind, OmissionKind
-from seatrial.checkers.txn.ops import Identity, identity
+from seatrial.checkers.counts import CountKind, total
+from seatrial.checkers.problems import UNDECLARED_HABIT, DoubtKind, OmissionKind
+from seatrial.checkers.recovery_audit import AUDIT, SOLE_WRITER
 from seatrial.checkers.weak_registers import LINEARIZABLE, REGISTER_LEVELS
 from seatrial.fault_traits import Trait
-from seatrial.harness.cluster.snapshots import quoted, reports_receiving
+from seatrial.harness.cluster.snapshots import quoted
 from seatrial.harness.cluster.survival import NOT_TESTED
 from seatrial.harness.faults.base import node_names
 from seatrial.harness.faults.catalogue import ItemName
-from seatrial.harness.faults.generators.plain import PROMOTION, WITNESS, has_many_writes
+from seatrial.harness.faults.generators.plain import PROMOTION, has_many_writes
 from seatrial.harness.faults.plan import FaultPlan, PlannedFault
 from seatrial.harness.faults.targets import Target
 from seatrial.harness.faults.triggers import SNAPSHOT_SEEN
@@ -34,138 +34,30 @@ from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.search.checklist import Lack, Outcome, State
 from seatrial.harness.search.findings import Examination, doubts_of, examine
-from seatrial.harness.search.log_lines import LogLine, read_logs
+from seatrial.harness.search.item_records import (
+    Exchange,
+    NotShown,
+    Records,
+    Span,
+    has_same_digest,
+    has_states,
+    is_write,
+    read_back,
+    receipt_in,
+    state_reached,
+)
+from seatrial.harness.search.log_lines import read_logs
 from seatrial.harness.search.workloads import REGISTER_WORKLOADS
-from seatrial.harness.trial.judge.established import accesses_of
 from seatrial.harness.trial.judge.participation import describe_outsiders, outsiders_in, witnesses_in
 from seatrial.harness.trial.judge.stored_writes import holds_all
+from seatrial.harness.trial.live.large_value import has_large_value
 from seatrial.harness.trial.settings.model import Trial
-from seatrial.history import FaultEvent, Op, OpType, StatusSample
+from seatrial.history import OpType
 from seatrial.text.wording import plural
 
 ADD_POSITION: Final = "add last_applied or digest to the status"
 REASON_CHARACTERS: Final = 300
-
-
-class NotShown(Exception):
-    """The run lacks some evidence. The message says which, and names the setting that would give it."""
-
-    def __init__(self, reason: str, lack: Lack | None = None) -> None:
-        super().__init__(reason)
-        self.lack = lack
-
-
-class Exchange(NamedTuple):
-    request: Op
-    response: Op
-
-
-class Span(NamedTuple):
-    """A planned fault that took effect."""
-
-    planned: PlannedFault
-    injection: FaultEvent
-    heal: FaultEvent
-
-    @property
-    def nodes(self) -> tuple[int, ...]:
-        return tuple(self.injection.targets)
-
-    @property
-    def begin_ns(self) -> int:
-        return self.injection.time_ns
-
-    @property
-    def end_ns(self) -> int:
-        """The heal of a crash is recorded only once its nodes are ready again."""
-        return int((self.heal.evidence or {}).get("halted_until_ns", self.heal.time_ns))
-
-    def encloses(self, exchange: Exchange) -> bool:
-        return self.begin_ns <= exchange.request.time_ns and exchange.response.time_ns < self.end_ns
-
-
-@dataclass(frozen=True)
-class Records:
-    """The records of an item's run.
-
-    Attributes:
-        receipt_at: Returns the line in which the target of an outage then logged that it received a snapshot, or "".
-        is_weak: Whether a node serves by itself, because reads may be stale or the nodes exchanged no traffic.
-        has_registers: False if only the workload's own checker knows what its reads must return.
-        has_stored: Returns whether a node's files hold all of these writes.
-        witnesses: The nodes that are not meant to get the writes.
-    """
-
-    plan: FaultPlan
-    evidence: Evidence
-    receipt_at: Callable[[Span], str]
-    is_weak: bool = False
-    has_registers: bool = True
-    has_stored: Callable[[int, Sequence[Op]], bool] = lambda node, writes: False
-    witnesses: Collection[int] = ()
-
-    @cached_property
-    def exchanges(self) -> list[Exchange]:
-        return [Exchange(request, response) for response, request in self.evidence.history.answered() if request]
-
-    @cached_property
-    def writes(self) -> list[Exchange]:
-        """The acknowledged writes."""
-        return [one for one in self.exchanges if one.response.type is OpType.OK and _is_write(one.request)]
-
-    @cached_property
-    def reads(self) -> list[Exchange]:
-        return [one for one in self.exchanges if one.response.type is OpType.OK and _is_read(one.request)]
-
-    def spans(self, is_wanted: Callable[[PlannedFault], bool]) -> Iterator[Span]:
-        """Yield the wanted faults of the plan. Raises NotShown at one that has not taken effect."""
-        for number, planned in enumerate(self.plan.faults):
-            if not is_wanted(planned):
-                continue
-            events = {event.type: event for event in self.evidence.faults if event.id == number}
-            if "heal" not in events:
-                reason = events["skip"].reason if "skip" in events else "the trial ended first"
-                is_power_failure = "skip" in events and planned.has(Trait.LOSES_UNSYNCED_DATA)
-                raise NotShown(f"{planned.kind} was not injected: {reason}", Lack.POWER if is_power_failure else None)
-            facts = events["heal"].evidence or {}
-            # A follower that refuses clients does not count as hit, but these episodes only need it to be down.
-            is_kept_away = planned.episode_name in (WITNESS, PROMOTION) and "halted_until_ns" in facts
-            if not (events["heal"].bit or is_kept_away):
-                note = facts.get("note", "`seatrial doctor` shows what faults cannot reach")
-                raise NotShown(f"{planned.kind} had no effect: {note}")
-            yield Span(planned, events["inject"], events["heal"])
-
-    def outages(self) -> list[Span]:
-        return [*self.spans(lambda fault: fault.until is not None and fault.episode_name not in (WITNESS, PROMOTION))]
-
-    def served_during(self, outage: Span) -> list[Exchange]:
-        return [write for write in self.writes if outage.encloses(write) and write.response.node not in outage.nodes]
-
-    def failover_s(self) -> float:
-        """Return the longest time from an outage to the first write that the other nodes acknowledged.
-
-        It is 0 unless they served during every outage, because the one that stopped them was that of their leader.
-        """
-        try:
-            outages = self.outages()
-        except NotShown:
-            return 0
-        if not all(map(self.served_during, outages)):
-            return 0
-        times_ns = [self.served_during(outage)[0].response.time_ns - outage.begin_ns for outage in outages]
-        return round(max(times_ns, default=0) / 1e9, 2)
-
-    def election_s(self) -> float:
-        """Return the time from the first fault until another node led, or infinity if no status shows that."""
-        for fault in self.evidence.faults[:1]:
-            leaders = (one for one in self.evidence.statuses if one.role == "leader" and one.node not in fault.targets)
-            if successor := next((one for one in leaders if one.time_ns > fault.time_ns), None):
-                return round((successor.time_ns - fault.time_ns) / 1e9, 2)
-        return math.inf
-
-    def last_statuses(self, until_ns: float = math.inf) -> list[StatusSample]:
-        answers = [sample for sample in self.evidence.statuses if sample.error is None and sample.time_ns <= until_ns]
-        return [*{(sample.node, sample.group): sample for sample in answers}.values()]
+ERROR_CHARACTERS: Final = 100
 
 
 def examine_item(name: ItemName, installed: str, run: RunDirectory, summary: RunSummary) -> Examination:
@@ -188,6 +80,7 @@ def examine_item(name: ItemName, installed: str, run: RunDirectory, summary: Run
         has_registers,
         lambda node, writes: holds_all(run.node(node) / "data", writes),
         witnesses_in(summary.not_tested),
+        summary.established,
     )
     return structs.replace(examination, item=shown_by(name, records))
 
@@ -197,12 +90,23 @@ def shown_by(name: ItemName, records: Records) -> Outcome:
     failover_s = records.failover_s() if name in (ItemName.LEADER_KILLED, ItemName.LEADER_PARTITIONED) else 0
     if name == ItemName.LEADER_PARTITIONED:  # The clients may have waited for the former leader until their timeout.
         failover_s = min(failover_s, records.election_s())
+    shown: list[str] = []
     try:
         if not records.writes:
             raise NotShown("no write was acknowledged; choose a --workload that writes")
-        return Outcome(State.PASSED, _EVIDENCE[name](records), failover_s)
+        for part in _EVIDENCE[name]:
+            shown.append(part(records))
     except NotShown as missing:
-        return Outcome(State.NOT_TESTED, str(missing), failover_s, missing.lack)
+        reason = f"{'; '.join(shown)}, but {missing}" if shown else str(missing)
+        return Outcome(State.NOT_TESTED, reason, failover_s, missing.lack)
+    return Outcome(State.PASSED, "; ".join(shown), failover_s)
+
+
+def sole_writer_in(summary: RunSummary) -> int | None:
+    """Return the node that alone acknowledged the writes which the run finally sent to every node, if there is one."""
+    audits = (checker.stats for checker in summary.checkers if checker.checker == AUDIT)
+    node = next(audits, {}).get(SOLE_WRITER)
+    return node if isinstance(node, int) and summary.nodes > 1 else None
 
 
 def outcome_of(summary: RunSummary, examination: Examination) -> Outcome:
@@ -226,11 +130,12 @@ def outcome_of(summary: RunSummary, examination: Examination) -> Outcome:
     if shown.state is State.PASSED:
         doubts += [doubt for doubt in summary.doubts if doubt.kind is DoubtKind.FAULT_WITHOUT_EFFECT]
     reasons += [f"its trial had no verdict: {doubt.text}" for doubt in doubts]
-    reasons += [f"its trial had a warning: {one.message}" for one in summary.edition_warnings]
+    warnings = [one for one in summary.edition_warnings if one.signature.anomaly != UNDECLARED_HABIT]
+    reasons += [f"its trial had a warning: {one.message}" for one in warnings]
     return Outcome(State.NOT_TESTED, reasons[0][:REASON_CHARACTERS], shown.failover_s, lack) if reasons else shown
 
 
-# -- the items
+# -- the parts of the evidence
 
 
 def _replication(records: Records) -> str:
@@ -239,11 +144,11 @@ def _replication(records: Records) -> str:
         raise NotShown("it requires two nodes that get the writes, but the others are witnesses or have idle shards")
     writes = plural(len(records.writes), "write")
     exempt = f" except {node_names(sorted(records.witnesses))}" if records.witnesses else ""
-    states = [_state_reached(records, node, since_ns=0, until_ns=math.inf) for node in nodes]
+    states = [state_reached(records, node, since_ns=0, until_ns=math.inf) for node in nodes]
     if all(states):
         return f"{writes}; every node{exempt} reached {states[0]}"
     unread = [node for node in nodes if not _has_returned_writes(node, records)]
-    if _has_states(records):
+    if has_states(records):
         behind = [node for node, state in zip(nodes, states, strict=True) if not state]
         unseen = behind if len(nodes) > 1 else unread
     else:
@@ -257,22 +162,92 @@ def _replication(records: Records) -> str:
     return f"{writes}; each node{exempt} {'stored or returned' if unread else 'returned'} some of them"
 
 
-def _outage_and_return(records: Records) -> str:
-    served = _majority_served(records)
+def _returned(records: Records) -> str:
     of_replicas = [one for one in _last_of_each_node(records.outages()) if one.nodes[0] not in records.witnesses]
-    returns = [_caught_up(records, outage, served) for outage in of_replicas or records.outages()]
-    return f"{served}; {returns[-1]}"
+    returns = [_caught_up(records, outage) for outage in of_replicas or records.outages()]
+    return returns[-1]
 
 
-def _leader_killed(records: Records) -> str:
-    return f"{_majority_served(records)}; {_kept(records, records.outages()[-1])}"
+def _faults(records: Records) -> str:
+    """Describe the faults, each of which must have taken effect."""
+    nodes: defaultdict[str, list[str]] = defaultdict(list)
+    for span in records.spans(lambda fault: not _is_crash_of_all(fault) or fault.until is not None):
+        nodes[span.injection.fault].append(node_names(span.nodes))
+    return "; ".join(f"{kind} of {', then '.join(hit)}" for kind, hit in nodes.items())
+
+
+def _resumed(records: Records) -> str:
+    healed_ns = max(span.end_ns for span in records.spans(lambda fault: True))
+    if not (count := sum(write.request.time_ns > healed_ns for write in records.writes)):
+        raise NotShown("no write was acknowledged afterwards", Lack.WRITES)
+    return f"{plural(count, 'write')} afterwards"
+
+
+def _kept(records: Records, kind: CountKind = CountKind.READ_AFTER_CRASH) -> str:
+    """Describe the writes from before a crash that later reads have returned."""
+    if count := total(records.counts, kind):
+        return f"{plural(count, 'earlier write')} read back"
+    crashes = records.spans(lambda fault: fault.has(Trait.STOPS_PROCESS))
+    crash_ns = max((crash.begin_ns for crash in crashes), default=math.inf)
+    earlier = sum(write.response.time_ns <= crash_ns for write in records.writes)
+    later = sum(one.request.time_ns > crash_ns for one in (*records.reads, *records.writes))
+    if earlier and later and not records.has_registers:  # A user's read that has an argument looks like a write.
+        return f"{plural(later, 'response')} checked against {plural(earlier, 'earlier write')}"
+    raise NotShown("no write from before the crash was read after it; use --workload set")
+
+
+def _served_by_the_rest(records: Records) -> str:
+    """Describe the writes without the nodes that were down, if those were a minority. Otherwise writes must resume."""
+    return _majority_served(records) if records.outages() else _resumed(records)
+
+
+def _in_doubt(records: Records) -> str:
+    """Describe the fate of the writes that a node got while it was cut off, and that got no response."""
+    cuts = [*records.spans(lambda fault: fault.flood > 0)]
+    unanswered = [one for one in records.exchanges if one.response.type is OpType.INFO and is_write(one.request)]
+    sent = [
+        one
+        for one in unanswered
+        if any(one.request.node in cut.nodes and cut.begin_ns <= one.request.time_ns < cut.end_ns for cut in cuts)
+    ]
+    last_read_ns = {read.request.key: read.request.time_ns for read in records.reads}
+    read = [write for write in sent if last_read_ns.get(write.request.key, 0) > write.response.time_ns]
+    if not read:
+        raise NotShown("no write was left without a response, and read later; use --workload kv, and omit --clients")
+    applied = read_back([write._replace(response=write.request) for write in read], records.reads)
+    return f"{plural(len(read), 'write')} without a response, of which {applied:,} took effect"
+
+
+def _sent_meanwhile(records: Records) -> str:
+    """Describe the writes that were sent to a node while a fault of that node was active."""
+    writes = [one.request for one in records.exchanges if is_write(one.request)]
+    count = 0
+    for span in records.spans(lambda fault: True):
+        during = [one for one in writes if span.begin_ns <= one.time_ns < span.end_ns]
+        count += sum(one.node in span.nodes for one in during)
+    if not count:
+        raise NotShown("no write was addressed to such a node; use --workload kv, with a client that can choose nodes")
+    return f"{plural(count, 'write')} sent to such a node"
+
+
+def _large_value(records: Records) -> str:
+    large = [one for one in records.exchanges if has_large_value(one.request)]
+    writes = [one.response for one in large if is_write(one.request)]
+    reads = [one.response for one in large if not is_write(one.request)]
+    if whole := {read.node for read in reads if read.type is OpType.OK and read.value is not None}:
+        return f"the value was then read back whole, from {plural(len(whole), 'node')}"
+    is_absent = any(read.type is OpType.OK for read in reads)
+    if writes and is_absent and all(write.type is not OpType.OK for write in writes):
+        return f"no node accepted the value ({shorten(writes[-1].error or '', ERROR_CHARACTERS)})"
+    error = next((read.error for read in reversed(reads) if read.error), "no read returned it")
+    raise NotShown(f"the value was not read back: {shorten(error, ERROR_CHARACTERS)}")
 
 
 def _minority(records: Records) -> str:
     sent: list[Exchange] = []
     acknowledged: list[Exchange] = []
     for cut in records.outages():
-        received = [one for one in records.exchanges if one.response.node in cut.nodes and _is_write(one.request)]
+        received = [one for one in records.exchanges if one.response.node in cut.nodes and is_write(one.request)]
         during = [write for write in received if cut.begin_ns <= write.request.time_ns < cut.end_ns]
         if not during and not _has_redirected(records, cut):
             raise NotShown(f"no write went to {node_names(cut.nodes)} while it was cut off; use --workload kv or set")
@@ -284,7 +259,7 @@ def _minority(records: Records) -> str:
     if not acknowledged:
         return f"{who} was cut off, and acknowledged none of {plural(len(sent), 'write')}"
     healed_ns = records.outages()[-1].end_ns
-    kept = _read_back(acknowledged, [read for read in records.reads if read.request.time_ns > healed_ns])
+    kept = read_back(acknowledged, [read for read in records.reads if read.request.time_ns > healed_ns])
     facts = f"{who} was cut off, and acknowledged {plural(len(acknowledged), 'write')}"
     if kept < len(acknowledged) and not records.has_registers:
         raise NotShown(f"{facts}; the checkers found no loss, but this workload does not show that each one was kept")
@@ -297,7 +272,9 @@ def _crash_of_all(records: Records) -> str:
     crash = next(records.spans(_is_crash_of_all), None)
     if crash is None:
         raise NotShown("the nodes were not restarted, because either --faults or survives_on_all_nodes lacks kill")
-    return f"{_kept(records, crash)} after a {crash.injection.fault.replace('-', ' ')} of all nodes"
+    return (
+        f"{_kept(records, CountKind.READ_AFTER_RESTART)} after a {crash.injection.fault.replace('-', ' ')} of all nodes"
+    )
 
 
 def _snapshot(records: Records) -> str:
@@ -338,26 +315,8 @@ def _snapshot(records: Records) -> str:
         raise NotShown(f"{seen}, but {missing}") from None
 
 
-def _member_replaced(records: Records) -> str:
-    (replacement,) = records.outages()
-    replaced = f"{node_names(replacement.nodes)} was removed, emptied and added again"
-    return f"{replaced}; {_caught_up(records, replacement, replaced)}"
-
-
-_EVIDENCE: Final[Mapping[ItemName, Callable[[Records], str]]] = {
-    ItemName.REPLICATION: _replication,
-    ItemName.FOLLOWER_DOWN: _outage_and_return,
-    ItemName.LEADER_KILLED: _leader_killed,
-    ItemName.LEADER_PARTITIONED: _outage_and_return,
-    ItemName.MINORITY: _minority,
-    ItemName.RESTART: _crash_of_all,
-    ItemName.POWER_FAILURE: _crash_of_all,
-    ItemName.SNAPSHOT: _snapshot,
-    ItemName.MEMBER_REPLACED: _member_replaced,
-}
-
-
-# -- their parts
+def _replaced(records: Records) -> str:
+    return f"{_subject(records.outages())} was removed, emptied and added again"
 
 
 def _majority_served(records: Records) -> str:
@@ -399,26 +358,26 @@ def _require_replica(records: Records, absent: int, lack: Lack | None = None) ->
         raise NotShown(f"node {absent} was away, but it gets no writes, so it had nothing to catch up on", lack)
 
 
-def _caught_up(records: Records, outage: Span, so_far: str) -> str:
+def _caught_up(records: Records, outage: Span) -> str:
     """Describe how a node was seen to catch up. Linearizable reads do not show that, because it may forward them."""
     node = outage.nodes[0]
     _require_replica(records, node)
-    if state := _state_reached(records, node, since_ns=outage.begin_ns, until_ns=outage.end_ns):
+    if state := state_reached(records, node, since_ns=outage.begin_ns, until_ns=outage.end_ns):
         return f"node {node} then reached {state}"
     if records.is_weak:
-        if missed := _read_back(records.served_during(outage), _answered_by(node, records)):
+        if missed := read_back(records.served_during(outage), _answered_by(node, records)):
             return f"node {node} then returned {plural(missed, 'write')} that it had missed"
-    elif len(records.evidence.nodes) == 3 and not _has_states(records):
+    elif len(records.evidence.nodes) == 3 and not has_states(records):
         for other in records.spans(lambda fault: fault.until is not None and fault.at_us > outage.planned.at_us):
             if node not in other.nodes and _has_kept_serving(records, other):
                 return f"node {node} then completed the majority without {node_names(other.nodes)}"
-    raise NotShown(f"{so_far}, but nothing showed that node {node} caught up; {ADD_POSITION}")
+    raise NotShown(f"nothing showed that node {node} caught up; {ADD_POSITION}")
 
 
 def _contents(records: Records, absence: Span) -> str:
     """Describe how a node was seen to hold the writes that it had missed. Its position does not show that."""
     node = absence.nodes[0]
-    if _has_same_digest(records, node):
+    if has_same_digest(records, node):
         return "the digests agree"
     rivals = [*records.spans(lambda fault: fault.episode_name == PROMOTION and fault.when is not None)]
     has_led = bool(rivals) and _has_kept_serving(records, rivals[-1])
@@ -428,53 +387,9 @@ def _contents(records: Records, absence: Span) -> str:
         since_ns = rivals[-1].begin_ns if has_led else absence.end_ns
         reads = [read for read in records.reads if read.request.time_ns > since_ns]
         own = [read for read in reads if read.response.node in (node, None)]
-        if count := _read_back(records.served_during(absence), own):
+        if count := read_back(records.served_during(absence), own):
             return f"node {node} returned {plural(count, 'write')} that it had missed"
     raise NotShown(f"the contents of node {node} were not seen; add a digest to the status")
-
-
-def _has_states(records: Records) -> bool:
-    return any(sample.last_applied is not None or sample.digest for sample in records.evidence.statuses)
-
-
-def _state_reached(records: Records, node: int, *, since_ns: int, until_ns: float) -> str:
-    """Describe the node's last state if it has changed since one time, and includes what any node had at another."""
-    reached = _indexes(records.last_statuses(), node)
-    earliest = _indexes(reversed(records.evidence.statuses), node)
-    before = _indexes(records.last_statuses(since_ns), node) or earliest
-    due = [sample for sample in records.last_statuses(until_ns) if sample.node != node and sample.group in reached]
-    is_behind = any(reached[sample.group] < (sample.last_applied or 0) for sample in due)
-    has_advanced = bool(reached) and reached != before
-    if has_advanced and not is_behind:
-        return f"index {max(reached.values()):,}"
-    return "the same digest" if _has_same_digest(records, node) else ""
-
-
-def _indexes(samples: Iterable[StatusSample], node: int) -> dict[str, int]:
-    """Return a node's applied index in each group, from the last of the samples that has one."""
-    return {one.group: one.last_applied for one in samples if one.node == node and one.last_applied is not None}
-
-
-def _has_same_digest(records: Records, node: int) -> bool:
-    """Only some statuses have a digest, so each replica's last one is compared."""
-    groups: defaultdict[str, dict[int, str]] = defaultdict(dict)
-    for sample in records.evidence.statuses:
-        if sample.digest:
-            groups[sample.group][sample.node] = sample.digest
-    shared = [digests for digests in groups.values() if node in digests and len(digests) > 1]
-    return bool(shared) and all(len(set(digests.values())) == 1 for digests in shared)
-
-
-def _kept(records: Records, fault: Span) -> str:
-    """Describe the reads after a fault that have shown the writes before it."""
-    writes = [write for write in records.writes if write.response.time_ns <= fault.begin_ns]
-    reads = [read for read in records.reads if read.request.time_ns > fault.begin_ns]
-    if count := _read_back(writes, reads):
-        return f"{plural(count, 'earlier write')} read back"
-    later = [one for one in (*reads, *records.writes) if one.request.time_ns > fault.begin_ns]
-    if writes and later and not records.has_registers:  # A user's read that has an argument looks like a write.
-        return f"{plural(len(later), 'response')} checked against {plural(len(writes), 'earlier write')}"
-    raise NotShown(f"no write from before the {fault.injection.fault} was read after it; use --workload set")
 
 
 def _is_due_promotion(fault: PlannedFault, *, has_snapshot: bool) -> bool:
@@ -502,20 +417,9 @@ def _snapshot_taken(records: Records) -> str:
     return ""
 
 
-def receipt_in(logs: Sequence[LogLine], installed: str, node: int, since_ns: int) -> str:
-    """Return a node's first line since a time that reports a received snapshot, or "".
-
-    Without the pattern `installed`, a kind of line that it had logged before, such as a list of routes, does not count.
-    """
-    is_receipt = re.compile(installed).search if installed else reports_receiving
-    lines = [line for line in logs if line.node == str(node) and is_receipt(line.text)]
-    routine = set() if installed else {line.template for line in lines if line.time_ns <= since_ns}
-    return next((line.text for line in lines if line.time_ns > since_ns and line.template not in routine), "")
-
-
 def _has_redirected(records: Records, cut: Span) -> bool:
     return any(
-        _is_write(one.request) for one in records.exchanges if one.request.node in cut.nodes and cut.encloses(one)
+        is_write(one.request) for one in records.exchanges if one.request.node in cut.nodes and cut.encloses(one)
     )
 
 
@@ -527,25 +431,25 @@ def _has_returned_writes(node: int, records: Records) -> bool:
     reads = [read for read in records.reads if read.request.time_ns > records.writes[0].response.time_ns]
     if len(records.evidence.nodes) > 1:
         reads = [read for read in reads if read.response.node == node]
-    return bool(_read_back(records.writes, reads) if records.has_registers else reads)
+    return bool(read_back(records.writes, reads) if records.has_registers else reads)
 
 
-def _read_back(writes: Sequence[Exchange], reads: Sequence[Exchange]) -> int:
-    """Count the writes that have a value which one of the reads has returned."""
-    returned: set[tuple[Identity, Identity]] = set()
-    for read in reads:
-        for _, key, value in accesses_of(*read):
-            returned.update((identity(key), identity(one)) for one in (value if isinstance(value, list) else [value]))
-    return sum(not returned.isdisjoint(_values_of(write)) for write in writes)
-
-
-def _values_of(write: Exchange) -> list[tuple[Identity, Identity]]:
-    return [(identity(key), identity(value)) for is_read, key, value in accesses_of(*write) if not is_read]
-
-
-def _is_write(request: Op) -> bool:
-    return access_of(request) == "write" or request.f.startswith(DECLARED_CHANGE)
-
-
-def _is_read(request: Op) -> bool:
-    return access_of(request) == "read" or is_read_name(request.f)
+_EVIDENCE: Final[Mapping[ItemName, Sequence[Callable[[Records], str]]]] = {
+    ItemName.REPLICATION: [_replication],
+    ItemName.FOLLOWER_DOWN: [_majority_served, _returned],
+    ItemName.LEADER_KILLED: [_majority_served, _kept],
+    ItemName.LEADER_PARTITIONED: [_majority_served, _returned],
+    ItemName.MINORITY: [_minority],
+    ItemName.RESTART: [_crash_of_all],
+    ItemName.POWER_FAILURE: [_crash_of_all],
+    ItemName.SNAPSHOT: [_snapshot],
+    ItemName.MEMBER_REPLACED: [_replaced, _returned],
+    ItemName.QUORUM_LOST: [_faults, _resumed, _kept],
+    ItemName.UNCOMMITTED: [_in_doubt, _resumed, _kept],
+    ItemName.LEADER_AND_FOLLOWER: [_faults, _served_by_the_rest, _kept],
+    ItemName.THREE_LEADERS: [_faults, _resumed, _kept],
+    ItemName.WRITE_FAILED: [_faults, _crash_of_all],
+    ItemName.WRITE_CUT_SHORT: [_faults, _crash_of_all],
+    ItemName.LATE_REPLIES: [_faults, _sent_meanwhile],
+    ItemName.LARGE_VALUE: [_faults, _large_value],
+}

@@ -15,12 +15,15 @@ from typing import Any, Final, Generic, Self, TypeVar
 
 from msgspec.structs import replace
 
+from seatrial.assumptions import Edition
 from seatrial.env import Rng
 from seatrial.harness.cluster.driver import TOTAL_CRASHES, Driver
+from seatrial.harness.cluster.driver_edition import edition_of
 from seatrial.harness.drivers import registry as systems
 from seatrial.harness.environments.registry import EXACT, SIMULATED, real_environment_for
 from seatrial.harness.faults.base import log_uniform
 from seatrial.harness.faults.episodes import FAILOVERS, QUICK_FAILOVER_US, Scope, episodes_of, plan_of
+from seatrial.harness.faults.machine import FailCall, ShortWrite
 from seatrial.harness.faults.network import Latency, Reorder
 from seatrial.harness.faults.plan import ALL_KINDS, SECOND_US, Choice, FaultPlan, parse_kinds
 from seatrial.harness.faults.process import Preempt
@@ -106,6 +109,9 @@ class Space:
             base = replace(base, faults=(*base.faults, "wipe"))
         if "faults" not in fixed and Latency.name in base.faults:
             base = replace(base, faults=(*base.faults, Reorder.name))
+        has_edition = edition_of(driver).includes(Edition.V0_8)
+        if "faults" not in fixed and FailCall.name in base.faults and has_edition:
+            base = replace(base, faults=(*base.faults, ShortWrite.name))
         if "faults" not in fixed and base.runs_in.has_engine:
             base = replace(base, faults=(*base.faults, Preempt.name))
         if "workloads" not in fixed:

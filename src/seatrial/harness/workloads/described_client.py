@@ -90,7 +90,8 @@ class DescribedClient(Client):
             return None
         self._require_success(response, key=key)
         # The value is the whole body, unless `self.value` gives its path in a JSON body.
-        value: object = response.content.decode(errors="replace").strip().strip('"')
+        body = response.content.decode(errors="replace").lstrip().rstrip("\r\n")  # Trailing spaces may be padding.
+        value: object = body.rstrip().strip('"') if '"' in body else body
         if self.value:
             value = value_at(response.json(), _fill(self.value, {"key": key}))
         if self.encoding and value is not None:

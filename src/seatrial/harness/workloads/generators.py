@@ -25,6 +25,8 @@ OUTAGE = 3  # consecutive failed operations that count as an outage
 # If this many writes in a row succeed while they alternate between nodes, the system does not have a single writer.
 STREAK = 16
 SPARE_KEYS_FROM = 1_000_000_000  # Keys end in a number, and some clients rely on that.
+PROBED_KEYS_FROM = 999_999_000  # The writes that look for the leader have one key for each node.
+LARGE_KEY = 999_999_999
 
 
 @dataclass(slots=True)
@@ -77,6 +79,8 @@ class RegisterGenerator:
         self._single_writes_left = self.single_writes
         self.only_single_writes = 0  # This many of the next requests are such writes, until the keys are retired.
         self.only_writes = False  # until the keys are retired
+        # Until then, all requests use one key, so that a write which is applied again undoes a later one.
+        self.only_one_key = False
         self._streak: deque[int | None] = deque(maxlen=STREAK)  # the nodes of the writes since the last failed one
         self.has_several_writers = False  # whether several nodes have accepted writes at the same time
         self.writers: set[int | None] = set()  # the nodes that have accepted a write
@@ -114,7 +118,7 @@ class RegisterGenerator:
     def retire_written_keys(self) -> None:
         """Move on to new keys, so that no later write repairs those that have been written."""
         self.only_single_writes = 0
-        self.only_writes = False
+        self.only_writes = self.only_one_key = False
         for key in self._active:
             if key.written is not None:
                 key.operations = self.per_key
@@ -126,6 +130,9 @@ class RegisterGenerator:
         if self.only_writes:
             is_kept = self.single_writes and self.rng.chance(KEPT_WRITE_CHANCE)
             return self.single_write(None) if is_kept else Request("write", self._pick().name, self.fresh_value())
+        if self.only_one_key:
+            name = self._pick(0).name
+            return Request("read", name) if self.rng.chance(0.5) else Request("write", name, self.fresh_value())
         if self._deletion_steps:
             return self._deletion_steps.popleft()
         if self.deletes and self.rng.chance(DELETION_CHANCE):
@@ -229,8 +236,9 @@ class RegisterGenerator:
             changes = sum(one != other for one, other in pairwise(self._streak))
             self.has_several_writers = len(self._streak) == STREAK and changes >= STREAK // 4
 
-    def _pick(self) -> _Key:
-        place = self.rng.integer(0, len(self._active) - 1)
+    def _pick(self, place: int | None = None) -> _Key:
+        if place is None:
+            place = self.rng.integer(0, len(self._active) - 1)
         key = self._active[place]
         if key.operations >= self.per_key:
             key = self._active[place] = self._new_key()

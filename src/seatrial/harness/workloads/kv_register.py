@@ -32,6 +32,7 @@ from seatrial.harness.workloads.kv_client import KvClient
 from seatrial.harness.workloads.leader_only import LeaderSeekingClient, is_leader_only
 from seatrial.harness.workloads.load import PaddingClient
 from seatrial.harness.workloads.node_choice import NodeChoice, TouringClient
+from seatrial.harness.workloads.payload import Text
 from seatrial.harness.workloads.reach_notes import sessions_on_one_node, unread_followers
 from seatrial.harness.workloads.reading_back import ReadingBack
 from seatrial.harness.workloads.user_client import Client as UserClient
@@ -104,6 +105,7 @@ class KvWorkload:
         self.is_leader_only = False
         self.sessions_span_nodes = False
         self._compares = True
+        self._returns_text = False
         self._timeout_s: float | None = None
         self._nodes: Sequence[int] = ()
         self._generator: RegisterGenerator | None = None
@@ -116,7 +118,7 @@ class KvWorkload:
         """
         usable = self._usable_endpoints(endpoints)
         self._nodes = [endpoint.node for endpoint in usable]
-        await self._prepare(usable, timeout)
+        await self.connect(usable, timeout=timeout)
         client_class = self.kind  # It is None if the nodes' HTTP API is used directly.
         client_chooses_node = client_class is not None and client_class.any_node
         client_keeps_session = client_class is not None and client_class.sessions_span_nodes
@@ -143,7 +145,8 @@ class KvWorkload:
             self._plain_client(endpoints, 1, Rng(0)), self.prefix, nodes, may_be_stale=self.needs_quiet
         )
 
-    async def _prepare(self, endpoints: Sequence[Endpoint], timeout: float) -> None:
+    async def connect(self, endpoints: Sequence[Endpoint], *, timeout: float) -> None:
+        """Create the client's schema, or find out which HTTP API the nodes serve. Raises SetupFailed."""
         if self.kind is not None:
             session = self._session(self.kind, endpoints, Rng(0))
             read = partial(session.prepare, "read", f"{self.prefix}first")
@@ -181,7 +184,7 @@ class KvWorkload:
         open_http = self.open_http
         if issubclass(kind, DescribedClient) and (open_fast := self._fast_opener(endpoints)):
             open_http = partial(open_fast, answer_s=kind.timeout)
-        return _RegisterSession(
+        return (_TextSession if self._returns_text else _RegisterSession)(
             kind,
             endpoints,
             rng,
@@ -224,6 +227,12 @@ class KvWorkload:
             workload.open_fast_http = partial(self.open_fast_http, answer_s=seconds)
         return workload
 
+    def returning_text(self, value_size: int | None = None) -> KvWorkload:
+        """Return a copy whose clients do not convert what they read to numbers, and pad their writes to this size."""
+        workload = copy(self)
+        workload._returns_text, workload.value_size = True, value_size
+        return workload
+
     @property
     def may_change_nodes(self) -> bool:
         """Whether a client may switch to another node at any time, and not only after an error.
@@ -247,7 +256,7 @@ class KvWorkload:
         nodes = NodeChoice(speaking, rng.child("nodes"))
         open_http = self._fast_opener(speaking) or self.open_http
         if self.dialect is Dialect.ETCD:
-            return TolerantClient(EtcdClient(nodes, open_http=open_http))
+            return TolerantClient(EtcdClient(nodes, open_http=open_http, returns_text=self._returns_text))
         # A retry on another node would continue a session of the history there.
         session = number % 2 == 0 and not self.needs_quiet and all(endpoint.sessions for endpoint in speaking)
         client = KvClient(
@@ -256,6 +265,7 @@ class KvWorkload:
             session=session,
             compares=self._compares,
             open_http=open_http,
+            payload=Text() if self._returns_text else None,
             retry_pause_s=self.retry_pause_s,
             timeout_s=self._timeout_s,
         )
@@ -354,3 +364,13 @@ class _RegisterSession(Session):
         if answer is False:
             return Completion(type=OpType.INFO, error=f"{self.kind.__name__}.{request.f} returned False", node=node)
         return Completion(type=OpType.OK, value=request.value, node=node)
+
+
+class _TextSession(_RegisterSession):
+    """Performs register operations through a client class, whose reads may return any value."""
+
+    def answered(self, request: Request, answer: Any, *, node: int | None, reads: bool) -> Completion:
+        if not reads:
+            return super().answered(request, answer, node=node, reads=reads)
+        value = answer.decode("utf-8", "replace") if isinstance(answer, bytes) else answer
+        return Completion(type=OpType.OK, value=value, node=node)

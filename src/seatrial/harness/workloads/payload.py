@@ -8,6 +8,7 @@ Invariant: a number always has the same encoding, so a reader can verify that a 
 from __future__ import annotations
 
 import math
+import re
 from collections.abc import Callable
 from typing import Final
 
@@ -63,3 +64,11 @@ class Payload:
                 return int(digits)
         shown = bare[:SHOWN].decode("utf-8", "replace")
         return shown if len(bare) <= SHOWN else f"{shown}... ({len(bare)} bytes)"
+
+
+class Text(Payload):
+    """Writes the text of any value, and returns what it reads as text, unless that is a bare number."""
+
+    def read(self, content: bytes) -> Json:
+        text = content.decode("utf-8", "replace")
+        return int(text) if re.fullmatch(r"-?\d{1,40}\r?\n?", text) else text

@@ -51,7 +51,8 @@ class Obligation:
 
 def obligations_of(choices: Sequence[Choice], setting: Setting, seed: int) -> list[Obligation]:
     """Return the obligations, the strongest first. Raises ValueError if the cluster does not support a fault."""
-    require_support(choices, setting.nodes + sum(map(len, setting.service_groups)), setting.tells_leader)
+    nodes = setting.nodes + sum(map(len, setting.service_groups))
+    require_support(choices, nodes, setting.tells_leader or setting.can_probe_leader)
     closing = _closing_choice(choices)
     ranked: list[tuple[Rank, int, Obligation]] = []
     for number, choice in enumerate(dict.fromkeys(choices)):

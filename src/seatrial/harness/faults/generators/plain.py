@@ -12,7 +12,9 @@ from typing import Final
 
 from msgspec import structs
 
+from seatrial.assumptions import Edition
 from seatrial.fault_traits import Trait
+from seatrial.harness.cluster.status import majority_of
 from seatrial.harness.cluster.survival import total_crash_of
 from seatrial.harness.faults.episodes import (
     ARMED_US,
@@ -20,12 +22,14 @@ from seatrial.harness.faults.episodes import (
     Episode,
     Scope,
     beyond_budget,
+    end_us,
     is_crash,
     is_cut,
     untargeted,
     without_delivery,
 )
-from seatrial.harness.faults.machine import SlowDisk
+from seatrial.harness.faults.machine import FailCall, ShortWrite, SlowDisk
+from seatrial.harness.faults.network import Latency, OneWayCut
 from seatrial.harness.faults.operations import Maintenance, ReplaceNode
 from seatrial.harness.faults.plan import SECOND_US, Choice, FaultPlan, Load, PlannedFault
 from seatrial.harness.faults.process import KillAll, Restart
@@ -49,6 +53,13 @@ TIMER_US: Final = 250 * SECOND_US
 WRITES_PER_S_MIN: Final = 200
 WRITES_PER_VIRTUAL_S_MIN: Final = 50
 SNAPSHOT_OPERATIONS: Final = ("snap", "compact", "checkpoint")
+FAILED_LEADERS: Final = 3
+FEW: Final = 3  # writes, of which one may have been in flight before a fault
+UNCOMMITTED_WRITES: Final = 6
+# These times are in failover times.
+UNNOTICED: Final = 0.1  # A node is cut off so briefly that the others hold no election.
+FOLLOWER_DELAYS: Final = (0.25, 0.6)  # in each direction
+LEADER_DELAY: Final = 0.15
 
 Nodes = Target | tuple[int, ...]
 
@@ -72,11 +83,11 @@ def no_fault(scope: Scope) -> list[Episode]:
 
 
 def follower_down(scope: Scope) -> list[Episode]:
-    """Stop a follower. Without a status, one node stops twice, and is a follower at least the second time."""
+    """Stop a follower. If the leader is unknown, one node stops twice, and is a follower the second time."""
     _require_spare_node(scope)
     kind = _required(_kind(scope, is_crash, Target.FOLLOWER), "kill")
     last = (scope.setting.nodes,)
-    targets: list[Nodes] = [Target.FOLLOWER] if scope.setting.tells_leader else [last, last]
+    targets: list[Nodes] = [Target.FOLLOWER] if scope.setting.finds_leader else [last, last]
     return [*_outages(scope, kind, targets), *_witness(scope)]
 
 
@@ -165,6 +176,126 @@ def snapshot_used(scope: Scope, effort: Effort | None = None) -> list[Episode]:
     return [episode, *(optional if setting.tells_state else promotion), *restarts, *optional]
 
 
+def quorum_lost(scope: Scope) -> list[Episode]:
+    """Leave a minority with the leader for a while, twice. The second time, it stops just before the others return.
+
+    A write that the minority has acknowledged alone is then lost, because the others serve without it.
+    """
+    _require_edition(scope)
+    _require_spare_node(scope)
+    setting, kind = scope.setting, _crash_of_majority(scope)
+    majority = Target.FOLLOWERS if setting.finds_leader else tuple(range(1, majority_of(setting.nodes) + 1))
+    loss = beyond_budget(PlannedFault(at_us=0, duration_us=setting.failover_us, kind=kind, target=majority))
+    rest = replace(_brief_outage(scope, kind, Target.ALL), at_us=loss.duration_us - ARMED_US)
+    return [
+        Episode(faults=[_after_writes(scope, loss)], load=Load.SINGLE_WRITES),
+        Episode(faults=[loss, beyond_budget(rest)], load=Load.SINGLE_WRITES),
+    ]
+
+
+def leader_killed_with_tail(scope: Scope) -> list[Episode]:
+    """Kill a leader that has just been sent writes which it cannot commit.
+
+    First the other nodes never get these entries. Then they get them, but their replies do not reach the leader.
+    """
+    _require_edition(scope)
+    _require_spare_node(scope)
+    kill = _required(_kind(scope, _is_abrupt, Target.LEADER), "kill")
+    cut = _required(_kind(scope, is_cut, Target.LEADER), "partition")
+    cut_us = round(UNNOTICED * scope.setting.failover_us)
+    crash = replace(_brief_outage(scope, kill, Target.SAME), at_us=cut_us, over_budget=True)
+    episodes = []
+    for target in _leaders(scope):
+        both_ways = PlannedFault(at_us=0, duration_us=cut_us + ARMED_US, kind=cut, target=target)
+        cuts = [without_delivery(both_ways)]
+        if Choice(OneWayCut.name) in scope.choices:
+            cuts.append(replace(both_ways, kind=OneWayCut.name, settings={"direction": "in"}))
+        episodes += [Episode(faults=[replace(one, flood=UNCOMMITTED_WRITES), crash], load=Load.STEADY) for one in cuts]
+    return episodes
+
+
+def leader_and_follower_killed(scope: Scope) -> list[Episode]:
+    """Kill both at once. If the leader is unknown, kill pairs of nodes until each node has been in one."""
+    _require_edition(scope)
+    _require_spare_node(scope)
+    setting = scope.setting
+    if setting.nodes - 2 >= majority_of(setting.nodes):
+        kind = _required(_kind(scope, _is_abrupt, Target.LEADER), "kill")
+        outage = _outage(scope, kind, Target.LEADER, _patience_us(scope))
+    else:
+        kind = _crash_of_majority(scope)
+        outage = PlannedFault(at_us=0, duration_us=2 * setting.failover_us, kind=kind, target=Target.LEADER)
+    pairs: list[Nodes] = [(node, node % setting.nodes + 1) for node in range(1, setting.nodes + 1, 2)]
+    targets = [Target.LEADER_AND_FOLLOWER] if setting.finds_leader else pairs
+    kills = [_after_writes(scope, beyond_budget(replace(outage, target=target))) for target in targets]
+    return [Episode(faults=[kill], load=Load.SINGLE_WRITES) for kill in kills]
+
+
+def leaders_killed(scope: Scope) -> list[Episode]:
+    """Kill each leader as soon as it has acknowledged a few writes and its predecessor has restarted."""
+    _require_edition(scope)
+    _require_spare_node(scope)
+    kind = _required(_kind(scope, _is_abrupt, Target.LEADER), "kill")
+    kills = [_after_writes(scope, _brief_outage(scope, kind, target), 1) for target in FAILED_LEADERS * _leaders(scope)]
+    return [Episode(faults=_one_after_another(kills), load=Load.SINGLE_WRITES)]
+
+
+def writes_failed(scope: Scope) -> list[Episode]:
+    return _damaged_logs(scope, FailCall.name, restarts=1)
+
+
+def writes_cut_short(scope: Scope) -> list[Episode]:
+    """Restart twice, because a node that keeps a torn record loses only what it appends after its first restart."""
+    return _damaged_logs(scope, ShortWrite.name, restarts=2)
+
+
+def _damaged_logs(scope: Scope, kind: str, *, restarts: int) -> list[Episode]:
+    """Hit the writes of each node in turn, so that no intact replica hides a loss. Then restart all nodes."""
+    _require_edition(scope)
+    _required(kind if Choice(kind) in scope.choices else None, kind)
+    until, limit_us = Trigger(writes=FEW, patient=True), scope.setting.failover_us
+    damages = [
+        PlannedFault(at_us=0, duration_us=limit_us, kind=kind, target=node, settings={"times": 0}, until=until)
+        for node in _each_node(scope)
+    ]
+    faults = [_after_writes(scope, fault, FEW) for fault in (*damages, *restarts * [_restart(scope)])]
+    return [Episode(faults=_one_after_another(faults), load=Load.SINGLE_WRITES)]
+
+
+def replies_late(scope: Scope) -> list[Episode]:
+    """Delay the links of a follower, and then those of the leader, so that a node may send a change again."""
+    _require_edition(scope)
+    _require_three_nodes(scope)
+    kind = _required(_kind(scope, lambda choice: choice.is_a(Latency), Target.FOLLOWER), Latency.name)
+    failover_us = scope.setting.failover_us
+    followers = [Target.FOLLOWER] if scope.setting.finds_leader else _each_node(scope)[-2:]
+    delays: list[tuple[Nodes, float]] = [(target, delay) for target in followers for delay in FOLLOWER_DELAYS]
+    if scope.setting.finds_leader:
+        delays.append((Target.LEADER, LEADER_DELAY))
+    faults = []
+    for target, delay in delays:
+        settings = {"latency_ms": round(delay * failover_us / 1000), "jitter_ms": 0}
+        duration_us = round(2 * delay * failover_us) + SECOND_US
+        faults.append(PlannedFault(at_us=0, duration_us=duration_us, kind=kind, target=target, settings=settings))
+    return [Episode(faults=_one_after_another(faults), load=Load.ONE_KEY)]
+
+
+def large_value_replicated(scope: Scope) -> list[Episode]:
+    _require_edition(scope)
+    _require_spare_node(scope)
+    if not scope.setting.has_registers:
+        raise Impossible("it requires the workload kv or set")
+    kind = _required(_kind(scope, _is_abrupt, Target.LEADER), "kill")
+    return [Episode(faults=[_brief_outage(scope, kind, target)], load=Load.LARGE_VALUE) for target in _leaders(scope)]
+
+
+def _one_after_another(faults: Sequence[PlannedFault]) -> list[PlannedFault]:
+    planned: list[PlannedFault] = []
+    for fault in faults:
+        planned.append(replace(fault, at_us=end_us(planned) + ARMED_US if planned else 0))
+    return planned
+
+
 def _requiring_snapshot(episode: Episode) -> Episode:
     return replace(episode, faults=[replace(fault, requires_snapshot=True) for fault in episode.faults])
 
@@ -185,12 +316,15 @@ def _snapshot_operations(scope: Scope) -> list[PlannedFault]:
 
 
 def _witness(scope: Scope) -> list[Episode]:
-    """Take a second of three nodes away, if no status can show that the first has caught up. Writes then need it."""
+    """Take a second of three nodes away, if no status can show that the first has caught up. Writes then need it.
+
+    The second node is a follower if the leader is known, because the loss of the leader is another item.
+    """
     setting = scope.setting
-    kind = _kind(scope, lambda choice: is_crash(choice) or is_cut(choice), Target.LEADER)
+    kind = _kind(scope, lambda choice: is_crash(choice) or is_cut(choice), Target.FOLLOWER)
     if setting.tells_state or setting.nodes != 3 or kind is None:
         return []
-    outage = _outage(scope, kind, Target.LEADER if setting.tells_leader else (1,), _second_outage_us(scope))
+    outage = _outage(scope, kind, Target.OTHER_FOLLOWER if setting.finds_leader else (1,), _second_outage_us(scope))
     return [Episode(name=WITNESS, faults=[outage], load=Load.STEADY)]
 
 
@@ -230,8 +364,14 @@ def _outage(scope: Scope, kind: str, target: Nodes, wait_us: int) -> PlannedFaul
     return PlannedFault(at_us=0, duration_us=wait_us, kind=kind, target=target, until=until)
 
 
-def _after_writes(scope: Scope, fault: PlannedFault) -> PlannedFault:
-    return replace(fault, when=Trigger(writes=WRITES, patient=True, within_us=_patience_us(scope), otherwise="inject"))
+def _brief_outage(scope: Scope, kind: str, target: Nodes) -> PlannedFault:
+    """Plan an outage that ends as soon as the other nodes have acknowledged a few writes."""
+    until = Trigger(writes=FEW, patient=True, elsewhere=True)
+    return PlannedFault(at_us=0, duration_us=_patience_us(scope), kind=kind, target=target, until=until)
+
+
+def _after_writes(scope: Scope, fault: PlannedFault, writes: int = WRITES) -> PlannedFault:
+    return replace(fault, when=Trigger(writes=writes, patient=True, within_us=_patience_us(scope), otherwise="inject"))
 
 
 def _restart(scope: Scope) -> PlannedFault:
@@ -243,6 +383,12 @@ def _crash_of_all(scope: Scope, kind: str) -> PlannedFault:
     if not scope.setting.may_crash_all(kind):
         raise Impossible(f"survives_on_all_nodes lacks {total_crash_of(by_name(kind).traits)}")
     return beyond_budget(PlannedFault(at_us=0, duration_us=DOWN_US, kind=kind, target=Target.ALL))
+
+
+def _crash_of_majority(scope: Scope) -> str:
+    """Return a kind of crash that may hit a majority."""
+    kind = _required(next(iter(untargeted(scope.choices, _is_abrupt)), None), "kill")
+    return _crash_of_all(scope, kind).kind
 
 
 def _patience_us(scope: Scope) -> int:
@@ -262,13 +408,15 @@ def _second_outage_us(scope: Scope) -> int:
 
 def _follower(scope: Scope) -> Nodes:
     """Return a follower, or the last node if the leader is unknown or a promotion must know the node."""
-    return Target.FOLLOWER if scope.setting.tells_leader and not _promotion(scope) else (scope.setting.nodes,)
+    return Target.FOLLOWER if scope.setting.finds_leader and not _promotion(scope) else (scope.setting.nodes,)
 
 
 def _leaders(scope: Scope) -> list[Nodes]:
-    """Return the leader, or without a status each node in turn."""
-    if scope.setting.tells_leader:
-        return [Target.LEADER]
+    """Return the leader, or each node in turn if it is unknown."""
+    return [Target.LEADER] if scope.setting.finds_leader else _each_node(scope)
+
+
+def _each_node(scope: Scope) -> list[Nodes]:
     return [(node,) for node in range(1, scope.setting.nodes + 1)]
 
 
@@ -286,6 +434,11 @@ def _required(kind: str | None, usual: str) -> str:
     if kind is None:
         raise Impossible(f"add {usual} to --faults")
     return kind
+
+
+def _require_edition(scope: Scope) -> None:
+    if not scope.setting.edition.includes(Edition.V0_8):
+        raise Impossible(f"it requires {Edition.V0_8.line}")
 
 
 def _require_three_nodes(scope: Scope) -> None:

@@ -28,7 +28,11 @@ def established_by(evidence: Evidence) -> Iterator[Count]:
     effective = [event for event in evidence.faults if event.type == "heal" and event.bit]
     yield from counted(CountKind.FAULTS, (event.fault for event in effective))
     yield from counted(CountKind.CUES, cues_in(evidence.faults))
-    yield Count(CountKind.READ_AFTER_CRASH, "", _writes_read_after_a_crash(evidence))
+    stops = [event for event in evidence.faults if event.type == "inject" and event.has(Trait.STOPS_PROCESS)]
+    crashes = [event for event in stops if not event.has(Trait.GRACEFUL)]
+    restarts = [event for event in stops if set(evidence.nodes) <= set(event.targets)]
+    yield Count(CountKind.READ_AFTER_CRASH, "", _writes_read_after(crashes, evidence))
+    yield Count(CountKind.READ_AFTER_RESTART, "", _writes_read_after(restarts, evidence))
     yield Count(CountKind.FAILOVERS, "", _failovers_between_writes(evidence))
 
 
@@ -62,10 +66,9 @@ def _acknowledged(evidence: Evidence) -> Iterator[tuple[Op, Op]]:
             yield request, response
 
 
-def _writes_read_after_a_crash(evidence: Evidence) -> int:
-    """Count the values that were acknowledged before any node crashed, and returned by a read that began later."""
-    stops = [event for event in evidence.faults if event.type == "inject" and event.has(Trait.STOPS_PROCESS)]
-    crashes_ns = sorted(event.time_ns for event in stops if not event.has(Trait.GRACEFUL))
+def _writes_read_after(crashes: Sequence[FaultEvent], evidence: Evidence) -> int:
+    """Count the values that were acknowledged before one of the crashes, and returned by a read that began later."""
+    crashes_ns = sorted(event.time_ns for event in crashes)
     if not crashes_ns:
         return 0
     # By key and value: the time of the first crash after each write that has not been read back yet.

@@ -80,6 +80,7 @@ async def audit_recovery(
         stale_reads=stale_reads,
         refusals=[text for audit in audits for text in audit.refusals],
         read_only_nodes=sorted(read_only),
+        acknowledged_by=sorted({node for audit in audits for node in audit.acknowledged_by if node is not None}),
         retries=None if retries is None else tuple(retries.observed),
         advice=advice,
         events=tuple(recorder.history) if recorder and stale_reads else (),
@@ -101,6 +102,7 @@ class Audit:
         self.stale_reads: list[StaleRead] = []
         self.refusals: list[str] = []
         self.read_only: set[int | None] = set()
+        self.acknowledged_by: set[int | None] = set()  # after any redirects
         self.keys = 0
         self.requests = 0
         self._workload = workload
@@ -281,6 +283,7 @@ class Audit:
         elif request.f == "write":
             self._accepted[request.key][request.node] = request.value
             self._registers.writers.add(request.node)
+            self.acknowledged_by.add(outcome.node)
             self._was_redirected |= request.node is not None and outcome.node not in (None, request.node)
         return outcome
 

@@ -22,12 +22,14 @@ from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.cluster.machine_faults import WRITTEN_BACK_S
 from seatrial.harness.faults.generators.obligations import IDLE_S
 from seatrial.harness.faults.nemesis import Observer
-from seatrial.harness.faults.plan import Load, PlannedFault
+from seatrial.harness.faults.plan import CHECKLIST_PURPOSE, Load, PlannedFault
 from seatrial.harness.faults.targets import Target
 from seatrial.harness.trial.live.audit import auditable
 from seatrial.harness.trial.live.checks import LiveChecks, When
 from seatrial.harness.trial.live.contention import Contention
 from seatrial.harness.trial.live.context import broken, not_healed
+from seatrial.harness.trial.live.large_value import read_large_value, write_large_value
+from seatrial.harness.trial.live.leader_probe import probe_write
 from seatrial.harness.trial.live.serving import SILENT_S, drained, require_writes
 from seatrial.harness.workloads.kv_register import KvWorkload
 from seatrial.harness.workloads.runner import run_one, run_workload
@@ -60,6 +62,7 @@ class LiveRun(Observer):
         self._warm_at = self._now()
         self._has_large_values = False
         self._must_serve = False  # during the current episode
+        self._has_large_value = False  # whether the current episode has one to read back
         self._faults_to_serve: list[int] = []
         self.collected.note_audited_workloads([workload.name for workload in auditable(run.workloads)])
 
@@ -72,6 +75,8 @@ class LiveRun(Observer):
         if not self.cluster.answers_at_once:  # A seed of the simulator must keep its history.
             collected.shape.disconnect_after_s = DISCONNECT_AFTER_S
             collected.shape.is_any_node_running = self._is_any_node_running
+        if self.cluster.probe_write is None and (registers := auditable(run.workloads)):
+            self.cluster.probe_write = partial(probe_write, registers[0], run.endpoints)
         send = partial(run_workload, record=collected.recorder, stop=self._stop, shape=collected.shape)
         for workload in run.workloads:
             rng = run.rng.child(f"workload {workload.name}")
@@ -129,7 +134,7 @@ class LiveRun(Observer):
     def before_injection(self, fault: PlannedFault) -> None:
         if fault.until and fault.until.snapshot:
             self._send_only_writes()
-        if fault.until and fault.until.elsewhere:
+        if fault.load is Load.ONE_KEY or (fault.until and fault.until.elsewhere):
             self._send_to_every_node()
 
     def _send_only_writes(self) -> None:
@@ -181,6 +186,9 @@ class LiveRun(Observer):
         self._do_checks_follow = self._stops_load
         checks.reads.are_all_due = first.load is Load.READ_BACK
         self._must_serve = first.load is Load.SERVED
+        if first.flood and first.purpose == CHECKLIST_PURPOSE:  # The item is about each of these few writes.
+            for workload in auditable(self.run.workloads):
+                workload.samples = False
         if not self.collected.faults:
             await checks.writes.find_writers()
             if self._has_large_values:
@@ -217,6 +225,14 @@ class LiveRun(Observer):
                 # A trial limits its keys.
                 allowed = workload.single_writes if self.checks.script is When.TRIAL else SLOW_WRITES
                 workload.registers.only_single_writes = min(allowed, SLOW_WRITES)
+        elif load is Load.ONE_KEY:
+            for workload in auditable(run.workloads):
+                workload.registers.only_one_key = True
+        elif load is Load.LARGE_VALUE:
+            with self.collected.stopping_at_bad_extension():
+                for workload in auditable(run.workloads)[:1]:
+                    await write_large_value(run, workload)
+                    self._has_large_value = True
         elif load is Load.IDLE:
             shape.burst_for(IDLE_S)  # This gives the background tasks something to do.
             await asyncio.sleep(IDLE_S)
@@ -250,6 +266,10 @@ class LiveRun(Observer):
         if not self.collected.shape.is_quiet(self._now()):
             with self._announced_if_long("waiting for recovery"):
                 await require_writes(self.run)
+        if self._has_large_value:
+            self._has_large_value = False
+            with self.collected.stopping_at_bad_extension():
+                await read_large_value(self.run, auditable(self.run.workloads)[0])
         if self._stops_load:
             with self._announced_if_long("waiting for the replicas to agree and accept writes"):
                 await self.check()

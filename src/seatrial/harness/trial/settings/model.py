@@ -39,7 +39,7 @@ SCRIPT_DEFAULTS: tuple[tuple[str, object], ...] = (("read_from", "leader"), ("ch
 CLIENTS_MAX = 256
 OBJECTS_MAX = 10_000
 RATE_MIN = 1.0
-VALUE_SIZE_MAX = 512 << 10  # Kafka, etcd, NATS and ZooKeeper all limit a request to about 1 MB by default
+VALUE_SIZE_MAX = 4 << 20
 
 
 class Generated(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -137,7 +137,7 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         if self.rate is not None and self.rate != 0 and not RATE_MIN <= self.rate < math.inf:
             raise BadTrial(f"--rate {self.rate:g}: give at least {RATE_MIN:g} operation per second, or max")
         if self.value_size is not None and not 1 <= self.value_size <= VALUE_SIZE_MAX:
-            raise BadTrial(f"--value-size {self.value_size}: give a size from 1 byte to {VALUE_SIZE_MAX >> 10}KiB")
+            raise BadTrial(f"--value-size {self.value_size}: give a size from 1 byte to {VALUE_SIZE_MAX >> 20}MiB")
         if self.objects is not None and not 1 <= self.objects <= OBJECTS_MAX:
             raise BadTrial(f"objects = {self.objects}: give a number from 1 to {OBJECTS_MAX}")
         if self.load_shape not in (None, *LOAD_SHAPES):

@@ -18,6 +18,7 @@ from seatrial.harness.faults.storm import Storm
 from seatrial.harness.faults.targets import NEED_LEADER, Target
 from seatrial.harness.trial.settings.model import BadTrial, Trial
 from seatrial.harness.trial.settings.prepared import Prepared
+from seatrial.harness.trial.settings.sizing import setting_of
 from seatrial.harness.workloads.program_client import ProgramClient
 from seatrial.harness.workloads.registry import Settings, protocol_of
 from seatrial.inputs import plugins
@@ -93,7 +94,9 @@ def _nodes_of(prepared: Prepared) -> int:
 
 
 def _unknown_leader(fault: PlannedFault, prepared: Prepared) -> Iterator[str]:
-    """Yield a reason if the fault or one of its triggers selects nodes by a role that the system does not report."""
+    """Yield a reason if the fault or one of its triggers selects nodes by a role that nothing can show."""
+    if setting_of(prepared.trial, prepared.driver).can_probe_leader:
+        return
     for target in (fault.target, *(trigger.on for trigger in fault.triggers)):
         if target in NEED_LEADER and (reason := driver_lacks(prepared.driver, "leaders")):
             yield f"{fault.kind}: the target {target} cannot be found: {reason}"

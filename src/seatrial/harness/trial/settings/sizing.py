@@ -160,6 +160,9 @@ def setting_of(trial: Trial, driver: Driver) -> Setting:
         may_spare_a_node=declared_by(driver, "majority_serves", bool) is not False,
         tells_state=_tells_state(driver),
         tells_digest=has_digests(driver),
+        has_registers=not {"kv", "set", "lin-kv"}.isdisjoint(trial.workloads),
+        is_leaderless=bool(driver.leaderless),
+        edition=edition_of(driver),
         majority_wait_us=round(majority_wait_s * SECOND_US) if _majority_may_serve(driver) else 0,
     )
 

@@ -37,11 +37,19 @@ class EtcdClient:
     `filled` is a key range (first key, end) whose keys were all set to the placeholder value FILLED during setup. If it
     is given, each write is a transaction that first compares the VERSION of every key in the range. The placeholder
     reads as None.
+
+    With `returns_text`, a read does not convert its value to a number.
     """
 
     def __init__(
-        self, nodes: NodeChoice, *, filled: tuple[str, str] | None = None, open_http: Callable[[], Any] = open_client
+        self,
+        nodes: NodeChoice,
+        *,
+        filled: tuple[str, str] | None = None,
+        open_http: Callable[[], Any] = open_client,
+        returns_text: bool = False,
     ) -> None:
+        self._returns_text = returns_text
         self._open_http = open_http
         self._nodes = nodes
         self._filled = filled
@@ -102,4 +110,5 @@ class EtcdClient:
                 return MISSING
             if text == FILLED:
                 return None
-        return int(text) if text is not None and text.rstrip(" ").isdigit() else text
+        is_number = text is not None and not self._returns_text and text.rstrip(" ").isdigit()
+        return int(text or "") if is_number else text
