@@ -52,6 +52,7 @@ from seatrial.scenario.log import Log
 from seatrial.scenario.members import Members
 from seatrial.scenario.node_checks import NodeChecks
 from seatrial.scenario.recording_cluster import RecordedCluster
+from seatrial.scenario.system_client import SystemClient
 from seatrial.scenario.traffic import Traffic
 from seatrial.text.wording import plural
 
@@ -85,7 +86,9 @@ class ScenarioCluster(RecordedCluster):
     def __init__(self, inner: Cluster, surroundings: EnvironmentOps, *, seed: int, journal: Path | None = None) -> None:
         super().__init__(inner, surroundings, seed=seed)
         self.history = HistoryHandle(self.records)
-        self.kv = KeyValue(self, self.rng.child("kv"))
+        system_client = SystemClient(self, surroundings.open_load_http)
+        self.probe_write = inner.probe_write = system_client.probe_write
+        self.kv = KeyValue(self, self.rng.child("kv"), system_client=system_client)
         self.members = Members(self)
         self.applications = Applications(inner, self.records, journal, self._faults)
         self.commits = self.applications.watch

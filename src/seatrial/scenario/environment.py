@@ -5,6 +5,7 @@ Invariant: an unsupported operation raises NotSupported before it changes anythi
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from typing import Any, Literal, Protocol
 
 from seatrial.env import Clock, Rng
@@ -32,8 +33,8 @@ class EnvironmentOps(Protocol):
     async def damage(self, node: int, kind: str, rng: Rng) -> str:
         """Corrupt the data of a stopped node and return a one-line description. `kind` is one of DAMAGES."""
 
-    async def add_node(self, node: int) -> dict[str, str]:
-        """Create and start a new node with empty storage, which then waits to be added as a member.
+    async def add_node(self, node: int, members: Collection[int] = ()) -> dict[str, str]:
+        """Create a node with empty storage, which is to join `members`. A built-in server is also started.
 
         Return the node's addresses as fields for the body of `POST /api/v1/members`.
         """

@@ -4,33 +4,39 @@ An operation is retried until its deadline, on the requested node or on each run
 it is attempted once. A write with an unknown outcome is resent only if the system deduplicates it by session and
 sequence number.
 
+A user's system is reached through its own client. Its followers may reject a write in words that the client does not
+know, so such a write is recorded with an unknown outcome, and then sent to the next node as a new operation.
+
 Invariant: when an operation raises, both the exception and the history say whether it definitely failed. Each client in
 the history runs one operation at a time, so concurrent operations are recorded under different clients.
 """
 
 from __future__ import annotations
 
+import asyncio
 import json
 from collections.abc import Awaitable, Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, TypeVar
 
 from seatrial.env import Rng
-from seatrial.harness.scripted.errors import NotSupported, Refused
+from seatrial.harness.scripted.errors import NotSupported, Refused, Unavailable
 from seatrial.harness.scripted.run_records import recorded
-from seatrial.harness.scripted.waiting import TIMEOUT_S
+from seatrial.harness.scripted.waiting import PAUSE_S, TIMEOUT_S
 from seatrial.harness.workloads.base import Request
 from seatrial.harness.workloads.kv_client import MISMATCH
 from seatrial.history import Json, OpType
 from seatrial.scenario.key_value_protocols import ABSENT, PROTOCOLS, Consistency, KeyValueProtocol, Session
 from seatrial.scenario.recording_cluster import RecordedCluster
 from seatrial.scenario.retries import NotDone, until_done
+from seatrial.scenario.system_client import Rejected, SystemClient
 
 T = TypeVar("T")
 ATTEMPT_S = 1.2  # timeout of one attempt when retrying
 STALE_READ = "stale-read"  # the operation name of stale reads, which the linearizability checker ignores
-# One attempt. Its arguments are the HTTP client, the base URL and the timeout in seconds.
-Attempt = Callable[[Any, str, float], Awaitable[T]]
+# One attempt. Its arguments are the HTTP client, the node and the timeout in seconds.
+# It returns its result, and the node that served it.
+Attempt = Callable[[Any, int, float], Awaitable[tuple[T, int]]]
 
 
 @dataclass(slots=True)
@@ -46,6 +52,9 @@ class _Client:
 class KeyValue:
     """A key-value client. Values are JSON, and a missing key reads as None.
 
+    On a system other than the built-in server and etcd, it uses the client of the workload `kv`. That client gets an
+    integer as it is, and any other value as JSON text.
+
     The keyword arguments and errors below apply to every operation.
 
     Args:
@@ -58,8 +67,19 @@ class KeyValue:
         Refused: The system rejected the operation.
     """
 
-    def __init__(self, cluster: RecordedCluster, rng: Rng, *, via: int | None = None, one_client: bool = False) -> None:
+    def __init__(
+        self,
+        cluster: RecordedCluster,
+        rng: Rng,
+        *,
+        via: int | None = None,
+        one_client: bool = False,
+        system_client: SystemClient | None = None,
+    ) -> None:
         self._cluster = cluster
+        self._system_client = system_client or SystemClient(cluster, cluster.open_http)
+        self._protocol: KeyValueProtocol | None = PROTOCOLS.get(cluster.system)
+        self._failed_node = 0  # the node of the last attempt that failed
         self._rng = rng
         self._via = via
         self._one_client = one_client
@@ -83,7 +103,7 @@ class KeyValue:
             via: The node to use if an operation names none.
         """
         rng = self._rng.child(f"session {len(self._sessions)}")
-        made = KeyValue(self._cluster, rng, via=via, one_client=True)
+        made = KeyValue(self._cluster, rng, via=via, one_client=True, system_client=self._system_client)
         made._keys = self._keys
         self._sessions.append(made)
         return made
@@ -157,10 +177,18 @@ class KeyValue:
             Unavailable: The operation did not complete in time.
             Refused: The system rejected the operation.
         """
-        protocol = self._protocol()
+        protocol = self._protocol
+        if protocol is None:
+            if consistency != "linearizable":
+                raise NotSupported(f"the client of {self._cluster.system} has no {consistency} reads")
+            await self._system_client.require("read")
 
-        async def attempt(http: Any, base: str, seconds: float) -> Json:
-            return _value((await protocol.read(http, base, key, consistency, seconds)).text)
+        async def attempt(http: Any, node: int, seconds: float) -> tuple[Json, int]:
+            if protocol is None:
+                read = await self._system_client.perform(Request("read", key), node, seconds)
+                return _value(read.value) if isinstance(read.value, str) else read.value, read.node or node
+            found = await protocol.read(http, self._cluster.http_url(node), key, consistency, seconds)
+            return _value(found.text), node
 
         request = Request(f=STALE_READ if consistency == "stale" else "read", key=key, node=self._at(via))
         return await self._perform(self._take(), request, attempt, timeout, retries)
@@ -192,31 +220,33 @@ class KeyValue:
             Unavailable: The operation did not complete in time.
             Refused: The system rejected the operation.
         """
-        protocol = self._protocol()
+        request = Request(f="cas", key=key, value=[recorded(old), recorded(new)], node=self._at(via))
+        if (protocol := self._protocol) is None:
+            return await self._change(request, [_stored(old), _stored(new)], timeout, retries)
         client = self._take()
         session = self._next_session(client, protocol)
         seen: list[str] = []  # the expected version of the write in flight
 
-        async def attempt(http: Any, base: str, seconds: float) -> bool:
+        async def attempt(http: Any, node: int, seconds: float) -> tuple[bool, int]:
             nonlocal session
+            base = self._cluster.http_url(node)
             if not seen:
                 try:
                     found = await protocol.read(http, base, key, "linearizable", seconds)
                 except NotDone as error:
                     raise NotDone(str(error), definite=True) from error  # nothing was written yet
                 if _value(found.text) != old:
-                    return False
+                    return False, node
                 seen.append(ABSENT if found.version is None else found.version)
             # Once sent, the write is only resent unchanged, because a new read could see its own effect.
             if await protocol.write(http, base, key, json.dumps(new), seen[0], session, seconds):
-                return True
+                return True, node
             # The store deduplicates by session and sequence number, so this mismatch means that no earlier attempt was
             # applied either.
             seen.clear()
             session = self._next_session(client, protocol)
             raise NotDone("the key changed between the read and the write", definite=True)
 
-        request = Request(f="cas", key=key, value=[recorded(old), recorded(new)], node=self._at(via))
         return await self._perform(client, request, attempt, timeout, retries)
 
     async def close(self) -> None:
@@ -231,15 +261,48 @@ class KeyValue:
     async def _write(self, key: str, value: Json, via: int | None, timeout: float, retries: bool) -> None:
         """Set the key, or delete it if `value` is None."""
         f, text = ("delete", None) if value is None else ("write", json.dumps(value))
-        protocol = self._protocol()
+        request = Request(f=f, key=key, value=recorded(value), node=self._at(via))
+        if (protocol := self._protocol) is None:
+            await self._write_until_accepted(request, _stored(value), timeout, retries)
+            return
         client = self._take()
         session = self._next_session(client, protocol)
 
-        async def attempt(http: Any, base: str, seconds: float) -> bool:
-            return await protocol.write(http, base, key, text, None, session, seconds)
+        async def attempt(http: Any, node: int, seconds: float) -> tuple[bool, int]:
+            return await protocol.write(http, self._cluster.http_url(node), key, text, None, session, seconds), node
 
-        request = Request(f=f, key=key, value=recorded(value), node=self._at(via))
         await self._perform(client, request, attempt, timeout, retries)
+
+    # -- through the system's own client
+
+    async def _write_until_accepted(self, request: Request, value: Json, timeout: float, retries: bool) -> None:
+        now = asyncio.get_running_loop().time
+        deadline = now() + timeout
+        was_rejected = False
+        while True:
+            try:
+                await self._change(request, value, max(deadline - now(), PAUSE_S), retries)
+                return
+            except (Unavailable, Refused) as error:
+                is_rejection = isinstance(error.__cause__, Rejected)
+                if not (is_rejection and retries and now() + PAUSE_S < deadline):
+                    if was_rejected:
+                        raise Unavailable(
+                            f"{error}; an earlier attempt may have taken effect", definite=False
+                        ) from error
+                    raise
+            was_rejected = True
+            await asyncio.sleep(PAUSE_S)
+
+    async def _change(self, request: Request, value: Json, timeout: float, retries: bool) -> bool:
+        """Perform a write, a deletion or a compare-and-set. The client gets `value` in place of the recorded one."""
+        await self._system_client.require(request.f)
+
+        async def attempt(http: Any, node: int, seconds: float) -> tuple[bool, int]:
+            completion = await self._system_client.perform(replace(request, value=value), node, seconds)
+            return completion.type is OpType.OK, completion.node or node
+
+        return await self._perform(self._take(), request, attempt, timeout, retries)
 
     # -- retrying one operation
 
@@ -254,13 +317,14 @@ class KeyValue:
         async def at_a_node(turn: int, seconds: float) -> tuple[T, int]:
             node = self._node(request.node, first + turn)
             try:
-                return await attempt(client.http, self._cluster.http_url(node), seconds), node
+                return await attempt(client.http, node, seconds)
             except NotDone as error:
-                raise NotDone(f"node {node}: {error}", definite=error.definite or is_read) from error
+                self._failed_node = node
+                raise type(error)(f"node {node}: {error}", definite=error.definite or is_read) from error
             except Refused as error:
                 raise Refused(f"node {node}: {error}", code=error.code) from error
 
-        what, again = f"{request.f} of {request.key}", is_read or self._protocol().resends
+        what, again = f"{request.f} of {request.key}", is_read or bool(self._protocol and self._protocol.resends)
         try:
             with self._cluster.records.operation(client.number, request) as operation:
                 result, node = await until_done(
@@ -281,6 +345,8 @@ class KeyValue:
         running = self._cluster.running()
         if not running:
             raise NotDone("no node is running", definite=True)
+        if self._protocol is None:  # The client stays with a node that serves, because the others may all refuse.
+            return next((node for node in running if node > self._failed_node), running[0])
         return running[turn % len(running)]
 
     def _at(self, via: int | None) -> int | None:
@@ -310,10 +376,10 @@ class KeyValue:
         client.sequence += 1
         return client.session, client.sequence
 
-    def _protocol(self) -> KeyValueProtocol:
-        if (system := self._cluster.system) not in PROTOCOLS:
-            raise NotSupported(f"{system} has no known key-value API; use system builtin or etcd, or your own client")
-        return PROTOCOLS[system]
+
+def _stored(value: Json) -> Json:
+    """Return the value that a system's own client gets."""
+    return value if value is None or type(value) is int else json.dumps(value)
 
 
 def _value(text: str | None) -> Json:

@@ -128,7 +128,12 @@ class LocalOps:
         path.write_bytes(change(content, rng))
         return f"{kind} of {path.name}"
 
-    async def add_node(self, node: int) -> dict[str, str]:
+    async def add_node(self, node: int, members: Collection[int] = ()) -> dict[str, str]:
+        if self._cluster.driver.name != "own":
+            if self._cluster.make_places is None:
+                raise NotSupported("a new node requires --cluster-env=local or netns, and a system without companions")
+            await self._cluster.add_peer(node, members)
+            return {}
         raft_address = await self._cluster.add_node(node)
         await self._cluster.start(node)
         return {"raft_addr": raft_address}

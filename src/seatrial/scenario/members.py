@@ -5,6 +5,9 @@ unless `wait=False`. Repeating a request is harmless, because the server respond
 
 A rejection raises Refused with its `code`. A change that is committed but does not complete in time raises Unavailable,
 which says what it is waiting for.
+
+On any other system than the built-in server, `add`, `remove` and `replace` call the driver's `add_member` and
+`remove_member` instead, and raise DeadlineExceeded if those do not succeed in time.
 """
 
 from __future__ import annotations
@@ -16,6 +19,8 @@ from typing import Any
 
 import httpx
 
+from seatrial.harness.faults.base import start_again
+from seatrial.harness.faults.operations import add_member, change_members
 from seatrial.harness.scripted.errors import NotSupported, Refused, Unavailable
 from seatrial.scenario.recording_cluster import RecordedCluster
 from seatrial.scenario.retries import NotDone, until_done
@@ -70,6 +75,9 @@ class Members:
     ) -> int:
         """Start a new node with empty storage and add it. It becomes a voter when it has caught up.
 
+        On your own system, `add`, `remove` and `replace` use the operations `add_member` and `remove_member`, and
+        ignore `wait` and `via`. A removed node is then stopped. The other methods require the built-in server.
+
         Args:
             learner: Keep the node as a learner until it is promoted.
             wait: Whether to wait until the change is complete.
@@ -83,6 +91,8 @@ class Members:
             Unavailable: The operation did not complete in time.
             Refused: The system rejected the operation.
         """
+        if self._cluster.system != "own" and not learner:
+            return await self._add_through_driver(timeout)
         self._own_alone()
         node, addresses = await self._cluster.new_node()
         body = {"node_id": node, "learner": learner, **addresses}
@@ -127,6 +137,9 @@ class Members:
             Unavailable: The operation did not complete in time.
             Refused: The system rejected the operation.
         """
+        if self._cluster.system != "own":
+            await self._remove_through_driver(node, timeout)
+            return
         via = via or self._other_than(node)
         await self._ask("DELETE", f"{MEMBERS}/{node}", via=via, timeout=timeout)
         if wait:
@@ -149,7 +162,10 @@ class Members:
             Unavailable: The operation did not complete in time.
             Refused: The system rejected the operation.
         """
-        self._own_alone()
+        if self._cluster.system != "own":
+            new = await self._add_through_driver(timeout)
+            await self._remove_through_driver(node, timeout)
+            return new
         new, addresses = await self._cluster.new_node()
         via = via or self._other_than(node)
         await self._ask("POST", f"{MEMBERS}/{node}/replace", {"node_id": new, **addresses}, via=via, timeout=timeout)
@@ -272,6 +288,27 @@ class Members:
             http, self._http = self._http, None
             await http.aclose()
 
+    # -- through the driver
+
+    async def _add_through_driver(self, timeout: float) -> int:
+        self._require_operations()
+        node, _ = await self._cluster.new_node()
+        await add_member(self._cluster, node, timeout)
+        await start_again(self._cluster, [node])
+        self._cluster.member_came(node)
+        return node
+
+    async def _remove_through_driver(self, node: int, timeout: float) -> None:
+        self._require_operations()
+        if node not in self._cluster.nodes:
+            raise ValueError(f"node {node} is not a member; the members are {list(self._cluster.nodes)}")
+        async with self._cluster._retiring(node):
+            await change_members(self._cluster, "remove_member", node, timeout)
+
+    def _require_operations(self) -> None:
+        if reason := self._cluster.unsupported_reason("membership"):
+            raise NotSupported(reason)
+
     # -- requests
 
     async def _until(self, wanted: Mapping[int, str | None], what: str, timeout: float, path: str = MEMBERS) -> None:
@@ -345,7 +382,7 @@ class Members:
     def _own_alone(self) -> None:
         if self._cluster.system != "own":
             raise NotSupported(
-                f"{self._cluster.system} does not support membership changes; use the built-in server (system builtin)"
+                f"{self._cluster.system} supports only add, remove and replace, without learners; use system builtin"
             )
 
 

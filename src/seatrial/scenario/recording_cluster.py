@@ -208,9 +208,9 @@ class RecordedCluster(Cluster):
     # -- membership changes (`members`)
 
     async def new_node(self) -> tuple[int, Mapping[str, str]]:
-        """Start a new node that is not yet a member of the cluster, and return its id and its addresses."""
+        """Create a node that is not yet a member, and return its id and addresses. A built-in server is started."""
         node = max(self._inner.nodes) + 1
-        return node, await self._surroundings.add_node(node)
+        return node, await self._surroundings.add_node(node, self._members)
 
     def member_came(self, node: int) -> None:
         """Add the node to `nodes`."""
@@ -219,6 +219,21 @@ class RecordedCluster(Cluster):
     def member_left(self, node: int) -> None:
         """Remove the node from `nodes`, the list of members. Its id can still be used to kill, start or isolate it."""
         self._members = tuple(other for other in self._members if other != node)
+
+    @contextlib.asynccontextmanager
+    async def _retiring(self, node: int) -> AsyncIterator[None]:
+        """Let a node exit while the block removes it from the cluster. Afterwards, stop it for good."""
+        exits = self._inner.exits_of(node)
+        self.may_exit[node] += 1
+        try:
+            yield
+            self.member_left(node)
+            with contextlib.suppress(ClusterError):  # It has exited by itself.
+                await self._inner.kill(node)
+            self._inner.excuse_exits(node, exits)
+            self._faults.end((*DOWN, "pause"), node)
+        finally:
+            self.may_exit[node] -= 1
 
     # -- process lifecycle
 

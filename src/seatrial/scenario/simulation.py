@@ -11,7 +11,7 @@ simulation in that process.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Coroutine, Mapping
+from collections.abc import Callable, Collection, Coroutine, Mapping
 from contextlib import closing
 from typing import Any, TypeVar
 
@@ -185,7 +185,7 @@ class SimulatedOps:
             raise ClusterError(f"node {node} has no stored data to damage yet")
         return what
 
-    async def add_node(self, node: int) -> dict[str, str]:
+    async def add_node(self, node: int, members: Collection[int] = ()) -> dict[str, str]:
         addresses = self._cluster.add_node(node)
         await self._cluster.start(node)
         return addresses

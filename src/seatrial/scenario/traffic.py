@@ -15,6 +15,7 @@ import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Mapping, Sequence
 from dataclasses import asdict, dataclass
+from itertools import pairwise
 from statistics import median
 
 from seatrial.assumptions import Check, Edition, given_by
@@ -61,7 +62,10 @@ REPAIRABLE = (StopKind.OUTAGE, StopKind.NOT_CONVERGED)  # by a step of the test,
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Performance:
-    """Client-side performance over a period. Latencies are those of acknowledged operations, in milliseconds."""
+    """Client-side performance over a period. Latencies are those of acknowledged operations, in milliseconds.
+
+    `longest_gap_s` is the longest part of the period in which no operation was acknowledged.
+    """
 
     seconds: float
     acknowledged: int
@@ -70,6 +74,7 @@ class Performance:
     latency_ms_median: float | None
     latency_ms_p99: float | None
     latency_ms_max: float | None
+    longest_gap_s: float = 0.0
 
 
 def _has_sessions(workload: KvWorkload, endpoints: Sequence[Endpoint]) -> bool:
@@ -146,7 +151,10 @@ class Traffic:
         ended = [(begun, over) for begun, over in self.history.pairs() if over and began_ns <= over.time_ns < ended_ns]
         latencies = sorted((over.time_ns - begun.time_ns) / 1e6 for begun, over in ended if over.type is OpType.OK)
         seconds = max(ended_ns - began_ns, 1) / 1e9
+        acknowledged_ns = sorted(over.time_ns for _, over in ended if over.type is OpType.OK)
+        gap_ns = max(end - begin for begin, end in pairwise([began_ns, *acknowledged_ns, max(began_ns, ended_ns)]))
         return Performance(
+            longest_gap_s=round(gap_ns / 1e9, 6),
             seconds=round(seconds, 6),
             acknowledged=len(latencies),
             not_acknowledged=len(ended) - len(latencies),
@@ -188,6 +196,8 @@ class Traffic:
         self._nodes.demand_no_crash()  # A crash explains more than the reads that fail after it.
         run, collected = self._live.run, self._live.collected
         run.timeout = timeout
+        if self._cluster.system != "own":  # Its removed nodes do not pass requests on, and may have exited.
+            run.endpoints = endpoints_of(self._cluster)
         collected.withdraw(StopKind.READS_UNANSWERED)  # An earlier call has raised these, and the reads are repeated.
         if run.is_healed():
             collected.note_end_of_faults(self._records.now_ns())

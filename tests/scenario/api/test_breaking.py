@@ -194,8 +194,8 @@ def test_what_another_system_cannot_do_is_refused_with_the_reason(etcd: Run) -> 
                 pass
         with pytest.raises(NotSupported, match="lease"):
             await cluster.kv.get("x", consistency="lease")
-        with pytest.raises(NotSupported, match="etcd does not support membership changes"):
-            await cluster.members.add()
+        with pytest.raises(NotSupported, match="etcd supports only add, remove and replace"):
+            await cluster.members.add(learner=True)
         await cluster.kill(1)
         with pytest.raises(NotSupported, match="system builtin"):
             await cluster.damage(1, "torn-tail")

@@ -74,3 +74,35 @@ def test_each_traffic_gets_its_own_verdict_and_report(tmp_path):
         verdict = control.post(f"{crashed}/verdict").json()
         assert verdict["validity"] == "INVALID" and "exited" in verdict["summary"]
     assert "only the history" in warm.run([*warm.SEATRIAL, "check", verdict["run_directory"]]).stderr
+
+
+def test_the_performance_around_a_fault_has_its_gap(tmp_path):
+    with up(tmp_path, 0) as control:
+        traffic = load(control)
+        pause = control.post("/faults", json={"fault": "pause", "target": 1}).raise_for_status().json()["id"]
+        time.sleep(0.5)
+        assert control.get(f"{traffic}/performance?fault={pause}").json()["after"] is None
+        control.delete(f"/faults/{pause}").raise_for_status()
+        control.post(f"{traffic}/progress", json={"more": 20}).raise_for_status()
+        phases = control.get(f"{traffic}/performance?fault={pause}").json()
+        assert phases["before"]["acknowledged"] >= 20 and phases["after"]["latency_ms_median"] > 0
+        assert phases["during"]["longest_gap_s"] > 0.25
+        assert control.get(f"{traffic}/performance").json()["acknowledged"] >= 40
+        assert control.get(f"{traffic}/performance?fault=9").status_code == 404
+
+
+def test_a_system_without_the_operations_keeps_its_members(tmp_path):
+    with up(tmp_path, 0) as control:
+        refused = control.post("/members")
+        assert refused.status_code == 409 and "add_member" in refused.json()["error"]
+        assert control.delete("/members/2").status_code == 404
+
+
+def test_members_are_added_and_removed(tmp_path):
+    words = ["up", "--json", "--control", "127.0.0.1:0", "--system", "builtin"]
+    with warm.Process([*warm.SEATRIAL, *words], cwd=tmp_path) as process:
+        with httpx.Client(base_url=json.loads(process.stdout.readline())["control"], timeout=90) as control:
+            added = control.post("/members").raise_for_status().json()
+            assert (added["node"], added["members"]) == (4, [1, 2, 3, 4])
+            assert control.delete("/members/1").json() == {"members": [2, 3, 4]}
+        assert process.stop() == 0

@@ -463,7 +463,7 @@ class Driver:
         raise NotImplementedError
 
     async def add_member(self, node: Node, leader: Node) -> None:
-        """Add a removed node again.
+        """Add a removed node again, or a new node that a test has asked for with `cluster.members.add`.
 
         An exception causes a retry. The node starts with an empty directory once a call has succeeded, or else after
         7 s, because some systems add only a node that runs. So if `start` must know that the node joins, record that

@@ -244,6 +244,14 @@ class Links:
         self._nodes = (*self._nodes, node)
         self._newcomers.append(node)
 
+    async def add_peer(
+        self, node: int, between_nodes: Sequence[Mapping[str, Any]], of_clients: Sequence[Mapping[str, Any]]
+    ) -> None:
+        """Add a node that has the same kinds of proxy as the first ones."""
+        self._followed += [str(proxy["name"]) for proxy in between_nodes]
+        await _all([self._client.populate([*between_nodes, *of_clients]), self.follow()])
+        self._nodes = (*self._nodes, node)
+
     @contextlib.asynccontextmanager
     async def applied(
         self, kind: str, attributes: Mapping[str, int | float], links: Sequence[Link]

@@ -9,11 +9,12 @@ from __future__ import annotations
 import asyncio
 import os
 import sys
-from collections.abc import AsyncIterator, Callable, Mapping
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
+from typing import Any
 
 import msgspec
 
@@ -141,6 +142,8 @@ async def _connect(cluster: ProcessCluster, lease: AddressLease, stack: AsyncExi
         cluster.attach(await _links(cluster, lease))
     if spec.links or spec.has_namespaces:
         cluster.make_place = partial(_newcomer, cluster, lease)
+        if not (driver.companions or isinstance(cluster, ProjectCluster) or cluster.has_engine):
+            cluster.make_places = partial(_places_with_peer, cluster, lease)
 
 
 async def _boot_with_diagnosis(cluster: ProcessCluster) -> None:
@@ -260,12 +263,14 @@ async def _prepared(cluster: ProcessCluster) -> None:
         await asyncio.sleep(0.05)
 
 
-def node_places(spec: ClusterSpec, driver: Driver, run: RunDirectory, lease: AddressLease) -> dict[int, Node]:
-    """Return the data directory, listen addresses and peer addresses of every node.
+def node_places(
+    spec: ClusterSpec, driver: Driver, run: RunDirectory, lease: AddressLease, added: int = 0
+) -> dict[int, Node]:
+    """Return the data directory, listen addresses and peer addresses of every node, including `added` later ones.
 
     If the cluster uses proxies, the peer addresses are those of the proxies.
     """
-    everywhere = range(1, spec.nodes + 1)
+    everywhere = range(1, spec.nodes + added + 1)
     hosts = dict.fromkeys(driver.ports, everywhere)
     for name, companion in driver.companion_drivers.items():
         hosts |= {
@@ -408,12 +413,26 @@ async def _start_proxy(cluster: ProcessCluster, lease: AddressLease) -> ProxyCli
         await asyncio.sleep(0.01)
 
 
-async def _links(cluster: ProcessCluster, lease: AddressLease) -> Links:
-    """Create the proxies that carry the traffic between nodes and, if requested, between clients and nodes."""
-    client = await _start_proxy(cluster, lease)
-    style = LinkStyle(cluster.driver.links)
-    ports = cluster.driver.linked_ports if cluster.network is None and cluster.spec.links else ()
-    proxies = [
+async def _places_with_peer(cluster: ProcessCluster, lease: AddressLease, node: int) -> dict[int, Node]:
+    """Create the network namespace or the proxies of a further node, and return the places of all nodes."""
+    spec, driver = cluster.spec, cluster.driver
+    places = node_places(spec, driver, cluster.run, lease, added=node - spec.nodes)
+    clients = {
+        name: lease.address(CLIENT_SLOT + node, driver.proxied_ports[name]) for name in cluster.places[0].clients
+    }
+    places[node] = replace(places[node], clients=clients)
+    if cluster.network is not None:
+        await cluster.network.add_node(places[node])
+    if links := cluster.proxies or (cluster.network and cluster.network.clients):
+        known = {proxy["name"] for proxy in _peer_proxies(cluster, lease, cluster.nodes)}
+        proxies = _peer_proxies(cluster, lease, (*cluster.nodes, node)) if spec.nodes > 1 else []
+        new = [proxy for proxy in proxies if proxy["name"] not in known]
+        await links.add_peer(node, new, _client_proxies(driver, [places[node]]))
+    return places
+
+
+def _peer_proxies(cluster: ProcessCluster, lease: AddressLease, nodes: Sequence[int]) -> list[dict[str, Any]]:
+    return [
         {
             "name": name + suffix_of(port),
             "listen": str(_peer_address(cluster.spec, cluster.driver, lease, source or target, target, port)),
@@ -421,21 +440,38 @@ async def _links(cluster: ProcessCluster, lease: AddressLease) -> Links:
             "route": Route(source, target, port),
             "enabled": True,
         }
-        for name, (source, target) in proxy_names(style, cluster.nodes).items()
-        for port in ports
+        for name, (source, target) in proxy_names(LinkStyle(cluster.driver.links), nodes).items()
+        for port in _proxied_peer_ports(cluster)
     ]
-    for_clients, service = list(cluster.places[0].clients), cluster.driver.service
-    proxies += [
+
+
+def _proxied_peer_ports(cluster: ProcessCluster) -> Sequence[str]:
+    return cluster.driver.linked_ports if cluster.network is None and cluster.spec.links else ()
+
+
+def _client_proxies(driver: Driver, places: Sequence[Node]) -> list[dict[str, Any]]:
+    service = driver.service
+    return [
         {
             "name": client_proxy(place.id, port),
-            "listen": place.clients[port],
+            "listen": listen,
             "protocol": service.protocol if service and service.port == port else "",
             "upstream": str(place.address(port)),
             "enabled": True,
         }
-        for place in cluster.places
-        for port in for_clients
+        for place in places
+        for port, listen in place.clients.items()
     ]
+
+
+async def _links(cluster: ProcessCluster, lease: AddressLease) -> Links:
+    """Create the proxies that carry the traffic between nodes and, if requested, between clients and nodes."""
+    client = await _start_proxy(cluster, lease)
+    style = LinkStyle(cluster.driver.links)
+    ports = _proxied_peer_ports(cluster)
+    for_clients, service = list(cluster.places[0].clients), cluster.driver.service
+    proxies = _peer_proxies(cluster, lease, cluster.nodes)
+    proxies += _client_proxies(cluster.driver, cluster.places) if for_clients else []
     try:
         await client.populate(proxies)
     except ProxyError as error:

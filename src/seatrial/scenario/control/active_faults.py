@@ -34,6 +34,8 @@ class ActiveFault:
     injection: Injection | None = None  # set once the fault is injected
     links: Sequence[Link] | None = None
     expires: bool = False  # whether it has a duration
+    began_ns: int = 0
+    ended_ns: int | None = None
     over: asyncio.Event = field(default_factory=asyncio.Event)
 
     def to_json(self) -> dict[str, Any]:
@@ -101,6 +103,7 @@ class ActiveFaults:
         begun: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
         async def live() -> None:
+            active.began_ns = self._cluster.records.now_ns()
             try:
                 async with context as active.injection:
                     self.by_id[active.id] = active
@@ -115,6 +118,7 @@ class ActiveFaults:
                     raise
                 begun.set_exception(error)
             finally:
+                active.ended_ns = self._cluster.records.now_ns()
                 self._tasks.pop(active.id, None)
 
         self._tasks[active.id] = (active, asyncio.create_task(live(), name=f"fault {active.id}"))

@@ -6,6 +6,7 @@
     GET    /leader/GROUP               the leader of a partition (`orders/0`), `kv` or `metadata`
     POST   /leader                     {"other_than": [1]}: wait for a leader
     POST   /consensus                  wait until all nodes agree on the leader and the log's positions
+    POST   /members                    add a new node to the cluster; DELETE /members/NODE removes one
     GET    /faults                     the active faults
     POST   /faults                     {"fault": "kill", "target": "leader:orders/0", "duration_s": 5, "settings": {}}
                                        or for single links: {"fault": "cut", "links": [[1, 2], [2, 1]]}, also latency
@@ -15,6 +16,7 @@
     POST   /traffic                    {"workloads": ["kv"], "rate": 50}: start workloads with the system's own client
     GET    /traffic/ID, /traffic       the number of acknowledged operations; DELETE stops the workloads
     POST   /traffic/ID/progress        {"more": 100}: wait for further acknowledged operations
+    GET    /traffic/ID/performance     throughput, latencies and longest gap; ?fault=ID: before, during and after it
     POST   /traffic/ID/verdict         stop the workloads, check them and the nodes, and write a report
     POST   /records                    {"topic": "orders", "count": 1000, "rate": 100, "value": "order {n}"}
                                        or requests to an application: {"url": "http://127.0.0.1:8000/payments/{n}"}
@@ -165,9 +167,11 @@ class ControlApi:
         self._committed: deque[tuple[int, int]] = deque(maxlen=1000)  # (time, total commit index) per sample
         self._application: dict[str, Any] | None = None  # the last verdict, for the page
         self._waits: set[asyncio.Timeout] = set()  # one for each request that waits for an application
+        self._changing_members = asyncio.Lock()
         waits = {
             "/leader": self.wait_for_leader,
             "/consensus": self.wait_for_consensus,
+            "/members": self.add_member,
             "/faults/{number:int}/wait": self.wait_for_messages,
             "/traffic/{number:int}/progress": self.wait_for_progress,
             "/traffic/{number:int}/verdict": self.traffic_verdict,
@@ -184,6 +188,8 @@ class ControlApi:
             Route("/faults/{number:int}", self._guarded(self.one_fault), methods=["GET", "DELETE"]),
             Route("/traffic", self._guarded(self._interruptible(self.all_traffic)), methods=["GET", "POST", "DELETE"]),
             Route("/traffic/{number:int}", self._guarded(self.one_traffic), methods=["GET", "DELETE"]),
+            Route("/traffic/{number:int}/performance", self._guarded(self.performance)),
+            Route("/members/{node:int}", self._guarded(self._interruptible(self.remove_member)), methods=["DELETE"]),
             *(Route(path, self._guarded(self._interruptible(wait)), methods=["POST"]) for path, wait in waits.items()),
             Route("/events", self._guarded(self.events)),
         ]
@@ -363,6 +369,27 @@ class ControlApi:
     async def wait_for_consensus(self, request: Request) -> Response:
         await self._cluster.wait_for_consensus((await _optional_body(request, Wait)).timeout_s)
         return JsonResponse({})
+
+    async def add_member(self, request: Request) -> Response:
+        body = await _optional_body(request, Wait)
+        async with self._changing_members:
+            node = await self._cluster.members.add(timeout=body.timeout_s)
+        return JsonResponse({**describe(self._cluster, node), "members": self._cluster.nodes}, 201)
+
+    async def remove_member(self, request: Request) -> Response:
+        node, body = request.path_params["node"], await _optional_body(request, Wait)
+        async with self._changing_members:
+            if node not in self._cluster.nodes:
+                raise NotFound(f"node {node} is not a member; the members are {list(self._cluster.nodes)}")
+            await self._cluster.members.remove(node, timeout=body.timeout_s)
+        return JsonResponse({"members": self._cluster.nodes})
+
+    async def performance(self, request: Request) -> Response:
+        number, wanted = self._traffic_id(request), request.query_params.get("fault")
+        faults = {str(fault_id): fault for fault_id, fault in self.faults.by_id.items()}
+        if wanted is not None and wanted not in faults:
+            raise NotFound(f"there is no fault {wanted}")
+        return JsonResponse(self.traffics.performance(number, faults.get(wanted or "")))
 
     async def all_traffic(self, request: Request) -> Response:
         if request.method == "POST":

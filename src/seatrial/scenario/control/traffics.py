@@ -9,6 +9,7 @@ import tempfile
 import time
 from collections.abc import Mapping, Sequence
 from contextlib import AsyncExitStack
+from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
@@ -23,7 +24,7 @@ from seatrial.history import Json
 from seatrial.inputs import plugins
 from seatrial.inputs.suggestions import unknown_name_message
 from seatrial.scenario import ScenarioCluster
-from seatrial.scenario.control.active_faults import Remarks
+from seatrial.scenario.control.active_faults import ActiveFault, Remarks
 from seatrial.scenario.messages import unmatched_filters
 from seatrial.scenario.reports import write_run
 from seatrial.scenario.traffic import Traffic
@@ -72,6 +73,21 @@ class Traffics:
         traffic = self.by_id[number]
         described = {"id": number, "running": traffic.ended_ns is None, "acknowledged": traffic.acknowledged}
         return described | ({"failure": self._client_errors[number]} if number in self._client_errors else {})
+
+    def performance(self, number: int, fault: ActiveFault | None) -> dict[str, Any]:
+        """Describe the whole traffic, or its parts before, during and after a fault. An empty part is None."""
+        traffic = self.by_id[number]
+        if fault is None:
+            return asdict(traffic.performance())
+        end_ns = traffic.ended_ns or self._cluster.records.now_ns()
+        healed_ns = fault.ended_ns or end_ns
+        phases = {"before": (0, fault.began_ns), "during": (fault.began_ns, healed_ns), "after": (healed_ns, end_ns)}
+        return {
+            name: asdict(traffic.performance(since, until))
+            if max(since, traffic.began_ns) < min(until, end_ns)
+            else None
+            for name, (since, until) in phases.items()
+        }
 
     async def progress(self, number: int, more: int, timeout_s: float) -> None:
         """Wait until further operations are acknowledged. Raises ClusterError."""

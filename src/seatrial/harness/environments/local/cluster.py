@@ -10,8 +10,9 @@ import itertools
 import os
 import signal
 from collections import Counter
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, suppress
+from dataclasses import replace
 from operator import methodcaller
 from pathlib import Path
 from typing import Any
@@ -63,6 +64,8 @@ class ProcessCluster(Nodes, Cluster):
         self.disk_calls = self._local.disk_calls
         # Allocates the addresses and links of a node that is added later. It is None if the cluster has no links.
         self.make_place: Callable[[int], Awaitable[Node]] | None = None
+        # It gives a new node the same kind of addresses as the others have, and returns the places of all nodes.
+        self.make_places: Callable[[int], Awaitable[Mapping[int, Node]]] | None = None
         self.proxies: Links | None = None  # The proxies between the nodes.
         self.network: Network | None = None
         self._filters: list[NodeFilters] = []  # filters of the active faults
@@ -267,6 +270,19 @@ class ProcessCluster(Nodes, Cluster):
         place = await self.make_place(node)
         self._add_place(place)
         return place.advertised
+
+    async def add_peer(self, node: int, members: Collection[int]) -> None:
+        """Add a stopped node with an empty directory, and make it and the `members` each other's only peers."""
+        assert self.make_places is not None
+        places, known = await self.make_places(node), {*members, node}
+        self._add_place(places[node])
+        for member in known:
+            peers = {other: address for other, address in places[member].peers.items() if other in known}
+            reached = {
+                port: {other: address for other, address in addresses.items() if other in known}
+                for port, addresses in places[member].reached.items()
+            }
+            self._node(member).place = replace(self._node(member).place, peers=peers, reached=reached)
 
     async def status(
         self, node: int, *, digest: bool = False, timeout: float = STATUS_TIMEOUT_S
