@@ -106,8 +106,8 @@ def search_command(
 
 
 def _note_circumstances(progress: Progress, search: Coordinator, earlier: Earlier, resume: Path | None) -> None:
-    if accounts := search.accounts.describe():
-        progress.note(accounts)
+    for line in search.accounts.describe().splitlines():
+        progress.note(f"  {line}")
     if resume is not None:
         progress.note(f"resuming {resume} after {plural(earlier.totals.trials or earlier.memory.trials, 'trial')}")
     if reason := search.reports.began.why_not_exact:

@@ -5,6 +5,7 @@ import math
 import os
 import pty
 import termios
+from dataclasses import replace
 
 from tests.harness.search.simulated import BASE, SimulatedPool
 
@@ -35,6 +36,15 @@ def test_a_log_gets_events_and_an_occasional_sign_of_life():
         "random trials: 0 of 20 s; at most 3 min left, 2 trials, 1 finding",
         "random trials: 0 of 20 s; at most 80 s left, 2 trials, 1 finding",
     ]
+
+
+def test_a_trial_that_outlasts_its_budget_is_not_covered_by_the_time_left():
+    clock = SimulatedPool()
+    status = replace(status_at(0, 60), accounts=Accounts(TimeLimit(clock), 20))
+    clock.now_s = 25
+    status.accounts.charge(status.running)
+    assert status.phases() == ["random trials: finishing the last"]
+    assert status.headline().startswith("at most 60 s left after this trial")
 
 
 def test_a_terminal_gets_one_area_that_fits_and_is_erased_at_the_end(monkeypatch):

@@ -124,6 +124,11 @@ class Accounts:
         retries_s = max(0, self._retries_s - self._spent_s[Phase.DECIDING]) * is_opening
         return max(0, runs_s) + retries_s + reporting_s(self._total_s)
 
+    def is_unbounded(self, task: Task) -> bool:
+        """Return whether a run's time now counts against neither an account nor `--time-limit`."""
+        has_account = task.phase is not Phase.DECIDING and self.has_time(task.phase)
+        return not (has_account or self._limit.is_set)
+
     def describe_end(self, runs: int | None) -> str:
         """Return a phrase on how long the search takes."""
         seconds = self.ends_within_s()
@@ -136,12 +141,12 @@ class Accounts:
         shared = "findings" if self.has_own_opening else "the checklist and findings"
         parts = {
             "stored findings": self._retries_s,
-            "the checklist and the first cohorts": self._opening_s,
+            "the opening trials": self._opening_s,
             "random trials": self._budget_s,
             shared: self.allowed_s(Phase.FOLLOWING_UP),
         }
         listed = ", ".join(f"{duration(seconds)} for {what}" for what, seconds in parts.items() if seconds)
-        return f"it has {listed}; a trial that has begun can take longer, unless you pass --time-limit"
+        return f"{listed}\n(a trial that has begun can take longer, unless you pass --time-limit)"
 
 
 def duration(seconds: float) -> str:

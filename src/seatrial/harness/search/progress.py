@@ -42,7 +42,8 @@ class Status:
     checklist: Sequence[ShownItem] = ()
 
     def headline(self) -> str:
-        parts = [f"at most {duration(self.left_s)} left"] if self.left_s < math.inf else []
+        after = " after this trial" if any(map(self.accounts.is_unbounded, self.running)) else ""
+        parts = [f"at most {duration(self.left_s)} left{after}"] if self.left_s < math.inf else []
         parts += [plural(self.totals.trials, "trial")]
         parts += [plural(self.totals.elections, "election")] if self.totals.elections else []
         return ", ".join([*parts, plural(len(self.findings), "finding")])
