@@ -81,7 +81,8 @@ MAY_IMPORT = {
     "harness.proxy harness.drivers.registry harness.output.rundir harness.drivers",
     "harness.explore": "harness.cluster harness.environments.local harness.output.report harness.output.rundir "
     "harness.drivers harness.environments.local.subreaper harness.drivers.packages harness.workloads.program "
-    "harness.drivers.registry harness.environments.spawn harness.trial harness.workloads checkers",
+    "harness.drivers.registry harness.environments.spawn harness.trial harness.workloads checkers "
+    "harness.environments.exact.sharing",
     "harness.faults": "harness.proxy harness.cluster harness.workloads.kafka",
     "harness.output.assertion_files": "harness.output.rundir",
     "harness.output.explain": "harness.cluster.status harness.faults.base harness.faults.process "

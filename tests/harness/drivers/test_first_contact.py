@@ -217,7 +217,6 @@ def test_the_control_api_lists_the_endpoints_of_the_file(tmp_path):
     ("table", "message"),
     [
         ("[client]\ntimeout = 3", "needs exactly one of"),
-        ('[client]\nconsistency = "eventually"', "did you mean 'eventual'"),
         ('[client]\nheaders = { a = "b\\r\\nc: d" }', "not a valid HTTP header"),
         (f'{JSON_CLIENT}command = ["x"]', "needs exactly one of"),
         ('[client]\npython = "client.py:Register"', "Registers"),
@@ -241,6 +240,8 @@ def test_a_consistency_level_needs_no_other_client(tmp_path):
     (workload,) = Prepared.of(resolve({"system": str(file)})).workloads
     assert (workload.kind, workload.consistency) == (None, "eventual")
     assert resolve({"system": str(file), "consistency": "linearizable"}).consistency == "linearizable"
+    with pytest.raises(BadTrial, match="did you mean 'eventual'"):
+        resolve({"system": str(describe(tmp_path, more='[client]\nconsistency = "eventually"'))})
 
 
 @pytest.mark.slow

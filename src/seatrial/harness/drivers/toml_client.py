@@ -8,7 +8,6 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, Final
 
-from seatrial.checkers.weak_registers import REGISTER_LEVELS
 from seatrial.harness.drivers.toml_schema import ClientTable, HttpRequest, SystemFile
 from seatrial.harness.workloads.described_client import FORMS, DescribedClient, RequestTemplate
 from seatrial.harness.workloads.program_client import program_client
@@ -86,8 +85,6 @@ def _errors(table: ClientTable, system: SystemFile) -> Iterator[str]:
     given_clients = [client for client in (table.command, table.python, is_http) if client]
     if table.keeps_default_client:
         yield from _header_errors(table)
-        if table.consistency not in ("", *REGISTER_LEVELS):
-            yield unknown_name_message("consistency level", table.consistency, REGISTER_LEVELS)
     elif len(given_clients) != 1:
         yield (
             "needs exactly one of: command, python, or the requests read and write; "

@@ -33,6 +33,7 @@ from seatrial.harness.trial.settings.prepared import Prepared
 from seatrial.harness.trial.settings.sizing import declared_workloads, setting_of, tuned, with_fitted_durations
 from seatrial.harness.workloads.user_client import Client
 from seatrial.inputs import plugins
+from seatrial.inputs.suggestions import unknown_name_message
 
 EXACT_RATE = 20.0  # The default under the engine, where requests cost most of the CPU time.
 
@@ -152,8 +153,10 @@ def _declared_register_level(driver: Driver, trial: Trial) -> str | None:
         return None
     if not {"kv", "set", "operations"}.issuperset(declared_workloads(trial, driver)):
         return None  # A search omits the workloads to which its level does not apply.
-    if isinstance(driver, TomlDriver) and driver.default_client.consistency:
-        return driver.default_client.consistency
+    if isinstance(driver, TomlDriver) and (level := driver.default_client.consistency):
+        if level not in REGISTER_LEVELS:
+            raise BadTrial(f"[client] consistency: {unknown_name_message('level', level, REGISTER_LEVELS)}")
+        return level
     client = driver.clients.get("kv")
     if not (isinstance(client, type) and issubclass(client, Client)):
         return None
