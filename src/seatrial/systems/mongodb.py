@@ -12,10 +12,12 @@ from typing import Any
 
 import bson
 from pymongo import AsyncMongoClient
+from pymongo.common import MIN_SUPPORTED_SERVER_VERSION
 from pymongo.errors import OperationFailure, PyMongoError
 
 from seatrial.api import Client, Driver, Failed, Node, NotReady, Service, Status
 from seatrial.systems.documented import FAILOVERS, lost_in
+from seatrial.systems.versions import too_old
 
 ELECTION = {"electionTimeoutMillis": 1500, "heartbeatIntervalMillis": 300, "catchUpTimeoutMillis": 500}
 # The header has the message length, the request and response ids, the opcode, the flags and the section kind.
@@ -198,6 +200,11 @@ class MongoDb(Driver):
         if method in ("remove_member", "add_member"):  # Before 4.4, a change of the members can lose committed writes.
             return not re.match(r"4\.[0-2]\b", self.version or "")
         return super().implements(method)
+
+    def unavailable(self) -> str | None:
+        without_hello = too_old(self, "MongoDB", self.version, "4.2.10", "it lacks the command hello")
+        without_client = too_old(self, "MongoDB", self.version, MIN_SUPPORTED_SERVER_VERSION, "this pymongo rejects it")
+        return without_client or without_hello
 
     def packages(self) -> dict[str, Any]:
         if self.is_user_build:

@@ -23,6 +23,7 @@ from seatrial.systems.nats_changes import REPLICAS_MAX, StreamChanges
 from seatrial.systems.nats_operations import StreamOperations
 from seatrial.systems.nats_requests import PREFIX, TENANT
 from seatrial.systems.nats_streams import Queue, Stream, connected
+from seatrial.systems.versions import too_old
 
 FIRST_WHEEL = (2, 10, 25)  # Go builds the older versions.
 FIRST_TO_SURVIVE_DISK_LOSS = (2, 12)  # Before, the vote of an empty server counts like any other.
@@ -143,6 +144,9 @@ class Nats(Driver):
     def server_name(self, node: int) -> str:
         """Return the name of a node. A new member gets a new one, because NATS bans a removed name for minutes."""
         return f"n{node}-{self.removals[node]}" if self.removals[node] else f"n{node}"
+
+    def unavailable(self) -> str | None:
+        return too_old(self, "NATS", self.version, "2.8", "nats-py cannot read its account's limits")
 
     def packages(self) -> dict[str, Any]:
         version = self.version or self.default_version

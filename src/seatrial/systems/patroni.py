@@ -14,6 +14,7 @@ import httpx
 from seatrial.api import Companion, Node, NotReady
 from seatrial.systems.documented import FAILOVERS, lost_in
 from seatrial.systems.postgres import ENTER, SETTINGS, Postgres
+from seatrial.systems.versions import too_old
 
 VERSION = "4.1.5"
 SHORT_LEASES = "3.1.2"  # the last release that accepts a leader lease (`ttl`) under 20 s
@@ -62,7 +63,7 @@ class Patroni(Postgres):
         self.failover_time = self.ttl + 3
 
     def unavailable(self) -> str | None:
-        return None
+        return too_old(self, "Patroni", self.version, "2.1.2", "it cannot use psycopg 3") or self.server_too_old()
 
     def prepare_host(self) -> None:
         self.version_command = (self.program, "--version")

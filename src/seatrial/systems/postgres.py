@@ -15,6 +15,7 @@ from psycopg.conninfo import conninfo_to_dict
 from seatrial.api import Client, Driver, Failed, Node, Service, Status
 from seatrial.systems.documented import CRASHES, POWER, lost_in
 from seatrial.systems.documented import LOSSES as LOSSES  # Copies of earlier drivers import it from here.
+from seatrial.systems.versions import is_before, too_old
 
 PRIMARY = 1
 GUARANTEES = {  # The consistency level that PostgreSQL documents for each isolation level.
@@ -81,6 +82,13 @@ if [ ! -d cluster ]; then
 fi
 exec postgres -D cluster "$@"
 """
+
+
+def settings_for(version: str | None) -> dict[str, str]:
+    """Return SETTINGS under the names of a release. A segment has 1 MB."""
+    if not is_before(version, "13"):
+        return SETTINGS
+    return {name: value for name, value in SETTINGS.items() if name != "wal_keep_size"} | {"wal_keep_segments": "1024"}
 
 
 def dsn(*nodes: Node) -> str:
@@ -247,7 +255,10 @@ class Postgres(Driver):
     def unavailable(self) -> str | None:
         if self.is_user_build and not (Path(self.program).name == "postgres" and Path(str(self.initdb())).exists()):
             return f"{self.program} must be the program postgres of an installation, with initdb beside it"
-        return None
+        return self.server_too_old()
+
+    def server_too_old(self) -> str | None:
+        return too_old(self, "PostgreSQL", self.server_version, "12", "its standbys do not report their primary")
 
     def prepare_host(self) -> None:
         script = f"{ENTER}; command -v postgres; postgres --version"
@@ -263,7 +274,8 @@ class Postgres(Driver):
     def start(self, node: Node) -> list[object]:
         own, primary = node.address("peer"), node.peers[PRIMARY]
         source = f"host={primary.host} port={primary.port} application_name=n{node.id} {LOGIN}"
-        settings = {"listen_addresses": own.host, "port": own.port, **SETTINGS, **self.options}
+        defaults = settings_for(self.program_version or self.server_version)
+        settings = {"listen_addresses": own.host, "port": own.port, **defaults, **self.options}
         return [
             *("sh", "-c", START, "postgres", node.directory, self.initdb() or "initdb"),
             "" if node.id == PRIMARY else source,

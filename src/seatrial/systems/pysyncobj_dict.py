@@ -18,6 +18,7 @@ from pysyncobj import SyncObj
 from seatrial.api import Client, Driver, Node, NotReady, Service, Status
 from seatrial.systems.documented import RESTARTS, lost_in
 from seatrial.systems.pysyncobj_node import serve
+from seatrial.systems.versions import too_old
 
 MODULES = "pysyncobj.batteries, hashlib, json, socketserver"  # Importing them brings their bytecode up to date.
 
@@ -52,6 +53,9 @@ class Dict(Driver):
     maintenance = ("compact",)
     tunables = {"logCompactionMinEntries": (None, 100, 1000), "appendEntriesBatchSizeBytes": (None, 1024)}
     options_for = {"membership": {"dynamicMembershipChange": "true"}}
+
+    def unavailable(self) -> str | None:
+        return too_old(self, "PySyncObj", self.version, "0.3.8", "it lacks methods that the node's program needs")
 
     def packages(self) -> dict[str, Any]:
         return {"pip": [f"pysyncobj=={self.version}"]} if self.version else {}

@@ -14,7 +14,10 @@ from aio_pika.exceptions import PublishError
 
 from seatrial.api import Address, Client, Driver, Failed, Node, NotReady, Service, Status
 from seatrial.systems.documented import POWER, lost_in
+from seatrial.systems.versions import is_before, too_old
 
+# These releases avoid a race in peer discovery by a random delay, which is by default up to a minute.
+BEFORE_3_9 = {f"cluster_formation.randomized_startup_delay_range.{end}": s for end, s in (("min", 0), ("max", 10))}
 ERLANG = (
     *("asn1", "base", "crypto", "eldap", "inets", "mnesia", "os-mon", "parsetools", "public-key", "runtime-tools"),
     *("ssl", "syntax-tools", "tools", "xmerl"),
@@ -159,6 +162,9 @@ class RabbitMq(Driver):
             return not self.is_classic() and min(release_of(self), release_of(self.older_build or self)) >= [4, 2]
         return super().implements(method) and not (method == "transfer_leadership" and self.is_classic())
 
+    def unavailable(self) -> str | None:
+        return too_old(self, "RabbitMQ", self.version, "3.8", "it has no quorum queues")
+
     def packages(self) -> dict[str, Any]:
         debian, conda = {f"erlang-{part}": "erl" for part in ERLANG}, {"erlang": "erl"}
         if self.is_user_build:
@@ -173,7 +179,7 @@ class RabbitMq(Driver):
             "listeners.tcp.1": node.address("client"),
             "loopback_users.guest": "false",
             "log.console": "true",
-            "log.console.use_colors": "off",
+            **(BEFORE_3_9 if is_before(self.version, "3.9") else {"log.console.use_colors": "off"}),
             "log.file": "false",
             "cluster_formation.peer_discovery_backend": "classic_config",
             **{f"cluster_formation.classic_config.nodes.{id}": f"rabbit@n{id}" for id in node.peers},
