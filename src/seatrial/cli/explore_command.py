@@ -20,7 +20,7 @@ import msgspec
 import rich.console
 from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeElapsedColumn
 
-from seatrial.checkers import assertions
+from seatrial.cli.explore_summary import format_verdict
 from seatrial.exit_status import EXIT_STATUS, INTERRUPTED, error_object, print_error
 from seatrial.harness.cluster.errors import CannotRunHere, ClusterError
 from seatrial.harness.environments.local.linux import disk_faults
@@ -40,9 +40,9 @@ from seatrial.harness.explore.records import (
     ExperimentResult,
     Harm,
 )
-from seatrial.harness.explore.results import RECIPE, Files, Recipe, format_finding, write_results
+from seatrial.harness.explore.results import RECIPE, Files, Recipe, write_results
 from seatrial.harness.explore.subject import Subject
-from seatrial.harness.explore.verdict import extent, headline, verdict_on_fix
+from seatrial.harness.explore.verdict import verdict_on_fix
 from seatrial.harness.output.report.console import PLAIN_LINE_EVERY_S
 from seatrial.harness.output.report.junit import junit
 from seatrial.harness.output.rundir import RunDirectory, client_log_of
@@ -55,11 +55,9 @@ from seatrial.inputs.suggestions import unknown_name_message
 from seatrial.inputs.system_names import shown_name
 from seatrial.lifetimes import cancellation
 from seatrial.text.surrogates import decode_json, encode_json
-from seatrial.text.terminal import printable, printable_line
+from seatrial.text.terminal import printable_line
 from seatrial.text.wording import plural
 
-DETAILS_SHOWN = 2
-PROBLEMS_SHOWN = 3
 OPERATIONS = range(3, 10_001)
 JOBS = range(1, 65)
 DEFAULT_JOBS = min(os.cpu_count() or 1, 8)  # One harness process cannot drive more parallel experiments.
@@ -299,29 +297,8 @@ def _conclude(run: Callable[[], dict[str, Any]], *, json: bool, junit_file: Path
     if json:
         print(json_library.dumps(verdict))
     elif "summary" in verdict:
-        print(printable("\n".join(_format_verdict(verdict))))
+        print(format_verdict(verdict))
     return EXIT_STATUS[verdict["validity"]] if "summary" in verdict else print_error(verdict["reason"])
-
-
-def _format_verdict(verdict: Mapping[str, Any]) -> Iterator[str]:
-    if "coverage" not in verdict:
-        yield f"{verdict['validity']}  {verdict['summary']}"
-        return
-    yield f"{verdict['validity']}  {headline(verdict)}"
-    faultless = [
-        one for checker in verdict["checkers"] if checker["checker"] == "assertions" for one in checker["anomalies"]
-    ]
-    reasons = [f"Without any fault, {one['message']}." for one in faultless]
-    reasons += [f"The result is incomplete: {problem}" for problem in verdict["problems"][:PROBLEMS_SHOWN]]
-    yield from map(printable_line, reasons[:1])
-    for number, finding in enumerate(verdict["findings"], 1):
-        yield f"\n{number}. " + "\n".join(format_finding(finding, limit=DETAILS_SHOWN))
-    footer = [*extent(verdict).items(), *(("remark", one["description"]) for one in verdict["remarks"])]
-    footer += [("note", note) for note in (*reasons[1:], *verdict["notes"])]
-    if "assertions" in verdict:
-        footer.append(("note", f"Assertions: {assertions.describe(verdict['assertions'])}."))
-    yield ""
-    yield from (printable_line(f"{topic:<8}{text}") for topic, text in (*footer, ("report", verdict["report"])))
 
 
 @contextmanager

@@ -33,7 +33,7 @@ COMMAND_SECTIONS = {
     "Tools": "up proxy view report list zoo docs examples schema",
     "The built-in server": "serve members sim",
 }
-# The headings of `run --help`. The options that are not listed come last.
+# The headings of `run --help` and `search --help`. The options that are not listed come last.
 RUN_SECTIONS = {
     "The test": "system nodes workload faults duration seed env",
     "The system": "compose system_version system_binary upgrade_from option client consistency",
@@ -41,6 +41,13 @@ RUN_SECTIONS = {
     "Search": "repeat budget jobs on shrink until keep_going",
     "Load": "clients rate value_size load_shape read_from",
     "Faults and checks": "plan fault_duration planner checker unavailability_max convergence_timeout",
+}
+SEARCH_SECTIONS = {
+    "The usual options": "system time_limit fail_fast out findings seed",
+    "What to test": "nodes workload faults env consistency convergence_timeout",
+    "The system": "option client system_version system_binary upgrade_from",
+    "How much to search": "budget repeat resume jobs on",
+    "Output": "verbose json junit lcov",
 }
 
 App = Annotated[
@@ -92,10 +99,14 @@ class CommandGroup(click.Group):
 def command_line() -> click.Group:
     """Return the group of all commands, for `main` and for the generated reference."""
     # The launcher handles `serve` and `proxy` before this module is imported, so they are here only for `--help`.
-    plain = (doctor, search, merge, debug, verify, explore, check, up, proxy, view, report, zoo, docs, examples, schema)
+    plain = (doctor, merge, debug, verify, explore, check, up, proxy, view, report, zoo, docs, examples, schema)
     command = partial(command_of, rejection=BadTrial)
     commands = [command(function) for function in (*plain, serve, members, sim)]
-    commands += [command(run, sections=RUN_SECTIONS), command(catalogue, "list")]
+    commands += [
+        command(run, sections=RUN_SECTIONS),
+        command(search, sections=SEARCH_SECTIONS),
+        command(catalogue, "list"),
+    ]
     order = " ".join(COMMAND_SECTIONS.values()).split()
     group = CommandGroup(
         help="Fault-injection testing for distributed systems: start a cluster, inject faults and check the history.",
@@ -106,7 +117,8 @@ def command_line() -> click.Group:
 
 def run(
     trial_file: Annotated[
-        Path | None, Argument(help="A TOML file with the run's settings. Options override it.")
+        Path | None,
+        Argument(help="A TOML file with the run's settings, or the directory of a run. Options override it."),
     ] = None,
     *,
     system: Annotated[
@@ -261,7 +273,7 @@ def run(
     changes |= {} if option is None else {"options": dict(map(key_and_value, option))}
     changes |= {"bundle": False} if no_bundle else {}
     read = Trial.read_fields if repeat or budget else partial(read_trial, changes=changes, allow_code=allow_code)
-    stored = None if trial_file is None else read(trial_file)
+    stored = None if trial_file is None else read(trial_file / "trial.toml" if trial_file.is_dir() else trial_file)
     trial = resolve(changes, stored, system_binary, upgrade_from)
     if until is not None and not dry_run:
         from seatrial.cli.debug_command import until_command

@@ -56,6 +56,7 @@ def search_command(
     resume: Path | None = None,
     limit: TimeLimit | None = None,
     fails_fast: bool = False,
+    verbose: bool = False,
 ) -> int:
     """Search, shrink the findings, print the result and return the exit status. Raises BadTrial."""
     require_place_for_junit(junit_file)
@@ -102,7 +103,7 @@ def search_command(
         except OSError as error:
             ended = Ended(problem=_describe_os_error(error, root))
         data = _conclude(search, ended, limit, lcov)
-    return _print(search.reports.system, data, json=json, junit_file=junit_file)
+    return _print(search.reports.system, data, json=json, junit_file=junit_file, verbose=verbose)
 
 
 def _note_circumstances(progress: Progress, search: Coordinator, earlier: Earlier, resume: Path | None) -> None:
@@ -114,21 +115,23 @@ def _note_circumstances(progress: Progress, search: Coordinator, earlier: Earlie
         progress.note(f"not with --env exact: {reason}")
 
 
-def merge_command(directories: Sequence[Path], *, out: Path | None, json: bool, junit_file: Path | None) -> int:
+def merge_command(
+    directories: Sequence[Path], *, out: Path | None, json: bool, junit_file: Path | None, verbose: bool = False
+) -> int:
     """Combine searches, print the result and return the exit status. Raises BadTrial."""
     require_place_for_junit(junit_file)
     journals = journals_to_merge(directories)
     with new_output(out, fresh_directory(journals[0].began.base)) as root:
         reports, problem = merge(journals, root)
         result = reports.save(problem)
-    return _print(reports.system, result.to_data(), json=json, junit_file=junit_file)
+    return _print(reports.system, result.to_data(), json=json, junit_file=junit_file, verbose=verbose)
 
 
-def _print(system: str, data: Mapping[str, Any], *, json: bool, junit_file: Path | None) -> int:
+def _print(system: str, data: Mapping[str, Any], *, json: bool, junit_file: Path | None, verbose: bool) -> int:
     result = msgspec.convert(data, SearchResult)
     if junit_file is not None:
         junit_file.write_bytes(format_junit(result))
-    print(json_library.dumps(data) if json else format_summary(system, result))
+    print(json_library.dumps(data) if json else format_summary(system, result, verbose=verbose))
     return EXIT_STATUS[result.validity]
 
 
@@ -138,6 +141,9 @@ def _conclude(search: Coordinator, ended: Ended, limit: TimeLimit, lcov: Path | 
     try:
         data = search.conclude(ended).to_data()
         data = amended(data, "the coverage", partial(_coverage_of, reports, limit, lcov, ended_early=bool(problem)))
+        data["wall_s"] = round(limit.spent_s, 1)
+        if problem.startswith(INTERRUPTED):
+            data["remedy"] = f"to continue, repeat the command with --resume {reports.root} and another --out"
         reports.write(data)
     except OSError as error:
         problem = _describe_os_error(error, reports.root)

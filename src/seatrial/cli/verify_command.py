@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any, Final
 
 import msgspec
+from msgspec import structs
 
 from seatrial.checkers.problems import OF_STATUSES, Problem, Signature
 from seatrial.cli.tested_build import Build, build_of, with_old_program
@@ -25,7 +26,6 @@ from seatrial.harness.environments.exact.trial.replay import bench_of_bundle
 from seatrial.harness.output.report.summary import MalformedVerdict, RunSummary, load_summary
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.search.directory import ListedFinding, Listing
-from seatrial.harness.search.summary import format_row, unwrapped_rows
 from seatrial.harness.search.trials import similar_trials
 from seatrial.harness.trial.judge.stored_run import check_run
 from seatrial.harness.trial.runners.benches import Benches, Budget
@@ -45,7 +45,10 @@ from seatrial.harness.trial.shrinking.reproduction import (
     store_reproductions,
 )
 from seatrial.harness.trial.shrinking.verification import Answer, Verification, verify
+from seatrial.text.ending import GAP, Step, next_steps, row
+from seatrial.text.screen import as_text
 from seatrial.text.terminal import printable
+from seatrial.text.wording import plural
 
 VALIDITIES: Final = {Answer.STILL_FAILS: "INVALID", Answer.CANNOT_TELL: "UNKNOWN", Answer.FIXED: "VALID"}
 RUNS_IN_A_LINE: Final = 4
@@ -170,7 +173,11 @@ def _verify_all(
 
 def _subjects(directory: Path, anomaly: str | None, changes: Mapping[str, Any], binary: Path | None) -> list[_Subject]:
     """Return the failures in a directory, the most harmful first, or only those with an anomaly. Raises BadTrial."""
-    if listing := Listing.of(directory):
+    listing = Listing.of(directory)
+    if named := Listing.finding_called(directory):
+        related = [one for one in named.related if anomaly or one.run_directory == named.run_directory]
+        directory, listing = directory.parent, Listing(findings=(structs.replace(named, related=tuple(related)),))
+    if listing:
         wanted = _with_anomaly([finding.signature for finding in listing.reported], anomaly)
         by_run: dict[Path, list[ListedFinding]] = {}  # Findings that share a run share its script.
         for finding in (finding for finding in listing.reported if finding.signature in wanted):
@@ -352,13 +359,18 @@ def _new_problems(verifications: Sequence[Verification], root: Path) -> list[_Ne
 
 
 def _format(answer: Answer, outcomes: Sequence[_Outcome], new: Sequence[_NewProblem], build: Build) -> str:
-    lines = []
+    """Return the evidence on each finding, the runs that have failed, and the answer in the last line."""
+    parts = []
     for outcome in outcomes:
-        lines += [f"{outcome.answer}: {printable(outcome.title)}", format_row("", outcome.evidence)]
-        lines += unwrapped_rows(replay=outcome.replay, report=outcome.report)
+        parts += [row(outcome.answer, outcome.title), row("", outcome.evidence)]
     for problem in new:
-        lines += [f"new problem: {printable(problem.title)}", format_row("", problem.message)]
-        lines += unwrapped_rows(replay=problem.replay, report=problem.report)
-    lines += [format_row("note", fallback) for fallback in {outcome.fallback for outcome in outcomes} if fallback]
-    lines += unwrapped_rows(tested=build.describe())
-    return "\n".join([*lines, "", answer.upper()] if len(outcomes) > 1 else lines)
+        parts += [row("new problem", problem.title), row("", problem.message)]
+    parts += [GAP, *(row("note", text) for text in dict.fromkeys(one.fallback for one in outcomes) if text)]
+    parts.append(row("tested", build.describe()))
+    failures: list[_Outcome | _NewProblem] = [*outcomes, *new]
+    steps = [step for one in failures for step in (Step(one.replay, "run it again"), Step(one.report))]
+    fixed = sum(outcome.answer is Answer.FIXED for outcome in outcomes)
+    tally = f"{fixed} of {plural(len(outcomes), 'finding')} fixed" + (
+        f", {plural(len(new), 'new problem')}" * bool(new)
+    )
+    return as_text([*parts, *next_steps(steps), row(answer.upper(), tally)])

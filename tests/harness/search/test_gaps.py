@@ -4,10 +4,12 @@ import pytest
 from msgspec import structs
 from tests.harness.search.made_up import finished, searched
 
+from seatrial.assumptions import Edition
 from seatrial.checkers.access import DECLARED_CHANGE
 from seatrial.checkers.counts import Count, CountKind
 from seatrial.harness.search.checklist import ShownItem, State
-from seatrial.harness.search.gaps import best_setting, count_of_not_tested, not_tested, warnings_of
+from seatrial.harness.search.gaps import best_setting, count_of_not_tested, not_tested, warnings_of, with_shared_reasons
+from seatrial.harness.trial.settings.facts import Fact, Topic
 
 TERMS = Count(CountKind.STATUS_FIELDS, "term", 5)
 PASSED = ShownItem(name="a", title="a", state=State.PASSED, detail="fine")
@@ -35,6 +37,8 @@ def test_every_kind_of_omission_is_listed_and_counted_without_a_label_of_its_own
 @pytest.mark.parametrize(
     ("fields", "advice"),
     [
+        ({"facts": [Fact.declared(Topic.EDITION, "0.7")], "checklist": [LACKING]}, Edition.newest().line),
+        ({"facts": [Fact.declared(Topic.EDITION, str(Edition.newest()))]}, "under [operations]"),
         ({"checklist": [LACKING], "established": []}, "it requires add_member"),
         ({"established": [], "is_still_gaining": True}, "under [status]"),
         ({"established": [], "nodes": [1], "is_still_gaining": True}, "still reaching new behavior"),
@@ -54,3 +58,8 @@ def test_no_setting_is_recommended_that_the_system_has_or_cannot_have():
 def test_a_stalled_item_gives_a_warning_that_ends_with_its_remedy():
     (warning,) = warnings_of(result(checklist=[structs.replace(LACKING, has_stalled=True)]))
     assert "(b)" in warning and warning.endswith("set majority_serves = true to fail on it")
+
+
+def test_items_that_were_not_tested_for_one_reason_share_a_line():
+    items = [PASSED, LACKING, structs.replace(PASSED, name="c", title="c"), structs.replace(LACKING, name="d")]
+    assert [one.title for one in with_shared_reasons(items)] == ["a", "2 items: b, d", "c"]

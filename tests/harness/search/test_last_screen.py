@@ -106,7 +106,7 @@ def test_sequences_that_damage_one_field_after_one_fault_share_a_heading():
 
 
 def test_a_finding_without_the_engine_is_run_again_and_one_without_a_link_keeps_its_path():
-    assert "next seatrial run found/1/trial.toml" in shown(result_with(finding(1, debug="")))
+    assert "next seatrial run found/1 #" in shown(result_with(finding(1, debug="")))
     assert "next seatrial debug gone" in shown(result_with(finding(1, short_name="")))
 
 

@@ -5,6 +5,7 @@ from msgspec import structs
 from tests.harness.search.made_up import failure, finished, searched
 from tests.harness.search.simulated import SimulatedPool, loses_after_kill, search_in
 
+from seatrial.harness.search.directory import Listing, only_run_in
 from seatrial.harness.search.short_names import ShortNames
 
 
@@ -55,3 +56,12 @@ def test_after_a_search_the_name_leads_to_the_shrunk_run(tmp_path):
     (found,) = search_in(tmp_path / "found", SimulatedPool(loses_after_kill), runs=2).findings
     assert found.short_name == str(tmp_path / "found/1") and "retry-" in found.run_directory
     assert (tmp_path / "found/1").samefile(found.run_directory)
+
+
+def test_commands_resolve_the_name_after_the_search_has_moved_and_lost_its_links(tmp_path):
+    (found,) = search_in(tmp_path / "found", SimulatedPool(loses_after_kill), runs=2).findings
+    moved = (tmp_path / "found").rename(tmp_path / "moved")
+    run = (moved / "1").resolve(strict=True)
+    (moved / "1").unlink()
+    assert only_run_in(moved / "1", "debug").root == run and Listing.finding_called(moved / "1").title == found.title
+    assert only_run_in(moved / "2", "debug") is None and only_run_in(run, "debug") is None

@@ -1,14 +1,17 @@
 """The text and the JUnit XML that a search prints."""
 
+from pathlib import Path
 from xml.etree import ElementTree
 
 import pytest
 from msgspec import structs
 from tests.harness.search.made_up import failure, finished, searched, summary_of
 
+from seatrial.checkers.stops import StopKind
 from seatrial.harness.search.checklist import ShownItem, State
 from seatrial.harness.search.reports import render_page
 from seatrial.harness.search.summary import format_junit, format_summary
+from seatrial.harness.trial.settings.facts import Fact, Topic
 
 
 @pytest.fixture(autouse=True)
@@ -88,3 +91,17 @@ def test_junit_cases_have_distinct_names_and_times_that_add_up_to_the_search():
     suite = ElementTree.fromstring(format_junit(structs.replace(result, findings=[one, one, suffixed], wall_s=24.5)))
     assert [case.get("name").removeprefix(one.title) for case in suite] == ["", " (3)", " (2)", "search"]
     assert sum(float(case.get("time")) for case in suite) == float(suite.get("time")) == 24.5
+
+
+def test_verbose_adds_the_details_and_the_facts_before_the_same_last_screen():
+    facts = [Fact.observed(Topic.DELETIONS, False, "a DELETE got 405"), Fact.unknown(Topic.FAILOVER)]
+    result = structs.replace(searched(finished(failure("kill"))).result(), facts=facts)
+    brief, verbose = format_summary("store", result), format_summary("store", result, verbose=True)
+    assert verbose.endswith(f"\n\n{brief}") and "a DELETE got 405" not in brief
+    for text in (verbose, render_page("store", result.to_data(), Path())):
+        assert "deletes keys: no (observed: a DELETE got 405" in text and "failover time" not in text
+
+
+def test_a_doubt_without_a_remedy_of_its_own_gets_one():
+    lost = searched(finished(doubt="node 2 never became ready", stop=StopKind.NODE_LOST))
+    assert "remedy read the node's log" in summary_of(lost)

@@ -23,6 +23,9 @@ Limit = Annotated[
 FailFast = Annotated[
     bool, Option("--fail-fast", "-x", help="End at the first finding that is not accepted, once it is explained.")
 ]
+Verbose = Annotated[
+    bool, Option("--verbose", "-v", help="Print the checklist, each finding's story and all totals before the summary.")
+]
 Findings = Annotated[
     Path | None,
     Option(help="The findings.toml of an earlier search. Its trials run first, and accepted findings do not fail."),
@@ -64,6 +67,7 @@ def search(
     resume: Resume = None,
     junit: Annotated[Path | None, Option(help="Also write the findings to this file as JUnit XML.")] = None,
     lcov: Annotated[Path | None, Option(help="Write the source lines that ran under --env exact to this file.")] = None,
+    verbose: Verbose = False,
     json: Json = False,
 ) -> int:
     """Search for bugs without a plan.
@@ -95,6 +99,7 @@ def search(
         repeats,
         out=out,
         json=json,
+        verbose=verbose,
         findings_file=findings,
         junit_file=junit,
         lcov=lcov,
@@ -116,6 +121,7 @@ def merge(
     *,
     out: Annotated[Path | None, Option(help="The directory for the result. Default: a new one under runs/.")] = None,
     junit: Annotated[Path | None, Option(help="Also write the findings to this file as JUnit XML.")] = None,
+    verbose: Verbose = False,
     json: Json = False,
 ) -> int:
     """Combine several searches into one report.
@@ -131,4 +137,4 @@ def merge(
 
     if not directories:
         raise BadTrial("give the directory of at least one search")
-    return merge_command(directories, out=out, json=json, junit_file=junit)
+    return merge_command(directories, out=out, json=json, junit_file=junit, verbose=verbose)

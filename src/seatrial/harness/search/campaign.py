@@ -412,7 +412,7 @@ class Campaign:
             return "every trial had anomalies that the system documents, which can hide others: choose other --faults"
         if self.facts.large_values_refused and not self.passed:
             return "the system refused large values, and no other trial ran: use a longer --budget"
-        return "" if self.effective else "no fault took effect"
+        return "" if self.effective else "no fault took effect: use a longer --budget, or choose other --faults"
 
     def _omitted(self) -> Iterator[str]:
         """Yield a sentence for each thing that a trial, or the whole search, did not test."""
@@ -510,7 +510,7 @@ class Campaign:
             accepted=accepted,
             no_longer_seen=[one.title for one in verified],
             verified=verified,
-            unknown=[group.shown() for group in self.doubts],
+            unknown=[structs.replace(group.shown(), remedy=group.example.summary.remedy) for group in self.doubts],
             exceptions=[group.shown() for group in self.exceptions.values()],
             edition_warnings=list(self.edition_warnings.values()),
             documented=dict(self.documented),

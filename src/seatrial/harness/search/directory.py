@@ -31,6 +31,7 @@ class ListedFinding(msgspec.Struct, frozen=True):
     error: str = ""
     place: str = ""
     related: tuple[ListedFinding, ...] = ()
+    number: int = 0
 
     @property
     def signature(self) -> Signature:
@@ -79,6 +80,13 @@ class Listing(msgspec.Struct, frozen=True):
         """Return the listing of the search that has made a run, if there is one. Raises BadTrial."""
         return next(filter(None, map(cls.of, run.root.absolute().parents[:DEPTH_MAX])), None)
 
+    @classmethod
+    def finding_called(cls, path: Path) -> ListedFinding | None:
+        """Return the finding whose short name is `path`, even if its link was lost in a copy. Raises BadTrial."""
+        listing = cls.of(path.parent) if path.name.isdecimal() and not (path / RESULT).exists() else None
+        findings = listing.findings if listing else ()
+        return next((one for one in findings if one.number and str(one.number) == path.name), None)
+
     @property
     def reported(self) -> list[ListedFinding]:
         return [finding for first in self.findings for finding in (first, *first.related)]
@@ -98,10 +106,12 @@ class Listing(msgspec.Struct, frozen=True):
 
 
 def only_run_in(root: Path, command: str) -> RunDirectory | None:
-    """Return the run of a search's finding, or None unless the directory is that of a search.
+    """Return the run of a search's finding, or None unless the path is a search's directory or a short name.
 
-    Raises BadTrial if it has no finding, or several. The message then has the `command` for each.
+    Raises BadTrial if a search has no finding, or several. The message then has the `command` for each.
     """
+    if named := Listing.finding_called(root):
+        return named.run_in(root.parent)
     listing = Listing.of(root)
     if listing is None:
         return None
@@ -110,7 +120,8 @@ def only_run_in(root: Path, command: str) -> RunDirectory | None:
     if len(listing.findings) == 1:
         return listing.findings[0].run_in(root)
     choices = [
-        f"  {shlex.join(['seatrial', command, str(run)])}  # {finding.title or finding.anomaly}"
+        f"  {shlex.join(['seatrial', command, str(root / str(finding.number) if finding.number else run)])}"
+        f"  # {finding.title or finding.anomaly}"
         for run, finding in listing.runs_in(root).items()
     ]
     raise BadTrial("\n".join([f"the search in {root} has {len(listing.findings)} findings; choose one:", *choices]))

@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import Final
 
+from msgspec import structs
+
+from seatrial.assumptions import Edition
 from seatrial.checkers.access import DECLARED_CHANGE
 from seatrial.checkers.assumed import NOT_TESTED
 from seatrial.checkers.counts import CountKind, total
 from seatrial.harness.search.checklist import ShownItem, State
 from seatrial.harness.search.result import SearchResult
+from seatrial.harness.trial.settings.facts import Source, Topic
 from seatrial.text.wording import plural
 
 STALLED: Final = (
@@ -21,6 +25,23 @@ STALLED: Final = (
 def has_run(checklist: Sequence[ShownItem]) -> bool:
     """Return false if one reason has prevented all items."""
     return len({item.detail for item in checklist}) > 1
+
+
+def with_shared_reasons(checklist: Iterable[ShownItem]) -> list[ShownItem]:
+    """Return the items, with one in place of all that were not tested for the same reason."""
+    groups: dict[str, list[ShownItem]] = {}
+    for item in checklist:
+        groups.setdefault(item.detail if item.state is State.NOT_TESTED else item.name, []).append(item)
+    return [
+        structs.replace(first, title=f"{len(others) + 1} items: {', '.join(one.name for one in (first, *others))}")
+        if others
+        else first
+        for first, *others in groups.values()
+    ]
+
+
+def known_facts(result: SearchResult) -> list[str]:
+    return [fact.describe() for fact in result.facts if fact.source is not Source.UNKNOWN]
 
 
 def warnings_of(result: SearchResult) -> list[str]:
@@ -58,6 +79,8 @@ def count_of_not_tested(result: SearchResult) -> str:
 def best_setting(result: SearchResult) -> str:
     """Return the one change that would test the most. What makes each trial see more comes before more trials."""
     has_file = result.system.endswith(".toml")
+    if any(fact.topic is Topic.EDITION and fact.value not in (None, Edition.newest()) for fact in result.facts):
+        return f"add {Edition.newest().line} to the system's file or driver, which enables the newest checks"
     if result.checklist and not has_run(result.checklist):
         return result.checklist[0].detail
     if has_file and max(result.nodes, default=1) > 1 and not total(result.established, CountKind.STATUS_FIELDS):

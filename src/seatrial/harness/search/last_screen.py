@@ -9,13 +9,11 @@ from __future__ import annotations
 import shlex
 from collections import Counter
 from collections.abc import Hashable, Iterator, Sequence
-from pathlib import Path
 from textwrap import shorten
 from typing import Final
 
 from seatrial.checkers.counts import describe_counts
 from seatrial.checkers.problems import Harm
-from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.search.checklist import State
 from seatrial.harness.search.gaps import best_setting, count_of_not_tested, has_run, not_tested, warnings_of
 from seatrial.harness.search.result import SearchResult, ShownFinding
@@ -124,6 +122,7 @@ def _causes(result: SearchResult) -> Iterator[Paragraph]:
             yield row("note", result.reason, keep=1, rank=ENTRIES)
         return
     yield row("cause", _abridged(result.reason))
+    yield from [row("remedy", result.remedy)] if result.remedy else ()
     groups = sorted(result.unknown, key=lambda group: -len(group.seeds))
     for group in groups[:CAUSES_MAX]:
         yield row("", f"in {plural(len(group.seeds), 'trial')}, {_abridged(group.message)}", keep=3)
@@ -192,8 +191,8 @@ def commands_for(finding: ShownFinding) -> tuple[str, str, str]:
     """Return the commands that replay, debug and verify a finding, with its short name if it has one."""
     if not finding.short_name:
         return finding.replay, finding.debug, finding.verify
-    name, trial = shlex.quote(finding.short_name), shlex.quote(str(RunDirectory(Path(finding.short_name)).trial))
-    return f"seatrial run {trial}", finding.debug and f"seatrial debug {name}", f"seatrial verify {name}"
+    name = shlex.quote(finding.short_name)
+    return f"seatrial run {name}", finding.debug and f"seatrial debug {name}", f"seatrial verify {name}"
 
 
 def _steps(result: SearchResult) -> list[Step]:

@@ -15,7 +15,7 @@ from seatrial.harness.output.report.html import render_search
 from seatrial.harness.output.rundir import write_whole
 from seatrial.harness.search.campaign import Campaign
 from seatrial.harness.search.directory import FINDINGS, OVERVIEW, RESULT
-from seatrial.harness.search.gaps import best_setting, not_tested, warnings_of
+from seatrial.harness.search.gaps import best_setting, known_facts, not_tested, warnings_of, with_shared_reasons
 from seatrial.harness.search.journal import Began
 from seatrial.harness.search.last_screen import commands_for
 from seatrial.harness.search.result import SearchResult
@@ -83,4 +83,6 @@ def render_page(system: str, data: Mapping[str, Any], root: Path) -> str:
         findings.append({**fields, "replay": replay, "debug": debug, "verify": verify, "replays": replays})
     setting = best_setting(result) if result.validity == "VALID" else ""
     limits = {"Warnings": warnings_of(result), "Not tested": not_tested(result), "Test more": [setting] * bool(setting)}
-    return render_search(system, {**data, "findings": findings}, root, limits)
+    checklist = msgspec.to_builtins(with_shared_reasons(result.checklist))
+    shown = {**data, "findings": findings, "checklist": checklist, "facts": known_facts(result)}
+    return render_search(system, shown, root, limits)

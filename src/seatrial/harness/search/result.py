@@ -114,6 +114,7 @@ class SearchResult(msgspec.Struct, frozen=True, kw_only=True):
     why_not_exact: str = ""
     report: str = ""
     findings_file: str = ""
+    remedy: str = ""  # for a `reason` that does not end with one
     wall_s: float = 0.0  # 0 for a merge
     # These two keys are released, but a search no longer varies its earlier episodes.
     varied_trials: int = 0

@@ -9,7 +9,7 @@ from typing import Any
 from seatrial.checkers.counts import describe_counts
 from seatrial.harness.output.report.junit import junit
 from seatrial.harness.search.checklist import ShownItem, State
-from seatrial.harness.search.gaps import has_run, not_tested, novelty, warnings_of
+from seatrial.harness.search.gaps import has_run, known_facts, not_tested, novelty, warnings_of, with_shared_reasons
 from seatrial.harness.search.last_screen import commands_for, describe_effort, last_screen, verdict_of
 from seatrial.harness.search.result import SearchResult, ShownFinding, ShownGroup
 from seatrial.harness.search.story import story_lines
@@ -30,7 +30,7 @@ def _details(system: str, result: SearchResult) -> str:
     if result.reason:
         lines.append(format_row("note", result.reason))
     if has_run(result.checklist):
-        lines += ["", *(line for item in result.checklist for line in item_lines(item))]
+        lines += ["", *(line for item in with_shared_reasons(result.checklist) for line in item_lines(item))]
     for finding in result.findings:
         lines += _finding(finding)
     accepted = (f"{one.title}, in {plural(len(one.seeds), 'trial')}: {one.accepted}" for one in result.accepted)
@@ -56,7 +56,10 @@ def item_heading(item: ShownItem) -> str:
 def item_lines(item: ShownItem, margin: int = 0) -> list[str]:
     indent, detail = " " * (LABEL_WIDTH + 2), printable(" ".join(item.detail.split()))
     lines = textwrap.wrap(detail, terminal_columns() - margin - len(indent), break_on_hyphens=False)
-    return [printable(item_heading(item)), *(indent + line for line in lines)]
+    heading = textwrap.wrap(
+        printable(item_heading(item)), terminal_columns() - margin, subsequent_indent=indent[2:], break_on_hyphens=False
+    )
+    return [*heading, *(indent + line for line in lines)]
 
 
 def _case_of(item: ShownItem) -> dict[str, Any]:
@@ -134,8 +137,8 @@ def _coverage(result: SearchResult) -> Iterator[str]:
         yield format_row("faults", ", ".join(effective))
     if result.nodes:
         yield from _effort(result)
-    for text in not_tested(result):
-        yield format_row("not tested", text)
+    yield from (format_row("not tested", text) for text in not_tested(result))
+    yield from (format_row("fact", text) for text in known_facts(result))
     yield from unwrapped_rows(report=result.report, keep=result.findings_file)
 
 

@@ -12,10 +12,11 @@ from dataclasses import dataclass
 
 from seatrial.fault_traits import Trait
 from seatrial.harness.output.report.loading import FaultSpan, RunRecords
-from seatrial.history import STORM, FaultEvent, Json, StatusSample
+from seatrial.history import STORM, FaultEvent, Json, ProbePause, StatusSample
 
 GROUPS_MAX = 8
 STANDSTILLS_MAX = 50
+POLL_NS_MAX = 500_000_000
 NAME_CHARACTERS_MAX = 32
 DOWN = "down"
 TOOK_EFFECT = "took effect"
@@ -92,12 +93,23 @@ def own_pauses(records: RunRecords) -> list[OwnPause]:
     for one in records.pauses:
         who = f"node {one.nodes[0]}" if len(one.nodes) == 1 else "all nodes"
         text = f"Seatrial paused {who} {one.purpose}. This is not a fault."
-        pauses.append(OwnPause(one.time_ns, one.end_ns, one.nodes, f"Seatrial paused {who}", text))
+        pauses.append(
+            OwnPause(one.time_ns, _seen_again_ns(one, records.statuses), one.nodes, f"Seatrial paused {who}", text)
+        )
     for still in sorted(records.standstills, key=lambda still: still.time_ns - still.end_ns)[:STANDSTILLS_MAX]:
         cause = f"blocked by {still.place}" if still.place else "suspended or starved of CPU"
         text = f"Seatrial was {cause}, so it sent no requests and read no statuses."
         pauses.append(OwnPause(still.time_ns, still.end_ns, (), "Seatrial was stalled", text))
     return sorted((one for one in pauses if one.begin_ns < records.end_ns), key=lambda one: one.begin_ns)
+
+
+def _seen_again_ns(pause: ProbePause, statuses: Sequence[StatusSample]) -> int:
+    """Return when the paused nodes had all answered the next poll. Until then, their lanes show no response."""
+    next_samples: dict[int, StatusSample] = {}
+    for sample in statuses:
+        if pause.end_ns <= sample.time_ns <= pause.end_ns + POLL_NS_MAX and sample.node in pause.nodes:
+            next_samples.setdefault(sample.node, sample)
+    return max((one.time_ns for one in next_samples.values() if one.role is not None), default=pause.end_ns)
 
 
 def _family(fault: FaultEvent) -> str:
