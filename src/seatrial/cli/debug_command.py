@@ -17,7 +17,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-from seatrial.checkers.problems import PROCESS_CRASHED
+from seatrial.checkers.problems import PROCESS_CRASHED, Signature
 from seatrial.exit_status import print_error
 from seatrial.harness.environments.exact import messages
 from seatrial.harness.environments.exact.blocks.symbols import add_go_symbols
@@ -25,13 +25,16 @@ from seatrial.harness.environments.exact.execution import Execution
 from seatrial.harness.environments.exact.inspector import CannotInspect, Inspector, gdb_command, inspecting
 from seatrial.harness.environments.exact.pcap import write_pcap
 from seatrial.harness.environments.exact.recording import Recording
-from seatrial.harness.environments.exact.trial.run import ExactRun, first_crash
+from seatrial.harness.environments.exact.template import templates
+from seatrial.harness.environments.exact.trial.run import ExactRun, first_crash, has_postponed, lacks_tracing
 from seatrial.harness.environments.exact.trial.stored import read_trial
 from seatrial.harness.output.report.console import Console
-from seatrial.harness.output.report.summary import load_summary
+from seatrial.harness.output.report.life import Life
+from seatrial.harness.output.report.summary import RunSummary, load_summary
 from seatrial.harness.output.rundir import RunDirectory
-from seatrial.harness.search.directory import only_run_in
+from seatrial.harness.search.directory import DEPTH_MAX, Listing, only_run_in
 from seatrial.harness.trial.live.phases import CouldNotRun
+from seatrial.harness.trial.runners.dispatch import trace_run
 from seatrial.harness.trial.settings.model import RECORDING, BadTrial, Trial, parse_duration
 from seatrial.harness.trial.settings.output_directory import fresh_directory, new_output
 from seatrial.harness.trial.settings.prepared import Prepared
@@ -96,6 +99,9 @@ def debug_command(path: Path, options: DebugOptions) -> int:
         raise BadTrial(f"{options.gdb_arguments[0]!r} is an argument for gdb, which --core and --messages do not start")
     moment = find_moment(stored, options.at)
     trial = resolve({}, read_trial(stored.trial, {}, allow_code=options.allow_code))
+    if stored.verdict.exists() and (has_postponed(stored) or lacks_tracing(stored)):
+        _finish(stored, trial)
+        moment = find_moment(stored, options.at)
     try:
         if not options.core and not options.messages:
             _debug(trial, moment, options)
@@ -108,6 +114,36 @@ def debug_command(path: Path, options: DebugOptions) -> int:
     except (CouldNotRun, CannotInspect) as error:
         return print_error(str(error))
     return 0
+
+
+def _finish(run: RunDirectory, trial: Trial) -> None:
+    """Do what a search has left undone for a run, and print the result. The debugger works without that too."""
+    lacking = "stored this run's report and bundle" if has_postponed(run) else "looked for this run's broken rule"
+    print(f"the search ended before it had {lacking}; finishing that now", flush=True)
+    try:
+        with tempfile.TemporaryDirectory(prefix="seatrial-debug-") as scratch, templates.kept():
+            replay = _Replay(trial, Path(scratch, "run"), None, quiet=True)
+            if replay.exact.bundle is None:  # Programs that have changed since the run must not be packed or traced.
+                replay.execute()
+            summary = RunSummary.of(trace_run(run, _finding_of(run), replay.exact))
+    except (CouldNotRun, OSError) as error:
+        print(f"could not finish it: {printable_line(str(error))}")
+        return
+    story = summary.leading_story
+    life = story.life if story and story.life else Life()
+    lines = [*zip(("why", "where"), life.describe_breach(), strict=False)]
+    lines += [("note", text) for text in (*life.limits, *summary.report_errors)]
+    for label, text in [*lines, ("report", shlex.quote(str(run.report)))]:
+        print(f"{label:<8}{printable_line(text)}")
+
+
+def _finding_of(run: RunDirectory) -> Signature | None:
+    """Return the finding for which a search has kept the run."""
+    directory = run.root.resolve()
+    for root in directory.parents[:DEPTH_MAX]:
+        if (listing := Listing.of(root)) and (finding := listing.runs_in(root).get(directory)):
+            return finding.signature
+    return None
 
 
 def find_moment(run: RunDirectory, at: str | None) -> Moment:
@@ -191,8 +227,8 @@ class _Replay:
         self.out = out
         self._stop_ns = stop_ns
         self._console = Console(sys.stderr, quiet=quiet)
-        self._exact = ExactRun(Prepared.of(trial), run, self._console, must_replay=True)
-        recorded = self._exact.recorded
+        self.exact = ExactRun(Prepared.of(trial), run, self._console, must_replay=True)
+        recorded = self.exact.recorded
         assert recorded is not None
         self._origin_ns = recorded.origin_ns
         self._may_fail = recorded.ended_early
@@ -205,12 +241,12 @@ class _Replay:
         if self._stop_ns is not None:
             settings["until_ns"] = self._origin_ns + self._stop_ns
         try:
-            execution = self._exact.execute(trace_origin_ns=self._origin_ns, **settings)
+            execution = self.exact.execute(trace_origin_ns=self._origin_ns, **settings)
         finally:
             self._console.close()
         if execution.failure and not self._may_fail:
             raise CouldNotRun(f"--env exact: {execution.failure}")
-        if reason := self._exact.launcher.divergence(execution):
+        if reason := self.exact.launcher.divergence(execution):
             raise CouldNotRun(reason)
         return execution
 
@@ -231,7 +267,7 @@ class _Replay:
 
     def sysroot(self) -> Path:
         """Return the directory that holds the run's libraries."""
-        bundle = self._exact.bundle
+        bundle = self.exact.bundle
         if bundle is None:
             return Path("/")
         bundle.write_sysroot(self.out / "sysroot")

@@ -19,11 +19,7 @@ from seatrial.harness.trial.settings.resolver import resolve
 
 BUGS = {  # an edit of the example, and the fault that shows it
     "loss": ("    unsynced = 1;\n", "", fault("power-failure", "all", 1, 0.2)),
-    "crash": (
-        "    vote = m->from;\n",
-        "    vote = m->from;\n    if (last() > 5) abort();\n",
-        fault("kill", "leader", 1, 1),
-    ),
+    "term": ("    term = state[0], vote = state[1];\n", "", fault("kill", "all", 1, 0.2)),
 }
 
 
@@ -58,5 +54,5 @@ def test_the_worst_finding_is_traced_and_the_others_while_there_is_time(campaign
     kept_runs_of(campaign, count(step=each_s * 10**6).__next__).complete_at_end(traces=traces)
     directories = dict.fromkeys(first.example.directory for first, *_ in campaign.findings.grouped())
     stories = [load_summary(directory / "verdict.json").leading_story for directory in directories]
-    assert [bool(story.breach or story.suspects) for story in stories] == [traced > 0, traced == 2]
+    assert [bool(story.life) for story in stories] == [traced > 0, traced == 2]
     assert all((directory / "report.html").exists() for directory in directories)

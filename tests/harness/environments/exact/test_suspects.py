@@ -1,4 +1,4 @@
-"""A kept run names the function that decided wrongly, left a write unsynced, or took a path that only failures take."""
+"""A kept run names the rule that was broken and the function that broke it, at the latest in `seatrial debug`."""
 
 import shutil
 import subprocess
@@ -8,43 +8,19 @@ from pathlib import Path
 
 import pytest
 
-from seatrial.cli.debug_command import find_moment
-from seatrial.harness.environments.exact.coverage import Block, Coverage
-from seatrial.harness.environments.exact.trial.contrast import Contrast
+from seatrial.cli.debug_command import DebugOptions, debug_command, find_moment
 from seatrial.harness.environments.exact.trial.holds import Place
-from seatrial.harness.environments.exact.trial.suspects import briefly, forks_of, logic_of, own_places
+from seatrial.harness.environments.exact.trial.life import briefly, is_generated
 from seatrial.harness.output.report.console import Console
 from seatrial.harness.output.report.life import Rule
-from seatrial.harness.output.report.summary import RunSummary
+from seatrial.harness.output.report.summary import RunSummary, load_summary
 from seatrial.harness.output.report.synopsis import synopsis
 from seatrial.harness.output.rundir import RunDirectory
-from seatrial.harness.trial.runners.dispatch import complete_run, run_in_environment
+from seatrial.harness.trial.runners.dispatch import complete_run, run_in_environment, trace_run
 from seatrial.harness.trial.settings.prepared import Prepared
 from seatrial.harness.trial.settings.resolver import resolve
 
 RAFT = Path(__file__).parents[4] / "examples" / "raft"
-SECOND_NS = 10**9
-
-
-def places_of(names, file="store.c"):
-    """Return a block for each name, such as "commit:2"."""
-    return {Block(file, n): Place(name.partition(":")[0], name, file=file) for n, name in enumerate(names.split())}
-
-
-def functions(places):
-    return {place.function for place in places.values()}
-
-
-def test_macros_accessors_and_codecs_are_suspected_only_if_there_is_no_other_code():
-    plumbing = f"{'hash_put:1 ' * 20} hash_put:2 term:1 unpack_vote:1 unpack_vote:2"
-    assert functions(logic_of(places_of(f"{plumbing} on_packet:1 on_packet:2"))) == {"on_packet"}
-    assert functions(logic_of(places_of(plumbing))) == {"hash_put", "term", "unpack_vote"}
-
-
-def test_code_without_lines_is_suspected_only_if_there_is_no_other():
-    linked = places_of("linked:1", file="")
-    assert functions(own_places(linked | places_of("own:1"))) == {"own"}
-    assert functions(own_places(linked)) == {"linked"}
 
 
 @pytest.mark.parametrize(
@@ -60,35 +36,30 @@ def test_a_long_name_is_cut_to_its_last_parts(function, brief):
     assert briefly(Place(function, f"{function} (log:7)", file="log")) == f"{brief} (log:7)"
 
 
-def test_an_event_is_blamed_on_its_first_block_that_goes_best_with_the_failure():
-    places = places_of("receive:1 vote:2 reply:3 truncate:4 idle:5")
-    receive, vote, reply, truncate, idle = places
-    first_visits = {receive: 0, vote: 0, reply: 0, idle: SECOND_NS, truncate: 2 * SECOND_NS}
-    scores = {reply: 0.9, truncate: 0.7, vote: 0.9, receive: 0.5}
-    assert list(forks_of(first_visits, scores, places)) == [vote, truncate]
-
-
 @pytest.mark.parametrize(
     "file", ["raftpb/raft.pb.go", "api/kv_grpc.pb.go", "kv.pb.cc", "target/debug/build/kv-1f/out/kv.rs"]
 )
-def test_generated_code_is_never_suspected(file):
-    assert not own_places(places_of("size:1", file=file))
+def test_generated_code_is_recognized(file):
+    assert is_generated(Place("size", "size", file=file))
+    assert not is_generated(Place("size", "size", file="raft/log.go"))
 
 
 @pytest.fixture
 def raft(one_template, tmp_path):
-    """A function that builds the example with one edit, and returns a function that runs a plan on it."""
+    """A function that builds the example with some replacements, and returns a function that runs a plan on it."""
 
-    def build(before="", after="", mistake="none"):
+    def build(before="", after="", *more, mistake="none"):
         source = (RAFT / "raftkv.c").read_text()
-        assert before in source
-        (tmp_path / "raftkv.c").write_text(source.replace(before, after, 1))
+        for old, new in zip((before, *more[::2]), (after, *more[1::2]), strict=True):
+            assert old in source
+            source = source.replace(old, new, 1)
+        (tmp_path / "raftkv.c").write_text(source)
         subprocess.run(["cc", "-g", "-o", tmp_path / "raftkv", tmp_path / "raftkv.c"], check=True)
         system = {"system": str(shutil.copy(RAFT / "raftkv.toml", tmp_path)), "options": {"mistake": mistake}}
 
-        def run(name, seconds, *plan):
+        def run(name, seconds, *plan, bundle=False):
             load = {"nodes": 3, "seed": 1, "plan": plan, "duration_s": seconds, "rate": 50.0}
-            trial = resolve({"environment": "exact", "bundle": False, **system, **load}, None)
+            trial = resolve({"environment": "exact", "bundle": bundle, **system, **load}, None)
             directory, prepared = RunDirectory(tmp_path / name), replace(Prepared.of(trial), postpones_report=True)
             verdict = run_in_environment(prepared, directory, Console(sys.stderr, quiet=True), quiet=True)
             return directory, RunSummary.of(verdict)
@@ -113,12 +84,6 @@ def breach_of(run, summary):
     return breach.rule, [frame.split()[0] for frame in breach.stack]
 
 
-def suspects_of(run, summary, others=None):
-    summary = RunSummary.of(complete_run(run, summary.leading_problem.signature, others))
-    assert not summary.report_errors and "suspects: " in run.report.read_text()
-    return [suspect.split()[0] for suspect in summary.leading_story.suspects]
-
-
 @pytest.mark.slow
 @pytest.mark.full
 def test_a_stale_read_names_the_function_that_served_it(raft):
@@ -137,21 +102,82 @@ def test_a_loss_in_a_power_failure_names_the_function_that_wrote_without_a_sync(
 
 @pytest.mark.slow
 @pytest.mark.full
-def test_a_branch_that_only_the_failing_run_took_is_suspected(raft):
-    run = raft("            place(r.index, &r.entry);\n", "            if (r.index < 3) place(r.index, &r.entry);\n")
-    runs = [run(kind, 2.0, fault(kind, "all", 1, 0.2)) for kind in ("pause", "kill")]
-    others = Contrast()
-    for directory, summary in runs:
-        others.add({problem.signature for problem in summary.problems}, Coverage.of_run(directory.root))
-    assert runs[0][1].validity == "VALID"
-    assert "load" in suspects_of(*runs[1], others)
+@pytest.mark.parametrize(("answer", "rule", "function"), [(1, Rule.SYNC, "on_call"), (0, Rule.REPLICATE, "apply")])
+def test_a_follower_that_only_pretends_to_store_is_named_and_one_that_refuses_is_not(answer, rule, function, raft):
+    """The first leader's later entries reach no follower's log, and it takes a refusal for a success."""
+    storing = "    for (long i = MAX(m->index, base) + 1; i <= end; i++)\n"
+    edits = storing, f"    if (end >= 20 && m->term == term_at(1)) return {answer};\n{storing}"
+    run = raft(*edits) if answer else raft(*edits, "    if (m->ok) {", "    if (m->ok || sent->term == term_at(1)) {")
+    found, stack = breach_of(*run("run", 3.0, fault("isolate", "leader", 1.5, 1)))
+    assert found is rule and function in stack
 
 
 @pytest.mark.slow
 @pytest.mark.full
-def test_a_crash_ends_the_story_and_suspects_its_caller(raft):
+def test_a_crash_ends_the_story(raft):
     run = raft("    vote = m->from;\n", "    vote = m->from;\n    if (last() > 5) abort();\n")
-    directory, summary = run("run", 5.0, fault("kill", "leader", 1, 1), fault("pause", "one", 4, 0.1))
+    _, summary = run("run", 5.0, fault("kill", "leader", 1, 1), fault("pause", "one", 4, 0.1))
     assert [step.text.split()[0] for step in summary.leading_story.steps if step.fault is not None] == ["kill"]
     assert summary.leading_problem.signature.place == "on_vote"
-    assert suspects_of(directory, summary)[0] == "on_call"
+
+
+@pytest.fixture
+def unfinished(raft):
+    """A run that loses a write, as a search leaves it if it has no time for the report and the bundle."""
+    run, summary = raft("    unsynced = 1;\n")("run", 2.0, fault("power-failure", "all", 1, 0.2), bundle=None)
+    return run, summary.leading_problem.signature
+
+
+def debug(run, capsys):
+    options = {
+        "node": None,
+        "at": None,
+        "process": None,
+        "out": run.root / "../out",
+        "allow_code": False,
+        "gdb_arguments": (),
+    }
+    status = debug_command(run.root, DebugOptions(core=False, messages=True, **options))
+    shutil.rmtree(run.root / "../out", ignore_errors=True)
+    return status, capsys.readouterr().out
+
+
+@pytest.mark.slow
+@pytest.mark.full
+@pytest.mark.parametrize("has_bundle", [False, True])
+def test_debug_finishes_a_run_once_and_then_goes_on(has_bundle, unfinished, raft, capsys):
+    run, signature = unfinished
+    if has_bundle:
+        complete_run(run, signature, traces=False)
+        raft()  # The user has fixed the program since.
+    status, printed = debug(run, capsys)
+    breach = load_summary(run.verdict).leading_story.breach
+    assert (status, breach.rule) == (0, Rule.SYNC) and breach.text in run.report.read_text()
+    assert all(text in printed for text in ("finishing that now", breach.text, "store (raftkv.c:", "stopped at"))
+    assert (run.root / "bundle").is_dir()
+    assert "finishing" not in debug(run, capsys)[1]
+
+
+@pytest.mark.slow
+@pytest.mark.full
+def test_debug_does_not_pack_a_program_that_has_changed_since_the_run(unfinished, raft, capsys):
+    run, _ = unfinished
+    raft()
+    status, printed = debug(run, capsys)
+    assert status and "could not finish it" in printed and "has probably changed since" in printed
+    assert not (run.root / "bundle").exists()
+
+
+@pytest.mark.slow
+@pytest.mark.full
+def test_tracing_that_was_interrupted_can_be_repeated(unfinished, monkeypatch):
+    run, signature = unfinished
+
+    def interrupt(*_, **__):
+        raise KeyboardInterrupt
+
+    with monkeypatch.context() as patched, pytest.raises(KeyboardInterrupt):
+        patched.setattr("seatrial.harness.environments.exact.trial.life.read_flow", interrupt)
+        trace_run(run, signature)
+    assert run.report.exists() and not load_summary(run.verdict).leading_story.life
+    assert RunSummary.of(trace_run(run, signature)).leading_story.breach.rule is Rule.SYNC

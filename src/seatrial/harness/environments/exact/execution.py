@@ -8,7 +8,7 @@ import tempfile
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import IO, Final, Literal, NamedTuple
+from typing import IO, Final, NamedTuple
 
 from seatrial.harness.environments.exact.build import built
 from seatrial.harness.environments.exact.coverage import Block, Coverage
@@ -40,8 +40,6 @@ class Settings:
         until_ns: The time at which the run is stopped.
         branch_ns: The time from which `branch_seed` changes all random choices.
         trace: A file that receives the nodes' system calls from `trace_from_ns` on, timed from `trace_origin_ns`.
-        follow_node: A node whose visits to blocks are reported, from `follow_from_ns` to `follow_until_ns`.
-        follow_writes: Whether the stacks of the writes that a power failure finds unsynced are reported.
         flow: A file that receives what the nodes send, receive and store from `flow_from_ns` on (see `trial.flow`).
         flow_process: The process whose events in that file have stacks.
         flow_buffer: An address in that process. Each write to it is an event too.
@@ -68,10 +66,6 @@ class Settings:
     trace: Path | None = None
     trace_from_ns: int = 0
     trace_origin_ns: int = 0
-    follow_node: int | None = None
-    follow_from_ns: int | None = None
-    follow_until_ns: int | None = None
-    follow_writes: Literal[1] | None = None
     flow: Path | None = None
     flow_from_ns: int | None = None
     flow_process: int | None = None
@@ -126,7 +120,6 @@ class Execution:
     paths: list[tuple[str, str]] = field(default_factory=list)
     coverage: Coverage = field(default_factory=Coverage)
     loops: list[Loop] = field(default_factory=list)
-    visits: list[tuple[int, Block]] = field(default_factory=list)  # with their times
     stacks: list[Stack] = field(default_factory=list)
     computing_at: Block | None = None
     lag_ns: int = 0
@@ -226,9 +219,6 @@ def _parse(lines: Iterable[str]) -> Execution:
             node, began_ns, seen_ns, call, program, offset = rest.split()
             block = execution.coverage.block_at(int(program), int(offset))
             execution.loops.append(Loop(int(node), int(began_ns), int(seen_ns), call.strip("-"), block))
-        elif kind == "visit":
-            number, position, time_ns = map(int, rest.split())
-            execution.visits.append((time_ns, Block(execution.coverage.programs[number].hash, position)))
         elif kind == "stack":
             execution.stacks.append(Stack.parse(rest, execution.coverage.programs))
         elif kind == "computing":

@@ -76,7 +76,10 @@ class Recording(msgspec.Struct, frozen=True, kw_only=True):
             raise ValueError(f"cannot read the recording {path}: {error}; remove it to start a new run") from error
 
     def save(self, path: Path) -> None:
-        path.write_bytes(encode_json(self) + b"\n")
+        new = path.with_name(f"{path.name}.tmp")  # An interrupt must not destroy an earlier version.
+        new.unlink(missing_ok=True)
+        new.write_bytes(encode_json(self) + b"\n")
+        new.replace(path)
 
     def divergence_ns(self, execution: Execution, before_ns: int | None = None) -> int | None:
         """Return the last time at which the execution was still the recorded one, or None if it never differed.
@@ -107,7 +110,9 @@ class Recording(msgspec.Struct, frozen=True, kw_only=True):
         changed = [name for name, value in self.inputs.items() if now[name] != value]
         # A directory's listing changes often, and seldom matters.
         changed = [name for name in changed if not Path(name).is_dir()] or changed
-        if not changed:
+        if not self.inputs:
+            cause = "its search ended before it had stored the programs, and one of them has probably changed since"
+        elif not changed:
             cause = "no recorded input differs, so a program may use the CPU's random numbers (rdrand)"
         else:
             more = f" and {len(changed) - INPUTS_SHOWN} more" if len(changed) > INPUTS_SHOWN else ""

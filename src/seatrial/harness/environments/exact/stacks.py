@@ -37,7 +37,6 @@ class Occasion(StrEnum):
     OUTAGE = "outage"
     SIGNAL = "signal"
     CAUSE = "cause"  # It follows a signal's stack that ordinary unwinding may have got wrong.
-    UNSYNCED = "unsynced"  # The stack is that of a write which a power failure found without a sync.
 
 
 def parse_frames(frames: Sequence[str], programs: Sequence[ProgramCoverage]) -> tuple[Block, ...]:

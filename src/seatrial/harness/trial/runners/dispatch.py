@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import sys
 from functools import partial
+from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -20,6 +21,9 @@ from seatrial.harness.trial.runners.run import run_trial
 from seatrial.harness.trial.settings.model import BadTrial
 from seatrial.harness.trial.settings.prepared import Prepared
 from seatrial.history import Json
+
+if TYPE_CHECKING:
+    from seatrial.harness.environments.exact.trial.run import ExactRun
 
 
 def run_in_environment(
@@ -45,7 +49,7 @@ def complete_run(
     """Write the report and the bundle that a run has postponed, and return its verdict, which is empty if it has none.
 
     Both cost more than a short trial does. The report leads with `finding`, for which the run is kept.
-    If it `traces`, replays find the broken rule and the suspects. Those also depend on the `others`.
+    If it `traces`, it also does what `trace_run` does.
     """
     from seatrial.harness.environments.exact.trial.run import complete_exact, has_postponed
 
@@ -54,9 +58,25 @@ def complete_run(
     if verdict and finding is not None:
         verdict = verdict | {"finding": msgspec.to_builtins(finding)}
     if has_postponed(run):
-        return complete_exact(run, verdict, others or Contrast(), Console(sys.stderr, quiet=True), traces=traces)
-    is_complete = run.report.exists() and verdict == stored
-    return write_with_report(run, verdict) if verdict and not is_complete else verdict
+        verdict = complete_exact(run, verdict, Console(sys.stderr, quiet=True))
+    elif verdict and not (run.report.exists() and verdict == stored):
+        verdict = write_with_report(run, verdict)
+    return _traced(run, verdict) if traces else verdict
+
+
+def trace_run(run: RunDirectory, finding: Signature | None = None, replay: ExactRun | None = None) -> dict[str, Json]:
+    """Complete a run, add the broken rule of `finding` to its verdict and its report, and return the verdict.
+
+    A run is traced once at most, and only if it has postponed that. After an interrupt, this can be called again.
+    `replay` has the programs to use. Without it, this host must still have those of the run.
+    """
+    return _traced(run, complete_run(run, finding, traces=False), replay)
+
+
+def _traced(run: RunDirectory, verdict: dict[str, Json], replay: ExactRun | None = None) -> dict[str, Json]:
+    from seatrial.harness.environments.exact.trial.run import lacks_tracing, trace_exact
+
+    return trace_exact(run, verdict, replay) if lacks_tracing(run) else verdict
 
 
 def describe_failure(error: BaseException, run: RunDirectory) -> str:

@@ -11,9 +11,7 @@ from pathlib import Path
 from typing import Final, TextIO
 
 from seatrial.checkers.problems import Signature
-from seatrial.harness.environments.exact.coverage import Coverage
-from seatrial.harness.environments.exact.trial.contrast import Contrast
-from seatrial.harness.output.report.summary import RunSummary, load_summary
+from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.judge.verdict import relocate
 from seatrial.harness.trial.runners.benches import Benches, Budget, fault_events
@@ -27,7 +25,6 @@ from seatrial.harness.trial.shrinking.attempts import Attempt, Bench
 from seatrial.harness.trial.shrinking.reproduction import measure, store_reproductions
 from seatrial.harness.trial.shrinking.sequences import cases_of, shrink_sequences
 from seatrial.harness.trial.shrinking.shrink import shrink
-from seatrial.history import FaultEvent
 from seatrial.text.terminal import printable_line
 from seatrial.text.wording import plural
 
@@ -51,14 +48,8 @@ def shrink_run(run: RunDirectory, summary: RunSummary, *, out: TextIO, jobs: int
         attempt.trial.save(script)
         print(f"found it again with {plural(attempt.faults, 'fault')}", file=sys.stderr, flush=True)
 
-    contrast = Contrast()
-    contrast.add(failure.signatures, Coverage.of_run(run.root))
-
     def attempt_of(trial: Trial, finished: Finished) -> Attempt:
-        events, coverage = finished.examination or ((), Coverage())
-        attempt = Attempt(trial, finished.summary, events)
-        contrast.add(attempt.signatures, coverage)
-        return attempt
+        return Attempt(trial, finished.summary, finished.examination or ())
 
     with closing(SharedHost.of(failure.trial, jobs)) as runner:
         benches = Benches(runner, run.root, _job_of, attempt_of)
@@ -69,7 +60,7 @@ def shrink_run(run: RunDirectory, summary: RunSummary, *, out: TextIO, jobs: int
             else:
                 smallest = shrink(failure, signature, benches.bench(SHRINKING), on_smaller).attempt
             reproduction = measure(smallest.trial, signature.recurs_as, benches.bench(MEASURING))
-            kept = run if smallest is failure else keep_run(smallest, run.root / SMALLEST, signature, contrast)
+            kept = run if smallest is failure else keep_run(smallest, run.root / SMALLEST, signature)
             others = _keep_other_problems(benches.failures, failure.signatures | smallest.signatures, run.root)
         finally:
             benches.remove_runs()
@@ -77,9 +68,6 @@ def shrink_run(run: RunDirectory, summary: RunSummary, *, out: TextIO, jobs: int
     again = f"found again in {reproduction.failed} of {reproduction.runs} runs"
     print(f"smallest  {smallest.faults} of {failure.faults} faults, {again}", file=out)
     print(f"          seatrial run {shlex.quote(str(script))}", file=out)
-    story = load_summary(kept.verdict).story_of(signature)
-    if story and story.suspects:
-        print(f"suspects  {printable_line(', '.join(story.suspects))}", file=out)
     for other, command in others.items():
         print(f"also      {printable_line(other.describe())}\n          {command}", file=out)
     print(f"verify    seatrial verify {shlex.quote(str(kept.root))}", file=out)
@@ -95,18 +83,12 @@ def _with_one_sequence(failure: Attempt, signature: Signature, bench: Bench) -> 
 
 
 def _job_of(trial: Trial) -> Job:
-    return Job(trial, trial.seed, _examine, completes=False)
+    return Job(trial, trial.seed, fault_events, completes=False)
 
 
-def _examine(run: RunDirectory, summary: RunSummary) -> tuple[list[FaultEvent], Coverage]:
-    return fault_events(run, summary), Coverage.of_run(run.root)
-
-
-def keep_run(
-    attempt: Attempt, directory: Path, finding: Signature | None = None, others: Contrast | None = None
-) -> RunDirectory:
+def keep_run(attempt: Attempt, directory: Path, finding: Signature | None = None) -> RunDirectory:
     """Move a run to a directory in which it stays, and complete it as `complete_run` does."""
-    complete_run(RunDirectory(attempt.directory), finding, others)
+    complete_run(RunDirectory(attempt.directory), finding)
     shutil.rmtree(directory, ignore_errors=True)
     kept = RunDirectory(attempt.directory.rename(directory))
     relocate(kept, shlex.join(["seatrial", "run", str(kept.trial)]))

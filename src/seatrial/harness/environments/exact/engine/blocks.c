@@ -127,7 +127,7 @@ void instrument_mapping(Thread *t, u64 start) {
 }
 
 /* Replace the first byte of a block, unless the program has unmapped or changed the code there. */
-bool replace_byte(const Thread *t, u64 address, const Entry *entry, unsigned char before, unsigned char after) {
+static bool replace_byte(const Thread *t, u64 address, const Entry *entry, unsigned char before, unsigned char after) {
     union {
         long word;
         unsigned char bytes[sizeof(long)];
@@ -153,7 +153,6 @@ static void set_armed(Block *block, bool is_armed, const Process *skipped) {
             if (code->program != block->program || code_at(t->process, address) != code) continue;
             if (is_armed) replace_byte(t, address, entry, *entry->code, INT3);
             else replace_byte(t, address, entry, INT3, *entry->code);
-            hand_over_breakpoint(t->process, address);
         }
     }
 }
@@ -198,7 +197,6 @@ Visit visit_block(Thread *t) {
         return PASSED_BLOCK;
     }
     ptrace(PTRACE_POKEUSER, t->tid, INSTRUCTION_POINTER, address);
-    if (note_visit(t->process, block, address)) return PASSED_BLOCK;
     if (!block->disarmed) { /* Otherwise another process was first. */
         block->disarmed = true;
         count_visit(block);

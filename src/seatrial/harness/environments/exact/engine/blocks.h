@@ -60,15 +60,9 @@ void instrument_image(Thread *t);
 void instrument_mapping(Thread *t, u64 start);
 const Code *code_at(const Process *process, u64 address);
 const Block *own_block_at(const Process *process, u64 address);
-bool replace_byte(const Thread *t, u64 address, const Entry *entry, unsigned char before, unsigned char after);
 void rearm(Block *block);
 Visit visit_block(Thread *t);
 void hide_breakpoints(const Process *process, u64 address, void *data, size_t size);
-
-/* visits.c */
-void follow_code(const Thread *t);
-void hand_over_breakpoint(const Process *process, u64 address);
-bool note_visit(const Process *process, const Block *block, u64 address);
 
 /* preemption.c */
 void start_preemption(void);

@@ -132,7 +132,6 @@ long write_to_file(Thread *t, int fd, struct iovec data, off_t offset, int optio
     if (written == -ENOSPC) fail("the run's files no longer fit in memory");
     after_write(node, fd, change, written, flags);
     if (written <= 0) return written;
-    note_writer(t, &status);
     touch(t, &status);
     flow_write(t, fd, start, written, is_durable_write(flags, start + written <= status.st_size));
     return written;

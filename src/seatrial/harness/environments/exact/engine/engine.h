@@ -166,8 +166,7 @@ typedef long Handler(Thread *t);
 /* main.c */
 typedef struct {
     u64 seed, until, branch_at, branch_seed, trace_from, trace_origin, spin_seconds, restless_calls, capture_bytes;
-    u64 lag_seconds, follow_node, follow_from, follow_until, follow_writes;
-    u64 flow_from, flow_process, flow_buffer;
+    u64 lag_seconds, flow_from, flow_process, flow_buffer;
     u64 inspector, disassembler, parking; /* Sockets to the caller, or 0. */
     u64 template;                         /* The engine that keeps the template of the harness, or 0. */
     const char *report, *trace, *capture, *flow, *import, *export;
@@ -442,7 +441,6 @@ typedef struct Change Change;
 Change *before_change(int node, int fd, u64 offset, u64 length);
 bool is_durable_write(int flags, bool overwrites);
 void after_write(int node, int fd, Change *change, long written, int flags);
-void note_writer(const Thread *t, const struct stat *file);
 void after_truncation(int node, int fd, Change *change);
 void after_rename(int node, const char *from, const char *to, int replaced);
 void keep_changes(Inode *inode);

@@ -8,7 +8,7 @@
 
 #define ENGINES_PER_CORE_MAX 64
 
-Options options = {.until = NEVER, .branch_at = NEVER, .follow_until = NEVER, .spin_seconds = 60};
+Options options = {.until = NEVER, .branch_at = NEVER, .spin_seconds = 60};
 volatile sig_atomic_t stop_requested;
 
 static _Noreturn void usage(void) {
@@ -45,10 +45,6 @@ static void parse(int argc, char **argv) {
         {"trace", 1, NULL, 't'},
         {"trace_from_ns", 1, NULL, 'T'},
         {"trace_origin_ns", 1, NULL, 'O'},
-        {"follow_node", 1, NULL, 'f'},
-        {"follow_from_ns", 1, NULL, 'F'},
-        {"follow_until_ns", 1, NULL, 'U'},
-        {"follow_writes", 1, NULL, 'W'},
         {"spin_s", 1, NULL, 'S'},
         {"restless_calls", 1, NULL, 'R'},
         {"lag_s", 1, NULL, 'L'},
@@ -82,10 +78,6 @@ static void parse(int argc, char **argv) {
         case 't': options.trace = optarg; break;
         case 'T': options.trace_from = number(optarg); break;
         case 'O': options.trace_origin = number(optarg); break;
-        case 'f': options.follow_node = number(optarg); break;
-        case 'F': options.follow_from = number(optarg); break;
-        case 'W': options.follow_writes = number(optarg); break;
-        case 'U': options.follow_until = number(optarg); break;
         case 'S': options.spin_seconds = number(optarg); break;
         case 'R': options.restless_calls = number(optarg); break;
         case 'L': options.lag_seconds = number(optarg); break;

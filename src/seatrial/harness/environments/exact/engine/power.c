@@ -2,7 +2,7 @@
  *
  * The rules are those of local/linux/seccomp_tracking.py. If it is uncertain whether a change is durable, it is.
  */
-#include "stacks.h"
+#include "engine.h"
 
 #include <sys/sendfile.h>
 
@@ -25,7 +25,6 @@ typedef struct Dirty {
     int node;
     u64 memory;
     Change *newest;
-    char *writer; /* With --follow_writes, the stack of the first write since the file was clean. */
 } Dirty;
 
 typedef struct {
@@ -69,7 +68,6 @@ static void write_back(Dirty *file, u64 until) {
     *file->link = file->next;
     if (file->next) file->next->link = file->link;
     file->inode->dirty = NULL;
-    free(file->writer);
     free(file);
 }
 
@@ -200,12 +198,6 @@ void after_write(int node, int fd, Change *change, long written, int flags) {
     else add_change(node, inode, change);
 }
 
-void note_writer(const Thread *t, const struct stat *file) {
-    if (!options.follow_writes || !t->process->code) return;
-    Dirty *dirty = inode_of(file->st_dev, file->st_ino)->dirty;
-    if (dirty && !dirty->writer) dirty->writer = stack_of(t);
-}
-
 void after_truncation(int node, int fd, Change *change) {
     struct stat status;
     if (!change) return;
@@ -251,8 +243,6 @@ static bool undo_rename(const Rename *last) {
 }
 
 static void write_changes(FILE *records, const Dirty *file, u64 since) {
-    if (file->writer && file->newest->header.time > since)
-        report("stack unsynced %d %lu 0 0 0%s", file->node, NOW, file->writer);
     for (Change *change = file->newest; change && change->header.time > since; change = change->older) {
         change->header.file = file->inode->number;
         fwrite(&change->header, sizeof change->header, 1, records);

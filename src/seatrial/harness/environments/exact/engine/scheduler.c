@@ -117,7 +117,6 @@ static void take_turn(Thread *t) {
     show_clock(node);
     shared->clock_sites = stops_at_clock(node);
     choose_blocks(t);
-    follow_code(t);
     watch_flow_buffer(t);
     u64 began = NOW;
     resume(t);

@@ -2,18 +2,20 @@
 
 from __future__ import annotations
 
+import re
 import tempfile
 from collections.abc import Sequence
 from pathlib import Path
-from typing import Final
+from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
 from seatrial.harness.environments.exact.coverage import Coverage
+from seatrial.harness.environments.exact.execution import Execution, Settings
+from seatrial.harness.environments.exact.launcher import Launcher
 from seatrial.harness.environments.exact.stacks import parse_frames
 from seatrial.harness.environments.exact.trial.flow import read_flow
 from seatrial.harness.environments.exact.trial.holds import Place, describe_blocks
-from seatrial.harness.environments.exact.trial.suspects import Replay, briefly, is_generated
 from seatrial.harness.output.explain.life.events import CannotFollow, Event, Kind
 from seatrial.harness.output.explain.life.inquiry import HANDLING_NS, Inquiry
 from seatrial.harness.output.explain.timing import spans_of
@@ -29,6 +31,31 @@ ACTIONS: Final = {
     Kind.DELETE: "removed the file",
     Kind.RENAME: "renamed the file",
 }
+TYPE_ARGUMENTS: Final = re.compile(r"<[^<>]*>")
+RUST_CLOSURE: Final = "{{closure}}"
+GENERATED_FILES: Final = re.compile(
+    r"[._](pb|pb-c|pb\.gw|capnp|gen|generated|string|easyjson)\.\w+$|/zz_generated|/gen-(cpp|go)/|/build/[^/]+/out/"
+)
+
+
+class Replay(NamedTuple):
+    """The means to repeat the launcher's recording."""
+
+    launcher: Launcher
+    arguments: Sequence[str]
+    seed: int
+
+    @property
+    def origin_ns(self) -> int:
+        return self.launcher.recorded.origin_ns if self.launcher.recorded else 0
+
+    def until(self, time_ns: int, **tracing: Any) -> Execution:
+        """Replay up to a time of the history, with these settings of the engine. Raises ValueError if it differs."""
+        settings = Settings(seed=self.seed, until_ns=self.origin_ns + time_ns, **tracing)
+        execution = self.launcher.execute(self.arguments, settings, len)
+        if reason := execution.failure or self.launcher.divergence(execution):
+            raise ValueError(reason)
+        return execution
 
 
 def life_of(story: Story, run: RunDirectory, nodes: Sequence[int], replay: Replay, *, is_sharded: bool) -> Life | None:
@@ -93,3 +120,19 @@ def _telling_frames(stack: Sequence[Place], event: Event) -> list[Place]:
     known = [place for place in stack if place.file and not (place.is_runtime or is_generated(place))]
     own = [place for place in known if not place.is_foreign]
     return own if own or event.kind is Kind.SEND else known
+
+
+def briefly(place: Place) -> str:
+    """Return a place without its function's type arguments and outer modules, which can fill several lines."""
+    if not place.file:
+        return place.text
+    name = place.function
+    while TYPE_ARGUMENTS.search(name):
+        name = TYPE_ARGUMENTS.sub("", name)
+    parts = [part for part in name.rpartition("/")[2].split("::") if part and part != RUST_CLOSURE]
+    return place.text.replace(place.function, "::".join(parts[-2:]) or place.function, 1)
+
+
+def is_generated(place: Place) -> bool:
+    """Return whether the file has a name that a generator gives, such as protoc, Thrift or a build script of Cargo."""
+    return GENERATED_FILES.search(place.file) is not None

@@ -42,21 +42,20 @@ from seatrial.harness.environments.exact.recording import Recording
 from seatrial.harness.environments.exact.stacks import Occasion, Symbols, crashed_frame, waiters_of
 from seatrial.harness.environments.exact.template import templates
 from seatrial.harness.environments.exact.trial import inside as exact_inside
-from seatrial.harness.environments.exact.trial.contrast import Contrast
 from seatrial.harness.environments.exact.trial.holds import Places, describe_blocks, explanations_of
 from seatrial.harness.environments.exact.trial.inside import MARK, OUTCOME, InsideResults, Message, Order
-from seatrial.harness.environments.exact.trial.life import life_of
+from seatrial.harness.environments.exact.trial.life import Replay, life_of
 from seatrial.harness.environments.exact.trial.stored import (
     changed_own_files,
     has_bundled_system,
     has_recorded_settings,
     identity_of,
 )
-from seatrial.harness.environments.exact.trial.suspects import Replay, find_suspects, moment_of
+from seatrial.harness.output.explain.life.inquiry import may_have_life
 from seatrial.harness.output.report.console import Console
 from seatrial.harness.output.report.html import render
 from seatrial.harness.output.report.life import Life
-from seatrial.harness.output.report.summary import RunSummary, Story, load_summary
+from seatrial.harness.output.report.summary import RunSummary, load_summary
 from seatrial.harness.output.rundir import RunDirectory, settle_client_log, writing
 from seatrial.harness.trial.judge.run_record import EnvironmentRecord, load_crashes
 from seatrial.harness.trial.judge.verdict import amended, write_with_report
@@ -80,6 +79,7 @@ PLAN_FIELDS: Final = ("seed", "plan", "faults", "generated", "duration_s")
 POSTPONED: Final = "postponed"  # This directory of a run holds the next two files until the run is completed.
 USED_FILES: Final = "used-files.json"
 CAPTURE: Final = "capture"
+UNTRACED: Final = "untraced"  # A completed run has this file until its broken rule has been looked for.
 RARE_COLLECTIONS: Final = "import gc; gc.set_threshold(200_000, 20, 50)"  # as in the `seatrial` command
 ARGUMENTS: Final = ("-c", f"{RARE_COLLECTIONS}; import {exact_inside.__name__} as inside; inside.main()")
 
@@ -98,7 +98,7 @@ class ExactRun:
         self._source = source
         self.postpones = prepared.postpones_report and source is None
         self._prepared = replace(prepared, trial=self.trial, postpones_report=self.postpones)
-        self._driver = prepared.driver
+        self.driver = prepared.driver
         self._output: list[str] = []
         try:
             recorded = source and Recording.load(source)
@@ -125,16 +125,15 @@ class ExactRun:
 
     def _create_launcher(self) -> Launcher:
         if self.recorded and self.bundle:
-            return BundleLauncher(self._driver, self.recorded, self.bundle)
-        return _launcher_of(self._driver, self._choose_order(), self.recorded)
+            return BundleLauncher(self.driver, self.recorded, self.bundle)
+        return _launcher_of(self.driver, self._choose_order(), self.recorded)
 
     def use_programs_of(self, bundle: Bundle, recorded: Recording) -> None:
         """Run this trial with the programs of another execution, whose trial had the same system."""
-        stored = decode_json(recorded.launch.order, Order)
-        trial = msgspec.structs.replace(stored.trial, **{name: getattr(self.trial, name) for name in PLAN_FIELDS})
-        order = encode_json(msgspec.structs.replace(stored, trial=trial)).decode()
-        launch = msgspec.structs.replace(recorded.launch, order=order)
-        self.launcher = BundleLauncher(self._driver, msgspec.structs.replace(recorded, launch=launch), bundle)
+        order = decode_json(recorded.launch.order, dict)  # The bundle's harness rejects the fields of later releases.
+        order["trial"] |= {name: getattr(self.trial, name) for name in PLAN_FIELDS}
+        launch = msgspec.structs.replace(recorded.launch, order=encode_json(order).decode())
+        self.launcher = BundleLauncher(self.driver, msgspec.structs.replace(recorded, launch=launch), bundle)
 
     def _choose_order(self) -> str:
         """Return the recorded order if the user's files are still where it says, because paths affect an execution."""
@@ -235,9 +234,9 @@ class ExactRun:
             in_files=True,
             faults_ns=outcome.faults_ns,
         )
-        tested = SimpleNamespace(driver=self._driver, nodes=outcome.nodes, assertions=outcome.assertions.copy)
+        tested = SimpleNamespace(driver=self.driver, nodes=outcome.nodes, assertions=outcome.assertions.copy)
         environment = EnvironmentRecord(
-            verdicts=more, departures=execution.departures, busy_polling=bool(self._driver.busy_polling)
+            verdicts=more, departures=execution.departures, busy_polling=bool(self.driver.busy_polling)
         )
         environment = self._with_stacks(environment, execution, collected.crashes, outcome.origin_ns)
         return conclude(self._prepared, self.run, collected, tested, self._started, environment)
@@ -273,7 +272,7 @@ class ExactRun:
         elif not self.postpones:
             launcher = copy(self.launcher)
             launcher.recorded = Recording.load(self.run.root / RECORDING)
-            explained = _with_life(self.run, explained, Replay(launcher, ARGUMENTS, self.trial.seed), self._driver)
+            explained = _with_life(self.run, explained, Replay(launcher, ARGUMENTS, self.trial.seed), self.driver)
         if explained == verdict:
             return verdict
         with writing(self.run.root):
@@ -361,28 +360,49 @@ def has_postponed(run: RunDirectory) -> bool:
     return (run.root / POSTPONED).is_dir()
 
 
-def complete_exact(
-    run: RunDirectory, verdict: dict[str, Json], others: Contrast, console: Console, *, traces: bool
-) -> dict[str, Json]:
-    """Do what a run has postponed: the digests of its inputs, its report, and the bundle unless it has passed."""
+def lacks_tracing(run: RunDirectory) -> bool:
+    return (run.root / UNTRACED).exists()
+
+
+def complete_exact(run: RunDirectory, verdict: dict[str, Json], console: Console) -> dict[str, Json]:
+    """Do what a run has postponed: the digests of its inputs, its report, and the bundle unless it has passed.
+
+    If this is interrupted, it can be called again. It leaves the tracing to `trace_exact`.
+    """
     postponed = run.root / POSTPONED
     inputs, paths = json.loads((postponed / USED_FILES).read_bytes())
     execution = Execution(inputs=inputs, paths=list(map(tuple, paths)), coverage=Coverage.of_run(run.root))
     recorded = Recording.load(run.root / RECORDING)
-    order = decode_json(recorded.launch.order, Order)
-    driver = Prepared.of(order.trial, with_workloads=False).driver
-    launcher = _launcher_of(driver, recorded.launch.order, recorded)
-    replay = Replay(launcher, ARGUMENTS, order.trial.seed)
-    if traces:
-        verdict = _with_life(run, verdict, replay, driver)
-    if traces and "finding" in verdict:
-        verdict = amended(verdict, "the suspects", partial(_with_suspects, run, verdict, replay, others))
+    launcher, _ = _relaunch(recorded)
     with writing(run.root):
         msgspec.structs.replace(recorded, inputs=launcher.inputs(execution)).save(run.root / RECORDING)
         verdict = verdict and write_with_report(run, verdict)
+        if any(map(may_have_life, RunSummary.of(verdict).stories if verdict else ())):
+            (run.root / UNTRACED).touch()
     verdict = _add_evidence(run, launcher, execution, postponed / CAPTURE, verdict, console)
-    shutil.rmtree(postponed)
+    shutil.rmtree(postponed.rename(run.root / f"{POSTPONED}.tmp"))  # It must not be left half deleted.
     return verdict
+
+
+def trace_exact(run: RunDirectory, verdict: dict[str, Json], replay: ExactRun | None = None) -> dict[str, Json]:
+    """Find the broken rule of a run that `lacks_tracing`, and store it. If this is interrupted, it can be called again.
+
+    `replay` has the programs to use. Without it, this host must still have those of the run.
+    """
+    recorded = Recording.load(run.root / RECORDING)
+    launcher, driver = _relaunch(recorded) if replay is None else (replay.launcher, replay.driver)
+    traced = _with_life(run, verdict, Replay(launcher, ARGUMENTS, Trial.load(run.trial).seed), driver)
+    with writing(run.root):
+        if traced != verdict:
+            traced = write_with_report(run, traced)
+        (run.root / UNTRACED).unlink()
+    return traced
+
+
+def _relaunch(recorded: Recording) -> tuple[Launcher, Driver]:
+    """Return the means to repeat a recording with this host's programs."""
+    driver = Prepared.of(decode_json(recorded.launch.order, Order).trial, with_workloads=False).driver
+    return _launcher_of(driver, recorded.launch.order, recorded), driver
 
 
 def _with_life(run: RunDirectory, verdict: dict[str, Json], replay: Replay, driver: Driver) -> dict[str, Json]:
@@ -405,20 +425,6 @@ def _stories_with(summary: RunSummary, lives: Mapping[Signature, Life | None]) -
     return {"stories": msgspec.to_builtins(stories)}
 
 
-def _with_suspects(run: RunDirectory, verdict: dict[str, Json], replay: Replay, others: Contrast) -> dict[str, Json]:
-    """Return the field `stories`, with suspects in that of the finding."""
-    summary = RunSummary.of(verdict)
-
-    def with_suspects(story: Story) -> Story:
-        if story.signature != summary.finding:
-            return story
-        moment = moment_of(story, run.load_faults())
-        suspects = find_suspects(moment, replay, Coverage.of_run(run.root), others.scores(story.signature))
-        return msgspec.structs.replace(story, suspects=suspects)
-
-    return {"stories": msgspec.to_builtins([*map(with_suspects, summary.stories)])}
-
-
 def _add_evidence(
     run: RunDirectory,
     launcher: Launcher,
@@ -432,7 +438,7 @@ def _add_evidence(
         return verdict
     if verdict:
         verdict = amended(verdict, "the network excerpt", lambda: _report_messages(run, capture))
-    if Trial.load(run.trial).bundle is not False:
+    if Trial.load(run.trial).bundle is not False and Bundle.of_run(run.root) is None:
         _pack(run, launcher, execution, console)
     return verdict
 

@@ -23,7 +23,7 @@ from seatrial.harness.output.explain.life.mentions import Keys
 from seatrial.harness.output.explain.life.rules import Value, observe, read_without_contact
 from seatrial.harness.output.explain.life.subjects import Registers, Subject
 from seatrial.harness.output.explain.life.timeline import TIME, Timeline
-from seatrial.harness.output.explain.life.traffic import Exchange, exchange_of, first_receipts, forwarded
+from seatrial.harness.output.explain.life.traffic import Exchange, deliveries_of, exchange_of, forwarded
 from seatrial.harness.output.explain.sentence import NONLINEARIZABLE
 from seatrial.harness.output.explain.timing import FaultSpan
 from seatrial.harness.output.report.life import Fact, Life, Mark, Rule, Stage
@@ -37,6 +37,8 @@ AFTER_NS: Final = 500_000_000
 BUFFERED_NS: Final = 1_000_000_000  # A write that is acknowledged this soon before a fault may never reach a file.
 RECOGNIZED_SHARE_MIN: Final = 0.9
 HANDLING_NS: Final = 50_000_000  # A node is taken to act on the last message that it received within this time.
+LOWER_TERM: Final = "term-went-back"
+TWO_LEADERS: Final = "two-leaders-in-one-term"
 NO_OLDER_VALUE: Final = "no read of its key returned a value that is known to be outdated"
 
 Tracer = Callable[[float, int], Sequence[Event]]  # It returns the events between two times.
@@ -47,6 +49,16 @@ class Outcome(NamedTuple):
 
     life: Life
     event: Event | None = None
+
+
+def may_have_life(story: Story) -> bool:
+    """Return whether a story may be about a value or a term."""
+    return story.op is not None or story.signature.anomaly in (
+        INVISIBLE_WRITE,
+        REPLICA_DIVERGENCE,
+        LOWER_TERM,
+        TWO_LEADERS,
+    )
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -105,10 +117,10 @@ class Inquiry:
 
     def _of_status(self, story: Story, seen_ns: int) -> Outcome | None:
         anomaly = story.signature.anomaly
-        if anomaly == "term-went-back" and story.node is not None:
+        if anomaly == LOWER_TERM and story.node is not None:
             _, timeline = self._traced(-math.inf, seen_ns)
             return _outcome(list(terms.forgotten_term(story.node, seen_ns, timeline)), timeline)
-        if anomaly == "two-leaders-in-one-term":
+        if anomaly == TWO_LEADERS:
             _, timeline = self._traced(-math.inf, seen_ns)
             pairs = [(one, rival) for one in timeline.elections if (rival := terms.rival_of(one, timeline))]
             return _outcome([terms.second_leader(*pair, self.nodes, timeline) for pair in pairs[:1]], timeline)
@@ -145,7 +157,7 @@ class Inquiry:
             miss=miss,
             promised_by=forwarded(promise, write.key, timeline, keys),
             missed_by=self._source_of_miss(subject, forwarded(miss, write.key, timeline, keys)),
-            receipts=first_receipts(
+            deliveries=deliveries_of(
                 (one for one in events if one.time_ns <= end_ns), keys, self._registers.operations, write
             ),
         )

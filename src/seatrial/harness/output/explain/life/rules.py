@@ -31,6 +31,7 @@ class Value:
     Attributes:
         promise: The exchange in which a client learned of it, and `miss` the one in which a read missed it.
         promised_by: The leader's part of `promise`, if a follower forwarded that. `missed_by` is the same for `miss`.
+        deliveries: The messages in which each node received it from another. A leader may send it repeatedly.
         replacements: The copies of the writes that may have overwritten it. A node with one may rightly drop it.
         successors: The copies of the writes to any key that were sent after a client had learned of this one.
         needs_majority: Whether a write is known to need a copy on most of `nodes`.
@@ -44,7 +45,7 @@ class Value:
     promised_by: Exchange | None = None
     missed_by: Exchange | None = None
     copies: Sequence[Copy] = ()
-    receipts: Mapping[int, Event] = field(default_factory=dict)
+    deliveries: Mapping[int, Sequence[Event]] = field(default_factory=dict)
     replacements: Sequence[Copy] = ()
     successors: Sequence[Copy] = ()
     needs_majority: bool = True
@@ -52,6 +53,10 @@ class Value:
     @property
     def name(self) -> str:
         return self.subject.write.describe()
+
+    @property
+    def receipts(self) -> dict[int, Event]:
+        return {node: events[0] for node, events in self.deliveries.items()}
 
     @property
     def leader(self) -> Exchange:
@@ -177,15 +182,13 @@ def _hasty_answers(value: Value) -> dict[int, Event]:
     leader, timeline = value.leader, value.timeline
     answers = {}
     for node in sorted(set(value.nodes) - value.syncers(value.promise.end_ns) - {leader.node}):
-        receipt, written = value.receipts.get(node), value.first_write(node)
-        answer = None
-        if receipt and receipt.peer == leader.node:
-            answer = timeline.answer_to(receipt, leader.end_ns)
-        elif written:
-            answer = next(iter(timeline.between(node, Kind.SEND, leader.node, written.time_ns, leader.end_ns)), None)
-        if answer is None or not timeline.between(leader.node, Kind.RECEIVE, node, answer.time_ns, leader.end_ns):
-            continue
-        if written or not is_refusal(answer, timeline):
+        written = value.first_write(node)
+        received = [event for event in value.deliveries.get(node, ()) if event.peer == leader.node]
+        sent = [timeline.answer_to(event, leader.end_ns) for event in received]
+        if written and not received:
+            sent = [*timeline.between(node, Kind.SEND, leader.node, written.time_ns, leader.end_ns)[:1]]
+        answer = next((one for one in sent if one and (written or not is_refusal(one, timeline))), None)
+        if answer and timeline.between(leader.node, Kind.RECEIVE, node, answer.time_ns, leader.end_ns):
             answers[node] = answer
     return answers
 

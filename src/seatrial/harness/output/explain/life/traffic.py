@@ -22,19 +22,26 @@ class Exchange(NamedTuple):
     response: Event | None = None
 
 
-def first_receipts(events: Iterable[Event], keys: Keys, writes: Iterable[Write], write: Write) -> dict[int, Event]:
-    """Return for each node the first message from another node in which the write is recognized."""
+def deliveries_of(events: Iterable[Event], keys: Keys, writes: Iterable[Write], write: Write) -> dict[int, list[Event]]:
+    """Return for each node the messages from other nodes in which the write is recognized, in order."""
     tails: dict[int, bytes] = {}  # A node may read a message in pieces.
     first: dict[tuple[int, Mention], Event] = {}
+    begun: list[tuple[Event, Mention]] = []  # The others begin in an earlier piece, or in an earlier message.
     for event in events:
         if event.kind is Kind.RECEIVE and event.peer not in (CLIENT, event.node):
-            data = tails.get(event.channel, b"") + event.data
+            tail = tails.get(event.channel, b"")
+            data = tail + event.data
             tails[event.channel] = data[-RAW_REACH:]
-            for _, mention in keys.mentions(data, max(0, len(data) - len(event.data) - REACH)):
+            for position, mention in keys.mentions(data, max(0, len(tail) - REACH)):
                 first.setdefault((event.node, mention), event)
+                begun += [(event, mention)] if position >= len(tail) else []
     latest_first = list(reversed(first.items()))
     recognized = Recognizer(keys, writes, {mention: event.time_ns for (_, mention), event in latest_first}).recognize()
-    return {node: event for (node, mention), event in latest_first if recognized.get(mention) == write}
+    by_node = {node: [event] for (node, mention), event in latest_first if recognized.get(mention) == write}
+    for event, mention in begun:
+        if recognized.get(mention) == write and event.time_ns > by_node[event.node][-1].time_ns:
+            by_node[event.node].append(event)
+    return by_node
 
 
 def exchange_of(operation: Affected, nodes: Sequence[int], timeline: Timeline, keys: Keys) -> Exchange | None:
