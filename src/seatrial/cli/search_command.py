@@ -103,6 +103,7 @@ def search_command(
         except OSError as error:
             ended = Ended(problem=_describe_os_error(error, root))
         data = _conclude(search, ended, limit, lcov)
+    progress.note("")  # It separates the summary from the live lines.
     return _print(search.reports.system, data, json=json, junit_file=junit_file, verbose=verbose)
 
 

@@ -82,6 +82,11 @@ def test_ten_findings_all_have_their_line():
     assert text.count(" after kill") == 10 and "more finding" not in text
 
 
+def test_findings_of_equal_harm_are_listed_by_their_numbers():
+    text = shown(result_with(finding(3), finding(1, harm="crash"), finding(4), finding(2)))
+    assert re.findall(r"(\d) lost-write after", text) == ["3", "2", "4", "1"]
+
+
 def test_a_narrow_terminal_gets_lines_of_its_width(monkeypatch):
     for module in ("seatrial.harness.search.last_screen", ending.__name__, screen.__name__):
         monkeypatch.setattr(f"{module}.terminal_columns", lambda: 60)

@@ -52,12 +52,17 @@ def verdict_of(system: str, result: SearchResult) -> Paragraph:
 
 
 def _headings(findings: Sequence[ShownFinding]) -> list[Heading]:
-    """Group the findings by their damage, since one bug can have many sequences of changes."""
+    """Group the findings by their damage, since one bug can have many sequences of changes.
+
+    The most harmful finding stays first. The other headings follow by their harm, and then by their number.
+    """
     groups: dict[Hashable, list[ShownFinding]] = {}
     for place, one in enumerate(findings):
         is_of_sequence = one.harm == Harm.DATA and one.error and one.place
         groups.setdefault((one.anomaly, one.error, *one.after) if is_of_sequence else place, []).append(one)
-    return list(groups.values())
+    headings = list(groups.values())
+    harms = [str(harm) for harm in Harm]
+    return [*headings[:1], *sorted(headings[1:], key=lambda group: (harms.index(group[0].harm), group[0].number))]
 
 
 def _findings(shown: Sequence[Heading], omitted: Sequence[Heading]) -> Iterator[Paragraph]:
