@@ -141,6 +141,8 @@ def test_the_keys_that_an_anomaly_recommends_exist():
         ("operations.describe.ignore", ["not compared"]),
         ("atomic", ["`status.atomic`", "`operations.*.atomic`"]),
         ("not tested", ["does not cover"]),
+        ("duration_s", ["a key of a trial file", "`seatrial run --duration`", "`30.0`"]),
+        ("over_budget", ["`over_budget`, a key of a plan file", "seatrial docs files"]),
         ("power-failure", ["a fault"]),
         ("replication", ["an item of the checklist", "writes reach every node"]),
     ],

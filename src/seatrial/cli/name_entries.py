@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from seatrial import checkers
-from seatrial.cli.schema_command import described_keys
+from seatrial.cli.schema_command import described_keys, keys_of_other_files
 from seatrial.harness.environments.registry import ENVIRONMENTS
 from seatrial.harness.faults import registry as faults
 from seatrial.harness.faults.catalogue import CHECKLIST
@@ -39,8 +39,9 @@ def all_names() -> list[str]:
 
 def explanations_of(name: str) -> list[str]:
     """Return a section of Markdown for each thing that has this name."""
+    found = [(kind, entry) for kind, entry in _entries() if entry.is_called(name)]
+    found = found or [(f"a key of a {file} file", entry) for file, entry in keys_of_other_files(name)]
     return [
         f"# `{name if name in entry.aliases else entry.name}`, {kind}\n\n{registry.as_markdown(entry)}\n"
-        for kind, entry in _entries()
-        if entry.is_called(name)
+        for kind, entry in found
     ]

@@ -54,6 +54,8 @@ def keys_in(schema: Schema) -> Iterator[tuple[str, Schema]]:
             yield from below(schema["$defs"][part["$ref"].rpartition("/")[2]], path)
         for choice in part.get("anyOf", ()):
             yield from below(choice, path)
+        if isinstance(item := part.get("items"), dict):
+            yield from below(item, path)
         if isinstance(value := part.get("additionalProperties"), dict):
             yield from below(value, f"{path}*.")
         for name, key in part.get("properties", {}).items():
@@ -72,6 +74,22 @@ def described_keys() -> list[KeyEntry]:
         )
         for entry in registry.system_keys()
     ]
+
+
+def keys_of_other_files(name: str) -> Iterator[tuple[str, KeyEntry]]:
+    """Yield the first key with this name in a trial, a plan and a verdict, whose types document their own fields."""
+    options = {setting.field: setting.option for setting in SETTINGS}
+    for file in ("trial", "plan", "verdict"):
+        keys = ((path, key) for path, key in keys_in(SCHEMAS[file]()) if name in (path, path.rpartition(".")[2]))
+        for path, key in sorted(keys, key=lambda pair: pair[0].count("."))[:1]:
+            option = (
+                f"It has the meaning of `seatrial run --{options[path]}`. "
+                if file == "trial" and path in options
+                else ""
+            )
+            meaning = f"{option}`seatrial docs files` describes this file."
+            default = "" if file == "verdict" else _default_of(key.get("anyOf", [key])[0] | key)
+            yield file, KeyEntry(name=path, meaning=meaning, default=default)
 
 
 def _values_of(key: Schema) -> str:

@@ -338,7 +338,8 @@ class RunSummary(msgspec.Struct, frozen=True, kw_only=True):
     def dead_threads(self) -> list[str]:
         """A sentence for each kind of thread that died or stop that hung, which fails only a search."""
         deaths = [problem for problem in self.problems if problem.signature.anomaly in (THREAD_DIED, STOP_HANGS)]
-        return [f"{death.describe()}; `seatrial search` fails on this" for death in deaths]
+        advice = "`seatrial search` fails on this, so fix it or see `seatrial docs {}`"
+        return [f"{death.describe()}; {advice.format(death.signature.anomaly)}" for death in deaths]
 
     @property
     def warnings(self) -> list[str]:

@@ -61,7 +61,7 @@ def nearly_full(run: RunDirectory) -> str | None:
     """Return a warning if the disk that holds the run's files is nearly full, otherwise None."""
     free = shutil.disk_usage(run.root).free
     warning = f"the disk of {run.root} has {free >> 20} MB free, which may make the nodes reject writes"
-    return warning if free < ROOM_MIN else None
+    return f"{warning}: choose another with --out" if free < ROOM_MIN else None
 
 
 def fault_counts(events: Iterable[FaultEvent]) -> tuple[dict[str, int], dict[str, int]]:
