@@ -18,6 +18,7 @@ from typing import Final
 import seatrial
 from seatrial.harness.cluster.errors import CannotRunHere
 from seatrial.harness.drivers.packages import installer
+from seatrial.harness.environments.exact import bytecode_reuse
 from seatrial.harness.environments.exact.build import short_digest
 from seatrial.harness.environments.exact.cache_lock import making
 from seatrial.harness.environments.exact.execution import HOME
@@ -78,7 +79,8 @@ def compile_modules(modules: Sequence[str], variables: Mapping[str, str], warm_u
     with making(stamp.parent):
         if stamp.exists() and stamp.read_text() == installed:
             return
-        _run_python(f"import sys; sys.path += {fetched!r}; import {', '.join(modules)}\n{warm_up}", variables)
+        imports = f"import sys; sys.path += {fetched!r}; import {', '.join(modules)}"
+        _run_python(f"import {bytecode_reuse.__name__} as reuse; reuse.install()\n{imports}\n{warm_up}", variables)
         with suppress(OSError):  # Without the stamp, the next run only repeats this.
             stamp.write_text(installed)
 
