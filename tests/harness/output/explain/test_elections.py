@@ -45,5 +45,10 @@ def test_the_acknowledgements_show_an_election_that_no_status_has_shown_in_time(
     assert steps_of(moving, statuses) == [(10, "node 2 acknowledges a write, after node 1 acknowledged the previous 9")]
 
 
+def test_a_former_leader_that_acknowledges_a_write_is_not_said_to_take_over():
+    steps = steps_of(lambda second: 1 if second == 18 else moving(second), leading(1, 1, [0]) + leading(2, 2, [10]))
+    assert [time_s for time_s, _ in steps] == [0, 10]
+
+
 def test_writes_that_any_node_acknowledges_show_no_election():
     assert steps_of(spread) == []

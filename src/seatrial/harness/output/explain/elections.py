@@ -42,9 +42,9 @@ class Elections:
         announced = [one for one in self._announced if one.time_ns <= end_ns]
 
         def is_announced(takeover: Election) -> bool:
-            current = [one for one in announced if one.time_ns <= takeover.time_ns][-1:]
-            soon = [one for one in announced if 0 < one.time_ns - takeover.time_ns <= STATUS_AGE_NS_MAX]
-            return any(one.node == takeover.node for one in (*current, *soon))
+            """A node that has led before may only be answering the requests that it still had."""
+            latest_ns = takeover.time_ns + STATUS_AGE_NS_MAX
+            return any(one.node == takeover.node and one.time_ns <= latest_ns for one in announced)
 
         unannounced = [one for one in self._takeovers if one.time_ns <= end_ns and not is_announced(one)]
         return sorted([*announced, *unannounced], key=lambda one: one.time_ns)
