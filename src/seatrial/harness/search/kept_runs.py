@@ -12,7 +12,7 @@ from contextlib import suppress
 from typing import Final
 
 from seatrial.harness.environments.exact.template import templates
-from seatrial.harness.environments.exact.trial.run import has_postponed
+from seatrial.harness.environments.exact.trial.run import has_postponed, lacks_tracing
 from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.search.accounts import Accounts
@@ -44,14 +44,18 @@ class KeptRuns:
             self.complete(traces=False)
 
     def complete(self, *, traces: bool = True) -> None:
-        """Give each run its report and bundle. The worst finding is traced, and the others while there is time."""
+        """Give each run its report and bundle. Then trace the worst finding, and the others while there is time."""
         kept = self._in_order()
         try:
             with templates.kept(), self._limit.enforced():
-                for number, (run, shown) in enumerate(kept):
-                    has_time = number == 0 or self._accounts.has_time(Phase.FOLLOWING_UP)
-                    self._complete(run, shown, traces=traces and has_time)
+                for run, shown in kept:
+                    self._complete(run, shown, traces=False)
+                for number, (run, shown) in enumerate(kept if traces else ()):
                     self._accounts.charge_tracing()
+                    if shown and lacks_tracing(run) and (number == 0 or self._accounts.has_time(Phase.FOLLOWING_UP)):
+                        self._note(f"tracing {shown[0].signature.describe()}")
+                        self._complete(run, shown, traces=True)
+                self._accounts.charge_tracing()
         except OutOfTime:
             with suppress(OutOfTime), self._limit.enforced(REPORTS_S):  # `seatrial report` writes a missing one.
                 for run, _ in kept:
@@ -69,7 +73,7 @@ class KeptRuns:
 
     def _complete(self, run: RunDirectory, shown: Sequence[Finding], *, traces: bool) -> None:
         signature = shown[0].signature if shown else None
-        verdict = complete_run(run, signature, self._campaign.contrast, traces=traces)
+        verdict = complete_run(run, signature, traces=traces)
         if not verdict:
             return
         summary = RunSummary.of(verdict)
@@ -78,7 +82,7 @@ class KeptRuns:
 
     def _report_without_bundle(self, run: RunDirectory) -> None:
         if has_postponed(run):
-            self._note(f"there was no time for a bundle, so {run.root} replays only on this host")
+            self._note(f"there was no time for a bundle, so run `seatrial debug {run.root}` before you rebuild")
             shutil.rmtree(run.root / "bundle", ignore_errors=True)  # It may be incomplete.
         if run.verdict.exists() and not run.report.exists():
             write_with_report(run, json.loads(run.verdict.read_bytes()))
