@@ -23,6 +23,9 @@ Limit = Annotated[
 FailFast = Annotated[
     bool, Option("--fail-fast", "-x", help="End at the first finding that is not accepted, once it is explained.")
 ]
+Jobs = Annotated[
+    int | None, Option("--jobs", "-j", help="Concurrent trials. Default: as many as the host and the system allow.")
+]
 Verbose = Annotated[
     bool, Option("--verbose", "-v", help="Print the checklist, each finding's story and all totals before the summary.")
 ]
@@ -58,9 +61,7 @@ def search(
     time_limit: Limit = None,
     fail_fast: FailFast = False,
     repeat: Annotated[int | None, Option(help="Run at most this many trials.")] = None,
-    jobs: Annotated[
-        int | None, Option("--jobs", "-j", help="Concurrent trials. Default: as many as the host and the system allow.")
-    ] = None,
+    jobs: Jobs = None,
     on: Annotated[str | None, Option(help="Distribute the trials over the workers of this Dask scheduler.")] = None,
     out: Annotated[Path | None, Option(help="The directory for findings. Default: a new one under runs/.")] = None,
     findings: Findings = None,
