@@ -34,6 +34,14 @@ class Accounting(Protocol):
         """Return the counts and omissions that go with its verdict on this evidence."""
 
 
+@runtime_checkable
+class Warns(Protocol):
+    """A checker with observations that fail no run under this system's edition."""
+
+    def warnings(self, evidence: Evidence) -> Iterable[Anomaly]:
+        """Return those observations, each with its advice."""
+
+
 def account_of(checker: Checker, evidence: Evidence, verdict: Verdict) -> list[Count | Omission]:
     """Return a checker's account. One that has crashed or checked nothing has established nothing."""
     if verdict.crashed or not (isinstance(checker, ClusterChecker) and isinstance(checker, Accounting)):
@@ -65,7 +73,7 @@ def check_if_assumed(checker: Checker, evidence: Evidence, edition: Edition) -> 
         if objection and not check.anomalies:
             return Checked(Verdict.skipped(checker.name, objection), omissions)
     (verdict,) = run_checkers([checker], evidence)
-    warnings: list[Anomaly] = []
+    warnings = list(checker.warnings(evidence)) if isinstance(checker, Warns) and not verdict.crashed else []
     for check, objection in objections:
         found = [anomaly for anomaly in verdict.anomalies if _reports(check, anomaly)]
         if not found:

@@ -34,6 +34,7 @@ class CountKind(StrEnum):
     ANSWERS_RECALLED = "answers-recalled"  # objects that were compared across a restart, by declared read
     OBJECTS_RECALLED = "objects-recalled"  # changed objects that were compared across any fault
     OBJECTS_ACROSS = "objects-across"  # those objects, by the kind of the fault
+    READS_COMPARED = "reads-compared"  # objects that were compared across any fault under edition 0.8, by declared read
 
 
 class Count(msgspec.Struct, frozen=True, order=True):

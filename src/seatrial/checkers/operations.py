@@ -10,9 +10,9 @@ from typing import Final
 
 from seatrial.assumptions import Assumption, Check, Edition, given_by
 from seatrial.checkers.access import DECLARED_CHANGE
-from seatrial.checkers.answers.anomalies import anomalies_of, summary_of
+from seatrial.checkers.answers.anomalies import anomalies_of, describe_habits, summary_of, warnings_of
 from seatrial.checkers.answers.comparison import Comparison
-from seatrial.checkers.answers.log import Declaration, Entry, Repetition
+from seatrial.checkers.answers.log import Declaration, Entry, Policy, Repetition
 from seatrial.checkers.answers.rules import (
     ANSWER_CHANGED,
     DIFFERENT_ANSWERS,
@@ -29,6 +29,7 @@ from seatrial.checkers.findings import Findings
 from seatrial.checkers.problems import REQUEST_HANGS, Omission, OmissionKind
 from seatrial.fault_traits import Trait
 from seatrial.history import OpType
+from seatrial.text.wording import plural
 
 ENDLESS_S: Final = 600.0  # A request without a response for this long never ends. Only virtual time affords the wait.
 FAILURES_MIN: Final = 3  # Fewer rejections in a row are usual for a change that needs another one first.
@@ -58,6 +59,7 @@ class OperationsRecord:
         origin_ns: The time in the history at which the log begins.
         expects_replication: Whether the run waited for differences that had also arisen before any fault.
         has_cohort: Whether the trial has `objects` or `sequences`.
+        is_alone: Whether it also has no other workload.
         script: The name of the trial's sequence, if it has only one. It is the place in the signature of each problem.
         survives: The crashes that the system claims to survive on all nodes.
         advice: The words that tell the user how to give a request more time.
@@ -69,6 +71,8 @@ class OperationsRecord:
     origin_ns: int = 0
     expects_replication: bool = False
     has_cohort: bool = False
+    is_alone: bool = False
+    policy: Policy = Policy.LEARNED
     script: str = ""
     repetitions: Sequence[Repetition] = ()
     survives: Sequence[str] = ()
@@ -89,10 +93,14 @@ class Operations:
     name = "operations"
 
     @cached_property
-    def _comparison(self) -> Comparison:
+    def comparison(self) -> Comparison:
         record = self.record
         comparison = Comparison(
-            record.declared, expects_replication=record.expects_replication, has_cohort=record.has_cohort
+            record.declared,
+            policy=record.policy,
+            expects_replication=record.expects_replication,
+            has_cohort=record.has_cohort,
+            is_alone=record.is_alone,
         )
         for entry in record.log:
             comparison.add(entry)
@@ -100,7 +108,7 @@ class Operations:
 
     def checks(self, evidence: Evidence) -> list[Check]:
         checks = [self._ending(), AGREEMENT, REPLICATION]
-        if self.record.recalled or self._reads_of_objects():
+        if self.record.recalled or self._compared_reads():
             checks.append(self._survival(evidence))
         return checks
 
@@ -117,8 +125,12 @@ class Operations:
         edition = Edition.BASE if max(waits_s) >= ENDLESS_S else Edition.V0_7
         return replace(ENDING, assumes=assumption, edition=edition, switch="set allows_slow_operations = true")
 
-    def _reads_of_objects(self) -> list[str]:
-        return [one.name for one in self.record.declared if one.reads and one.has_key]
+    def _compared_reads(self) -> list[str]:
+        """Return the reads whose answers must survive a fault in this run."""
+        record = self.record
+        needs_key = not record.is_alone or record.policy is Policy.LEARNED
+        reads = (one for one in record.declared if one.reads and "*" not in one.volatile)
+        return [one.name for one in reads if one.has_key or not needs_key]
 
     def _survival(self, evidence: Evidence) -> Check:
         loses_unsynced_data = any(event.has(Trait.LOSES_UNSYNCED_DATA) for event in evidence.faults)
@@ -132,26 +144,44 @@ class Operations:
         return Check("that answers survive a restart", durability, [ANSWER_CHANGED], edition=Edition.BASE)
 
     def check(self, evidence: Evidence) -> Verdict:
-        record, tally = self.record, self._comparison.tally
+        record, tally = self.record, self.comparison.tally
         hangs = [self._hang(one) for one in record.repetitions if one.has_ended is False]
-        anomalies = [*record.anomalies, *anomalies_of(self._comparison, record.origin_ns, record.script), *hangs]
+        anomalies = [*record.anomalies, *anomalies_of(self.comparison, record.origin_ns, record.script), *hangs]
         stats = {
             "compared": record.compared + tally.compared,
             "recalled": record.recalled + tally.recalled,
             "repeated": record.repeated + sum(one.has_ended is not None for one in record.repetitions),
         }
         findings = Findings(self.name, anomalies, listed_max=len(anomalies))  # No signature may go unlisted.
+        if record.policy is Policy.DECLARED and (habits := [text for _, text in describe_habits(self.comparison)]):
+            findings.undecided.append(
+                f"some answers differ without a fault, so they were not compared: {'; '.join(habits)}"
+            )
         findings.undecided += self._doubts(evidence)
         return replace(findings.verdict(stats), examined=sum(stats.values()))
 
+    def warnings(self, evidence: Evidence) -> Iterator[Anomaly]:
+        may_lose_data = self._survival(evidence).objection()
+        found = warnings_of(self.comparison, self.record.origin_ns)
+        return (one for one in found if not (may_lose_data and one.name == ANSWER_CHANGED))
+
+    def seen_damage(self, evidence: Evidence) -> list[Mismatch]:
+        """Return the differences that would fail the run, beginning with the confirmed ones. It may be incomplete."""
+        comparison = self.comparison
+        found = (finding.mismatch for findings in comparison.found.values() for finding in findings.values())
+        allowed = set() if self.record.expects_replication else set(REPLICATION.anomalies)
+        if self._survival(evidence).objection():
+            allowed.add(ANSWER_CHANGED)
+        return [one for one in (*found, *comparison.undecided()) if one.signature.anomaly not in allowed]
+
     def _doubts(self, evidence: Evidence) -> list[str]:
         """Return the signs of damage that a whole check has left undecided. One that was cut short says so itself."""
-        if not self._comparison.is_at_rest:
+        if not self.comparison.is_at_rest:
             return []
         allowed = set(REPLICATION.anomalies)
         if self._survival(evidence).objection():
             allowed.add(ANSWER_CHANGED)
-        return [_not_decided(one) for one in self._comparison.undecided() if one.signature.anomaly not in allowed]
+        return [_not_decided(one) for one in self.comparison.undecided() if one.signature.anomaly not in allowed]
 
     def _hang(self, repetition: Repetition) -> Anomaly:
         node, operation = repetition.node, repetition.operation
@@ -165,12 +195,13 @@ class Operations:
     def account(self, evidence: Evidence, verdict: Verdict) -> Iterator[Count | Omission]:
         for sentence in self.record.ignored:
             yield Omission(f"not compared: {sentence}", OmissionKind.FIELD)
-        for habits in self._comparison.habits.values():
+        for habits in self.comparison.habits.values():
             yield from habits.omissions()
-            yield from self._comparison.tally.account(habits)
-        yield from self._comparison.twins.omissions()
+            yield from self.comparison.tally.account(habits)
+        yield from self.comparison.twins.omissions()
         yield from self._across_restarts(evidence)
         yield from self._across_faults(evidence)
+        yield from self._uncompared(evidence)
         yield from self._undecided()
         yield from self._refused_since_timeout(evidence)
         yield from self._untried(evidence)
@@ -179,7 +210,7 @@ class Operations:
         """Count the changed objects that were compared across each kind of fault that took effect."""
         if not self.record.log or self._survival(evidence).objection():
             return
-        comparison = self._comparison
+        comparison = self.comparison
         effective = {event.id for event in evidence.faults if event.bit}
         moments_ns: dict[str, list[int]] = {}
         for event in evidence.faults:
@@ -192,13 +223,26 @@ class Operations:
             yield Count(CountKind.OBJECTS_ACROSS, kind, len(keys))
         yield Count(CountKind.OBJECTS_RECALLED, "", len(across_any))
 
+    def _uncompared(self, evidence: Evidence) -> Iterator[Count | Omission]:
+        """Count the objects of each read that were compared across any fault. A search needs some for every read."""
+        comparison = self.comparison
+        if self.record.policy is not Policy.DECLARED or self._survival(evidence).objection():
+            return
+        injected_ns = (event.time_ns for event in evidence.faults if event.type == "inject")
+        moments_ns = sorted(time_ns - self.record.origin_ns for time_ns in injected_ns)
+        for read in (name for name, habits in comparison.habits.items() if "*" not in habits.declared.volatile):
+            objects, _ = comparison.tally.across(read, moments_ns, comparison.may_expire)
+            yield Count(CountKind.READS_COMPARED, read, objects)
+            if moments_ns and not objects:
+                yield Omission(f"not compared: any answer to {read} across a fault", OmissionKind.READ, read)
+
     def _across_restarts(self, evidence: Evidence) -> Iterator[Count | Omission]:
         stops = [event for event in evidence.faults if event.type == "inject" and event.has(Trait.STOPS_PROCESS)]
         if not stops or self._survival(evidence).objection():
             return
         moments_ns = sorted(event.time_ns - self.record.origin_ns for event in stops)
-        for read in self._reads_of_objects():
-            objects, missed = self._comparison.tally.across(read, moments_ns, self._comparison.may_expire)
+        for read in self._compared_reads():
+            objects, missed = self.comparison.tally.across(read, moments_ns, self.comparison.may_expire)
             yield Count(CountKind.ANSWERS_RECALLED, read, objects)
             if missed:
                 restarts = f"{missed} of the {len(stops)} restarts" if objects else "a restart"
@@ -207,20 +251,25 @@ class Operations:
                     "before and afterwards without a change in between"
                 )
                 yield Omission(text, OmissionKind.RESTART, read)
-        for read in (one.name for one in self.record.declared if one.reads and not one.has_key):
+        keyless = (one for one in self.record.declared if one.reads and not one.has_key and "*" not in one.volatile)
+        for read in (one.name for one in keyless if one.name not in self._compared_reads()):
             text = f"not tested: that the answers to {read} survive a restart, because it names no key"
             yield Omission(text, OmissionKind.RESTART, read)
 
     def _undecided(self) -> Iterator[Omission]:
-        compared, vanished = self._comparison.twins.compared, self._comparison.vanished
+        compared, vanished = self.comparison.twins.compared, self.comparison.vanished
         without_twin = {read: key for (read, key), episodes in vanished.items() if (key, episodes) not in compared}
         for read, key in without_twin.items():
             text = f"not decided: {read} {key} lost its object in a fault, after an interrupted or deferred change"
             yield Omission(text, OmissionKind.CHECK, f"vanished objects of {read}")
-        for signature, mismatch in self._comparison.relapses.items():
+        for read, count in Counter(question.read for question in self.comparison.expiries.undecided).items():
+            text = f"not decided: whether {plural(count, 'object')} of {read} had merely expired during a fault"
+            if self.record.policy is not Policy.LEARNED:
+                yield Omission(text, OmissionKind.CHECK, f"expiry of {read}")
+        for signature, mismatch in self.comparison.relapses.items():
             text = f"not decided: {summary_of(mismatch)}, which came and went while the cluster was quiet"
             yield Omission(text, OmissionKind.CHECK, f"intermittent {signature.anomaly} of {signature.error}")
-        for signature, mismatch in {one.signature: one for one in self._comparison.undecided()}.items():
+        for signature, mismatch in {one.signature: one for one in self.comparison.undecided()}.items():
             yield Omission(_not_decided(mismatch), OmissionKind.CHECK, f"{signature.anomaly} of {signature.error}")
         for operation in dict.fromkeys(one.operation for one in self.record.repetitions if one.has_ended is None):
             text = f"not decided: the operation {operation} timed out, and the run ended before it could be repeated"

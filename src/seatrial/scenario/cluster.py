@@ -23,6 +23,7 @@ from seatrial.applications.topic_reader import records_in
 from seatrial.checkers.base import Evidence, Validity, Verdict
 from seatrial.former_names import sync_renamed_methods
 from seatrial.harness.cluster.cluster import Cluster
+from seatrial.harness.cluster.driver_edition import edition_of
 from seatrial.harness.cluster.errors import ClusterError, NodeExited
 from seatrial.harness.cluster.status import StatusByNode, agreed_leader, of_group
 from seatrial.harness.environments.registry import ENVIRONMENTS
@@ -178,7 +179,12 @@ class ScenarioCluster(RecordedCluster):
             raise ValueError(f"the workload {name} already ran on this cluster, and its keys would collide")
         open_http, clients = self._surroundings.open_load_http, self.driver.clients
         settings = registry.Settings(
-            use="test", simulated=is_simulated, clients=clients, open_http=open_http, driver=self.driver
+            use="test",
+            simulated=is_simulated,
+            clients=clients,
+            open_http=open_http,
+            driver=self.driver,
+            edition=edition_of(self.driver),
         )
         workload = registry.create(name, settings, rate=rate, **arguments)
         if not arguments and isinstance(name, str) and name in registry.names():

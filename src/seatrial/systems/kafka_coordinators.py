@@ -96,7 +96,8 @@ class CoordinatorOperations(LogOperations):
         with after_a_change():
             await self.send(consumer.SyncGroupRequest(assignments=assignments, **member), 3, coordinator)
 
-    @operation(arguments={}, after=["join-group"], expires=True, weight=0.1)  # The response precedes the write.
+    # The response precedes the write.
+    @operation(arguments={}, after=["join-group"], expires=True, volatile=["*"], weight=0.1)
     async def leave_group(self, key: str) -> None:
         request = consumer.LeaveGroupRequest[3](group_id=PREFIX + key + TEAM, members=[("", "member")])
         await self.send(request, 3, await self.coordinator(key + TEAM))

@@ -120,7 +120,14 @@ class LogOperations(BrokerClient):
     async def reset_setting(self, key: str, setting: str) -> None:
         await self.alter(key, [(setting.partition("=")[0], DELETE, None)])
 
-    @operation(arguments={"unit": "ms|bytes", "limit": "1..10_000"}, after=["produce"], expires=True, weight=0.2)
+    # A periodic task applies the limit, and a restart runs that task sooner.
+    @operation(
+        arguments={"unit": "ms|bytes", "limit": "1..10_000"},
+        after=["produce"],
+        expires=True,
+        volatile=["*"],
+        weight=0.2,
+    )
     async def limit_retention(self, key: str, unit: str, limit: int) -> None:
         await self.alter(key, [(f"retention.{unit}", SET, str(limit))])
 

@@ -279,7 +279,9 @@ class StreamChanges(StreamReads):
     async def delete_consumer(self, key: str, name: str) -> None:
         await self.change("CONSUMER.DELETE", key, consumer=name)
 
-    @operation(arguments={"idle_ms": "500..8000", "ack_policy": "explicit|none"}, expires=True, weight=0.2)
+    @operation(
+        arguments={"idle_ms": "500..8000", "ack_policy": "explicit|none"}, expires=True, volatile=["*"], weight=0.2
+    )
     async def create_temporary_consumer(self, key: str, idle_ms: int, ack_policy: str) -> None:
         """The server pushes messages to this connection, and deletes the consumer some time after it has closed."""
         inbox = await self.server.subscribe(self.server.new_inbox())
@@ -288,7 +290,7 @@ class StreamChanges(StreamReads):
 
     # -- whole streams
 
-    @operation(arguments={"kind": "mirror|source"}, after=["publish"], expires=True, weight=0.15)
+    @operation(arguments={"kind": "mirror|source"}, after=["publish"], expires=True, volatile=["*"], weight=0.15)
     async def create_copy(self, key: str, kind: str) -> None:
         origin = {"name": PREFIX + key}
         link = {"mirror": origin} if kind == "mirror" else {"sources": [origin]}

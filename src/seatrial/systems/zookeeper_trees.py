@@ -84,7 +84,7 @@ class Trees(Session):
         self.send(CreateContainer(f"/{key}/container-{number}", data.encode(), OPEN_ACL_UNSAFE, CONTAINER))
         return {"path": f"/container-{number}"}
 
-    @operation(arguments={"path": "{create-container.path}"}, expires=True, weight=0.1)
+    @operation(arguments={"path": "{create-container.path}"}, expires=True, volatile=["*"], weight=0.1)
     def empty_container(self, key: str, path: str) -> None:
         transaction = self.zookeeper.transaction()
         transaction.create(path_of(key, path, "last"))
@@ -97,7 +97,7 @@ class Trees(Session):
         request.ttl_ms = ttl_ms
         self.send(request)
 
-    @operation(arguments={"count": "1..50", "users": f"optional {USERS}"}, expires=True, weight=0.4)
+    @operation(arguments={"count": "1..50", "users": f"optional {USERS}"}, expires=True, volatile=["*"], weight=0.4)
     def create_ephemeral(self, key: str, count: int, users: Sequence[int] = ()) -> None:
         transaction = self.zookeeper.transaction()
         for _ in range(count):

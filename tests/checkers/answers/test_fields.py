@@ -2,10 +2,11 @@
 
 import json
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from seatrial.checkers.answers.fields import Answer, differences, is_within
+from seatrial.checkers.answers.fields import ORDER, Answer, differences, is_within
 
 VALUES = st.recursive(
     st.sampled_from([0, 1, True, None, "1"]),
@@ -24,10 +25,42 @@ def in_order(value):
     return sorted(map(in_order, value), key=json.dumps) if isinstance(value, list) else value
 
 
+def unordered_paths(one, other):
+    return list(differences(Answer(one, "n2"), Answer(other, "n2"), lambda path: path.endswith(ORDER)))
+
+
 @given(VALUES, VALUES)
-def test_answers_are_equal_if_only_the_order_of_their_lists_differs(one, other):
-    assert not paths(one, in_order(one))
-    assert bool(paths(one, other)) == (json.dumps(in_order(one)) != json.dumps(in_order(other)))
+def test_unordered_answers_are_equal_if_only_the_order_of_their_lists_differs(one, other):
+    assert not unordered_paths(one, in_order(one))
+    assert bool(unordered_paths(one, other)) == (json.dumps(in_order(one)) != json.dumps(in_order(other)))
+
+
+@given(VALUES)
+def test_the_order_of_a_list_has_a_path_of_its_own(value):
+    found = paths(value, in_order(value))
+    assert all(path.endswith(ORDER) for path in found)
+    assert bool(found) == (json.dumps(value, sort_keys=True) != json.dumps(in_order(value)))
+
+
+@pytest.mark.parametrize(
+    ("one", "other", "is_equal"),
+    [
+        (0.1 + 0.2, 0.3, True),
+        (12, 11.999999999999998, True),
+        (0, 8.9e-16, True),
+        ([{"id": 1, "sum": 0.1 + 0.2}, {"id": 2}], [{"id": 1, "sum": 0.3}, {"id": 2}], True),
+        (1.0, 1.00000000001, False),
+        (10**15, 10**15 + 1, False),
+        (2**53 + 1, float(2**53), False),
+        ("0.3", "0.30000000000000004", False),
+    ],
+)
+def test_only_floats_may_differ_by_their_rounding(one, other, is_equal):
+    assert (not paths(one, other)) == is_equal
+
+
+def test_a_float_that_the_client_wrote_must_be_exact():
+    assert differences(Answer(0.3, "n2"), Answer(0.1 + 0.2, "n2"), lambda _: False, is_exact=lambda _: True)
 
 
 @given(st.permutations(range(3)))

@@ -152,3 +152,27 @@ def test_a_search_sends_the_operations_beside_the_registers(tmp_path):
 def test_a_mistake_is_named(entry, message, tmp_path):
     with pytest.raises(ValueError, match=message):
         TomlDriver(file_with(f"[operations]\n{entry}\n", tmp_path))
+
+
+@pytest.mark.parametrize(
+    ("edition", "refusals", "types"),
+    [
+        ("0.8", 2, [OpType.OK, OpType.OK]),
+        ("0.7", 2, [OpType.INFO, OpType.OK]),
+        pytest.param("0.8", 100, [OpType.FAIL, OpType.FAIL], marks=(pytest.mark.slow, pytest.mark.full)),
+    ],
+)
+def test_a_throttled_read_is_retried_and_under_the_edition_a_change_too(edition, refusals, types, tmp_path):
+    seen = []
+
+    def respond(request):
+        seen.append(request.method)
+        return httpx.Response(429 if seen.count(request.method) <= refusals else 200, json={})
+
+    file = file_with(f'edition = "{edition}"\n{HTTP}', tmp_path)
+    assert [completion.type for completion in outcomes(file, respond)] == types
+
+
+def test_only_a_read_can_settle(tmp_path):
+    with pytest.raises(ValueError, match="add: unordered and settles_within describe a read"):
+        TomlDriver(file_with('[operations]\nadd = { method = "PUT", path = "/{key}", settles_within = 1 }\n', tmp_path))

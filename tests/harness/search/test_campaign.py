@@ -157,3 +157,10 @@ def test_an_operation_that_another_trial_has_tested_is_no_omission():
     without = replace(finished(), summary=structs.replace(finished().summary, not_tested=omissions))
     campaign = searched(without, finished(counts=[Count(CountKind.ACKNOWLEDGED, "do:add", 1)]))
     assert campaign.result().not_tested == ["in 1 of 2 trials, do:drop was not sent"]
+
+
+def test_a_search_is_unknown_until_some_trial_has_compared_each_read():
+    omissions = (Omission("list was not compared", OmissionKind.READ, "list"),)
+    without = replace(finished(), summary=structs.replace(finished().summary, not_tested=omissions))
+    assert searched(without).shortcoming().startswith("no answer to list was compared across a fault")
+    assert not searched(without, finished(counts=[Count(CountKind.READS_COMPARED, "list", 1)])).shortcoming()

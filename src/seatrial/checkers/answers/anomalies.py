@@ -9,22 +9,26 @@ from typing import Final
 
 import msgspec
 
-from seatrial.checkers.answers.comparison import Comparison, Finding
+from seatrial.assumptions import Edition
+from seatrial.checkers.answers import proposals
+from seatrial.checkers.answers.comparison import Comparison
 from seatrial.checkers.answers.fields import Answer, describe_differences
 from seatrial.checkers.answers.habits import EXISTENCE, HTTP_STATUS
-from seatrial.checkers.answers.log import PREFIX
+from seatrial.checkers.answers.log import PREFIX, Policy
 from seatrial.checkers.answers.rules import (
     ANSWER_CHANGED,
+    DIFFERENT_ANSWERS,
     UNREADABLE,
     UNREPLICATED_CHANGE,
     UNSTABLE_ANSWER,
+    Finding,
     Mismatch,
     refusal_by_one_node,
 )
 from seatrial.checkers.answers.sequences import FailedObject, without_repeats
 from seatrial.checkers.answers.tally import speakers
 from seatrial.checkers.base import Anomaly
-from seatrial.checkers.problems import FAILED_KEYS, FAILED_OBJECTS
+from seatrial.checkers.problems import FAILED_KEYS, FAILED_OBJECTS, UNDECLARED_HABIT
 from seatrial.history import Json
 
 LISTED_MAX: Final = 3  # for each signature and episode
@@ -52,7 +56,35 @@ def anomalies_of(comparison: Comparison, origin_ns: int, script: str = "") -> It
                 by_paths.setdefault(frozenset(finding.mismatch.differences), finding)
             for finding in list(by_paths.values())[:LISTED_MAX]:
                 anomaly = _anomaly(finding, origin_ns)
-                yield replace(anomaly, detail={**anomaly.detail, **shared})
+                message = anomaly.message + _offer(finding.mismatch, comparison)
+                yield replace(anomaly, message=message, detail={**anomaly.detail, **shared})
+
+
+def _offer(mismatch: Mismatch, comparison: Comparison) -> str:
+    """Return the clause with the lines that would excuse a finding, or "". Other anomalies have their own advice."""
+    if comparison.policy is Policy.NAMED or mismatch.signature.anomaly not in (ANSWER_CHANGED, DIFFERENT_ANSWERS):
+        return ""
+    lines = proposals.lines_of(proposals.for_mismatch(mismatch, comparison), comparison.declared)
+    return f"; if this is intended, add {' and '.join(map(str, lines))}" if lines else ""
+
+
+def describe_habits(comparison: Comparison) -> Iterator[tuple[proposals.Line, str]]:
+    """Yield each line that the run's undeclared habits call for, and a sentence with its evidence."""
+    for line in proposals.lines_of(proposals.for_habits(comparison), comparison.declared):
+        advice = (
+            "the named system does not declare" if comparison.policy is Policy.NAMED else "if this is intended, add"
+        )
+        yield line, f"in {line.operation}, {line.evidence[0]}; {advice} {line}"
+
+
+def warnings_of(comparison: Comparison, origin_ns: int) -> Iterator[Anomaly]:
+    """Yield the habits, unless they make the run UNKNOWN, and the findings that need a later edition."""
+    for line, text in describe_habits(comparison) if comparison.policy is not Policy.DECLARED else ():
+        yield Anomaly(name=UNDECLARED_HABIT, message=text, detail={"error": f"{line.operation}: {line.word}"})
+    for finding in comparison.tolerated.values():
+        anomaly = _anomaly(finding, origin_ns)
+        advice = f"to fail on this, add {Edition.V0_8.line} to the system's file or driver"
+        yield replace(anomaly, message=f"{anomaly.message}; {advice}")
 
 
 def _order_of_key(finding: Finding) -> tuple[int, str]:
@@ -65,10 +97,16 @@ def _keys_with_losses(comparison: Comparison) -> set[str]:
     balance: Counter[str] = Counter()
     for findings in comparison.found.values():
         for mismatch in (one.mismatch for one in findings.values()):
-            if mismatch.signature.anomaly == ANSWER_CHANGED and mismatch.actual is not None:
-                before, after = (_size(one, mismatch.differences) for one in (mismatch.expected, mismatch.actual))
-                balance[mismatch.question.key] += (after < before) - (after > before)
+            balance[mismatch.question.key] += _fall_of(mismatch)
     return {key for key, count in balance.items() if count > 0}
+
+
+def _fall_of(mismatch: Mismatch) -> int:
+    """Return 1 if a changed answer has become smaller, -1 if it has become larger, and otherwise 0."""
+    if mismatch.signature.anomaly != ANSWER_CHANGED or mismatch.actual is None:
+        return 0
+    before, after = (_size(one, mismatch.differences) for one in (mismatch.expected, mismatch.actual))
+    return (after < before) - (after > before)
 
 
 def _size(answer: Answer, paths: Collection[str]) -> tuple[int, int]:
@@ -79,15 +117,18 @@ def _size(answer: Answer, paths: Collection[str]) -> tuple[int, int]:
 def _objects_in_detail(findings: Sequence[Finding], losses: Collection[str]) -> dict[str, Json]:
     """Return the keys of these objects, and the shortest of their sequences that contain no other."""
     by_key = {one.mismatch.question.key: one for one in findings}
-    failed = [
-        FailedObject(key, one.sequence, key in losses, one.severity) for key, one in by_key.items() if one.sequence
-    ]
+    failed = []
+    for key, finding in by_key.items():
+        has_fallen = _fall_of(finding.mismatch) > 0
+        has_lost = has_fallen if has_fallen == (key in losses) else None  # A second bug may have hit the other fields.
+        if finding.sequence:
+            failed.append(FailedObject(key, finding.sequence, has_lost, finding.severity))
     listed: list[FailedObject] = []
     for one in sorted(failed, key=lambda one: len(one.sequence.changes)):
         alike = [other.sequence for other in listed if (other.has_lost, other.severity) == (one.has_lost, one.severity)]
         if len(alike) < OBJECTS_MAX and not any(map(one.sequence.contains, alike)):
             listed.append(one)
-    return {FAILED_KEYS: {one.key: one.has_lost for one in failed}, FAILED_OBJECTS: msgspec.to_builtins(listed)}
+    return {FAILED_KEYS: {one.key: one.key in losses for one in failed}, FAILED_OBJECTS: msgspec.to_builtins(listed)}
 
 
 def summary_of(mismatch: Mismatch) -> str:
@@ -147,6 +188,9 @@ def _circumstances(finding: Finding) -> str:
     answered = f"{quiet}{speakers([expected.node])} answered {expected.text}"
     if actual is None and name == UNREPLICATED_CHANGE:
         return f"{answered}, which counts as a difference in the field {HTTP_STATUS}"
+    if mismatch.is_beyond_expiry:
+        later = f"it was {actual.text}" if actual else "the read failed"
+        return f"the answer was {expected.text}, and later {later}, which a twin of the same age does not explain"
     if actual is None:
         return f"{quiet}the read still failed, although its last answer had been {expected.text}"
     if name == ANSWER_CHANGED or not mismatch.may_be_lag:

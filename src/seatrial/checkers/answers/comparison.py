@@ -2,19 +2,24 @@
 
 The judge reads the stored log. The live check reads the same entries as it writes them, only to learn what to ask next.
 
-Invariant: a mismatch is found, is explained by a listed habit, disappears in a later reading, or stays `undecided`.
+Invariant: a mismatch is found, is explained by a declaration or a listed habit,
+disappears in a later reading, or stays `undecided`.
 """
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field, replace
 from typing import Final, NamedTuple
 
-from seatrial.checkers.answers import rules
-from seatrial.checkers.answers.fields import ELEMENTS, Answer, field_of
+from seatrial.checkers.answers import learning, rules
+from seatrial.checkers.answers.expiries import Expiries
+from seatrial.checkers.answers.fields import Answer
+from seatrial.checkers.answers.habit_table import HabitTable, Reason
 from seatrial.checkers.answers.habits import EXISTENCE, HTTP_STATUS, Habits
+from seatrial.checkers.answers.learning import Ageing, Learner
+from seatrial.checkers.answers.listings import Listings
 from seatrial.checkers.answers.log import (
     UNUSED_KEY,
     Change,
@@ -24,6 +29,7 @@ from seatrial.checkers.answers.log import (
     Failure,
     Faulted,
     Peak,
+    Policy,
     Purpose,
     Question,
     Reading,
@@ -43,32 +49,23 @@ from seatrial.checkers.answers.rules import (
     UNREADABLE,
     UNREPLICATED_CHANGE,
     UNSTABLE_ANSWER,
+    Finding,
     Mismatch,
     Replies,
 )
-from seatrial.checkers.answers.sequences import ChangeSequence, Severity
 from seatrial.checkers.answers.tally import Tally
 from seatrial.checkers.answers.twins import Twins
+from seatrial.checkers.answers.written import Written
 from seatrial.checkers.problems import Signature
 
 CHANGES_MAX: Final = 3  # A field that changes more often on one node is not merely catching up.
 BRIEF_PATIENCE_SHARE: Final = 0.2  # mainly for further objects with a signature that has had all of it
 WIDESPREAD_SHARE: Final = 0.5
-
-
-class Finding(NamedTuple):
-    """A mismatch that counts, the time for which it was seen, and the changes that its object had received."""
-
-    mismatch: Mismatch
-    lasted_ns: int
-    changes: Sequence[Change]
-    sequence: ChangeSequence | None
-    episodes: int  # that had begun
-    severity: Severity
+ATTEMPTS: Final = 7  # for a read that is refused
 
 
 class _Suspect(NamedTuple):
-    """A finding that awaits the experiment on expiry. `is_repeated` says whether a second survey has shown it."""
+    """A finding that awaits the experiment with twins. `is_repeated` says whether a second survey has shown it."""
 
     finding: Finding
     is_repeated: bool
@@ -84,6 +81,7 @@ class _OpenSurvey:
         served_ns: The time of each node's last answer to any question.
         served_reads: The nodes that have answered each read for any key.
         cleared_ns: For each question, when each of its mismatches disappeared.
+        refusals: How often in a row each question has been refused, if it may be worth another attempt.
     """
 
     entry: Survey
@@ -94,6 +92,7 @@ class _OpenSurvey:
     served_ns: dict[int | None, int] = field(default_factory=dict)
     served_reads: dict[str, set[int | None]] = field(default_factory=dict)
     cleared_ns: dict[Question, dict[Signature, int]] = field(default_factory=dict)
+    refusals: Counter[Question] = field(default_factory=Counter)
     has_met_change: bool = False
 
     def lasted_ns(self, question: Question, signature: Signature) -> int:
@@ -108,22 +107,39 @@ class Comparison:
         expects_replication: Whether `unreplicated-change` fails the run. Only then is it worth waiting for.
         has_cohort: Whether the trial tests many objects. Each episode then decides again, because another object with a
             known signature may show another bug.
+        is_alone: Whether the log has every change that the system got. Only then are reads without a key compared.
         found: The findings by signature, at most one for each question.
+        tolerated: The findings that only edition 0.8 rejects, if the system has an earlier one.
         vanished: The objects that disappeared while a change was in doubt, with the number of episodes by then.
         relapses: A mismatch for each signature that disappeared during a check, and came back.
     """
 
     def __init__(
-        self, declared: Iterable[Declaration], *, expects_replication: bool = False, has_cohort: bool = False
+        self,
+        declared: Iterable[Declaration],
+        *,
+        policy: Policy = Policy.LEARNED,
+        expects_replication: bool = False,
+        has_cohort: bool = False,
+        is_alone: bool = False,
     ) -> None:
         self.declared = {one.name: one for one in declared}
         self.expects_replication = expects_replication
         self.has_cohort = has_cohort
-        self.habits = {name: Habits(one) for name, one in self.declared.items() if one.reads}
+        self.is_alone = is_alone
+        self.policy = policy
+        self.table = HabitTable()
+        self._written = Written()
+        reads = (one for one in self.declared.values() if one.reads)
+        self.habits = {one.name: Habits(one, policy, self.table, self._written) for one in reads}
         self.objects = Objects()
         self.tally = Tally()
-        self.twins = Twins(self.declared, self.habits, self.objects)
+        self.twins = Twins(self.declared, self.habits, self.objects, self.table)
+        self.expiries = Expiries(self.habits, self.objects)
+        self.listings = Listings(self.habits, self.objects)
+        self.learner = Learner(self.declared, self.objects, self._written)
         self.found: dict[Signature, dict[Question, Finding]] = {}
+        self.tolerated: dict[Signature, Finding] = {}
         self.vanished: dict[Question, int] = {}
         self.relapses: dict[Signature, Mismatch] = {}
         self._position = 0
@@ -143,6 +159,7 @@ class Comparison:
                     self._survey.has_met_change = True
                 self.objects.add_change(entry, self.declared[entry.operation], self._position)
                 self.twins.life(entry.key).effects += 1
+                self._written.add_change(entry)
             case Sent():
                 self.objects.add_step(entry, self.declared[entry.step.operation], self._position)
             case Faulted():
@@ -158,8 +175,6 @@ class Comparison:
                 self._read(entry)
             case Surveyed():
                 self._conclude()
-            case Controlled():
-                self._convict(frozenset(entry.keys))
             case _:
                 self._add_to_twins(entry)
 
@@ -168,6 +183,8 @@ class Comparison:
             case Responded():
                 self.twins.life(entry.key).responses.append(entry)
                 self.objects.add_request(entry.key, self._position)
+            case Twinned(is_for_expiry=True):
+                self.expiries.add_twin(entry.key, entry.original)
             case Twinned():
                 self.twins.add_twin(entry)
             case TwinsRead():
@@ -177,7 +194,10 @@ class Comparison:
                 self.objects.add_request(entry.key, self._position)
             case TwinsEnded(is_complete=False):
                 self.twins.abandon()
-            case TwinsEnded():
+            case TwinsEnded(is_for_expiry=True):
+                self._conclude_expiries()
+            case Controlled(keys=keys) | TwinsEnded(keys=keys):
+                self._convict(frozenset(keys))
                 for mismatch in self.twins.conclude():
                     self._add_finding(self._finding(mismatch))
 
@@ -195,8 +215,12 @@ class Comparison:
                 pending.append(question)
         return pending
 
+    def refused(self) -> list[Question]:
+        """Return the questions of the current survey that a busy system may have refused."""
+        return [question for question, count in self._survey.refusals.items() if 0 < count < ATTEMPTS]
+
     def suspects(self) -> list[Mismatch]:
-        """Return the mismatches that count unless a copy of their object changes by itself."""
+        """Return the mismatches that count unless a twin of their object changes by itself."""
         mismatches = (one.finding.mismatch for suspects in self._suspects.values() for one in suspects.values())
         return [one for one in mismatches if self._is_open(one)]
 
@@ -205,6 +229,9 @@ class Comparison:
         unconfirmed = (one for some in (self._unconfirmed | self._cut_short()).values() for one in some)
         return [*self.suspects(), *filter(self._is_open, unconfirmed)]
 
+    def undecided_keys(self) -> list[str]:
+        return list(dict.fromkeys(key for one in self.undecided() for key in (one.question.key, *one.named)))
+
     @property
     def is_at_rest(self) -> bool:
         """Whether the last check has ended, with its experiments."""
@@ -212,10 +239,32 @@ class Comparison:
 
     def earlier(self, question: Question) -> Replies | None:
         """Return the replies that the next ones must equal, if there are any."""
+        return self._before(question) if self.objects.is_settled(question.key) else None
+
+    def _before(self, question: Question) -> Replies | None:
+        """Return the replies that the next ones must equal, unless the object has expired or is in doubt."""
         replies = self._since_last_change(question)
         if replies is None or self.objects.may_be_undone_since(question.key, replies.position):
             return None
-        return replies if self.objects.is_settled(question.key) else None
+        is_exempt = "*" in self.declared[question.read].volatile
+        return None if is_exempt or self._is_too_soon(question, replies.time_ns, replies.position) else replies
+
+    def _is_too_soon(self, question: Question, time_ns: int, position: int) -> bool:
+        """Return whether a read at this time and position came before it had to show the last change."""
+        waiting_ns = self.habits[question.read].waiting_ns
+        return bool(waiting_ns) and time_ns - self._changed_ns(question, position) < waiting_ns
+
+    def _changed_ns(self, question: Question, position: int) -> int:
+        """Return the time of the last change before a position that concerns a question."""
+        if self.declared[question.read].has_key:
+            return self.objects.changed_ns(question.key, position)
+        return self.objects.changed_ns(None, position)
+
+    def settled_ns(self, questions: Iterable[Question]) -> int:
+        """Return the time from which the answers to these questions must show all changes so far."""
+        compared = (one for one in questions if self.is_alone or self.declared[one.read].has_key)
+        waiting = ((one, self.habits[one.read].waiting_ns) for one in compared)
+        return max((self._changed_ns(one, self._position + 1) + ns for one, ns in waiting if ns), default=0)
 
     def is_unread(self, key: str) -> bool:
         """Return whether no read has been answered since the object's last change."""
@@ -243,6 +292,19 @@ class Comparison:
     def _since_last_change(self, question: Question) -> Replies | None:
         replies = self._remembered.get(question)
         return replies if replies and self.objects.is_unchanged_since(question.key, replies.position) else None
+
+    def _is_unchanged_since(self, question: Question, position: int) -> bool:
+        """Return whether no change has been sent that could alter any part of the answer."""
+        if self.declared[question.read].has_key:
+            return self.objects.is_unchanged_since(question.key, position)
+        return self.objects.last_at < position
+
+    def _over_time(self, replies: Replies, earlier: Replies) -> list[Mismatch]:
+        question = replies.question
+        habits = self.habits[question.read]
+        if not habits.declared.has_key:
+            return self.listings.mismatches(replies, earlier, self._survey.latest)
+        return list(rules.over_time(replies, earlier, habits, self.objects.volatile(question.key)))
 
     def _is_open(self, mismatch: Mismatch) -> bool:
         return not (self._is_decided(mismatch.question, mismatch.signature) or self._is_explained(mismatch))
@@ -284,6 +346,11 @@ class Comparison:
         habits = self.habits[question.read]
         if question.key == UNUSED_KEY and replies.answers:
             habits.missing = habits.missing or replies.answers[0]
+        elif question.key == UNUSED_KEY and replies.errors:
+            habits.error_if_missing = habits.error_if_missing or next(iter(replies.errors.values())).error
+        survey.refusals[question] = survey.refusals[question] + 1 if self._may_be_busy(replies, habits) else 0
+        if habits.is_strict and not self.objects.has_met_fault(question.key):
+            learning.from_order_on_nodes(replies, habits)
         moving = self._count_changes(survey.latest[question], replies) if question in survey.latest else set()
         survey.latest[question] = replies
         before = survey.since_ns.get(question, {})
@@ -298,16 +365,25 @@ class Comparison:
             for signature in before.keys() - since_ns.keys():
                 survey.cleared_ns.setdefault(question, {}).setdefault(signature, reading.time_ns)
 
+    def _may_be_busy(self, replies: Replies, habits: Habits) -> bool:
+        """Return whether a refusal is unexpected. Followers may refuse every read, and some reads a missing object."""
+        if not any(reply.failure is Failure.REFUSED for reply in replies.errors.values()):
+            return False
+        if replies.answers:
+            return habits.is_strict and self._survey.entry.purpose is Purpose.CALIBRATION
+        return habits.missing is not None or self._since_last_change(replies.question) is not None
+
     def _count_changes(self, older: Replies, newer: Replies) -> set[str]:
         """Return the paths that have changed on any node, except those that do so all the time."""
         habits = self.habits[newer.question.read]
         changed: set[str] = set()
         for before, after in _of_same_nodes(older, newer):
-            for path in habits.varying(before, after):
+            for path, text in habits.varying(before, after).items():
                 changed.add(path)
                 self._survey.changes[newer.question, after.node, path] += 1
                 if self._survey.changes[newer.question, after.node, path] > CHANGES_MAX:
-                    habits.note_constant_change(path, may_be_damage=self._survey.entry.purpose is Purpose.CHECK)
+                    is_check = self._survey.entry.purpose is Purpose.CHECK
+                    habits.note_constant_change(path, text, may_be_damage=is_check)
         return changed - habits.restless
 
     def _mismatches(self, replies: Replies, *, over_time: bool = True) -> list[Mismatch]:
@@ -317,10 +393,11 @@ class Comparison:
         found = list(rules.between_nodes(replies, habits))
         if self._survey.entry.purpose is Purpose.CHECK:
             earlier = self.earlier(question)
-            found += rules.failed_reads(replies, earlier or self._keyless_answers.get(question), habits)
+            has_key = habits.declared.has_key
+            found += rules.failed_reads(replies, earlier if has_key else self._keyless_answers.get(question), habits)
             found += rules.fallen_counters(replies, self._floors(question))
-            if earlier is not None and over_time:
-                found += rules.over_time(replies, earlier, habits)
+            if earlier is not None and over_time and (has_key or habits.is_strict):
+                found += self._over_time(replies, earlier)
         if not self.expects_replication:
             found = [milder for mismatch in found for milder in rules.without_edition(mismatch, habits)]
         by_signature: dict[Signature, Mismatch] = {}
@@ -340,6 +417,8 @@ class Comparison:
         habits = self.habits[mismatch.question.read]
         if mismatch.may_be_expiry and self.may_expire(mismatch.question):
             return True
+        if habits.is_strict and self._has_merely_settled(mismatch, habits):
+            return True
         if EXISTENCE in mismatch.differences:
             has_appeared = mismatch.may_be_expiry and not habits.exists(mismatch.expected)
             return has_appeared and habits.appears_late
@@ -347,6 +426,17 @@ class Comparison:
             return False
         is_ignored = habits.is_ignored_over_time if mismatch.may_be_expiry else habits.is_ignored
         return all(map(is_ignored, mismatch.differences))
+
+    def _has_merely_settled(self, mismatch: Mismatch, habits: Habits) -> bool:
+        """Return whether the earlier answer came too soon, or the later one has gained a field that arrives late."""
+        late, expected, actual = habits.paths(Reason.SETTLES), mismatch.expected, mismatch.actual
+        if not (late and mismatch.may_be_expiry and actual) or mismatch.may_be_lag:
+            return False
+        if self._is_too_soon(mismatch.question, expected.time_ns, mismatch.since):
+            return True
+        paths = mismatch.differences
+        has_grown = any(path in late and actual.count(path) > expected.count(path) > 0 for path in paths)
+        return has_grown and late.keys() >= paths.keys()
 
     # -- the end of a survey
 
@@ -364,7 +454,11 @@ class Comparison:
             Purpose.CHECK: self._check,
             Purpose.CONTROL: self._learn_from_control,
         }[survey.entry.purpose]
+        for question, replies in survey.latest.items():
+            if replies.answers and not self.objects.has_met_fault_since_change(question.key):
+                self._written.add_answer(question, replies.answers[0])
         for replies in survey.latest.values():
+            self.expiries.add_replies(replies)
             conclude(replies, self.habits[replies.question.read])
             if self.has_cohort:
                 self.twins.life(replies.question.key).add_replies(replies, self.objects.episodes)
@@ -379,100 +473,84 @@ class Comparison:
         return {path for mismatch in mismatches for path in mismatch.differences}
 
     def _remember(self, replies: Replies) -> None:
-        """Keep the replies. A read without a key may change its answer, but must work if it did from the start."""
+        """Keep the replies. A read without a key must also keep working, if it did from the start."""
         question = replies.question
         if not replies.answers:
             if self._survey.entry.purpose is Purpose.CALIBRATION:
                 self._keyless_answers.pop(question, None)
-        elif self.declared[question.read].has_key:
+            return
+        if self.declared[question.read].has_key or self.is_alone:
             self._remembered[question] = replies
-        elif question in self._keyless_answers:
+        if question in self._keyless_answers:
             self._keyless_answers[question] = replies
 
     def _learn_from_untouched(self, replies: Replies, habits: Habits) -> None:
         if replies.answers and not habits.declared.has_key:
             self._keyless_answers[replies.question] = replies
-        for other in replies.answers[1:]:
-            habits.unstable.update(habits.varying(replies.answers[0], other))
+        learning.from_untouched(replies, habits)
 
     def _learn_from_calibration(self, replies: Replies, habits: Habits) -> None:
-        if replies.answers and replies.errors:
-            habits.is_served_by_all = False
-        for mismatch in list(rules.between_nodes(replies, habits)):
-            habits.divergent.update(mismatch.differences)
-            if EXISTENCE not in mismatch.differences:
-                habits.local.update(mismatch.differences)
+        learning.from_calibration(replies, habits)
         if mismatches := self._mismatches(replies):  # A check has more patience, and so decides.
             self._unconfirmed[replies.question] = mismatches
         self._remember(replies)
 
     def _learn_from_repetition(self, replies: Replies, habits: Habits) -> None:
-        if earlier := self.earlier(replies.question):
-            for before, after in _of_same_nodes(earlier, replies):
-                habits.unstable.update(habits.varying(before, after))
+        question = replies.question
+        earlier = self._since_last_change(question)
+        if earlier is None or not self.objects.is_settled(question.key):
+            return
+        if not (habits.declared.has_key or self.listings.is_whole(earlier)):
+            return
+        for before, after in _of_same_nodes(earlier, replies):
+            ageing = Ageing(before, after, habits.varying(before, after), self._age_s(replies, earlier))
+            self.learner.from_repetition(ageing, habits)
 
     def _take_baseline(self, replies: Replies, habits: Habits) -> None:
         if self.earlier(replies.question) is None:
             self._remember(replies)
 
     def _learn_from_control(self, replies: Replies, habits: Habits) -> None:
-        key = replies.question.key
-        if earlier := self._since_last_change(replies.question):
-            drifts = list(rules.over_time(replies, earlier, habits))
-            changed = {path for one in drifts for path in one.differences}
-            is_refused = all(reply.failure is Failure.REFUSED for reply in replies.failures.values())
-            if EXISTENCE in changed and not habits.exists(earlier.answers[0]):
-                habits.appears_late = True
-            elif EXISTENCE in changed or (is_refused and not replies.answers):
-                habits.expiring.add(self.objects.operations(key))
-            elif self.objects.is_settled(key):
-                habits.drifting |= changed
-                for drift in drifts:
-                    self._retract(drift)
+        question = replies.question
+        if self.expiries.is_twin(question.key):
+            return
+        earlier = self._since_last_change(question)
+        if not habits.declared.has_key and earlier and not self._is_unchanged_since(question, earlier.position):
+            earlier = None
+        if earlier and not self.objects.has_fault_followed(earlier.position):
+            self._learn_from_ageing(replies, earlier, habits)
             for before, after in _of_same_nodes(earlier, replies):
-                habits.unstable |= habits.restless.intersection(habits.varying(before, after))
-            habits.unstable.update(self._names_of_new_server(replies))
-            habits.regrouped.update(self._regrouped_lists(replies, habits))
+                found = habits.varying(before, after) if habits.restless else {}
+                restless = {path: text for path, text in found.items() if path in habits.restless}
+                habits.learn(Reason.VARIES, restless, "between two requests")
+            suspects = [one for one in self.suspects() if one.question.read == question.read]
+            learning.from_suspects(replies, suspects, habits, self.objects)
         self._remember(replies)
+
+    def _learn_from_ageing(self, replies: Replies, earlier: Replies, habits: Habits) -> None:
+        question, drifts = replies.question, self._over_time(replies, earlier)
+        changed = {path: text for one in drifts for path, text in one.differences.items()}
+        after = (replies.answers or earlier.answers)[0]
+        ageing = Ageing(earlier.answers[0], after, changed, self._age_s(replies, earlier))
+        if not habits.declared.has_key:
+            self.learner.from_listing(ageing, habits, self.listings.no_longer_named(replies, earlier))
+        elif EXISTENCE in changed or learning.is_refused_as_missing(replies, habits, self._survey.latest):
+            has_fallen_counter = any(one.is_counter for one in self.suspects())
+            self.learner.from_existence(ageing, habits, has_fallen_counter=has_fallen_counter)
+        else:
+            self.learner.from_ageing(ageing, habits)
+        for drift in drifts if self.objects.is_settled(question.key) else ():
+            if all(map(habits.is_ignored_over_time, drift.differences)):
+                self._retract(drift)
+
+    def _age_s(self, replies: Replies, earlier: Replies) -> float:
+        return (replies.time_ns - (self._changed_ns(replies.question, replies.position) or earlier.time_ns)) / 1e9
 
     def _retract(self, drift: Mismatch) -> None:
         """Withdraw the findings in which a field changed exactly as it now has without a fault."""
         findings = self.found.pop(drift.signature, {})
         if kept := {at: one for at, one in findings.items() if one.mismatch.differences != drift.differences}:
             self.found[drift.signature] = kept
-
-    def _names_of_new_server(self, copy: Replies) -> Iterator[str]:
-        """Yield the paths that name the node, in a system in which only one node answers at a time.
-
-        Such a path has changed in the same way for all objects when another node took over, and a new object agrees.
-        """
-        of_read = (one for one in self.suspects() if one.question.read == copy.question.read)
-        changed = [one for one in of_read if EXISTENCE not in one.differences and not one.is_counter]
-        objects = len({one.question for one in changed})
-        if objects < 2 or len(copy.answers) != 1:
-            return
-        occurrences = Counter(difference for one in changed for difference in one.differences.items())
-        for mismatch in changed:
-            if mismatch.actual is None or mismatch.actual.node == mismatch.expected.node:
-                continue
-            for path, text in mismatch.differences.items():
-                values = mismatch.actual.fields.get(path, ())
-                is_current = len(values) == 1 and copy.answers[0].fields.get(path) == values
-                if is_current and occurrences[path, text] == objects:
-                    yield path
-
-    def _regrouped_lists(self, copy: Replies, habits: Habits) -> Iterator[str]:
-        """Yield the lists in which a value, such as a leader's flag, has moved to where a new object has it."""
-        for suspect in self.suspects():
-            if suspect.actual is None or suspect.question.read != copy.question.read:
-                continue
-            if not (copy.answers and self.objects.have_same_changes(suspect.question.key, copy.question.key)):
-                continue
-            unlike_copy = habits.compare(suspect.actual, copy.answers[0])
-            differing_fields = set(map(field_of, unlike_copy))
-            for path in suspect.differences:
-                if path.endswith(ELEMENTS) and field_of(path) not in differing_fields:
-                    yield path
 
     def _check(self, replies: Replies, habits: Habits) -> None:
         question, survey = replies.question, self._survey
@@ -506,9 +584,45 @@ class Comparison:
         earlier, floors = (None, []) if may_expire else (self.earlier(question), self._floors(question))
         if self.has_cohort and not may_expire and self._has_vanished_in_doubt(replies, habits):
             self.vanished[question] = self.objects.episodes
-        self.tally.add(replies, habits, earlier, floors)
+        compared = self._compared_with(replies, habits, earlier)
+        self.tally.add(replies, habits, compared, floors)
         if earlier is None or not (suspects or unconfirmed):
             self._remember(replies)
+
+    def _compared_with(self, replies: Replies, habits: Habits, earlier: Replies | None) -> Replies | None:
+        """Make the comparisons that edition 0.8 has added. Return the replies with which these count as compared."""
+        question = replies.question
+        if earlier and not habits.declared.has_key:
+            for mismatch in () if habits.is_strict else self._over_time(replies, earlier):
+                self._tolerate(self._finding(mismatch))
+            return (
+                earlier if habits.is_strict and self.listings.conclude(replies, earlier, self._survey.latest) else None
+            )
+        has_twins_for_expiry = self.has_cohort or self.policy is Policy.DECLARED
+        if not (has_twins_for_expiry and self.objects.is_expiring(question.key)):
+            return earlier
+        before = self._before(question)
+        if before is None or replies.late or not self.objects.has_fault_followed(before.position):
+            return None
+        if not habits.exists(before.answers[0]):
+            return None
+        if mismatches := self.expiries.mismatches(replies, before):
+            self.expiries.suspect(before, [self._finding(one) for one in mismatches])
+        return before if habits.is_strict and not mismatches else None
+
+    def _conclude_expiries(self) -> None:
+        conclusion = self.expiries.conclude()
+        if self.policy is Policy.LEARNED:
+            for finding in conclusion.findings:
+                self._tolerate(finding)
+            return
+        for finding in conclusion.findings:
+            self._add_finding(finding)
+        for before, replies in conclusion.compared:
+            self.tally.add_span(before, replies, self.habits[before.question.read])
+
+    def _tolerate(self, finding: Finding) -> None:
+        self.tolerated.setdefault(finding.mismatch.signature, finding)
 
     def _finding(self, mismatch: Mismatch, lasted_ns: int = 0) -> Finding:
         objects, key = self.objects, mismatch.question.key
@@ -521,7 +635,8 @@ class Comparison:
             self.objects.is_settled(key) and not self.objects.may_be_undone_since(key, before.position)
         ):
             return False
-        if any(self.declared[name].resets or self.declared[name].expires for name in self.objects.operations(key)):
+        changes = [self.declared[name] for name in self.objects.operations(key)]
+        if any(one.resets or one.expires or "*" in one.volatile for one in changes):
             return False
         return habits.exists(before.answers[0]) and not any(map(habits.exists, replies.answers))
 
@@ -545,7 +660,7 @@ class Comparison:
         """Return whether these replies would show an earlier mismatch, if it still existed."""
         if not replies.answers or replies.late:
             return False
-        is_unchanged = self.objects.is_unchanged_since(replies.question.key, mismatch.replies.position)
+        is_unchanged = self._is_unchanged_since(replies.question, mismatch.replies.position)
         return is_unchanged or not mismatch.may_be_expiry
 
     def _blamed(self, mismatches: Iterable[Mismatch], habits: Habits) -> Iterator[Mismatch]:
@@ -570,7 +685,7 @@ class Comparison:
                     self._unconfirmed.setdefault(question, []).append(finding.mismatch)
                 elif not self._is_explained(finding.mismatch):
                     self._add_finding(finding)
-        for suspects in self._suspects.values():  # The experiment also speaks for the objects that were not copied.
+        for suspects in self._suspects.values():  # The experiment also speaks for the objects that got no twin.
             for signature in [one for one in suspects if one in self._decided]:
                 finding, is_repeated = suspects.pop(signature)
                 if is_repeated and not self._is_explained(finding.mismatch):

@@ -1,12 +1,13 @@
 """Compares two answers to one request, field by field, in time that is proportional to their size.
 
-A field is named by its path, in which `*` stands for every element of a list. The order of a list is not compared, but
-its elements are compared whole.
+A field is named by its path, in which `*` stands for every element of a list. Those elements are compared whole.
+A list's order has a path of its own, which can be ignored like any other.
 """
 
 from __future__ import annotations
 
 import json
+import math
 import re
 from collections import Counter
 from collections.abc import Callable, Collection, Mapping, Sequence
@@ -20,7 +21,11 @@ from seatrial.history import Json
 Fields: TypeAlias = Mapping[str, list[str]]  # path -> the JSON text of each value, in the order of the answer
 WHOLE: Final = "."
 ELEMENTS: Final = "[]"  # After a list's path, this names the way in which its values are grouped into elements.
+ORDER: Final = "[order]"  # After a list's path, this names the order of its elements.
+FLOAT_TOLERANCE: Final = 1e-12
 SHOWN_FIELDS_MAX: Final = 4
+SHARED_CHARACTERS_MAX: Final = 30
+_JSON_NUMBER: Final = re.compile(r"-?\d{1,300}(\.\d+)?(e[+-]?\d+)?")
 _NUMBER: Final = re.compile(r'"?-?[\d.]+"?')
 _NUMBERED_STEP: Final = re.compile(r"(?<![^.])[^.\d]*\d[^.]*")
 
@@ -58,13 +63,16 @@ class Answer:
         """Return the values at a path in a form that can be compared with those of another object."""
         return sorted(text.replace(self.key, "{key}") for text in self.fields.get(path, ()))
 
+    def count(self, path: str) -> int:
+        return len(self.fields.get(path, ()))
+
     def counter(self, path: str) -> int | None:
         """Return the largest integer at a path, or None if it has none. JSON may quote large integers."""
         texts = (text.strip('"') for text in self.fields.get(path, ()))
         return max((int(text) for text in texts if text.removeprefix("-").isdecimal()), default=None)
 
     def elements(self, is_ignored: Callable[[str], bool]) -> Fields:
-        """Return the text of each element of each list, without the fields that are ignored. Inner lists come first."""
+        """Return the text of each element of each list, and of their order, without the fields that are ignored."""
         elements: dict[str, list[str]] = {}
 
         def text_of(value: Json, path: str) -> str:
@@ -77,7 +85,10 @@ class Answer:
             if isinstance(value, list) and value:
                 if is_ignored(path + ELEMENTS):
                     return ""
-                items = sorted(filter(None, (text_of(inner, self._below(path, "*")) for inner in value)))
+                items = list(filter(None, (text_of(inner, self._below(path, "*")) for inner in value)))
+                if len(items) > 1 and not is_ignored(path + ORDER):
+                    elements.setdefault(path + ORDER, []).append(f"[{', '.join(items)}]")
+                items.sort()
                 elements.setdefault(path + ELEMENTS, []).extend(items)
                 return f"[{', '.join(items)}]" if items else ""
             return _text_of(value)
@@ -117,21 +128,64 @@ def without_ids(path: str) -> str:
     return _NUMBERED_STEP.sub("*", path)
 
 
+def without_suffix(path: str) -> str:
+    """Return the path of a list in place of that of its elements or its order."""
+    return path.removesuffix(ELEMENTS).removesuffix(ORDER)
+
+
+def is_of_whole_list(path: str) -> bool:
+    return path.endswith((ELEMENTS, ORDER))
+
+
 def field_of(path: str) -> str:
     """Return the part of a path that identifies a bug: all of it up to the first list or id."""
-    return without_ids(path.removesuffix(ELEMENTS)).partition(".*")[0] or "*"
+    return without_ids(without_suffix(path)).partition(".*")[0] or "*"
 
 
-def differences(one: Answer, other: Answer, is_ignored: Callable[[str], bool]) -> dict[str, str]:
-    """Return the paths at which two answers differ, each with text such as "4 and 1"."""
-    found = _differences(one.fields, other.fields, is_ignored)
-    if _lists_in(one.value) == _lists_in(other.value):
+def differences(
+    one: Answer,
+    other: Answer,
+    is_ignored: Callable[[str], bool],
+    is_exact: Callable[[str], bool] = lambda path: False,
+) -> dict[str, str]:
+    """Return the paths at which two answers differ, each with text such as "4 and 1".
+
+    Floats may differ by their rounding, except at the paths that are exact. The order of a list counts only if nothing
+    else in that list differs.
+    """
+    unequal = _differences(one.fields, other.fields, is_ignored)
+    found = {
+        path: text
+        for path, text in unequal.items()
+        if not are_rounded(one.fields.get(path, ()), other.fields.get(path, ())) or is_exact(path)
+    }
+    in_lists = (values == other.fields.get(path) for path, values in one.fields.items() if "*" in path)
+    if _lists_in(one.value) == _lists_in(other.value) and all(in_lists):  # Python takes true for 1.
         return found
 
     def is_accounted_for(path: str) -> bool:
-        return path in found or is_ignored(path)
+        return path in unequal or is_ignored(path)
 
-    return found | _differences(one.elements(is_accounted_for), other.elements(is_accounted_for), is_ignored)
+    found |= _differences(one.elements(is_accounted_for), other.elements(is_accounted_for), is_ignored)
+    altered = {field_of(path) for path in found if not path.endswith(ORDER)}
+    return {path: text for path, text in found.items() if not (path.endswith(ORDER) and field_of(path) in altered)}
+
+
+def are_rounded(ours: Sequence[str], theirs: Sequence[str]) -> bool:
+    """Return whether the values differ only as two computations of the same floats can."""
+    if len(ours) != len(theirs) or not all(map(_JSON_NUMBER.fullmatch, (*ours, *theirs))):
+        return False
+    return all(map(_is_close, sorted(ours, key=float), sorted(theirs, key=float)))
+
+
+def _is_close(one: str, other: str) -> bool:
+    """A float with a whole value may be written as an integer. A sum that should be 0 may have a tiny remainder."""
+    integers = sum(text.removeprefix("-").isdecimal() for text in (one, other))
+    if integers == 2:
+        return one == other
+    if integers and round(json.loads(one)) != round(json.loads(other)):
+        return False
+    return math.isclose(float(one), float(other), rel_tol=FLOAT_TOLERANCE, abs_tol=FLOAT_TOLERANCE)
 
 
 def _lists_in(value: Json) -> Json:
@@ -149,8 +203,21 @@ def _differences(one: Fields, other: Fields, is_ignored: Callable[[str], bool]) 
             continue
         if path.endswith(ELEMENTS):
             ours, theirs = list(Counter(ours) - Counter(theirs)), list(Counter(theirs) - Counter(ours))
+        if path.endswith(ORDER):
+            ours, theirs = _from_first_difference(ours, theirs)
         found[path] = f"{_shown(ours):.80} and {_shown(theirs):.80}"
     return found
+
+
+def _from_first_difference(ours: Sequence[str], theirs: Sequence[str]) -> tuple[list[str], list[str]]:
+    """Return two orders of a list, without a long beginning that they share."""
+    one, other = (min(Counter(some) - Counter(rest), default="") for some, rest in ((ours, theirs), (theirs, ours)))
+    length = next((at for at, pair in enumerate(zip(one, other, strict=False)) if len(set(pair)) > 1), 0)
+    shared = one[:length]
+    if len(shared) < SHARED_CHARACTERS_MAX:
+        return [one], [other]
+    start = shared.rfind(", {" if "{" in shared else ", ")
+    return ([f"[…{one[start:]}"], [f"[…{other[start:]}"]) if start > 0 else ([one], [other])
 
 
 def _shown(values: Sequence[str]) -> str:
@@ -175,7 +242,7 @@ def is_rearrangement(
     if not is_strict:
         positions |= {path for path, values in columns.items() if _counts(values) and values == other.fields.get(path)}
     movable = roles if is_lone_number and is_strict else roles | positions
-    remaining = differences(one, other, lambda path: path in movable or is_ignored(path))
+    remaining = differences(one, other, lambda path: path in movable or path.endswith(ORDER) or is_ignored(path))
     return name not in map(field_of, remaining)
 
 
@@ -194,13 +261,13 @@ def _counts(values: list[str]) -> bool:
     return len(numbers) == len(values) and {later - earlier for earlier, later in pairwise(numbers)} in ({1}, {-1})
 
 
-def reordered_paths(one: Answer, other: Answer) -> list[str]:
-    """Return the paths that have the same values in another order."""
-    unequal = (path for path, values in one.fields.items() if len(values) > 1 and values != other.fields.get(path))
-    return [path for path in unequal if sorted(one.fields[path]) == sorted(other.fields.get(path, ()))]
-
-
 def describe_differences(found: Mapping[str, str]) -> str:
     """Return text such as "next_id differs (4 and 1)"."""
     shown = list(found.items())[:SHOWN_FIELDS_MAX]
-    return "; ".join(f"{'the answer' if path == WHOLE else path} differs ({values})" for path, values in shown)
+    return "; ".join(f"{name_of(path)} differs ({values})" for path, values in shown)
+
+
+def name_of(path: str) -> str:
+    name = path.removesuffix(ORDER)
+    name = "the answer" if name in ("", WHOLE) else name
+    return f"the order of {name}" if path.endswith(ORDER) else name

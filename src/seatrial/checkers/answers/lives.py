@@ -20,6 +20,11 @@ MISSING: Final = Answer(None, ANY_KEY)
 UNREADABLE: Final = Answer("an error", ANY_KEY)
 
 
+def is_same_error(one: str, other: str) -> bool:
+    """Return whether two errors differ at most in their words with digits, such as keys and ids."""
+    return _ID.sub("*", one) == _ID.sub("*", other)
+
+
 def without_key(value: Json, key: str) -> Answer:
     return Answer(json.loads(json.dumps(value).replace(key, ANY_KEY)), ANY_KEY)
 
@@ -77,7 +82,7 @@ class Life:
 
     def still_refuses(self, refused: Responded) -> bool:
         """Return false if a further attempt succeeded, or failed for another reason."""
-        return self.retried is None or _ID.sub("*", self.retried.error) == _ID.sub("*", refused.error)
+        return self.retried is None or is_same_error(self.retried.error, refused.error)
 
     def add_replies(self, replies: Replies, episodes: int) -> None:
         if self.retried:  # No twin gets its changes in that order.

@@ -15,6 +15,15 @@ from seatrial.checkers.answers.sequences import Severity, Step
 
 PREFIX: Final = "operations."  # of the keys in the history. The log and the system know them without it.
 UNUSED_KEY: Final = "n1"  # No change names it, so its answers show how the system describes a missing object.
+TEXT_PREFIX: Final = 8  # characters, which identify a generated text
+
+
+class Policy(StrEnum):
+    """The ways in which a run treats a habit that the system has not declared."""
+
+    LEARNED = "learned"  # before edition 0.8: it waits for slow habits, and warns of each
+    DECLARED = "declared"  # The habit makes the run UNKNOWN.
+    NAMED = "named"  # Like DECLARED, but it only warns, because the user cannot edit a named system.
 
 
 class Declaration(Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -86,7 +95,7 @@ class Purpose(StrEnum):
     REPETITION = "repetition"  # straight after the calibration, to see which fields differ between requests
     BASELINE = "baseline"  # just before a fault, to have answers that later ones can be compared with
     CHECK = "check"  # of a healthy, quiet cluster
-    CONTROL = "control"  # of copies of objects that no fault has met, to see what changes by itself
+    CONTROL = "control"  # of objects that no fault has met, such as twins, to see what changes by itself
 
 
 class _Entry(Struct, frozen=True, omit_defaults=True, tag=str.lower):
@@ -94,12 +103,14 @@ class _Entry(Struct, frozen=True, omit_defaults=True, tag=str.lower):
 
 
 class Change(_Entry, frozen=True):
-    """A change that was acknowledged, or that may have taken effect."""
+    """A change that was acknowledged, or that may have taken effect. `texts` has the start of each generated text."""
 
     operation: str
     key: str
     value: Any = None
     is_acknowledged: bool = True
+    time_ns: int = 0
+    texts: tuple[str, ...] = ()
 
 
 class Sent(_Entry, frozen=True):
@@ -147,7 +158,7 @@ class Surveyed(_Entry, frozen=True):
 
 
 class Controlled(_Entry, frozen=True):
-    """The end of an experiment in which copies of these objects were watched without any fault."""
+    """The entry that release 0.7 wrote in place of a `TwinsEnded` with these keys."""
 
     keys: tuple[str, ...]
 
@@ -168,13 +179,15 @@ class Responded(_Entry, frozen=True):
 class Twinned(_Entry, frozen=True):
     """A new key that is about to get the changes of another, apart from those with the indexes in `omitted`.
 
-    The twin of a witness gets only the changes before that object was first read.
+    The twin of a witness gets only the changes before that object was first read. A twin that `is_for_expiry` shows
+    what its original may have lost with age.
     """
 
     key: str
     original: str
     omitted: tuple[int, ...] = ()
     is_of_witness: bool = False
+    is_for_expiry: bool = False
 
 
 class TwinsRead(_Entry, frozen=True):
@@ -189,13 +202,15 @@ class Retried(_Entry, frozen=True):
 
 
 class TwinsEnded(_Entry, frozen=True):
-    """The end of an experiment with twins."""
+    """The end of an experiment with twins. It has decided the changed answers of the objects with these `keys`."""
 
     is_complete: bool
+    keys: tuple[str, ...] = ()
+    is_for_expiry: bool = False
 
 
-TwinEntry: TypeAlias = Responded | Twinned | TwinsRead | Retried | TwinsEnded
-Entry: TypeAlias = Change | Sent | Faulted | Peak | Survey | Reading | Surveyed | Controlled | TwinEntry
+TwinEntry: TypeAlias = Responded | Twinned | TwinsRead | Retried | TwinsEnded | Controlled
+Entry: TypeAlias = Change | Sent | Faulted | Peak | Survey | Reading | Surveyed | TwinEntry
 
 
 class Repetition(Struct, frozen=True, kw_only=True):

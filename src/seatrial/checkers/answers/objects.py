@@ -5,6 +5,9 @@ A position is an index into the log. A change that names no key may concern ever
 
 from __future__ import annotations
 
+import math
+from bisect import bisect_left
+from collections.abc import Collection
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -21,9 +24,14 @@ class _Changes:
     created_at: int = 0
     sent: list[Change] = field(default_factory=list)
     last_at: int = NEVER
-    unsettled_at: int = NEVER  # Such a change may arrive late, or its result may expire.
+    unsettled_at: int = NEVER  # Such a change may arrive late, or a restart may discard the whole object.
+    expiring_at: int = NEVER
     reset_at: int = NEVER
     deferred_at: int = NEVER
+    times: list[tuple[int, int]] = field(default_factory=list)  # the position and the time of each change
+    expiring_since_ns: int = 0
+    volatile: frozenset[str] = frozenset()
+    unpredictable: frozenset[str] = frozenset()  # the fields that its changes declare under `ignore`
     steps: dict[int, Step] = field(default_factory=dict)  # by position
     peaks: dict[str, Peak] = field(default_factory=dict)
 
@@ -38,6 +46,8 @@ class Objects:
         self._crashed_at = NEVER
         self._faulted_at: dict[Severity, int] = {}
         self.episodes = 0
+        self.last_at = NEVER  # of any object's change
+        self._times: list[tuple[int, int]] = []
 
     def add_change(self, change: Change, declared: Declaration, position: int) -> None:
         if declared.has_key:
@@ -46,9 +56,17 @@ class Objects:
         else:
             changes = self._keyless
             self._last_keyless[change.operation] = position, change
-        changes.last_at = position
-        if declared.expires or not change.is_acknowledged:
+        changes.last_at = self.last_at = position
+        changes.times.append((position, change.time_ns))
+        self._times.append(changes.times[-1])
+        changes.volatile = changes.volatile.union(declared.volatile)
+        changes.unpredictable = changes.unpredictable.union(declared.ignore)
+        if "*" in declared.volatile or not change.is_acknowledged or (declared.expires and not declared.has_key):
             changes.unsettled_at = position
+        if declared.expires:
+            if changes.expiring_at == NEVER:
+                changes.expiring_since_ns = change.time_ns
+            changes.expiring_at = position
         if declared.resets:
             changes.reset_at = position
         if declared.deferred:
@@ -57,7 +75,7 @@ class Objects:
     def add_step(self, sent: Sent, declared: Declaration, position: int) -> None:
         changes = self._by_key.setdefault(sent.key, _Changes(position)) if declared.has_key else self._keyless
         changes.steps[position] = sent.step
-        changes.last_at = position  # A system may count even the changes that it rejects.
+        changes.last_at = self.last_at = position  # A system may count even the changes that it rejects.
 
     def add_fault(self, fault: Faulted, position: int) -> None:
         self.episodes = fault.episodes
@@ -82,7 +100,16 @@ class Objects:
 
     def add_request(self, key: str, position: int) -> None:
         """Note a change that may have been rejected, which a system may count too."""
-        self._of(key).last_at = position
+        self._of(key).last_at = self.last_at = position
+
+    def has_fault_followed(self, position: int) -> bool:
+        return max(self._faulted_at.values(), default=NEVER) > position
+
+    def has_met_fault(self, key: str) -> bool:
+        return self.has_fault_followed(self._of(key).created_at)
+
+    def has_met_fault_since_change(self, key: str) -> bool:
+        return self.has_fault_followed(self._of(key).last_at)
 
     def has_met_crash(self, key: str) -> bool:
         return self._crashed_at > self._of(key).created_at
@@ -98,11 +125,15 @@ class Objects:
     def _of(self, key: str) -> _Changes:
         return self._by_key.get(key) or _Changes()
 
+    @property
+    def keys(self) -> Collection[str]:
+        return self._by_key.keys()
+
     def changes(self, key: str) -> list[Change]:
         return self._of(key).sent
 
     def have_same_changes(self, key: str, other: str) -> bool:
-        ours, theirs = ([(change.operation, change.value) for change in self.changes(one)] for one in (key, other))
+        ours, theirs = ([_request(change) for change in self.changes(one)] for one in (key, other))
         return ours == theirs
 
     def keyless_changes(self, key: str) -> list[Change]:
@@ -115,8 +146,42 @@ class Objects:
 
     def is_settled(self, key: str) -> bool:
         """Return whether the object must stay as it is until its next change."""
+        return self._is_certain(key) and self._of(key).expiring_at == NEVER
+
+    def is_expiring(self, key: str) -> bool:
+        """Return whether the object must stay as it is, apart from what expires."""
+        return self._is_certain(key) and self._of(key).expiring_at != NEVER
+
+    def _is_certain(self, key: str) -> bool:
         own = self._of(key)
         return max(own.unsettled_at, self._keyless.unsettled_at) < own.created_at
+
+    def expiring_since_ns(self, key: str) -> int:
+        return self._of(key).expiring_since_ns
+
+    def changed_ns(self, key: str | None, position: float = math.inf) -> int:
+        """Return the time of an object's last change before a position, or that of any object's for None.
+
+        It is 0 in the logs of release 0.7.
+        """
+        series = [self._times] if key is None else [self._of(key).times, self._keyless.times]
+        return max((times[count - 1][1] for times in series if (count := bisect_left(times, (position,)))), default=0)
+
+    def volatile(self, key: str) -> frozenset[str]:
+        """Return the fields that a restart may discard, because of the object's changes."""
+        return self._of(key).volatile | self._keyless.volatile
+
+    def unpredictable(self, key: str) -> frozenset[str]:
+        return self._of(key).unpredictable
+
+    def steady_since(self, position: int) -> dict[str, bool]:
+        """Return for each object whether it must be as it was at this position."""
+        return {
+            key: self.is_settled(key)
+            and self.is_unchanged_since(key, position)
+            and not (self.may_be_undone_since(key, position) or self.volatile(key))
+            for key in self._by_key
+        }
 
     def is_unchanged_since(self, key: str, position: int) -> bool:
         return max(self._of(key).last_at, self._keyless.last_at) < position
@@ -130,3 +195,7 @@ class Objects:
         if self.may_be_undone_since(key, own.created_at):
             return True
         return max(own.reset_at, self._keyless.reset_at) >= own.created_at
+
+
+def _request(change: Change) -> tuple[str, object, bool]:
+    return change.operation, change.value, change.is_acknowledged

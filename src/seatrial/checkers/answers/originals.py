@@ -110,7 +110,7 @@ def original_of(
     original = Original(life, baseline, state)
     responses = original.responses
     changes = [declared[one.step.operation] for one in responses]
-    are_repeatable = all(change.has_key and not change.expires for change in changes)
+    are_repeatable = all(change.has_key and not (change.expires or change.volatile) for change in changes)
     if not (changes and are_repeatable):
         return None
     original.ignore = frozenset(path for change in changes for path in change.ignore)

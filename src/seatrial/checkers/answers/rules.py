@@ -5,15 +5,17 @@ A rule yields a mismatch. That is not yet an anomaly, because a node may be catc
 
 from __future__ import annotations
 
-from collections import defaultdict
-from collections.abc import Callable, Iterator, Mapping, Sequence
+import re
+from collections import Counter, defaultdict
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import combinations
 from typing import Final, NamedTuple
 
 from seatrial.checkers.answers.fields import ELEMENTS, Answer, field_of, is_rearrangement, is_within
-from seatrial.checkers.answers.habits import EXISTENCE, HTTP_STATUS, Habits
-from seatrial.checkers.answers.log import Failure, Peak, Question, Reading, Reply
+from seatrial.checkers.answers.habits import EXISTENCE, HTTP_STATUS, Habits, is_among, listed
+from seatrial.checkers.answers.log import Change, Failure, Peak, Question, Reading, Reply
+from seatrial.checkers.answers.sequences import ChangeSequence, Severity
 from seatrial.checkers.problems import Signature
 
 DIFFERENT_ANSWERS: Final = "different-answers"
@@ -23,6 +25,7 @@ UNREADABLE: Final = "unreadable-object"
 UNSTABLE_ANSWER: Final = "unstable-answer"
 LIST_REARRANGED: Final = "list-rearranged"
 FIELDS_MAX: Final = 8  # If more fields differ at once, they share one signature.
+_KEY: Final = re.compile(r"(?<![a-z])n\d+")
 
 
 class Replies:
@@ -74,8 +77,11 @@ class Mismatch:
         errors: The errors that contradict it, by node.
         former_error: The error in the signature that release 0.6 gave it, which named no field.
         may_be_lag: Whether it must last for a survey's patience to count.
-        may_be_expiry: Whether it counts only if a copy of the object does not change in the same way by itself.
+        may_be_expiry: Whether it counts only if a twin of the object does not change in the same way by itself.
         is_counter: Whether `expected` is the peak of a declared counter.
+        is_beyond_expiry: Whether the object may expire, but its twins kept this at the same age.
+        since: The position of the survey that gave `expected`, if that is an earlier answer.
+        named: The objects that a read without a key lacks, which must be read again with it, because they may expire.
         twins: Is set if `expected` is the answer of a twin.
     """
 
@@ -88,12 +94,26 @@ class Mismatch:
     former_error: str = ""
     may_be_lag: bool = True
     may_be_expiry: bool = False
+    since: int = 0
+    named: Sequence[str] = ()
     is_counter: bool = False
+    is_beyond_expiry: bool = False
     twins: TwinEvidence | None = None
 
     @property
     def question(self) -> Question:
         return self.replies.question
+
+
+class Finding(NamedTuple):
+    """A mismatch that counts, the time for which it was seen, and the changes that its object had received."""
+
+    mismatch: Mismatch
+    lasted_ns: int
+    changes: Sequence[Change]
+    sequence: ChangeSequence | None
+    episodes: int  # that had begun
+    severity: Severity
 
 
 def between_nodes(replies: Replies, habits: Habits) -> Iterator[Mismatch]:
@@ -163,7 +183,7 @@ def _unless_rearranged(mismatch: Mismatch, is_ignored: Callable[[str], bool], *,
     return replace(mismatch, signature=Signature(LIST_REARRANGED, mismatch.signature.error))
 
 
-def over_time(replies: Replies, earlier: Replies, habits: Habits) -> Iterator[Mismatch]:
+def over_time(replies: Replies, earlier: Replies, habits: Habits, volatile: Collection[str] = ()) -> Iterator[Mismatch]:
     """Yield the fields on which the nodes agreed, and in which each of them now gives another answer."""
     expected, *others = earlier.answers
     disputed = {path for other in others for path in habits.compare(expected, other)}
@@ -171,7 +191,7 @@ def over_time(replies: Replies, earlier: Replies, habits: Habits) -> Iterator[Mi
         return
 
     def is_ignored(path: str) -> bool:
-        return path in habits.restless or habits.is_ignored_over_time(path)
+        return path in habits.restless or habits.is_ignored_over_time(path) or is_among(path, volatile)
 
     first, *rest = (habits.compare(expected, answer, is_ignored) for answer in replies.answers)
     paths = set(first).intersection(*rest) - disputed
@@ -185,10 +205,60 @@ def over_time(replies: Replies, earlier: Replies, habits: Habits) -> Iterator[Mi
         expected=expected,
         actual=actual,
         differences={path: text for path, text in first.items() if path in paths},
-        may_be_lag=False,  # The question is asked again after the experiment, which takes as long as the run so far.
+        may_be_lag=False,  # The question is asked again after the experiment with twins.
         may_be_expiry=True,
+        since=earlier.position,
     )
     yield from (_unless_rearranged(part, is_ignored) for part in _by_field(whole))
+
+
+def of_named_objects(
+    replies: Replies, earlier: Replies, habits: Habits, steady: Mapping[str, bool]
+) -> Iterator[Mismatch]:
+    """Yield the differences in the objects that a read without a key names, although some objects are not steady.
+
+    The answer may be one page of a list, so each of those objects can push another one out of it, or pull one in.
+    """
+    if not replies.answers:
+        return
+    expected, actual = earlier.answers[0], replies.answers[0]
+    names = [names_in(answer, habits, steady) for answer in (*earlier.answers, *replies.answers)]
+    before, after = names[: len(earlier.answers)], names[len(earlier.answers) :]
+    if any(one != some[0] for some in (before, after) for one in some):  # The nodes disagree.
+        return
+    lost, gained, kept = before[0] - after[0], after[0] - before[0], before[0] & after[0]
+
+    def unexplained(moved: Counter[tuple[str, str]], opposite: Counter[tuple[str, str]]) -> list[tuple[str, str]]:
+        own = [(path, key) for path, key in moved if steady[key] and (path, key) not in kept]
+        return own if len(own) > sum(count for (_, key), count in opposite.items() if not steady[key]) else []
+
+    lost_names, gained_names = unexplained(lost, gained), unexplained(gained, lost)
+    found = {}
+    for path in dict.fromkeys(path for path, _ in (*lost_names, *gained_names)):
+        sides = (listed([key for at, key in some if at == path]) or "absent" for some in (lost_names, gained_names))
+        found[path] = " and ".join(sides)
+    whole = Mismatch(
+        signature=_signature(ANSWER_CHANGED, replies),
+        replies=replies,
+        expected=expected,
+        actual=actual,
+        differences=found,
+        may_be_lag=False,
+        may_be_expiry=True,
+        since=earlier.position,
+    )
+    yield from _by_field(whole)
+
+
+def names_in(answer: Answer, habits: Habits, keys: Collection[str]) -> Counter[tuple[str, str]]:
+    """Count the keys at each path. A key within a path is counted at the path with `*` in its place."""
+    names: Counter[tuple[str, str]] = Counter()
+    for path, values in answer.fields.items():
+        if not habits.is_ignored_over_time(path):
+            path = path.replace("{key}", answer.key)
+            named = (key for text in (path, *values) for key in _KEY.findall(text) if key in keys)
+            names.update((_KEY.sub("*", path), key) for key in named)
+    return names
 
 
 def fallen_counters(replies: Replies, peaks: Sequence[Peak]) -> Iterator[Mismatch]:

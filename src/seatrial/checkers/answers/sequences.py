@@ -121,11 +121,14 @@ def _size(argument: Any) -> int:
 
 
 class FailedObject(Struct, frozen=True):
-    """An object that showed a problem, with its life until then. It `has_lost` if most of its values fell."""
+    """An object that showed a problem, with its life until then.
+
+    It `has_lost` if most of its values fell. That is None if the problem's own field went the other way.
+    """
 
     key: str
     sequence: ChangeSequence
-    has_lost: bool = False
+    has_lost: bool | None = False
     severity: Severity = Severity.MILD  # of the faults that it has met
 
 

@@ -9,9 +9,10 @@ from itertools import accumulate
 from typing import Final, NamedTuple
 
 from seatrial.checkers.answers.fields import without_ids
-from seatrial.checkers.answers.habits import Habits, not_compared
+from seatrial.checkers.answers.habits import HTTP_STATUS, Habits, not_compared
 from seatrial.checkers.answers.log import Failure, Peak, Question
 from seatrial.checkers.answers.rules import Replies
+from seatrial.checkers.answers.twin_rules import BLANK
 from seatrial.checkers.counts import Count, CountKind
 from seatrial.checkers.problems import Omission
 
@@ -19,7 +20,7 @@ EMPTY: Final = frozenset({"null", '""', "[]", "{}"})  # A field that is always e
 
 
 class Span(NamedTuple):
-    """The times of two answers about an existing object that were compared with each other."""
+    """The times of two answers about an object with some state that were compared with each other."""
 
     question: Question
     begin_ns: int
@@ -59,8 +60,8 @@ class Tally:
         has_several = len(replies.answers) > 1
         self.compared += has_several
         self.recalled += bool(earlier or floors)
-        if earlier and habits.exists(earlier.answers[0]):
-            self._spans.append(Span(question, earlier.time_ns, replies.time_ns))
+        if earlier:
+            self.add_span(earlier, replies, habits)
         answer = (earlier or replies).answers[0]
         if not (has_several or earlier) or not habits.exists(answer):
             return
@@ -69,6 +70,15 @@ class Tally:
             self._between_nodes.add(question)
         for path, values in answer.fields.items():
             self._values[question.read][path] += sum(value not in EMPTY for value in values)
+
+    def add_span(self, earlier: Replies, replies: Replies, habits: Habits) -> None:
+        """Count a comparison over time, unless the earlier answer had nothing to lose in the fields that it covered."""
+        answer = earlier.answers[0]
+        fields = {path: values for path, values in answer.fields.items() if path != HTTP_STATUS}
+        filled = (path for path, values in fields.items() if not BLANK.issuperset(values))
+        is_bare = not fields or fields == {"body": ['""']}  # Such an answer only says that the object exists.
+        if habits.exists(answer) and (is_bare or not all(map(habits.is_ignored_over_time, filled))):
+            self._spans.append(Span(replies.question, earlier.time_ns, replies.time_ns))
 
     def _add_failures(self, replies: Replies, habits: Habits) -> None:
         read = replies.question.read

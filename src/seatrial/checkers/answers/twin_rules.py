@@ -7,7 +7,7 @@ from collections.abc import Callable, Collection, Iterator, Sequence
 from itertools import product
 from typing import Final, NamedTuple
 
-from seatrial.checkers.answers.fields import Answer, differences, without_ids
+from seatrial.checkers.answers.fields import ORDER, Answer, are_rounded, differences, without_ids
 from seatrial.checkers.answers.habits import EXISTENCE
 from seatrial.checkers.answers.lives import MISSING, UNREADABLE, without_key
 from seatrial.checkers.answers.log import Outcome, Responded
@@ -62,13 +62,13 @@ def places_above(path: str) -> Iterator[str]:
 
 
 def between_responses(twin: Responded, original: Responded, is_ignored: IsIgnored) -> Difference:
-    """Compare two responses to one change. The texts of two errors may differ."""
+    """Compare two responses to one change. The texts of two errors may differ, and so may the order of a list."""
     expected, actual = (without_key(one.error or one.value, one.key) for one in (twin, original))
     paths = {}
     if twin.outcome is not original.outcome:
         paths = {ACCEPTANCE: f"{twin.outcome} and {original.outcome}"}
     elif original.outcome is Outcome.ACCEPTED:
-        paths = differences(expected, actual, is_ignored)
+        paths = differences(expected, actual, lambda path: path.endswith(ORDER) or is_ignored(path))
     return Difference(original.step.operation, paths, expected, actual, original)
 
 
@@ -133,7 +133,7 @@ def is_possible(path: str, actual: Answer, outcomes: Sequence[Answer], *, is_ato
         return _exists(actual) or not all(map(_exists, outcomes))
     values = sorted(actual.fields.get(path, ()))
     possible = [sorted(one.fields.get(path, ())) for one in outcomes]
-    if values in possible:
+    if any(values == one or are_rounded(values, one) for one in possible):
         return True
     if BLANK.issuperset(values) and not any(map(BLANK.issuperset, possible)):
         return False

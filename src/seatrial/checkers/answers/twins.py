@@ -14,6 +14,7 @@ from typing import Final
 
 from seatrial.checkers.answers import twin_rules
 from seatrial.checkers.answers.fields import field_of
+from seatrial.checkers.answers.habit_table import Habit, HabitTable, Reason
 from seatrial.checkers.answers.habits import EXISTENCE, Habits, is_among, listed, not_compared
 from seatrial.checkers.answers.lives import MISSING, UNREADABLE, Life, State, without_key
 from seatrial.checkers.answers.log import Declaration, Outcome, Question, Reading, Responded, Retried, Twinned
@@ -36,10 +37,12 @@ class Twins:
         established: The signatures that have had the whole experiment.
     """
 
-    def __init__(self, declared: Mapping[str, Declaration], habits: Mapping[str, Habits], objects: Objects) -> None:
+    def __init__(
+        self, declared: Mapping[str, Declaration], habits: Mapping[str, Habits], objects: Objects, table: HabitTable
+    ) -> None:
         self._declared = declared
         self._objects = objects
-        self._varying: defaultdict[str, set[str]] = defaultdict(set)  # the paths of each operation
+        self._table = table
         self._skipping: set[str] = set()
         self._undecided: dict[Signature, str] = {}  # with a key
         self._was_cut_short = False
@@ -100,7 +103,8 @@ class Twins:
                 found += self._between(original, first, other, other.first_state, first.first_state)
                 found += self._between(original, first, other, other.last_state, first.last_state)
             for difference in found:
-                self._varying[difference.operation].update(set(difference.general_paths()) - {EXISTENCE})
+                for path in set(difference.general_paths()) - {EXISTENCE}:
+                    self._table.add(Habit(difference.operation, Reason.TWINS, path))
 
     def conclude(self) -> list[Mismatch]:
         """End the experiment, and return the mismatches that count."""
@@ -129,8 +133,8 @@ class Twins:
     def omissions(self) -> Iterator[Omission]:
         if self._was_cut_short:
             yield Omission("not decided: a comparison with twins ran out of time", OmissionKind.CHECK, "twins")
-        for operation, paths in self._varying.items():
-            if paths:
+        for operation in self._declared:
+            if paths := self._table.of(operation, Reason.TWINS):
                 text = f"{listed(paths)} of {operation} with that of a twin, because it differed without a fault"
                 yield not_compared(text, f"{operation}: varying between twins")
         for operation in sorted(self._skipping):
@@ -272,7 +276,7 @@ class Twins:
     def _ignoring(self, original: Original, operation: str) -> IsIgnored:
         """Return a test for the paths that are not compared. A response may have the fields of any read."""
         reads: Sequence[str] = [operation] if operation in self.reads else list(self.reads)
-        varying = self._varying[operation]
+        varying = self._table.of(operation, Reason.TWINS).keys()
 
         @cache
         def is_ignored(path: str) -> bool:

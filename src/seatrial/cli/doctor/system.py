@@ -24,6 +24,7 @@ from msgspec.structs import replace
 
 from seatrial.assumptions import Edition
 from seatrial.checkers.access import access_of, is_particular
+from seatrial.checkers.answers import proposals
 from seatrial.checkers.answers.anomalies import summary_of
 from seatrial.checkers.operations import REPLICATION
 from seatrial.checkers.problems import Harm, OmissionKind
@@ -31,6 +32,7 @@ from seatrial.checkers.txn.levels import STRONGEST
 from seatrial.checkers.weak_registers import LINEARIZABLE, REGISTER_LEVELS
 from seatrial.cli.doctor.behavior import try_operations
 from seatrial.cli.doctor.checklist import advice_on, probed_facts, run_checklist
+from seatrial.cli.doctor.habits import describe_damage, find_habits, format_lines, watch_s_for
 from seatrial.cli.doctor.outsiders import joining_problem
 from seatrial.env import RealClock, Rng
 from seatrial.harness.cluster.driver import Driver, NoAnswer
@@ -149,6 +151,7 @@ def system_command(options: Mapping[str, Any], *, json: bool) -> int:
             examined = directory / f"tunables-{number}"
             problems = _try_tunables(prepared.trial, values, examined, report)
     if not problems:
+        _report_habits(prepared, RunDirectory(directory / "habits"), report)
         examined = directory / "trial"
         problems = _try_a_trial(trial, RunDirectory(examined), report)
     if not problems:
@@ -210,6 +213,25 @@ def _report_settings(prepared: Prepared, report: Report) -> None:
     if report.settings and is_editable_by_user:
         place = "above the first table of the file" if isinstance(prepared.driver, TomlDriver) else "in the driver"
         report.add("add", "\n".join([f"# {place}", *report.settings]))
+
+
+def _report_habits(prepared: Prepared, run: RunDirectory, report: Report) -> None:
+    """Report the lines that declare the habits of the system's reads, if the user can add any."""
+    if not (watch_s := watch_s_for(prepared)):
+        return
+    report.add("habits", f"watching some objects for {watch_s:g} s, and then across restarts")
+    try:
+        comparison = find_habits(prepared, run, watch_s)
+    except (CouldNotRun, BadTrial) as error:
+        report.add("note", f"the habits of the reads could not be found: {error}")
+        return
+    for sentence in describe_damage(comparison):
+        report.add("note", sentence)
+    lines = proposals.all_lines(comparison)
+    if lines:
+        report.add("add", format_lines(lines))
+    else:
+        report.add("habits", "no exception is needed")
 
 
 def _with_served_workloads(trial: Trial, driver: Driver, report: Report) -> Trial:

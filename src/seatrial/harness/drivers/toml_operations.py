@@ -5,11 +5,14 @@ An entry with a path is an HTTP request. One without is a method of the Python c
 
 from __future__ import annotations
 
+import asyncio
 import json
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from dataclasses import replace
+from itertools import count
 from typing import Any, Final
 
+from seatrial.assumptions import Edition
 from seatrial.harness.cluster.driver_calls import TIMEOUT_STATUSES
 from seatrial.harness.drivers.toml_client import KEY_PLACEHOLDERS, VALUE_PLACEHOLDERS, unknown_placeholders
 from seatrial.harness.drivers.toml_schema import ClientTable, OperationTable, SystemFile
@@ -33,6 +36,9 @@ from seatrial.inputs.plugins import PlainError
 
 ANSWERS: Final = frozenset({*range(200, 300), 404, 410})  # Any other status of a read says nothing about the state.
 REJECTIONS: Final = frozenset(range(400, 500)) - {408, 429}
+TOO_MANY_REQUESTS: Final = 429
+# The pauses before each further attempt at a request that a busy node has refused. A follower may always answer 503.
+PAUSES_S: Final = {TOO_MANY_REQUESTS: (0.01, 0.02, 0.04, 0.08, 0.16, 0.32), 503: (0.01, 0.02)}
 
 Send = Callable[..., Awaitable[Json]]
 
@@ -45,7 +51,7 @@ def operations_client(system: SystemFile, base: type[Client] | None, problems: l
         mistakes = list(_errors(name, entry, system, base))
         errors += mistakes
         try:
-            operations += [] if mistakes else [_operation(name, entry, system.client or ClientTable(), base)]
+            operations += [] if mistakes else [_operation(name, entry, system, base)]
         except ValueError as error:
             errors.append(f"{name}: {error}")
     errors = errors or list(reference_errors([*operations_of(base), *operations]))
@@ -65,7 +71,7 @@ def _with_ids_as_keys(operations: Sequence[Operation]) -> Iterator[Operation]:
         yield replace(one, has_key=True) if uses_id or one.name in creators else one
 
 
-def _operation(name: str, entry: OperationTable, table: ClientTable, base: type[Client] | None) -> Operation:
+def _operation(name: str, entry: OperationTable, system: SystemFile, base: type[Client] | None) -> Operation:
     """Raises ValueError if the arguments are invalid."""
     reads, has_key = bool(entry.reads), True
     arguments = None if entry.arguments is None else Arguments(entry.arguments)
@@ -78,7 +84,7 @@ def _operation(name: str, entry: OperationTable, table: ClientTable, base: type[
             _require_places(arguments, entry)
         names = tuple(entry.arguments or ())
         template = RequestTemplate(method=method, path=entry.path, json=entry.json, body=entry.body, typed=names)
-        sender = _http_sender(template, table, reads=reads)
+        sender = _http_sender(template, system.client or ClientTable(), Edition(system.edition), reads=reads)
     elif base is not None and issubclass(base, ProgramClient):
         sender = _message_sender(name, reads=reads)
     else:
@@ -117,15 +123,29 @@ def _require_places(arguments: Arguments, entry: OperationTable) -> None:
             raise ValueError(f"argument {name} is optional, but the path needs it; only a query parameter is omitted")
 
 
-def _http_sender(template: RequestTemplate, table: ClientTable, *, reads: bool) -> Send:
-    absent = dict.fromkeys(template.typed)
+def _http_sender(template: RequestTemplate, table: ClientTable, edition: Edition, *, reads: bool) -> Send:
+    """Return the method that sends a request. Before edition 0.8, a change that gets 429 has an unknown outcome."""
+    absent, retries_changes = dict.fromkeys(template.typed), edition.includes(Edition.V0_8)
+
+    def had_no_effect(response: Any) -> bool:
+        is_throttled = retries_changes and response.status_code == TOO_MANY_REQUESTS
+        return is_throttled or bool(table.refused and matches(table.refused, text_of(response)))
+
+    async def send_until_served(client: Client, words: dict[str, Json]) -> Any:
+        for attempt in count():
+            response = await send(client, template, table.headers, words)
+            pauses_s = PAUSES_S.get(response.status_code, ())
+            if attempt >= len(pauses_s) or not (reads or (retries_changes and had_no_effect(response))):
+                break
+            await asyncio.sleep(pauses_s[attempt])
+        return response
 
     async def perform(client: Client, key: str, value: int | dict[str, Json] = 1) -> Json:
         words = absent | value if isinstance(value, dict) else {"value": value, "number": value}
-        response = await send(client, template, table.headers, {"key": key, **words})
+        response = await send_until_served(client, {"key": key, **words})
         status, text = response.status_code, text_of(response)
         message = f"HTTP {' '.join(text.split()):.200}"
-        if table.refused and matches(table.refused, text):
+        if had_no_effect(response):
             raise Failed(message)
         if status in TIMEOUT_STATUSES and not reads:  # A read that keeps failing is an unreadable object.
             raise TimeoutError(message)

@@ -10,6 +10,7 @@ log-sizes.jsonl  the size of each node's log files over time, which puts log lin
 crashes.json     the processes that crashed, with the end of their logs; only if any did
 reproduction.json  how often the script of a shrunk failure has failed under other seeds
 observations.json  the other facts that the verdict depends on, such as the results of probes and of the audit
+answers.jsonl    the answers to declared reads so far; only if they differed, and until observations.json has them
 exact.json       the digests and inputs of an execution with `--env exact`, which a replay is compared with
 coverage.json    the basic blocks that such an execution reached, and those at which it held a thread
 bundle/          the programs and files that such an execution used, unless it was VALID
@@ -87,6 +88,10 @@ class RunDirectory:
     @property
     def observations(self) -> Path:
         return self.root / "observations.json"
+
+    @property
+    def answers(self) -> Path:
+        return self.root / "answers.jsonl"
 
     @property
     def verdict(self) -> Path:

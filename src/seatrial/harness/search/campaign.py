@@ -19,7 +19,7 @@ from typing import Any, Final
 from msgspec import structs
 
 from seatrial.checkers.counts import CountKind
-from seatrial.checkers.problems import Doubt, Omission, OmissionKind
+from seatrial.checkers.problems import UNDECLARED_HABIT, Doubt, Omission, OmissionKind
 from seatrial.checkers.stops import StopKind
 from seatrial.env import Rng
 from seatrial.harness.environments.exact.trial.contrast import Contrast
@@ -59,6 +59,7 @@ AVOIDANCE_MAX: Final = 0.9  # Other bugs may need the same value of a tunable.
 MADE_UP_BY: Final = {
     OmissionKind.OPERATION: CountKind.ACKNOWLEDGED,
     OmissionKind.RESTART: CountKind.ANSWERS_RECALLED,
+    OmissionKind.READ: CountKind.READS_COMPARED,
     OmissionKind.NODE: CountKind.PARTICIPANTS,
     OmissionKind.SPARE: CountKind.PARTICIPANTS,
     OmissionKind.WITNESS: CountKind.MEMBERS,
@@ -134,7 +135,7 @@ class Campaign:
     tunables: Counter[Tunable] = field(default_factory=Counter)  # the number of trials with each value
     documented: Counter[str] = field(default_factory=Counter)
     omissions: dict[Hashable, tuple[Omission, int]] = field(default_factory=dict)  # with its trials, by its identity
-    edition_warnings: dict[str, str] = field(default_factory=dict)  # the first message of each anomaly
+    edition_warnings: dict[str, str] = field(default_factory=dict)  # the first message of each anomaly or habit
     exceptions: dict[str, Group] = field(default_factory=dict)
     _doubts: dict[tuple[int | None, Hashable], Group] = field(default_factory=dict)  # with any unusual size
     _has_drawn_trial: bool = False
@@ -294,7 +295,8 @@ class Campaign:
             first, trials = self.omissions.get(identity, (omission, 0))
             self.omissions[identity] = first, trials + 1
         for warning in summary.edition_warnings:
-            self.edition_warnings.setdefault(warning.signature.anomaly, warning.describe())
+            anomaly, habit = warning.signature.anomaly, warning.signature.error
+            self.edition_warnings.setdefault(habit if anomaly == UNDECLARED_HABIT else anomaly, warning.describe())
         for error in examination.exceptions:
             group = self._group(error.name, f"{error.text} ({error.place})", example)
             _add_to(self.exceptions.setdefault(template_of(error.text), group), group)
@@ -412,7 +414,14 @@ class Campaign:
             return "every trial had anomalies that the system documents, which can hide others: choose other --faults"
         if self.facts.large_values_refused and not self.passed:
             return "the system refused large values, and no other trial ran: use a longer --budget"
+        if reads := self._uncompared_reads():
+            remedy = 'use a longer --budget, or set volatile = ["*"] in a read whose answer need not survive'
+            return f"no answer to {' or '.join(reads)} was compared across a fault: {remedy}"
         return "" if self.effective else "no fault took effect: use a longer --budget, or choose other --faults"
+
+    def _uncompared_reads(self) -> list[str]:
+        reads = (one.subject for one, _ in self.omissions.values() if one.kind is OmissionKind.READ)
+        return [read for read in reads if (CountKind.READS_COMPARED, read) not in self._established]
 
     def _omitted(self) -> Iterator[str]:
         """Yield a sentence for each thing that a trial, or the whole search, did not test."""

@@ -17,6 +17,7 @@ from seatrial.harness.search.purposes import Comparison, Control, NewTrial
 from seatrial.harness.search.stored_findings import StoredFinding
 from seatrial.harness.search.tasks import Task
 from seatrial.harness.search.time_limit import OutOfTime, TimeLimit
+from seatrial.harness.trial.judge.seen_damage import seen_damage
 from seatrial.harness.trial.judge.stored_run import check_run
 
 # A trial that the time limit ends may hang if it has run this long, and this many times as long as any other.
@@ -55,12 +56,14 @@ def recorded_damage(run: RunDirectory, stored: Sequence[StoredFinding], limit: T
     """Describe the damage in an unfinished run's records, or return "". The engine stores none before a run's end."""
     if not (run.trial.exists() and run.history.exists()):
         return ""
+    accepted = [signature for entry in stored if entry.accepted for signature in (entry.signature, *entry.also)]
     try:
         with limit.enforced(CHECKING_S):
             problems = RunSummary.of(check_run(run, allow_code=True)).problems
+            in_answers = seen_damage(run, accepted)
     except (OutOfTime, OSError, ValueError) as error:
         return f"--time-limit ended a trial, and its records could not be checked: {error}"
     harmful = [one for one in problems if one.signature.harm is not Harm.OUTAGE and not one.documented]
     new = [one for one in harmful if not any(entry.accepted and entry.describes(one) for entry in stored)]
-    damage = new[0].describe() if new else ""
+    damage = new[0].describe() if new else in_answers
     return damage and f"--time-limit ended a trial that had seen damage; use a longer one to confirm it: {damage:.200}"

@@ -32,7 +32,7 @@ class _Symptom(NamedTuple):
     """All that an object showed. The objects of one bug tend to show the same."""
 
     signatures: frozenset[Signature]
-    has_lost: bool
+    has_lost: bool | None
 
 
 @dataclass(slots=True, eq=False)

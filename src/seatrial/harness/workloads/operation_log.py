@@ -3,15 +3,29 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable, Iterator
+from typing import Final
 
 from seatrial.checkers.answers.comparison import Comparison
 from seatrial.checkers.answers.fields import Answer
-from seatrial.checkers.answers.log import PREFIX, UNUSED_KEY, Change, Entry, Outcome, Peak, Responded
+from seatrial.checkers.answers.log import (
+    PREFIX,
+    TEXT_PREFIX,
+    UNUSED_KEY,
+    Change,
+    Entry,
+    Faulted,
+    Outcome,
+    Peak,
+    Policy,
+    Responded,
+)
 from seatrial.checkers.answers.sequences import Step
 from seatrial.harness.workloads.base import Completion, Request
 from seatrial.harness.workloads.operations import Operation
-from seatrial.history import OpType
+from seatrial.history import Json, OpType
+
+LONG_PAUSE_S: Final = 0.3
 
 
 def outcome_of(completion: Completion) -> Outcome:
@@ -22,6 +36,18 @@ def outcome_of(completion: Completion) -> Outcome:
     return Outcome.ERROR if completion.is_refusal else Outcome.UNKNOWN
 
 
+def _generated_texts(drawn: Json, sent: Json) -> Iterator[str]:
+    """Yield the start of each text that was generated for a change's arguments, unless it is too short to identify."""
+    if isinstance(drawn, dict) and isinstance(sent, dict):
+        for name in filter(sent.__contains__, drawn):
+            yield from _generated_texts(drawn[name], sent[name])
+    elif isinstance(drawn, list) and isinstance(sent, list):
+        for pair in zip(drawn, sent, strict=False):
+            yield from _generated_texts(*pair)
+    elif isinstance(drawn, dict) and "text" in drawn and isinstance(sent, str) and len(sent) >= TEXT_PREFIX:
+        yield sent[:TEXT_PREFIX]
+
+
 class OperationLog:
     """The log of one run. Every request of a declared operation passes through it.
 
@@ -29,17 +55,22 @@ class OperationLog:
         comparison: The conclusions from the entries so far. They only decide which requests are sent next.
         timed_out: The last request that got no response, for each operation and node.
         outcomes: For each operation, a completion to show: if possible, the first successful one on a key in use.
+        accepting: The nodes that have accepted a change since the last fault.
+        store: Writes the entries so far to the run directory.
     """
 
-    def __init__(self, operations: Iterable[Operation]) -> None:
+    def __init__(self, operations: Iterable[Operation], policy: Policy = Policy.LEARNED) -> None:
         self._declared = {one.f: one.declaration for one in operations}
         self._counters = list(dict.fromkeys(path for one in self._declared.values() for path in one.grows))
         self._began_s: float | None = None
         self._ranks: dict[str, tuple[bool, bool]] = {}  # of the outcomes
         self.entries: list[Entry] = []
-        self.comparison = Comparison(self._declared.values())
+        self.comparison = Comparison(self._declared.values(), policy=policy)
         self.timed_out: dict[tuple[str, int | None], Request] = {}
         self.outcomes: dict[str, Completion] = {}
+        self.accepting: set[int | None] = set()
+        self.store: Callable[[], None] | None = None
+        self._is_stored = False
 
     def now_ns(self) -> int:
         """Return the time since the first call."""
@@ -51,8 +82,22 @@ class OperationLog:
     def add(self, entry: Entry) -> None:
         self.entries.append(entry)
         self.comparison.add(entry)
+        if isinstance(entry, Faulted):
+            self.accepting.clear()
 
-    def completed(self, request: Request, completion: Completion) -> None:
+    def flush(self) -> None:
+        """Store the entries if they have ever shown a difference, so that ending the run cannot discard it."""
+        if self.store and (self._is_stored or self.comparison.found or self.comparison.undecided()):
+            self._is_stored = True
+            self.store()
+
+    async def pause(self, seconds: float) -> None:
+        if seconds >= LONG_PAUSE_S:
+            self.flush()
+        await asyncio.sleep(seconds)
+
+    def completed(self, request: Request, completion: Completion, sent: Json = None) -> None:
+        """Log the end of a request. `sent` has its real arguments, such as the generated texts."""
         declared, key = self._declared[request.f], (request.key or "").removeprefix(PREFIX)
         is_ok = completion.type is OpType.OK
         if completion.timed_out:
@@ -61,7 +106,10 @@ class OperationLog:
         if request.f not in self.outcomes or rank > self._ranks[request.f]:
             self.outcomes[request.f], self._ranks[request.f] = completion, rank
         if not declared.reads and completion.type is not OpType.FAIL:
-            self.add(Change(declared.name, key, request.value, is_acknowledged=is_ok))
+            texts = tuple(_generated_texts(request.value, sent))
+            self.add(Change(declared.name, key, request.value, is_ok, self.now_ns(), texts))
+        if is_ok and not declared.reads:
+            self.accepting.add(request.node)
         if is_ok and declared.has_key:
             self._add_peaks(Answer(completion.value, key))
 

@@ -49,6 +49,7 @@ class OperationRequests:
         withholds_keyless: Whether to omit them for now.
         is_silent: Whether the clients send nothing, because the trial tests only its cohort.
         is_hasty: Whether the run only guides a shrinker, and so may omit the experiments on time.
+        watch_s: For how long the first objects are watched before any fault, to find the system's habits.
         avoided: The sequences that no drawn object of a cohort may come to contain.
         nodes: The nodes that a request can name, or only None if the client hides them.
     """
@@ -62,6 +63,7 @@ class OperationRequests:
         self.keys: list[str] = []
         self.withholds_keyless = False
         self.is_silent = self.is_hasty = False
+        self.watch_s = 0.0
         self.avoided: Sequence[ChangeSequence] = ()
         self.nodes: Sequence[int | None] = (None,)
         self._active: dict[str, _ActiveKey] = {}
@@ -70,7 +72,7 @@ class OperationRequests:
     def begin(self, rng: Rng) -> None:
         """Choose the run's changes. It keeps those that create objects, and those that the system weights higher."""
         self._rng = rng
-        if rng.chance(ALL_CHANGES_CHANCE):
+        if rng.chance(ALL_CHANGES_CHANCE) or self.watch_s:
             return
         essential = self.choice.creators[:1] or self.changes[:1]
         kept = [one for one in self.changes if one in essential or rng.chance(KEPT_CHANCE * max(1, one.weight))]

@@ -157,9 +157,12 @@ def operation(
             For a change, this applies only to the objects that have received it.
         settles_within: The seconds within which a read shows a change, such as the refresh interval of an index.
     """
-    for name, paths in (("ignore", ignore), ("grows", grows), ("unordered", unordered), ("volatile", volatile)):
-        if isinstance(paths, str):
-            raise TypeError(f"{name} must be a list of paths, such as [{paths!r}]")
+    paths: dict[str, Any] = {"ignore": ignore, "grows": grows, "unordered": unordered, "volatile": volatile}
+    traits: dict[str, Any] = {"expires": expires, "resets": resets, "deferred": deferred, "atomic": atomic}
+    traits |= {"weight": weight, "settles_within": settles_within}
+    for name, value in paths.items():
+        if isinstance(value, str):
+            raise TypeError(f"{name} must be a list of paths, such as [{value!r}]")
     if isinstance(after, str):
         raise TypeError(f"after must be a list of operations, such as [{after!r}]")
 
@@ -167,23 +170,8 @@ def operation(
         name = method.__name__.replace("_", "-")
         try:
             declared = None if arguments is None else Arguments(arguments)
-            one = Operation(
-                name=name,
-                send=sender_of(method, declared, reads=reads),
-                reads=reads,
-                ignore=ignore,
-                grows=grows,
-                expires=expires,
-                resets=resets,
-                arguments=declared,
-                weight=weight,
-                deferred=deferred,
-                atomic=atomic,
-                after=after,
-                unordered=unordered,
-                volatile=volatile,
-                settles_within=settles_within,
-            )
+            send = sender_of(method, declared, reads=reads)
+            one = Operation(name=name, send=send, reads=reads, arguments=declared, after=after, **paths, **traits)
         except ValueError as error:
             raise ValueError(f"operation {name}: {error}") from None
         setattr(method, _MARK, one)

@@ -9,7 +9,8 @@ from typing import Any, Final
 
 import httpx
 
-from seatrial.checkers.answers.log import PREFIX
+from seatrial.assumptions import Edition
+from seatrial.checkers.answers.log import PREFIX, Policy
 from seatrial.checkers.answers.sequences import ChangeSequence, only_one_of
 from seatrial.checkers.base import Checker
 from seatrial.checkers.operations import AcceptedChanges
@@ -31,6 +32,25 @@ from seatrial.harness.workloads.user_workload import prepared
 from seatrial.history import OpType
 
 NAME: Final = "operations"
+_NAMED_SYSTEMS: Final = (  # the modules of their drivers and clients
+    "seatrial.systems.",
+    "seatrial.harness.drivers.etcd",
+    "seatrial.harness.drivers.own_server",
+    "seatrial.harness.workloads.etcd.",
+)
+
+
+def policy_of(driver: object, edition: Edition, kind: type | None) -> Policy:
+    """Return how a run treats undeclared habits.
+
+    A named system's edition speaks neither for a user's own client, nor for the operations of edition 0.6.
+    """
+    if kind is None or not edition.includes(Edition.V0_8):
+        return Policy.LEARNED
+    if kind.__module__.startswith(_NAMED_SYSTEMS):
+        is_of_base_edition = kind is getattr(type(driver), "clients", {}).get(NAME)
+        return Policy.LEARNED if is_of_base_edition else Policy.NAMED
+    return Policy.LEARNED if type(driver).__module__.startswith(_NAMED_SYSTEMS) else Policy.DECLARED
 
 
 @dataclass(eq=False, kw_only=True)
@@ -45,10 +65,11 @@ class OperationsWorkload:
     rate: float = 40.0
     creates_schema: bool = True
     name: str = NAME
+    policy: Policy = Policy.LEARNED
 
     def __post_init__(self) -> None:
         self.requests = OperationRequests(operations_of(self.kind))
-        self.log = OperationLog(self.requests.operations.values())
+        self.log = OperationLog(self.requests.operations.values(), self.policy)
         self.resolver = Resolver(self.requests.operations.values())
         self.watch: AnswerWatch | None = None
         self.objects: int | None = None
@@ -59,7 +80,13 @@ class OperationsWorkload:
         check_sequences(sequences, self.requests)
         self.objects, self.sequences, self.clients = objects, sequences, 1
         self.requests.is_hasty = is_hasty
-        self.requests.is_silent = self.log.comparison.has_cohort = True
+        self.requests.is_silent = self.log.comparison.has_cohort = self.log.comparison.is_alone = True
+
+    def look_for_habits(self, watch_s: float) -> None:
+        """Watch the first objects of the cohort for this long, and compare them as edition 0.8 does."""
+        self.policy, self.requests.watch_s = Policy.DECLARED, watch_s
+        self.log = OperationLog(self.requests.operations.values(), self.policy)
+        self.use_cohort(self.objects, self.sequences)
 
     @property
     def script(self) -> str:
@@ -130,9 +157,15 @@ class _Session(Session):
 
     async def perform(self, request: Request) -> Completion:
         completion = Completion(type=OpType.INFO, error="cancelled")  # Such a change may still take effect.
+        perform, sent = super().perform, {}
+
+        async def send(resolved: Request) -> Completion:
+            sent[resolved.f] = resolved.value
+            return await perform(resolved)
+
         try:
             bare = replace(request, key=(request.key or "").removeprefix(PREFIX))
-            completion = await self.resolver.perform(bare, super().perform)
+            completion = await self.resolver.perform(bare, send)
         finally:
-            self.log.completed(request, completion)
+            self.log.completed(request, completion, sent.get(request.f))
         return completion

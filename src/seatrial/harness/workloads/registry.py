@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final, Literal, TypeVar
 
+from seatrial.assumptions import Edition
 from seatrial.checkers.base import Checker
 from seatrial.checkers.txn.levels import canonical
 from seatrial.checkers.weak_registers import REGISTER_LEVELS
@@ -24,7 +25,7 @@ from seatrial.harness.workloads.kafka.transactions import TransactionsWorkload
 from seatrial.harness.workloads.kv_register import SET, KvWorkload
 from seatrial.harness.workloads.list_append import Txn
 from seatrial.harness.workloads.operations import operations_of
-from seatrial.harness.workloads.operations_workload import OperationsWorkload
+from seatrial.harness.workloads.operations_workload import OperationsWorkload, policy_of
 from seatrial.harness.workloads.program import split_command
 from seatrial.harness.workloads.program_client import program_client
 from seatrial.harness.workloads.queues import Queue, Stream
@@ -158,6 +159,7 @@ class Settings:
         client: The value of `--client`, which takes precedence over `clients`.
         clients: The client classes that come with the system under test, by workload name.
         driver: The system's driver, which supplies the commands of a test template.
+        edition: That driver's edition.
         open_http: A function that opens an HTTP client, in place of httpx's.
     """
 
@@ -168,6 +170,7 @@ class Settings:
     client: str | None = None
     clients: Clients = field(default_factory=dict)
     driver: object = None
+    edition: Edition = Edition.BASE
     open_http: Callable[[], Any] | None = None
 
     def client_of(self, name: str) -> type[Client] | None:
@@ -230,6 +233,7 @@ def create(name: str | Script, settings: Settings, **arguments: Any) -> Workload
         chosen |= {"kind": settings.client_of(str(name)), "threads": not settings.simulated}
     if row.make is OperationsWorkload:
         chosen["kind"] = settings.operations_client()
+        chosen["policy"] = policy_of(settings.driver, settings.edition, chosen["kind"])
     if row.make is TemplateWorkload:
         chosen["driver"] = settings.driver
     workload: Workload = row.make(**chosen | arguments)

@@ -1,47 +1,77 @@
-"""Repeats the changes of objects that have met a fault on new keys. `checkers.answers.twins` compares the results.
+"""Makes twins: new objects that get the changes of others, but no fault. `checkers.answers` compares the results.
 
-An object gets one twin at first. It gets more, and more time, only while a difference remains unexplained.
+One experiment, `_repeat`, serves three questions:
+
+- `check`: would an answer that has changed in a fault also have changed without it?
+- `compare`: does an object that was changed during or after a fault behave like one that met none?
+- `ageing`: has an object merely expired?
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import suppress
+from collections import defaultdict
+from collections.abc import AsyncIterator, Callable, Collection, Sequence
+from contextlib import asynccontextmanager, suppress
+from functools import partial
+from itertools import islice
 from typing import Final, NamedTuple
 
-from seatrial.checkers.access import DECLARED_CHANGE
+from seatrial.checkers.answers.comparison import WIDESPREAD_SHARE
+from seatrial.checkers.answers.habits import EXISTENCE
 from seatrial.checkers.answers.lives import UNREADABLE
-from seatrial.checkers.answers.log import PREFIX, Outcome, Responded, Retried, Twinned, TwinsEnded, TwinsRead
+from seatrial.checkers.answers.log import (
+    UNUSED_KEY,
+    Outcome,
+    Policy,
+    Responded,
+    Retried,
+    Twinned,
+    TwinsEnded,
+    TwinsRead,
+)
 from seatrial.checkers.answers.originals import Original
+from seatrial.checkers.answers.rules import Mismatch
 from seatrial.checkers.answers.sequences import Step, Timing
 from seatrial.checkers.answers.twins import TWINS_MIN
+from seatrial.checkers.problems import Signature
 from seatrial.env import Rng
 from seatrial.harness.workloads import twin_choice
-from seatrial.harness.workloads.answer_watch import COHORT_EXPIRY_S_MAX, EXPIRY_S_MAX, EXPIRY_S_MIN, AnswerWatch
-from seatrial.harness.workloads.base import Client, Completion, Request
+from seatrial.harness.workloads.answer_watch import PAUSE_S_MAX, POLL_S_MIN, AnswerWatch
+from seatrial.harness.workloads.base import Client
+from seatrial.harness.workloads.change_sender import ChangeSender, Offer
 from seatrial.harness.workloads.operation_log import OperationLog
 from seatrial.harness.workloads.operation_requests import OperationRequests
-from seatrial.history import OpType
-from seatrial.lifetimes.cancellation import cancel_and_wait
 
 WIDTH: Final = 4  # twins at a time
 SENDING_S_MAX: Final = 60.0
 AGREEMENT_S: Final = 2.0
 CONTROLS_MAX: Final = 3
 RETRIES: Final = 4
+SUSPECTS_PER_SIGNATURE: Final = 4
+SUSPECTS_IN_COHORT: Final = 2
+PHASES: Final = 2  # A frequent periodic task may reach one batch of twins before it is first read.
+MANY_OBJECTS: Final = 5
+EXPIRING_OBJECTS_MAX: Final = 100
+TWINS_FOR_EXPIRY: Final = 2  # A change may race with a deadline, and so have another result in one of them.
+# The times for which twins are watched.
+WATCH_S_MIN: Final = 2.0  # A clock that counts whole seconds must move.
+WATCH_S_MAX: Final = 4.0  # Edition 0.8 leaves slower habits to `doctor`. The others apply before that edition.
+PATIENT_S_MAX: Final = 120.0
+PATIENT_COHORT_S_MAX: Final = 20.0  # A cohort waits in real time, and may do so after each episode.
+SWEEP_S: Final = 65.0  # Many periodic tasks run once a minute.
 
 
 class _Twin(NamedTuple):
     """A new key, and the original's changes before and since the fault."""
 
     key: str
-    earlier: list[Responded]
-    later: list[Responded]
+    earlier: Sequence[Offer]
+    later: Sequence[Offer] = ()
 
 
 class TwinExperiment:
-    """The experiments of one cohort. An object may refuse requests for `timeout` seconds while it recovers."""
+    """The experiments of one run. An object may refuse requests for `timeout` seconds while it recovers."""
 
     def __init__(
         self,
@@ -51,14 +81,195 @@ class TwinExperiment:
         new_client: Callable[[], Client],
         rng: Rng,
         timeout: float,
+        *,
+        has_script: bool,
     ) -> None:
         self._watch = watch
         self._requests = requests
         self._log = log
+        self._comparison = log.comparison
         self._twins = log.comparison.twins
-        self._new_client = new_client
+        self._sender = ChangeSender(log, new_client)
         self._rng = rng
         self._timeout = timeout
+        self._has_script = has_script
+        self._is_patient = log.comparison.policy is Policy.LEARNED
+
+    # -- the experiment
+
+    async def _repeat(self, twins: Sequence[_Twin], pause_s: float = 0, sending_s: float | None = None) -> None:
+        """Change and read the twins as their originals were, and watch them for a while in place of the fault."""
+        if not twins:
+            return
+        await self._change_and_read({twin.key: twin.earlier for twin in twins}, sending_s)
+        await self._watch.watch([twin.key for twin in twins], pause_s, AGREEMENT_S)
+        if later := {twin.key: twin.later for twin in twins if twin.later}:
+            await self._change_and_read(later, sending_s)
+        self._log.add(TwinsRead())
+
+    async def _change_and_read(self, changes: dict[str, Sequence[Offer]], sending_s: float | None) -> None:
+        await asyncio.wait_for(self._sender.send(list(changes.values()), WIDTH), sending_s)
+        if self._comparison.has_cohort:  # Any other trial may read an object as soon as it has been changed.
+            await self._watch.settle()
+        await self._watch.read_twins(list(changes), AGREEMENT_S)
+
+    def _twin_of(self, original: str) -> _Twin:
+        key = self._requests.new_key()
+        return _Twin(key, self._watch.changes_of(original, key))
+
+    def _pause_s(self, age_s: float, patient_s: float) -> float:
+        """Return for how long to watch the twins of objects of this age. Earlier editions need `patient_s`."""
+        if self._requests.is_hasty:
+            return 0
+        return max(WATCH_S_MIN, min(patient_s, PATIENT_S_MAX) if self._is_patient else min(age_s, WATCH_S_MAX))
+
+    # -- answers that have changed although no change was sent
+
+    async def check(self, keys: Sequence[str]) -> None:
+        """Read these objects. Decide each changed answer by twins, and by reading it again."""
+        began_ns, is_first = self._log.now_ns(), True
+        await self._watch.check(keys, self._timeout)
+        while suspects := self._simplest_changed():
+            began_s = self._log.now_ns() / 1e9
+            if any(map(self._names_no_key, self._comparison.suspects())):  # A twin would change that answer.
+                await self._log.pause(self._pause_s(0, 0))
+                await self._watch.check([], self._timeout)
+            twins = await self._watch_twins(suspects)
+            if is_first:
+                await self._await_objects(len(keys), began_ns + self._timeout * 1e9)
+                is_first = False
+            remaining_s = began_s + SWEEP_S - self._log.now_ns() / 1e9
+            await self._watch.watch(twins, remaining_s, AGREEMENT_S, partial(self._may_be_swept, suspects, keys))
+            await self._watch_keyless_changes(suspects)
+            self._log.add(TwinsEnded(is_complete=True, keys=tuple(suspects)))
+            self._log.flush()
+
+    def _names_no_key(self, suspect: Mismatch) -> bool:
+        return not self._comparison.declared[suspect.question.read].has_key
+
+    def _simplest_changed(self) -> list[str]:
+        """Return a few keys for each signature. What is learned from few operations applies to the most objects."""
+        by_signature: defaultdict[Signature, list[str]] = defaultdict(list)
+        for suspect in self._comparison.suspects():
+            by_signature[suspect.signature].append(suspect.question.key)
+        simplest = []
+        for keys in by_signature.values():
+            keys.sort(key=lambda key: len(self._comparison.objects.operations(key)))
+            simplest += keys[: SUSPECTS_IN_COHORT if self._comparison.has_cohort else SUSPECTS_PER_SIGNATURE]
+        return list(dict.fromkeys(simplest))
+
+    def _new_suspects(self) -> list[Mismatch]:
+        """Return the mismatches of the objects that have none of the signatures that have been found."""
+        suspects = self._comparison.suspects()
+        known = {one.question.key for one in suspects if one.signature in self._comparison.found}
+        return [one for one in suspects if one.question.key not in known]
+
+    async def _watch_twins(self, keys: Sequence[str], keyless: Collection[Step] = ()) -> list[str]:
+        """Make twins of some objects, send these changes without a key, and watch the twins. Return their keys."""
+        if self._requests.is_hasty:
+            return []
+        comparison, now_s = self._comparison, self._log.now_ns() / 1e9
+        new = [one for one in self._new_suspects() if one.question.key in keys]
+        age_s = now_s - min((comparison.objects.changed_ns(one.question.key) / 1e9 for one in new), default=now_s)
+        if comparison.has_cohort:
+            pause_s = self._pause_s(age_s, min(now_s, PATIENT_COHORT_S_MAX) if new else 0)
+            pause_s = pause_s if new or self._is_patient else 0
+            batches = [self._originals(keys)] * (PHASES if new and not self._has_script else 1)
+        else:
+            pause_s, batches = self._pause_s(age_s, now_s), [[key] for key in keys]
+        twins: list[str] = []
+        for originals in batches:
+            await self._repeat(batch := [self._twin_of(key) for key in originals])
+            twins += [twin.key for twin in batch]
+        for step in keyless:
+            await self._sender.send([[Offer(self._requests.new_key(), step, self._requests.nodes)]])
+            await self._watch.read_twins(twins, AGREEMENT_S)
+        await self._watch.watch(twins, min(pause_s, WATCH_S_MIN), AGREEMENT_S)
+        await self._watch.watch(twins, pause_s - WATCH_S_MIN, AGREEMENT_S, lambda: bool(comparison.suspects()))
+        return twins
+
+    def _originals(self, keys: Sequence[str]) -> list[str]:
+        """Return these objects. Some recent ones stand for all that a read without a key may concern."""
+        recent = filter(self._comparison.remembers, reversed(self._requests.keys)) if UNUSED_KEY in keys else ()
+        return [*(key for key in keys if key != UNUSED_KEY), *islice(recent, SUSPECTS_IN_COHORT)]
+
+    async def _watch_keyless_changes(self, keys: Sequence[str]) -> None:
+        """Repeat the experiment with the changes without a key that the suspects have met, which may act late."""
+        remaining = [one.question.key for one in self._comparison.suspects() if one.question.key in keys]
+        changes = (one for key in remaining for one in self._comparison.objects.keyless_changes(key))
+        if keyless := {one.operation: Step(one.operation, one.value) for one in changes}:
+            await self._watch_twins(list(dict.fromkeys(remaining)), keyless.values())
+
+    async def _await_objects(self, objects: int, deadline_ns: float) -> None:
+        """Read the undecided objects again, because all nodes may have been replaying their logs.
+
+        No other load shows when the nodes of a cohort serve again. So they get more time while objects return, or while
+        most objects are missing. If the system need not declare its habits, objects that merely differ count too.
+        """
+        comparison = self._comparison
+        while True:
+            undecided = comparison.undecided_keys()
+            await self._watch.check([], self._timeout)
+            remaining = self._new_suspects()
+            is_returning = bool(remaining) and len(comparison.undecided_keys()) < len(undecided)
+            if comparison.policy is Policy.DECLARED:
+                remaining = [one for one in remaining if one.actual is None or EXISTENCE in one.differences]
+            affected = len({one.question.key for one in remaining})
+            is_widespread = objects >= MANY_OBJECTS and affected > WIDESPREAD_SHARE * objects
+            has_time = comparison.has_cohort and self._log.now_ns() < deadline_ns
+            if not (has_time and (is_returning or is_widespread)):
+                return
+            await self._log.pause(max(PAUSE_S_MAX, self._timeout / 6))
+
+    def _may_be_swept(self, keys: Collection[str], checked: Sequence[str]) -> bool:
+        """Return whether a new difference of these objects looks like the work of a task that also runs at the start.
+
+        Such a task affects most of the drawn objects that had some operation. Few bugs do, so few runs wait for it.
+        """
+        comparison = self._comparison
+        if self._has_script or not (comparison.has_cohort and self._is_patient):
+            return False
+        affected: defaultdict[Signature, set[str]] = defaultdict(set)
+        for suspect in comparison.suspects():
+            if not (suspect.is_counter or suspect.signature in comparison.found):
+                affected[suspect.signature].add(suspect.question.key)
+        return any(
+            self._are_most_of_their_kind(some, checked) for some in affected.values() if not some.isdisjoint(keys)
+        )
+
+    def _are_most_of_their_kind(self, keys: set[str], checked: Sequence[str]) -> bool:
+        operations = self._comparison.objects.operations
+        shared = frozenset.intersection(*map(operations, keys))
+        alike = [key for key in checked if shared <= operations(key)]
+        return len(keys) >= max(MANY_OBJECTS, WIDESPREAD_SHARE * len(alike))
+
+    # -- objects that may have expired
+
+    @asynccontextmanager
+    async def ageing(self) -> AsyncIterator[None]:
+        """Let twins of the objects that may have expired grow old during the block, which must inject no fault.
+
+        Then wait until each has lost what its original has, or is as old as that was.
+        """
+        expiries, objects = self._comparison.expiries, self._comparison.objects
+        originals = sorted(expiries.keys, key=lambda key: len(objects.changes(key)))[:EXPIRING_OBJECTS_MAX]
+        twins = []
+        for original in originals * TWINS_FOR_EXPIRY:
+            twins.append(self._twin_of(original))
+            self._log.add(Twinned(twins[-1].key, original, is_for_expiry=True))
+        await self._repeat(twins)
+        yield
+        if not twins:
+            return
+        read_ns = 0
+        while waiting := [key for key, due_ns in expiries.unexplained().items() if due_ns > read_ns]:
+            await self._log.pause(POLL_S_MIN if read_ns else 0)
+            read_ns = self._log.now_ns()
+            await self._watch.read_twins(waiting, AGREEMENT_S)
+        await self._watch.read_again(originals)
+        self._log.add(TwinsEnded(is_complete=True, is_for_expiry=True))
+
+    # -- objects that were changed during or after a fault
 
     async def compare(self, scripted: Sequence[str], drawn: Sequence[str]) -> None:
         """Give twins to the scripted objects that need one, and to some of the drawn ones. All have just been read."""
@@ -73,6 +284,7 @@ class TwinExperiment:
                 is_complete = True
         finally:
             self._log.add(TwinsEnded(is_complete))
+        self._log.flush()
 
     async def _experiment(self, originals: Sequence[Original]) -> None:
         await self._build([self._new_twin(one) for one in originals])
@@ -109,13 +321,11 @@ class TwinExperiment:
         return simplest
 
     async def _control(self, suspects: Sequence[Original]) -> None:
-        """Add twins that grow as old as their originals, in case the difference is due to time or to chance."""
-        now_s = self._log.now_ns() / 1e9
-        age_s = min(max(one.age_ns for one in suspects) / 1e9, EXPIRY_S_MAX)
+        """Add twins that grow older, in case the difference is due to time or to chance."""
+        now_s, age_s = self._log.now_ns() / 1e9, max(one.age_ns for one in suspects) / 1e9
         twins = [self._new_twin(one) for one in suspects for _ in range(TWINS_MIN - len(one.twins))]
-        pause_s = max(EXPIRY_S_MIN, age_s, min(now_s, COHORT_EXPIRY_S_MAX))
-        await self._build(twins, 0 if self._requests.is_hasty else pause_s)
-        await self._watch.read_copies([one.twins[0].key for one in suspects], AGREEMENT_S)
+        await self._build(twins, self._pause_s(age_s, max(age_s, min(now_s, PATIENT_COHORT_S_MAX))))
+        await self._watch.read_twins([one.twins[0].key for one in suspects], AGREEMENT_S)
         await self._watch.read_again([one.key for one in self._suspects()])
 
     async def _await_recovery(self) -> None:
@@ -126,72 +336,32 @@ class TwinExperiment:
             unreadable = [one.key for one, difference in found if difference.actual is UNREADABLE]
             if not (refused or unreadable):
                 return
-            await asyncio.sleep(self._timeout / RETRIES if attempt else 0)
+            await self._log.pause(self._timeout / RETRIES if attempt else 0)
             await self._watch.read_again(unreadable)
             for response in filter(None, refused):
                 await self._retry(response)
 
     async def _retry(self, refused: Responded) -> None:
-        client = self._new_client()
-        try:
-            nodes = sorted(self._requests.nodes, key=lambda node: node == refused.node)
-            completion = await _offer(client, refused.key, refused.step, nodes)
-            self._log.add(Retried(refused.key, completion.error or ""))
-        finally:
-            await client.close()
-
-    # -- building twins
+        nodes = sorted(self._requests.nodes, key=lambda node: node == refused.node)
+        completion = await self._sender.retry(Offer(refused.key, refused.step, nodes))
+        self._log.add(Retried(refused.key, completion.error or ""))
 
     def _new_twin(self, original: Original, omitted: tuple[int, ...] = ()) -> _Twin:
-        twin = _Twin(self._requests.new_key(), [], [])
-        self._log.add(Twinned(twin.key, original.key, omitted, original.is_witness))
+        key = self._requests.new_key()
+        earlier: list[Offer] = []
+        later: list[Offer] = []
+        self._log.add(Twinned(key, original.key, omitted, original.is_witness))
         for index, response in enumerate(original.responses):
             if index not in omitted:
-                (twin.earlier if index < original.baseline.changes else twin.later).append(response)
-        return twin
+                offer = Offer(key, response.step, self._nodes_for(response))
+                (earlier if index < original.baseline.changes else later).append(offer)
+        return _Twin(key, earlier, later)
 
     async def _build(self, twins: Sequence[_Twin], pause_s: float = 0) -> None:
-        """Change and read the twins as their originals were, with a pause in place of the fault."""
-        if not twins:
-            return
-        await self._change_and_read({twin.key: twin.earlier for twin in twins})
-        await asyncio.sleep(pause_s)
-        to_read_again = [twin for twin in twins if twin.later or pause_s]
-        if to_read_again:
-            await self._change_and_read({twin.key: twin.later for twin in to_read_again})
-        self._log.add(TwinsRead())
-
-    async def _change_and_read(self, changes: dict[str, list[Responded]]) -> None:
-        remaining = iter(changes.items())
-        workers = [asyncio.ensure_future(self._work(remaining)) for _ in range(min(WIDTH, len(changes)))]
-        try:
-            await asyncio.wait_for(asyncio.gather(*workers), SENDING_S_MAX)
-        finally:
-            await cancel_and_wait(workers)
-        await self._watch.settle()
-        await self._watch.read_copies(list(changes), AGREEMENT_S)
-
-    async def _work(self, twins: Iterator[tuple[str, list[Responded]]]) -> None:
-        client = self._new_client()
-        try:
-            for key, responses in twins:
-                for response in responses:
-                    completion = await _offer(client, key, response.step, self._nodes_for(response))
-                    self._log.responded(key, response.step, completion)
-        finally:
-            await client.close()
+        await self._repeat(twins, pause_s, SENDING_S_MAX)
 
     def _nodes_for(self, response: Responded) -> list[int | None]:
         """Return the node that the original used, and then the others, in case the leader has changed."""
         nodes = sorted(self._requests.nodes, key=lambda node: node != response.node)
         is_plain_rejection = response.outcome is Outcome.REJECTED and response.step.timing is Timing.BEFORE
         return nodes[:1] if is_plain_rejection else nodes
-
-
-async def _offer(client: Client, key: str, step: Step, nodes: Sequence[int | None]) -> Completion:
-    """Send a change to one node after another, until it may have taken effect."""
-    for node in nodes:
-        completion = await client.perform(Request(DECLARED_CHANGE + step.operation, PREFIX + key, step.arguments, node))
-        if completion.type is not OpType.FAIL:
-            break
-    return completion

@@ -74,6 +74,7 @@ class Store:
 
     has_engine = True
     timeout_s = 2
+    check_class = OperationsCheck
     driver = type("Carts", (Driver,), {"survives_on_all_nodes": ("kill",), "edition": "0.7"})()
 
     def __init__(self, *mistakes, catches_up=True):
@@ -108,7 +109,7 @@ class Store:
             workload.use_cohort(trial.objects, trial.sequences or (), is_hasty=bool(trial.is_hasty))
             workload.requests.avoided = trial.avoided_sequences or ()
         await workload.setup(nodes, timeout=5)
-        check = OperationsCheck(self, [workload], nodes, collected, Rng(trial.seed), timeout=self.timeout_s, advice="")
+        check = self.check_class(self, [workload], nodes, collected, Rng(trial.seed), timeout=self.timeout_s, advice="")
         for number, fault in enumerate(FaultPlan.from_data(trial.plan).faults):
             await check.prepare_episode(fault)
             await asyncio.sleep(0.001)

@@ -26,7 +26,7 @@ from seatrial.harness.trial.live.context import RunContext
 from seatrial.harness.trial.live.status_poller import StatusPoll
 from seatrial.harness.workloads.lean_http import LeanHttp
 from seatrial.harness.workloads.operations import Operation
-from seatrial.harness.workloads.operations_workload import OperationsWorkload
+from seatrial.harness.workloads.operations_workload import OperationsWorkload, policy_of
 from seatrial.harness.workloads.recorder import Recorder
 from seatrial.history import FaultEvent
 from seatrial.sim import simulate
@@ -76,6 +76,7 @@ class Case:
     Attributes:
         episode: The episode whose restart does the damage. The accepted problem begins with the first.
         deadline: An episode, or EPISODES for the end, and the seconds after which its checks are cancelled.
+        watch_s: For how long `doctor` watches the first objects, if this is its experiment.
     """
 
     damage: str = ""
@@ -87,6 +88,7 @@ class Case:
     deadline: tuple[int, float] | None = None
     seed: int = 1
     objects: int | None = None
+    watch_s: float = 0
 
     @classmethod
     def drawn(cls, seed):
@@ -242,18 +244,26 @@ class Store:
         shelf = self._shelf(node, key)
         if shelf and shelf.get("is_garbled"):
             shelf["items"][0]["weight"] = self._rng.random()
-        may_lag = "lagging" in self.habits and "leader-only" not in self.habits
-        if may_lag and node == 2 and now() < self._restarted_at + 4:
+        if self._lags(node):
             shelf = None
         else:
-            self.has_served_damage |= _content(shelf) != _content(self._shelf(TRUTH, key))
+            self._note_damage(node, key)
         if shelf is None:
             return None if "null-if-missing" in self.habits else {"http_status": 404, "error": f"no shelf {key}"}
         if shelf.get("is_corrupt"):
             raise RuntimeError("checksum mismatch")
+        return self._with_habits(self._answer(node, key, shelf), node, shelf)
+
+    def _lags(self, node):
+        may_lag = "lagging" in self.habits and "leader-only" not in self.habits
+        return may_lag and node == 2 and now() < self._restarted_at + 4
+
+    def _note_damage(self, node, key):
+        self.has_served_damage |= _content(self._shelf(node, key)) != _content(self._shelf(TRUTH, key))
+
+    def _answer(self, node, key, shelf):
         title = "SHELF" if self.case.accepted == "renames" and key in self._shouted else "shelf"
-        items = [dict(item) for item in shelf["items"]]
-        return self._with_habits({"http_status": 200, "title": title, **_content(shelf), "items": items}, node, shelf)
+        return {"http_status": 200, "title": title, **_content(shelf), "items": [dict(item) for item in shelf["items"]]}
 
     def _with_habits(self, answer, node, shelf):
         if "shuffled" in self.habits:
@@ -282,9 +292,9 @@ class Store:
         changes |= {"trim": {"has_key": False}} if "trimming" in habits else {}
         grows = ["next"] if "counter" in habits else []
         operations = [
-            *(Operation(name=name, send=_method(partial(self.change, name)), **how) for name, how in changes.items()),
-            Operation(name="label", send=_method(self.label), reads=True),
-            Operation(name="describe", send=_method(self.describe), reads=True, ignore=ignore, grows=grows),
+            *(Operation(name=name, send=method_of(partial(self.change, name)), **how) for name, how in changes.items()),
+            Operation(name="label", send=method_of(self.label), reads=True),
+            Operation(name="describe", send=method_of(self.describe), reads=True, ignore=ignore, grows=grows),
         ]
         return type("Shelves", (Client,), {f"operation {one.name}": one for one in operations})
 
@@ -293,7 +303,7 @@ def _content(shelf):
     return shelf and {name: value for name, value in shelf.items() if name not in ("applied", "until", "is_garbled")}
 
 
-def _method(function):
+def method_of(function):
     async def send(client, *arguments):
         return await function(client, *arguments)
 
@@ -303,9 +313,12 @@ def _method(function):
 async def _run(store):
     case = store.case
     nodes = [Node(id=node) for node in range(1, case.nodes + 1)]
-    workload = OperationsWorkload(kind=store.client_class(), open_http=LeanHttp)
+    kind = store.client_class()
+    workload = OperationsWorkload(kind=kind, open_http=LeanHttp, policy=policy_of(store.driver, case.edition, kind))
     if case.objects:
         workload.use_cohort(case.objects, ())
+    if case.watch_s:
+        workload.look_for_habits(case.watch_s)
     await workload.setup(nodes, timeout=5)
     workload.generator(Rng(case.seed))
     collected = Collected(recorder=Recorder(RealClock()))

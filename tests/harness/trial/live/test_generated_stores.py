@@ -12,7 +12,7 @@ from tests.harness.trial.live.generated_store import ACCEPTED, NEED_THE_EDITION,
 
 from seatrial.assumptions import Edition
 from seatrial.checkers.counts import CountKind, total
-from seatrial.checkers.problems import DoubtKind, OmissionKind, Signature
+from seatrial.checkers.problems import UNDECLARED_HABIT, DoubtKind, OmissionKind, Signature
 
 SWEEPING = {"compaction", "trimming", "resets", "counter"}
 QUICK = 6
@@ -36,7 +36,8 @@ def outcome_of(case):
         return Outcome.FOUND if has_served_damage else Outcome.FALSE
     if not has_served_damage:
         return Outcome.FALSE if any(doubt.subject == "operations" for doubt in result.doubts) else Outcome.SOUND
-    if result.warnings and case.damage in NEED_THE_EDITION:
+    has_warning = any(warning.signature.anomaly != UNDECLARED_HABIT for warning in result.warnings)
+    if has_warning and case.damage in NEED_THE_EDITION:
         return Outcome.WARNED
     if any(doubt.kind is DoubtKind.INCOMPLETE for doubt in result.doubts):
         return Outcome.UNKNOWN
@@ -106,7 +107,7 @@ def test_a_change_that_is_not_replicated_fails_under_the_edition_and_otherwise_w
     case = Case(damage, ("node-names",), nodes=2)
     assert "unreplicated-change" in {signature.anomaly for signature in signatures_in(case)}
     result, _ = result_of(replace(case, edition=Edition.BASE))
-    assert {warning.signature.anomaly for warning in result.warnings} == {"unreplicated-change"}
+    assert {warning.signature.anomaly for warning in result.warnings} == {"unreplicated-change", UNDECLARED_HABIT}
 
 
 def test_a_run_counts_what_it_compared():

@@ -155,7 +155,7 @@ def test_a_field_that_a_restart_changes_can_be_declared(ignore, names):
 
 def test_the_order_of_a_list_is_reported_and_not_compared():
     verdict, _, ignored = Store(extra=lambda node: {"peers": [1, 2] if node == 1 else [2, 1]}).after(lambda _: None)
-    assert (names_in(verdict), ignored) == ([], ["the order of peers.* of describe, which varied"])
+    assert (names_in(verdict), ignored) == ([], ["the order of peers of describe, which varied"])
 
 
 @pytest.mark.parametrize(("survives", "names"), [(("kill",), ["answer-changed"]), ((), [])])

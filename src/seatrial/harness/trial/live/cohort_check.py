@@ -42,11 +42,14 @@ class CohortCheck:
         self.cohort = Cohort(self._requests, rng.child("cohort"), workload.objects, workload.sequences)
         new_client = partial(workload.client, endpoints, 0, rng)
         self._sender = partial(CohortSender, self.cohort, self._requests, self._log, new_client, recorder)
-        self._twins = TwinExperiment(self._watch, self._requests, self._log, new_client, rng.child("twins"), timeout)
+        parts = self._watch, self._requests, self._log, new_client, rng.child("twins"), timeout
+        self._twins = TwinExperiment(*parts, has_script=bool(workload.sequences))
         self._checked_keys = 0
         self._episodes = 0  # that have begun
         self._is_unread = False  # since the last fault
         self._absence_s = 0.0
+        self._unlisted: set[str] = set()  # that have been read
+        self._watch_s = workload.requests.watch_s
         self._racing: list[asyncio.Future[None]] = []
         self._missed: list[asyncio.Future[None]] = []
 
@@ -93,12 +96,17 @@ class CohortCheck:
             await self._check(self.cohort.keys)
         self._is_unread = False
         self._retire()
-        if is_final and not self.cohort.is_small:
-            if not self._episodes:
-                self.cohort.grow()
-            self.cohort.end()
-            await self._change()
-            await self._read_changed()
+        if is_final:
+            async with self._twins.ageing():
+                if not self.cohort.is_small:
+                    await self._make_last_changes()
+
+    async def _make_last_changes(self) -> None:
+        if not self._episodes:
+            self.cohort.grow()
+        self.cohort.end()
+        await self._change()
+        await self._read_changed()
 
     async def discard_retired(self) -> None:
         await self._watch.discard_old_keys({member.key for member in self.cohort.members})
@@ -123,19 +131,25 @@ class CohortCheck:
         """Check the objects before the fault, which could repair a replica, or do damage that seems normal."""
         await self._watch.settle()
         await self._check(list(filter(self._comparison.is_unread, self.cohort.keys)))
+        watch_s, self._watch_s = self._watch_s, 0
+        await self._watch.watch(self.cohort.keys, watch_s, self._timeout)
         self._retire()
 
     async def _check(self, keys: Sequence[str]) -> None:
         """Read these objects. Compare those that have not failed with twins, where only that can show damage."""
-        await self._watch.check(keys, self._timeout)
-        disputed = {one.question.key for one in self._comparison.undecided()}
-        sound = set(keys) - disputed - self._comparison.failed_keys()
+        await self._twins.check(keys)
+        if unlisted := [key for key in self._comparison.listings.unlisted if key not in self._unlisted]:
+            self._unlisted.update(unlisted)
+            await self._twins.check(unlisted)
+        sound = set(keys).difference(self._comparison.undecided_keys()) - self._comparison.failed_keys()
         members = [member for member in self.cohort.members if member.key in sound]
         scripted = [member.key for member in members if not member.profile]
         await self._twins.compare(scripted, [member.key for member in members if member.profile])
 
     def _retire(self) -> None:
-        self.cohort.retire(self._comparison.failed_keys())
+        """Drop the objects that have failed. One that may have expired must stay as it is, unless a script goes on."""
+        scripted = {member.key for member in self.cohort.members if member.script}
+        self.cohort.retire(self._comparison.failed_keys() | (set(self._comparison.expiries.keys) - scripted))
 
     async def _start_race(self) -> None:
         """Start the changes that race with the fault, and return when some of them have been answered."""
@@ -179,6 +193,6 @@ class CohortCheck:
             *sample(new, min(len(new), max(NEW_KEYS_MAX, old_keys))),
             *sample(old, min(len(old), old_keys)),
         ]
-        await self._watch.check(keys, self._timeout)
+        await self._twins.check(keys)
         self._checked_keys = len(old) + len(new)
         requests.withholds_keyless = False

@@ -53,3 +53,4 @@ def _store(record: RunRecord, run: RunDirectory) -> None:
     if record.exits or run.crashes.exists():
         store_crashes(run, record.exits or ())
     record.observed.store(run)
+    run.answers.unlink(missing_ok=True)

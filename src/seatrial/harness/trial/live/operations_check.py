@@ -76,6 +76,12 @@ class OperationsCheck:
         self._repetitions: list[Repetition] = []
         if self._workload is not None:
             self._workload.log.comparison.expects_replication = REPLICATION.applies_in(edition_of(cluster.driver))
+            self._workload.log.comparison.is_alone &= len(workloads) == 1
+
+    def store_differences(self, sink: Callable[[OperationsRecord], None] | None) -> None:
+        """Pass the record to `sink` before each long wait, once it shows a difference."""
+        if self._workload and sink:
+            self._workload.log.store = lambda: sink(self._record())
 
     @property
     def is_needed(self) -> bool:
@@ -144,6 +150,8 @@ class OperationsCheck:
             origin_ns=self._collected.recorder.now_ns() - log.now_ns(),
             expects_replication=log.comparison.expects_replication,
             has_cohort=log.comparison.has_cohort,
+            is_alone=log.comparison.is_alone,
+            policy=log.comparison.policy,
             script=self._workload.script,
         )
 

@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Any, Protocol
 
+from seatrial.checkers.operations import OperationsRecord
 from seatrial.checkers.stops import StopKind
 from seatrial.env import Clock, Rng
 from seatrial.harness.cluster.cluster import Cluster, RoutedDriver
@@ -27,6 +28,7 @@ from seatrial.harness.faults.plan import FaultPlan, parse_kinds, spare_faults
 from seatrial.harness.faults.registry import by_name
 from seatrial.harness.faults.upgrade_plans import UPGRADE
 from seatrial.harness.output.rundir import CannotRecord, RecordWriter, RunDirectory
+from seatrial.harness.trial.judge.seen_damage import AnswersFile
 from seatrial.harness.trial.live.audit import auditable
 from seatrial.harness.trial.live.checks import LiveChecks, When
 from seatrial.harness.trial.live.collected import Collected as Collected
@@ -104,6 +106,7 @@ class Sinks:
     messages: Callable[[MessageSeen], None]
     # Receives the stalls of the harness, which cannot occur in virtual time.
     standstills: Callable[[Standstill], None] | None = None
+    answers: Callable[[OperationsRecord], None] | None = None  # Receives the record so far, once it shows a difference.
     are_only_copy: bool = False  # If True, the history and the statuses are not also kept in memory.
 
 
@@ -115,7 +118,7 @@ def files_of(run: RunDirectory) -> Iterator[Sinks]:
         for writer in writers:
             stack.callback(writer.close)
         history, faults, status, messages = (writer.write for writer in writers)
-        yield Sinks(history=history, faults=faults, status=status, messages=messages)
+        yield Sinks(history=history, faults=faults, status=status, messages=messages, answers=AnswersFile(run).write)
 
 
 async def prepare(cluster: Cluster, workloads: Sequence[Workload], audience: Audience) -> list[Endpoint]:
@@ -189,6 +192,7 @@ async def carry_out(
         retrying = next((one for one in auditable(workloads) if one.retries_across_failovers(endpoints)), None)
         live = LiveRun(LiveChecks(run, stops_load=trial.load_shape != "steady", retrying=retrying))
         live.checks.plan(When.END)
+        live.checks.operations.store_differences(sinks.answers)
         live.start_load(trial.value_size)
         stack.push_async_callback(cancel_and_wait, live.load)
         stack.push_async_callback(live.checks.operations.close)

@@ -101,7 +101,13 @@ def workloads_of(trial: Trial, driver: Driver) -> tuple[Workload, ...]:
     names = ",".join(trial.workloads)
     isolated = not systems.is_named(trial.system)
     workloads = by_names(
-        names, read_from=trial.read_from, client=trial.client, clients=driver.clients, isolated=isolated, driver=driver
+        names,
+        read_from=trial.read_from,
+        client=trial.client,
+        clients=driver.clients,
+        isolated=isolated,
+        driver=driver,
+        edition=edition_of(driver),
     )
     check_at_level(workloads, trial.consistency)
     return workloads

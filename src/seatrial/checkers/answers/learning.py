@@ -1,0 +1,191 @@
+"""Fills the table of habits from the answers about objects that no fault has met."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Final
+
+from seatrial.checkers.answers import rules
+from seatrial.checkers.answers.fields import ELEMENTS, ORDER, Answer, describe_differences, field_of
+from seatrial.checkers.answers.habit_table import Reason
+from seatrial.checkers.answers.habits import EXISTENCE, Habits
+from seatrial.checkers.answers.lives import is_same_error
+from seatrial.checkers.answers.log import UNUSED_KEY, Declaration, Failure, Question
+from seatrial.checkers.answers.objects import Objects
+from seatrial.checkers.answers.rules import Mismatch, Replies
+from seatrial.checkers.answers.written import Written
+
+SETTLING_S_MAX: Final = 10.0  # A later change is the work of a periodic task, or an expiry.
+
+
+@dataclass(frozen=True, slots=True)
+class Ageing:
+    """Two answers without a change or a fault in between. The second came `age_s` after the object's last change."""
+
+    before: Answer
+    after: Answer
+    differences: Mapping[str, str]
+    age_s: float
+
+    @property
+    def circumstance(self) -> str:
+        return f"without a fault, {self.age_s:.1f} s after the last change"
+
+
+def from_untouched(replies: Replies, habits: Habits) -> None:
+    for other in replies.answers[1:]:
+        habits.learn(Reason.VARIES, habits.varying(replies.answers[0], other), "between nodes before any change")
+
+
+def from_calibration(replies: Replies, habits: Habits) -> None:
+    if replies.answers and replies.errors:
+        habits.is_served_by_all = False
+    for mismatch in list(rules.between_nodes(replies, habits)):
+        habits.divergent.update(mismatch.differences)
+        if EXISTENCE not in mismatch.differences:
+            habits.learn(Reason.LOCAL, mismatch.differences, "between nodes before any fault")
+
+
+def from_order_on_nodes(replies: Replies, habits: Habits) -> None:
+    """Learn the lists that each node keeps in an order of its own."""
+    for other in replies.answers[1:]:
+        found = habits.varying(replies.answers[0], other)
+        orders = {path: text for path, text in found.items() if path.endswith(ORDER)}
+        habits.learn(Reason.VARIES, orders, "between nodes without a fault")
+
+
+def is_refused_as_missing(replies: Replies, habits: Habits, survey: Mapping[Question, Replies]) -> bool:
+    """Return whether all nodes refuse this object in particular. A busy system also refuses the unused key."""
+    if replies.answers or any(reply.failure is not Failure.REFUSED for reply in replies.failures.values()):
+        return False
+    if habits.is_strict:  # Only the error about an object that was never created can mean that one has expired.
+        return _is_error_if_missing(replies, habits)
+    unused = survey.get(Question(replies.question.read, UNUSED_KEY))
+    return unused is None or bool(unused.answers) or _is_error_if_missing(unused, habits)
+
+
+def _is_error_if_missing(replies: Replies, habits: Habits) -> bool:
+    errors = (reply.error for reply in replies.errors.values())
+    return habits.missing is None and any(is_same_error(error, habits.error_if_missing) for error in errors)
+
+
+class Learner:
+    """Names the habit behind each change that time alone has made.
+
+    Attributes:
+        watched: For each object that was watched without a fault, whether it expired.
+    """
+
+    def __init__(self, declared: Mapping[str, Declaration], objects: Objects, written: Written) -> None:
+        self._declared = declared
+        self._objects = objects
+        self._written = written
+        self.watched: dict[str, bool] = {}
+
+    def from_repetition(self, ageing: Ageing, habits: Habits) -> None:
+        """Learn from a request that was repeated at once."""
+        if not (habits.is_strict and self._learn_arrival(ageing, habits)):
+            habits.learn(Reason.VARIES, ageing.differences, "between two requests")
+
+    def from_ageing(self, ageing: Ageing, habits: Habits) -> None:
+        """Learn from an answer that may have changed, although its object has neither appeared nor disappeared."""
+        key = ageing.after.key
+        self.watched.setdefault(key, False)
+        if not (ageing.differences and self._objects.is_settled(key)) or self._learn_arrival(ageing, habits):
+            return
+        has_lost_data = any(map(habits.is_written, self._arrivals(ageing, habits)))
+        if habits.is_strict and has_lost_data and self._objects.changes(key):
+            self._learn_expiry(key, habits, f"{describe_differences(ageing.differences)} {ageing.circumstance}")
+        else:
+            habits.learn(Reason.DRIFTS, ageing.differences, ageing.circumstance)
+
+    def from_existence(self, ageing: Ageing, habits: Habits, *, has_fallen_counter: bool) -> None:
+        """Learn from an object that has appeared or disappeared. A declared expiry matters only to its counters."""
+        key = ageing.after.key
+        is_late_reset = habits.is_strict and self._ends_with_reset(key) and ageing.age_s <= SETTLING_S_MAX
+        is_declared = any(self._declared[name].expires for name in self._objects.operations(key))
+        if EXISTENCE in ageing.differences and (is_late_reset or not habits.exists(ageing.before)):
+            habits.learn(Reason.SETTLES, {EXISTENCE: ageing.differences[EXISTENCE]}, ageing.circumstance, ageing.age_s)
+        elif has_fallen_counter or not (habits.is_strict and is_declared):
+            self._learn_expiry(key, habits, f"an object disappeared {ageing.circumstance}")
+
+    def from_listing(self, ageing: Ageing, habits: Habits, gone: Sequence[str]) -> None:
+        """Learn from a read without a key, which no longer names the objects that are `gone`."""
+        expired = [key for key in gone if self._objects.is_settled(key) and not self._ends_with_reset(key)]
+        if not (expired and ageing.differences):
+            self.from_ageing(ageing, habits)
+            return
+        for key in expired:
+            self._learn_expiry(key, habits, f"an object disappeared {ageing.circumstance}")
+
+    def _ends_with_reset(self, key: str) -> bool:
+        return any(self._declared[change.operation].resets for change in self._objects.changes(key)[-1:])
+
+    def _learn_expiry(self, key: str, habits: Habits, evidence: str) -> None:
+        self.watched[key] = True
+        habits.learn_expiry(self._objects.operations(key), evidence)
+
+    def _learn_arrival(self, ageing: Ageing, habits: Habits) -> bool:
+        """Return whether the result of a change has shown late. That then explains the other differences too."""
+        arrivals = self._arrivals(ageing, habits) if ageing.age_s <= SETTLING_S_MAX else {}
+        if arrivals:
+            habits.learn(Reason.SETTLES, arrivals, ageing.circumstance, ageing.age_s)
+            habits.learn(Reason.SETTLES, ageing.differences, ageing.circumstance)
+        return bool(arrivals)
+
+    def _arrivals(self, ageing: Ageing, habits: Habits) -> dict[str, str]:
+        """Return the differences in which elements have come or gone, or a value of the client has appeared."""
+        before, after = ageing.before, ageing.after
+
+        def is_arrival(path: str) -> bool:
+            if before.count(path) != after.count(path):
+                return True
+            new = set(after.fields.get(path, ())).difference(before.fields.get(path, ()))
+            return habits.may_be_written(path) and self._written.has_any(after.key, new)
+
+        return {path: text for path, text in ageing.differences.items() if is_arrival(path)}
+
+
+def from_suspects(twin: Replies, suspects: Sequence[Mismatch], habits: Habits, objects: Objects) -> None:
+    """Learn the differences of this read's suspects in which they have come to equal a new object."""
+    names = dict(_names_of_new_server(twin, suspects))
+    habits.learn(Reason.VARIES, names, "for every object since another node answers, and a new object agrees")
+    lists = dict(_regrouped_lists(twin, suspects, habits, objects))
+    habits.learn(Reason.REGROUPED, lists, "after a fault, and a new object agrees")
+
+
+def _names_of_new_server(twin: Replies, suspects: Sequence[Mismatch]) -> Iterator[tuple[str, str]]:
+    """Yield the paths that name the node, in a system in which only one node answers at a time.
+
+    Such a path has changed in the same way for all objects when another node took over, and a new object agrees.
+    """
+    changed = [one for one in suspects if EXISTENCE not in one.differences and not one.is_counter]
+    objects = len({one.question for one in changed})
+    if objects < 2 or len(twin.answers) != 1:
+        return
+    occurrences = Counter(difference for one in changed for difference in one.differences.items())
+    for mismatch in changed:
+        if mismatch.actual is None or mismatch.actual.node == mismatch.expected.node:
+            continue
+        for path, text in mismatch.differences.items():
+            values = mismatch.actual.fields.get(path, ())
+            is_current = len(values) == 1 and twin.answers[0].fields.get(path) == values
+            if is_current and occurrences[path, text] == objects:
+                yield path, text
+
+
+def _regrouped_lists(
+    twin: Replies, suspects: Sequence[Mismatch], habits: Habits, objects: Objects
+) -> Iterator[tuple[str, str]]:
+    """Yield the lists in which a value, such as a leader's flag, has moved to where a new object has it."""
+    for suspect in suspects:
+        if suspect.actual is None or not twin.answers:
+            continue
+        if not objects.have_same_changes(suspect.question.key, twin.question.key):
+            continue
+        differing_fields = set(map(field_of, habits.compare(suspect.actual, twin.answers[0])))
+        for path, text in suspect.differences.items():
+            if path.endswith(ELEMENTS) and field_of(path) not in differing_fields:
+                yield path, text

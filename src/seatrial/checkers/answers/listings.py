@@ -1,0 +1,82 @@
+"""Compares the answers to a read without a key, which may concern every object.
+
+The whole answer is compared if every object is *steady*: it cannot have changed in between. Otherwise, only the names
+of the steady objects are.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from dataclasses import replace
+
+from seatrial.checkers.answers import rules
+from seatrial.checkers.answers.habits import Habits
+from seatrial.checkers.answers.log import Question
+from seatrial.checkers.answers.objects import Objects
+from seatrial.checkers.answers.rules import Mismatch, Replies
+
+
+class Listings:
+    """The reads without a key of one run.
+
+    Attributes:
+        unlisted: The objects that may expire, and that such a read has stopped naming in a fault. Only their own reads
+            can be compared with those of a twin.
+    """
+
+    def __init__(self, habits: Mapping[str, Habits], objects: Objects) -> None:
+        self._habits = habits
+        self._objects = objects
+        self.unlisted: dict[str, None] = {}
+
+    def _steady(self, position: int) -> dict[str, bool]:
+        def may_expire(key: str) -> bool:
+            return any(one.may_expire(self._objects.operations(key)) for one in self._habits.values())
+
+        return {key: is_so and not may_expire(key) for key, is_so in self._objects.steady_since(position).items()}
+
+    def is_whole(self, earlier: Replies) -> bool:
+        """Return whether the whole answer must be as it was."""
+        return all(self._steady(earlier.position).values())
+
+    def mismatches(self, replies: Replies, earlier: Replies, survey: Mapping[Question, Replies]) -> list[Mismatch]:
+        """Return the differences from earlier replies. `survey` has the replies to the other questions by now."""
+        habits, steady = self._habits[replies.question.read], self._steady(earlier.position)
+        if all(steady.values()):
+            return list(rules.over_time(replies, earlier, habits))
+        if self._objects.last_at > earlier.position and not self._objects.has_fault_followed(earlier.position):
+            return []
+        unexpired = self._unexpired(earlier, survey)
+        found = list(rules.of_named_objects(replies, earlier, habits, steady | dict.fromkeys(unexpired, True)))
+        gone = self.no_longer_named(replies, earlier) if found else ()
+        return [replace(one, named=tuple(key for key in gone if key in unexpired)) for one in found]
+
+    def _unexpired(self, earlier: Replies, survey: Mapping[Question, Replies]) -> set[str]:
+        """Return the objects that may expire, but that the current survey has found."""
+        expiring = (one for one in survey.values() if self._may_only_expire(one.question.key, earlier))
+        return {one.question.key for one in expiring if any(map(self._habits[one.question.read].exists, one.answers))}
+
+    def _may_only_expire(self, key: str, earlier: Replies) -> bool:
+        objects = self._objects
+        is_kept = objects.is_unchanged_since(key, earlier.position) and not objects.volatile(key)
+        return objects.is_expiring(key) and is_kept and not objects.may_be_undone_since(key, earlier.position)
+
+    def no_longer_named(self, replies: Replies, earlier: Replies) -> list[str]:
+        if not replies.answers:
+            return []
+        before, after = (self._named_by(one, self._objects.keys) for one in (earlier, replies))
+        return sorted(before - after)
+
+    def _named_by(self, replies: Replies, keys: Collection[str]) -> set[str]:
+        return {key for _, key in rules.names_in(replies.answers[0], self._habits[replies.question.read], keys)}
+
+    def conclude(self, replies: Replies, earlier: Replies, survey: Mapping[Question, Replies]) -> bool:
+        """Note the objects that a check should also read. Return whether it has compared anything in these replies."""
+        steady = self._steady(earlier.position)
+        if all(steady.values()):
+            return True
+        if self._objects.has_fault_followed(earlier.position):
+            unread = set(self.no_longer_named(replies, earlier)).difference(question.key for question in survey)
+            self.unlisted |= dict.fromkeys(key for key in sorted(unread) if self._may_only_expire(key, earlier))
+        compared = {key for key, is_steady in steady.items() if is_steady} | self._unexpired(earlier, survey)
+        return bool(self._named_by(earlier, compared))

@@ -1,0 +1,138 @@
+"""Turns a run's observations into the lines that would declare them in the system's file.
+
+Invariant: a line never removes a field that returns what the client wrote from the comparison.
+"""
+
+from __future__ import annotations
+
+import json
+import math
+import re
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping
+from typing import Final, NamedTuple
+
+from seatrial.checkers.answers.comparison import Comparison
+from seatrial.checkers.answers.fields import ORDER, WHOLE, describe_differences, field_of, is_of_whole_list
+from seatrial.checkers.answers.habit_table import Habit, Reason
+from seatrial.checkers.answers.habits import EXISTENCE, HTTP_STATUS, Habits
+from seatrial.checkers.answers.log import Declaration
+from seatrial.checkers.answers.rules import LIST_REARRANGED, Mismatch
+from seatrial.checkers.answers.twin_rules import ACCEPTANCE
+
+_ID_STEP: Final = re.compile(r"(?<=\.)(\d+|[^.]*(\d{4}|\bn\d+|\{key\}\d)[^.]*)(?=\.|$)")
+_BARE_KEY: Final = re.compile(r"[\w-]+", re.ASCII)
+
+
+class Proposal(NamedTuple):
+    """One exception. `value` is a path to add to the list `word`, or else the new value of `word`."""
+
+    operation: str
+    word: str
+    value: str | int | bool
+    evidence: str
+
+
+class Line(NamedTuple):
+    """A key of an operation's declaration, with its whole new value as TOML, and the evidence for each new part."""
+
+    operation: str
+    word: str
+    value: str
+    evidence: list[str]
+
+    def __str__(self) -> str:
+        name = self.operation if _BARE_KEY.fullmatch(self.operation) else json.dumps(self.operation)
+        return f"[operations.{name}] {self.word} = {self.value}"
+
+
+def lines_of(proposals: Iterable[Proposal], declared: Mapping[str, Declaration]) -> list[Line]:
+    """Return a line for each operation and word. It keeps the paths that are declared already."""
+    grouped: dict[tuple[str, str], dict[str | int | bool, str]] = {}
+    for one in proposals:
+        grouped.setdefault((one.operation, one.word), {}).setdefault(one.value, one.evidence)
+    lines = []
+    for (operation, word), values in sorted(grouped.items()):
+        present = getattr(declared[operation], word)
+        if isinstance(present, tuple):
+            value: object = list(dict.fromkeys([*present, *sorted(values)]))
+            evidence = list(dict.fromkeys(values.values()))
+        else:
+            value, evidence = max(values), [values[max(values)]]
+        lines.append(Line(operation, word, json.dumps(value, ensure_ascii=False), evidence))
+    return lines
+
+
+def all_lines(comparison: Comparison) -> list[Line]:
+    """Return the lines for a run's habits, and for those of its findings that a sound system could have."""
+    found = list(for_habits(comparison))
+    for findings in comparison.found.values():
+        for finding in findings.values():
+            when = "between nodes" if finding.mismatch.may_be_lag else "after a restart"
+            excuses = for_mismatch(finding.mismatch, comparison)
+            found += (one._replace(evidence=f"{one.evidence} {when}, which may be a bug") for one in excuses)
+    return lines_of(found, comparison.declared)
+
+
+def for_habits(comparison: Comparison) -> Iterator[Proposal]:
+    """Yield the exceptions for the differences that no fault can explain.
+
+    Two objects need not have equal ids or times, so a difference between twins needs no exception.
+    """
+    for habits in comparison.habits.values():
+        name = habits.declared.name
+        for habit in comparison.table:
+            if habit.operation == name and habit.reason not in (Reason.TWINS, Reason.EXPIRES, Reason.SETTLES):
+                yield from _for_field(habit, habits)
+        if slowest := habits.slowest_arrival:
+            yield Proposal(name, "settles_within", math.ceil(habits.settling_ns / 1e9), slowest.evidence)
+    yield from _for_expiry(comparison)
+
+
+def _for_field(habit: Habit, habits: Habits) -> Iterator[Proposal]:
+    if habits.is_declared_ignored(habit.path):
+        return
+    if habits.is_written(habit.path):  # It has merely arrived late, or else the run also has a finding.
+        seconds = math.floor(habits.declared.settles_within) + 1
+        yield Proposal(habit.operation, "settles_within", seconds, habit.evidence)
+    else:
+        yield _for_path(habit.operation, habit.path, habit.evidence)
+
+
+def _for_path(operation: str, path: str, evidence: str) -> Proposal:
+    path = _ID_STEP.sub("*", path)
+    if path.endswith(ORDER):
+        return Proposal(operation, "unordered", path.removesuffix(ORDER) or WHOLE, evidence)
+    return Proposal(operation, "ignore", path, evidence)
+
+
+def _for_expiry(comparison: Comparison) -> Iterator[Proposal]:
+    """Blame the changes after which the greatest share of the watched objects expired, until all are explained."""
+    marked = {name for name, one in comparison.declared.items() if one.expires}
+    expired = [one for one in comparison.table if one.reason is Reason.EXPIRES and marked.isdisjoint(one.changes)]
+    watched = Counter(name for key in comparison.learner.watched for name in comparison.objects.operations(key))
+    gone = (key for key, has_expired in comparison.learner.watched.items() if has_expired)
+    lost = Counter(name for key in gone for name in comparison.objects.operations(key))
+    order = list(comparison.declared)
+    while candidates := {name for habit in expired for name in habit.changes}:
+        blamed = max(candidates, key=lambda name: (lost[name] / watched[name], lost[name], order.index(name)))
+        yield Proposal(blamed, "expires", True, next(one.evidence for one in expired if blamed in one.changes))
+        expired = [habit for habit in expired if blamed not in habit.changes]
+
+
+def for_mismatch(mismatch: Mismatch, comparison: Comparison) -> list[Proposal]:
+    """Return the exceptions that would excuse a finding. There are none if data seems to be lost or wrong."""
+    operation, paths, actual = mismatch.question.read, mismatch.differences, mismatch.actual
+    if actual is None or mismatch.is_counter or not {EXISTENCE, ACCEPTANCE, HTTP_STATUS}.isdisjoint(paths):
+        return []
+    if habits := comparison.habits.get(operation):
+        for path in paths:
+            if path.endswith(ORDER) or mismatch.signature.anomaly == LIST_REARRANGED:
+                continue
+            columns = [one for one in actual.fields if field_of(one) == field_of(path)]
+            if any(map(habits.may_be_written, columns if is_of_whole_list(path) else [path])):
+                return []
+    for path in paths:
+        if mismatch.expected.count(path) != actual.count(path) and field_of(path) != path:
+            return []
+    return [_for_path(operation, path, describe_differences({path: text})) for path, text in paths.items()]

@@ -1,0 +1,98 @@
+"""Finds the fields of the reads that return what the client wrote. No habit can explain a difference in those.
+
+Generated text identifies itself. A small number may equal a counter by chance, so it takes several objects.
+"""
+
+from __future__ import annotations
+
+import json
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Iterator
+from typing import Final, NamedTuple, TypeAlias
+
+from seatrial.checkers.answers.fields import Answer
+from seatrial.checkers.answers.log import TEXT_PREFIX, Change, Question
+from seatrial.history import Json
+
+DISTINCT_MIN: Final = 4  # values that a field must have returned, to rule out chance
+MANY_MATCHES: Final = 8  # With so many, a third of the objects is enough, because a faulty read may garble the others.
+Argument: TypeAlias = tuple[str, str, str]  # the names of a read, of a change, and of an argument of that change
+
+
+class _Observation(NamedTuple):
+    """The arguments of an object's last change, and each path at which a read returned one of them, with its value."""
+
+    arguments: list[Argument]
+    matches: list[tuple[Argument, str, str]]
+
+
+class Written:
+    """The values that the clients wrote, and the paths at which the reads returned them."""
+
+    def __init__(self) -> None:
+        self._values: defaultdict[str, set[str]] = defaultdict(set)  # by key
+        self._last: dict[str, Change] = {}
+        self._texts: set[str] = set()
+        self._text_paths: set[tuple[str, str]] = set()
+        self._latest: dict[Question, tuple[Change, _Observation]] = {}
+        self._observed: Counter[Argument] = Counter()
+        self._matched: defaultdict[tuple[str, str], defaultdict[Argument, Counter[str]]] = defaultdict(
+            lambda: defaultdict(Counter)
+        )
+
+    def add_change(self, change: Change) -> None:
+        self._last[change.key] = change
+        self._texts.update(texts := [f'"{text}' for text in change.texts])
+        self._values[change.key].update(texts, _arguments_of(change).values())
+
+    def add_answer(self, question: Question, answer: Answer) -> None:
+        """Count an answer about an object that has met no fault since its last change. It replaces earlier ones."""
+        change, read = self._last.get(question.key), question.read
+        if change is None:
+            return
+        if (latest := self._latest.get(question)) and latest[0] is change:
+            self._count(latest[1], -1)
+        arguments = {(read, change.operation, name): text for name, text in _arguments_of(change).items()}
+        observation = _Observation(list(arguments), [])
+        for path, values in answer.fields.items():
+            observation.matches.extend((one, path, text) for one, text in arguments.items() if text in values)
+            if self._texts and not self._texts.isdisjoint(map(_start_of, values)):
+                self._text_paths.add((read, path))
+        self._latest[question] = change, observation
+        self._count(observation, 1)
+
+    def _count(self, observation: _Observation, step: int) -> None:
+        for argument in observation.arguments:
+            self._observed[argument] += step
+        for argument, path, text in observation.matches:
+            self._matched[argument[0], path][argument][text] += step
+
+    def is_likely(self, read: str, path: str) -> bool:
+        """Return whether a field returned some argument for most objects so far, however few those are."""
+        return (read, path) in self._text_paths or any(self._returned(read, path))
+
+    def is_certain(self, read: str, path: str) -> bool:
+        """Return whether a field returns what the client wrote, beyond chance."""
+        return (read, path) in self._text_paths or any(len(one) >= DISTINCT_MIN for one in self._returned(read, path))
+
+    def _returned(self, read: str, path: str) -> Iterator[Counter[str]]:
+        for argument, values in self._matched.get((read, path), {}).items():
+            matches, observed = values.total(), self._observed[argument]
+            if observed < (3 if matches >= MANY_MATCHES else 2) * matches:
+                yield +values
+
+    def has_any(self, key: str, values: Iterable[str]) -> bool:
+        """Return whether the client wrote one of these values to an object."""
+        written = self._values.get(key, ())
+        return any(value in written or _start_of(value) in written for value in values)
+
+
+def _start_of(value: str) -> str:
+    return value[: 1 + TEXT_PREFIX]  # with its quote
+
+
+def _arguments_of(change: Change) -> dict[str, str]:
+    """Return the JSON text of each argument that is a constant, or of the last element of a list of those."""
+    arguments: dict[str, Json] = change.value if isinstance(change.value, dict) else {"": change.value}
+    last = {name: value[-1] if isinstance(value, list) and value else value for name, value in arguments.items()}
+    return {name: json.dumps(value) for name, value in last.items() if isinstance(value, str | int | float)}

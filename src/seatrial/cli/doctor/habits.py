@@ -1,0 +1,95 @@
+"""Finds the habits of a system's declared reads, so that the user can declare them.
+
+The experiment is an ordinary cohort, except that its first objects are watched for a long time before any fault.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterator, Sequence
+from contextlib import closing
+from typing import Final
+
+from msgspec.structs import replace
+
+from seatrial.assumptions import Edition
+from seatrial.checkers.answers import proposals
+from seatrial.checkers.answers.anomalies import summary_of
+from seatrial.checkers.answers.comparison import Comparison
+from seatrial.checkers.answers.log import Policy
+from seatrial.harness.cluster.driver_edition import edition_of
+from seatrial.harness.environments.registry import real_environment_for
+from seatrial.harness.faults.episodes import Episode, beyond_budget, plan_of
+from seatrial.harness.faults.generators.rebuilds import DOWN_US
+from seatrial.harness.faults.plan import Load, PlannedFault
+from seatrial.harness.faults.targets import Target
+from seatrial.harness.output.report.console import Console
+from seatrial.harness.output.rundir import RunDirectory
+from seatrial.harness.search.cohorts import COHORTS
+from seatrial.harness.trial.runners.dispatch import run_in_environment
+from seatrial.harness.trial.settings.model import Trial
+from seatrial.harness.trial.settings.planned import with_plan
+from seatrial.harness.trial.settings.prepared import Prepared
+from seatrial.harness.workloads.operations_workload import NAME, OperationsWorkload
+from seatrial.harness.workloads.twin_experiment import SWEEP_S, WATCH_S_MAX
+
+OBJECTS: Final = 40  # for each restart
+RESTARTS: Final = ("terminate", "kill")
+
+
+def watch_s_for(prepared: Prepared) -> float:
+    """Return for how long the experiment watches a system, or 0 if it has none to offer.
+
+    Before edition 0.8, each search waits for slow habits itself, so the user is not kept waiting here.
+    """
+    workload = next((one for one in prepared.workloads if isinstance(one, OperationsWorkload)), None)
+    if (
+        workload is None
+        or not workload.requests.reads
+        or not COHORTS.applies_in(edition := edition_of(prepared.driver))
+    ):
+        return 0
+    if workload.policy is Policy.DECLARED:
+        return SWEEP_S
+    return 0 if edition.includes(Edition.V0_8) else WATCH_S_MAX
+
+
+def find_habits(prepared: Prepared, run: RunDirectory, watch_s: float) -> Comparison:
+    """Run the experiment on real processes, under the rules of edition 0.8. Raises CouldNotRun or BadTrial."""
+    prepared = Prepared.of(_experiment(prepared))
+    (workload,) = prepared.workloads
+    assert isinstance(workload, OperationsWorkload)
+    workload.look_for_habits(watch_s)
+    with closing(Console(sys.stderr, quiet=True)) as console:
+        run_in_environment(prepared, run, console, quiet=True, keep_going=True)
+    return workload.log.comparison
+
+
+def _experiment(prepared: Prepared) -> Trial:
+    trial, driver = prepared.trial, prepared.driver
+    trial = replace(trial, workloads=(NAME,), objects=OBJECTS, load_shape="bursts", deletions="never")
+    trial = replace(trial, checkers=(), consistency=None, value_size=None, clients=None, unavailability_max_s=None)
+    if trial.runs_in.has_engine:
+        trial = replace(trial, environment=real_environment_for(driver))
+    kinds = RESTARTS if "kill" in driver.survives_on_all_nodes else ()
+    faults = (beyond_budget(PlannedFault(at_us=0, duration_us=DOWN_US, kind=kind, target=Target.ALL)) for kind in kinds)
+    episodes = [Episode(faults=[fault], load=Load.COHORT) for fault in faults]
+    return with_plan(trial, plan_of(episodes)) if episodes else trial
+
+
+def format_lines(lines: Sequence[proposals.Line]) -> str:
+    """Return the lines of each operation under its name, each after its evidence."""
+    text, operation = [], None
+    for line in lines:
+        if line.operation != operation:
+            text.append(f"# in the operation {(operation := line.operation)}")
+        text += [*(f"#   {evidence}" for evidence in line.evidence), f"{line.word} = {line.value}"]
+    return "\n".join(text)
+
+
+def describe_damage(comparison: Comparison) -> Iterator[str]:
+    """Yield a sentence for each kind of difference that no line may excuse."""
+    for findings in comparison.found.values():
+        mismatch = next(iter(findings.values())).mismatch
+        if not proposals.for_mismatch(mismatch, comparison):
+            yield f"probably a bug, which `seatrial search` explains: {summary_of(mismatch)}"

@@ -1,0 +1,54 @@
+"""A run that is cut short while it waits has already stored the difference that it is waiting about."""
+
+import asyncio
+
+import pytest
+from tests.harness.trial.live.carts import Store, counts_loads, trial_of
+
+from seatrial.checkers.problems import Signature
+from seatrial.harness.output.rundir import RunDirectory
+from seatrial.harness.trial.judge.seen_damage import AnswersFile, seen_damage
+from seatrial.harness.trial.live.operations_check import OperationsCheck
+from seatrial.history import MalformedRecord
+
+
+class Cut(Exception):
+    pass
+
+
+def run_until_first_long_wait(store, run):
+    records = []  # The simulator allows no files.
+
+    class Storing(OperationsCheck):
+        async def check(self, *, is_final=False):
+            self.store_differences(records.append)
+            try:
+                await asyncio.wait_for(super().check(is_final=is_final), 1.5)
+            except TimeoutError:
+                raise Cut from None
+
+    store.check_class = Storing
+    try:
+        store.run(trial_of("kill", objects=3))
+    finally:
+        file = AnswersFile(run)
+        for record in records:
+            file.write(record)
+
+
+def test_a_difference_is_stored_before_the_wait_that_would_confirm_it(tmp_path):
+    run = RunDirectory(tmp_path)
+    with pytest.raises(Cut):
+        run_until_first_long_wait(Store(counts_loads), run)
+    assert "loads differs (0 and 1)" in seen_damage(run)
+    assert not seen_damage(run, [Signature("answer-changed", "describe: loads", "create")])
+    run.answers.write_bytes(run.answers.read_bytes() + b'{"type": "read')
+    assert seen_damage(run)
+    run.answers.write_bytes(run.answers.read_bytes() + b"\n")
+    with pytest.raises(MalformedRecord, match=r"answers\.jsonl"):
+        seen_damage(run)
+
+
+def test_a_run_without_a_difference_stores_nothing(tmp_path):
+    run_until_first_long_wait(Store(), run := RunDirectory(tmp_path))
+    assert not (run.answers.exists() or seen_damage(run))

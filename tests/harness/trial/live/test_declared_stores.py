@@ -1,0 +1,161 @@
+"""Under edition 0.8, only a declaration excuses a difference, and `doctor` finds the declarations of a sound store.
+
+Set SEATRIAL_TEST_STORES=5000 to try more than the usual number.
+"""
+
+import os
+from dataclasses import replace
+from functools import cache
+
+import pytest
+from tests.harness.trial.live.declared_store import DAMAGES, HABITS, DeclaredStore, drawn, lines_for, result_of
+from tests.harness.trial.live.generated_store import Case, record_of
+
+from seatrial.assumptions import Edition
+from seatrial.checkers.counts import CountKind, total
+from seatrial.checkers.problems import UNDECLARED_HABIT, OmissionKind
+from seatrial.harness.trial.judge.checking import Checks, judge
+
+STORES = int(os.environ.get("SEATRIAL_TEST_STORES", len(HABITS) * len(DAMAGES)))
+SLICE = 100
+
+
+def case_of(damage="", *habits, **settings):
+    return Case(damage, habits, **{"nodes": 1, "edition": Edition.V0_8, "objects": 3, **settings})
+
+
+def doubts_in(result):
+    return [doubt.text for doubt in result.doubts if doubt.subject == "operations"]
+
+
+def verdict_of(result):
+    assert not [verdict.reason for verdict in result.verdicts if verdict.crashed]
+    return "INVALID" if result.problems else "UNKNOWN" if doubts_in(result) else "VALID"
+
+
+@cache
+def sound_verdict(habits, nodes):
+    return verdict_of(result_of(case_of("", *habits, nodes=nodes, seed=2), lines_for(habits, nodes))[0])
+
+
+def complaints_about(case):
+    result, store = result_of(case)
+    if store.served and verdict_of(result) == "VALID":
+        yield f"damage in {store.served} is VALID without exceptions: {case}"
+    lines = lines_for(case.habits, case.nodes)
+    if (verdict := sound_verdict(case.habits, case.nodes)) != "VALID":
+        yield f"the sound store is {verdict} with {lines}: {case}"
+    if lines:
+        result, store = result_of(case, lines)
+    if (damage := store.damage_outside_lines()) and verdict_of(result) != "INVALID":
+        yield f"damage in {damage} is {verdict_of(result)} with {lines}: {case}"
+
+
+@pytest.mark.slow
+@pytest.mark.full
+@pytest.mark.parametrize("first", range(0, STORES, SLICE))
+def test_each_habit_with_each_damage_gets_the_right_verdict(first):
+    cases = map(drawn, range(first, min(first + SLICE, STORES)))
+    assert not [complaint for case in cases for complaint in complaints_about(case)]
+
+
+@pytest.mark.slow
+@pytest.mark.full
+@pytest.mark.parametrize(
+    ("habit", "line"),
+    [
+        ("refresh", "[operations.describe] settles_within = 2"),
+        ("late-list", "[operations.shelves] settles_within = 2"),
+        ("hits", '[operations.describe] ignore = ["hits"]'),
+        ("compacts", '[operations.describe] ignore = ["compacts"]'),
+        ("hash-order", '[operations.describe] unordered = ["items"]'),
+        ("undeclared-expiry", "[operations.lease] expires = true"),
+        ("float-total", None),
+        ("sheds", None),
+        ("optional-ttl", None),
+    ],
+)
+def test_doctor_proposes_the_narrowest_line(habit, line):
+    assert lines_for((habit,), 1) == ((line,) if line else ())
+
+
+def test_an_undeclared_habit_is_unknown_and_the_other_fields_are_still_checked():
+    result, _ = result_of(case_of("", "hits"))
+    assert verdict_of(result) == "UNKNOWN"
+    assert 'add [operations.describe] ignore = ["hits"]' in doubts_in(result)[0]
+    assert "describe: next" in [one.error for one in result_of(case_of("resets-counter", "hits"))[0].problems]
+
+
+def test_before_the_edition_a_habit_is_a_warning_with_the_same_line():
+    result, _ = result_of(case_of("", "hits", edition=Edition.V0_7))
+    (warning,) = result.warnings
+    assert (verdict_of(result), warning.signature.anomaly) == ("VALID", UNDECLARED_HABIT)
+    assert warning.message.endswith('add [operations.describe] ignore = ["hits"]')
+
+
+@pytest.mark.parametrize(("damage", "error"), [("reorders", "describe: order"), ("list-lost", "shelves: shelves")])
+def test_order_and_reads_without_a_key_fail_only_under_the_edition(damage, error):
+    assert verdict_of(result_of(case_of(damage))[0]) == "INVALID"
+    result, _ = result_of(case_of(damage, edition=Edition.V0_7))
+    assert verdict_of(result) == "VALID"
+    assert [warning.signature.error for warning in result.warnings] == [error.replace("order", "unordered")]
+
+
+@pytest.mark.parametrize(("edition", "verdict"), [(Edition.V0_8, "INVALID"), (Edition.V0_7, "VALID")])
+def test_expires_excuses_only_what_a_twin_has_lost(edition, verdict):
+    result, _ = result_of(case_of("empties", "optional-ttl", edition=edition))
+    assert verdict_of(result) == verdict
+    assert "describe: items" in [one.signature.error for one in (*result.problems.values(), *result.warnings)]
+
+
+def test_a_finding_offers_a_line_unless_the_client_wrote_the_field():
+    def message(damage, *habits):
+        (problem,) = result_of(case_of(damage, *habits, objects=8))[0].problems.values()
+        return problem.message
+
+    assert message("", "writes-since-start").endswith('add [operations.describe] ignore = ["writes-since-start"]')
+    assert "intended" not in message("loses-colour") + message("empties")
+
+
+@pytest.mark.parametrize(
+    ("line", "verdict"),
+    [
+        ('[operations.describe] volatile = ["colour"]', "VALID"),
+        ('[operations.paint] volatile = ["colour"]', "VALID"),
+        ('[operations.paint] volatile = ["*"]', "VALID"),
+        ('[operations.paint] volatile = ["next"]', "INVALID"),
+    ],
+)
+def test_a_restart_may_discard_only_what_is_declared_volatile(line, verdict):
+    result, store = result_of(case_of("loses-colour"), [line])
+    assert (store.served, verdict_of(result)) == ({"colour"}, verdict)
+
+
+@pytest.mark.parametrize("edition", [Edition.V0_7, Edition.V0_8])
+def test_a_refusal_is_not_taken_for_an_expiry(edition):
+    result, _ = result_of(case_of("resets-counter", "sheds", edition=edition))
+    assert "describe: next" in [signature.error for signature in result.problems]
+    assert not [one for one in result.not_tested if one.subject.endswith("expiring")]
+
+
+def test_a_read_with_nothing_left_to_compare_is_not_counted():
+    def account(*lines):
+        result, _ = result_of(replace(case_of(), seed=2), lines)
+        uncompared = [one.subject for one in result.not_tested if one.kind is OmissionKind.READ]
+        return bool(total(result.established, CountKind.READS_COMPARED, "describe")), uncompared
+
+    assert account() == (True, [])
+    assert account('[operations.describe] ignore = ["id", "next", "items", "colour"]') == (False, ["describe"])
+
+
+@pytest.mark.slow
+@pytest.mark.full
+def test_a_written_field_that_varies_without_a_fault_is_a_finding():
+    class Garbling(DeclaredStore):
+        def _answer(self, node, key, shelf):
+            answer = super()._answer(node, key, shelf)
+            return answer | {"colour": self._rng.random()} if self._rng.random() < 0.3 else answer
+
+    result = judge(record_of(Garbling(case_of(objects=20))), Checks())
+    assert "describe: colour" in [signature.error for signature in result.problems]
+    assert "ignore" not in "".join([*doubts_in(result), *(one.message for one in result.problems.values())])
