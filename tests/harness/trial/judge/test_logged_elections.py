@@ -25,6 +25,7 @@ def logging(tmp_path, *lines):
     ("line", "quoted"),
     [
         ("leader of term 2, with 9 entries", ""),
+        ("elected leader for term 2", ""),
         ("\x1b[32mINFO\x1b[0m becomes Leader; term=2", "INFO becomes Leader; term=2"),
         ('{"level": "info", "msg": "2 became leader at term 2"}', "2 became leader at term 2"),
         (f"{'.' * 80} raft: entering leader state: leader=2", "…entering leader state: leader=2"),
@@ -33,7 +34,9 @@ def logging(tmp_path, *lines):
 )
 def test_a_log_shows_an_election_without_a_status(line, quoted, tmp_path):
     others = [(5, 3, "failed to become leader"), (6, 3, "sent a request to the leader"), (21, 3, "became leader")]
-    logged = logging(tmp_path, (9.5, 2, line), (9.6, 1, "1 elected leader 2 at term 2"), *others)
+    logged = logging(
+        tmp_path, (9.5, 2, line), (9.6, 1, "2 is now the leader"), (12, 1, "1 elected leader f2a4 at term 2"), *others
+    )
     assert steps_of(spread, logged=logged) == [(9.5, f"node 2 logs: {quoted or line}")]
 
 

@@ -18,8 +18,9 @@ from seatrial.harness.output.rundir import RunDirectory
 from seatrial.text.terminal import without_colors
 
 VICTORY: Final = re.compile(
-    r"(?i)\b(?:bec[ao]mes?|becoming|elected(?: as)?|entering|(?:am|is) now|(?:promoted|transition\w*|switch\w*) to)"
+    r"(?i)\b(?:bec[ao]mes?|becoming|elected as|entering|(?:am|is) now|(?:promoted|transition\w*|switch\w*) to)"
     r" (?:the |a )?(?:new )?(?:leader|primary|master)\b|\belection won\b|\bwon (?:the )?election\b|^leader of term\b"
+    r"|\belected leader\b(?![:=]? ?\S*\d)"  # A follower that logs this names the leader, also after each restart.
 )
 DENIAL: Final = re.compile(r"(?i)\b(?:not|cannot|fail\w*|unable|wait\w*)\b")
 LOG_BYTES_MAX: Final = 16 << 20  # of one file
