@@ -22,7 +22,6 @@ from seatrial.checkers.counts import CountKind
 from seatrial.checkers.problems import UNDECLARED_HABIT, Doubt, Omission, OmissionKind
 from seatrial.checkers.stops import StopKind
 from seatrial.env import Rng
-from seatrial.harness.environments.exact.trial.contrast import Contrast
 from seatrial.harness.faults.generators.chains import STEP_WEIGHTS
 from seatrial.harness.faults.process import Preempt
 from seatrial.harness.output.report.summary import RunSummary
@@ -128,7 +127,6 @@ class Campaign:
     cut_repeats: int = 0
     passed: int = 0
     cut_short: int = 0  # the trials that a problem ended before their last check
-    contrast: Contrast = field(default_factory=Contrast)
     routine: set[str] = field(default_factory=set)  # the templates of the log lines of passing episodes
     effective: Counter[str] = field(default_factory=Counter)
     effective_until_end: set[str] = field(default_factory=set)  # the kinds of fault in trials that were not cut short
@@ -187,8 +185,6 @@ class Campaign:
             is_spoiled=replaced_by is not None and not is_no_evidence and bool(doubts_of(run.summary)),
         )
         self.record(ran)
-        if not is_no_evidence:
-            self.contrast.add(attempt.signatures, examination.coverage)
         if replaced_by is not Control.ALONE:  # The shared host keeps that directory until the failure has recurred.
             self._prune(attempt.directory)
         return attempt

@@ -11,7 +11,6 @@ import msgspec
 
 from seatrial.checkers.problems import Signature
 from seatrial.exit_status import INTERRUPTED, explain
-from seatrial.harness.environments.exact.trial.contrast import Contrast
 from seatrial.harness.output.report.console import Console
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.judge.verdict import nearly_full, write_with_report
@@ -43,9 +42,7 @@ def run_in_environment(
     return run_trial(prepared, run, console=console, keep_going=keep_going)
 
 
-def complete_run(
-    run: RunDirectory, finding: Signature | None = None, others: Contrast | None = None, *, traces: bool = True
-) -> dict[str, Json]:
+def complete_run(run: RunDirectory, finding: Signature | None = None, *, traces: bool = True) -> dict[str, Json]:
     """Write the report and the bundle that a run has postponed, and return its verdict, which is empty if it has none.
 
     Both cost more than a short trial does. The report leads with `finding`, for which the run is kept.
