@@ -257,6 +257,7 @@ def _verify(
         counts=partial(_is_unexcused, subject, known),
         is_related=partial(_is_related, subject.signature),
         anomalies=[subject.signature.anomaly],
+        beside=listing.needing_faults_of(subject.signature, subject.trial.nodes),
         draw=draw,
     )
     if before.is_too_vague:

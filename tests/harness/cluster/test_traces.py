@@ -12,7 +12,7 @@ from seatrial.checkers.problems import Signature
 from seatrial.harness.cluster.errors import NodeExited
 from seatrial.harness.environments.local.process import crash_log_of
 from seatrial.harness.output.rundir import RunDirectory
-from seatrial.harness.search.stored_findings import Cause, StoredFinding
+from seatrial.harness.search.stored_findings import StoredCause, StoredFinding
 from seatrial.harness.trial.judge.checking import verdict_of_exits
 from seatrial.harness.trial.judge.dead_threads import dead_threads
 from seatrial.harness.trial.judge.result import problem_of
@@ -97,7 +97,7 @@ def test_only_an_entry_of_release_0_6_matches_by_the_outermost_error(shape, anom
     assert problem.signature.place == "vote"
     assert Signature(**stored).recurs_as(problem)
     for is_new in (False, True):
-        cause = Cause(harm=problem.signature.harm, is_root_cause=is_new, **stored)
+        cause = StoredCause(harm=problem.signature.harm, is_root_cause=is_new, **stored)
         assert StoredFinding(title="", cause=cause, trial={}).describes(problem) != is_new
 
 

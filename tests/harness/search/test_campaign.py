@@ -12,6 +12,7 @@ from seatrial.env import Rng
 from seatrial.harness.environments.exact.coverage import Coverage, ProgramCoverage
 from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.search.log_lines import LoggedError
+from seatrial.harness.search.purposes import Retry
 from seatrial.harness.trial.runners.finished import Finished
 from seatrial.harness.trial.settings.model import Trial
 
@@ -62,7 +63,23 @@ def test_a_trial_that_an_accepted_problem_cut_short_has_not_passed():
     assert outcome(cut_short).startswith("UNKNOWN")
     assert outcome(cut_short, of_pause).startswith("VALID")
     assert "kill took effect only in such trials" in outcome(cut_short, of_pause)
-    assert outcome(cut_short, of_pause, required=["kill"]).startswith("UNKNOWN")
+    assert outcome(cut_short, of_pause, required=["kill"]).startswith("VALID")
+    assert outcome(cut_short, finished(faults={}), required=["kill"]).startswith("UNKNOWN")
+    with_pause = finished(known, faults={"kill": 1, "pause": 1}, doubt="ended early", cause="term-went-back")
+    assert outcome(with_pause, finished(faults={"cut": 1}), required=["kill", "pause"]).startswith("UNKNOWN")
+
+
+@pytest.mark.parametrize(
+    ("has_recurred", "faults", "verdict"),
+    [(True, {"pause": 1}, "VALID"), (False, {"pause": 1}, "UNKNOWN"), (True, {}, "UNKNOWN")],
+)
+def test_a_fault_that_is_avoided_for_an_accepted_finding_need_not_take_effect(has_recurred, faults, verdict):
+    known = failure("kill", name="lost-write")
+    campaign = searched(stored=accepting(known), kinds=["kill", "pause"], required=["kill"])
+    campaign.add(BASE, finished(*[known] * has_recurred), Retry())
+    campaign.add(BASE, finished(faults=faults))
+    assert campaign.result().validity == verdict
+    assert ("kill, which the trials avoided" in " ".join(campaign.result().not_tested)) == has_recurred
 
 
 def test_large_values_are_refused_only_if_the_trial_stopped_for_that():

@@ -142,3 +142,37 @@ def test_more_time_is_advised_only_if_it_ran_out(problem):
     checklist = Checklist([PlannedItem(name="restart", title="", seed=1)])
     checklist.end(problem)
     assert ("--budget" in checklist.outcome_of("restart").detail) == (not problem)
+
+
+STALE, TERM, CRASH = (Signature(name) for name in ("nonlinearizable", "term-went-back", "process-crashed"))
+OF_KILLS = ["follower-down", "leader-killed", "restart", "snapshot"]
+
+
+def test_a_problem_that_needs_no_fault_fails_only_the_first_item(tmp_path):
+    result = search_in(tmp_path / "a", pool_of(lambda trial, kinds: [STALE]), budget_s=10)
+    assert result.validity == "INVALID"
+    assert (names_in(result, State.FAILED), names_in(result, State.PASSED)) == (["replication"], OF_KILLS)
+    (restart,) = (item for item in result.checklist if item.name == "restart")
+    assert restart.detail.startswith("<b>seen</b>; the trial also showed nonlinearizable")
+    assert ElementTree.fromstring(format_junit(result)).get("failures") == "2"  # the finding and its item
+
+
+def test_an_item_whose_evidence_is_prevented_by_such_a_problem_is_not_tested(tmp_path):
+    result = search_in(tmp_path / "a", pool_of(lambda trial, kinds: [Signature("lost-write")]), budget_s=10)
+    assert (names_in(result, State.FAILED), names_in(result, State.PASSED)) == (["replication"], [])
+    assert [item.name for item in result.checklist if "because of lost-write" in item.detail] == OF_KILLS
+
+
+def test_an_item_still_fails_by_a_problem_of_its_own_fault(tmp_path):
+    result = search_in(tmp_path / "a", pool_of(lambda _, kinds: [STALE] + [TERM] * ("kill" in kinds)), budget_s=10)
+    failed = {item.name: item.detail.split(":")[0] for item in result.checklist if item.state is State.FAILED}
+    assert failed == {"replication": "nonlinearizable"} | dict.fromkeys(OF_KILLS, "term-went-back")
+    assert [finding.title for finding in result.findings] == ["nonlinearizable", "term-went-back after kill"]
+
+
+def test_a_problem_that_only_shrinking_shows_without_a_fault_fails_the_item_that_first_showed_it(tmp_path):
+    def rule(trial, kinds):
+        return [STALE] * (trial.seed != 1_000_000)
+
+    result = search_in(tmp_path / "a", pool_of(rule), budget_s=10)
+    assert names_in(result, State.FAILED) == ["follower-down"]

@@ -55,3 +55,12 @@ def test_a_fix_has_to_end_the_like_findings_and_those_of_its_own_run(fixed, othe
     assert listing.excused_beside(fixed, [fixed]) == ({other} if is_excused else set())
     assert not listing.excused_beside(fixed, [fixed, other])
     assert Listing(accepted=listed(fixed) + listed(other)).excused_beside(fixed, [fixed, other]) == {other}
+
+
+@pytest.mark.parametrize(("after", "is_beside"), [(("isolate",), True), (("cut", "kill"), True), (("kill",), False)])
+def test_a_finding_that_needs_the_faults_of_another_may_be_the_same_bug(after, is_beside):
+    findings = (
+        ListedFinding("lost-write", "seed-1", after=("cut",)),
+        ListedFinding("unavailable", "seed-2", after=after),
+    )
+    assert (Signature("unavailable") in Listing(findings=findings).needing_faults_of(LOST, 3)) == is_beside

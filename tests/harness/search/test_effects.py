@@ -8,7 +8,8 @@ from seatrial.checkers.problems import Harm, Signature
 from seatrial.harness.faults.registry import FAULTS
 from seatrial.harness.search.effects import DEPOSING, SAME_EFFECT, has_deposed_leader
 from seatrial.harness.search.findings import with_effects
-from seatrial.harness.search.stored_findings import Cause, Cover, StoredFinding
+from seatrial.harness.search.identity import Cause, Fit, explains
+from seatrial.harness.search.stored_findings import StoredCause, StoredFinding
 from seatrial.history import FaultEvent, StatusSample
 
 
@@ -17,22 +18,22 @@ def test_the_table_names_only_faults_that_exist():
 
 
 @pytest.mark.parametrize(
-    ("accepted", "seen", "cover"),
+    ("accepted", "seen", "fit"),
     [
-        (("isolate", 3), ("cut partition", 5), Cover.CERTAIN),
-        (("isolate", 3), ("cut kill", 3), Cover.POSSIBLE),
-        (("isolate", 3), ("pause", 3), Cover.NONE),
-        (("kill", 1), ("kill-all", 1), Cover.CERTAIN),
-        (("kill-all", 1), ("kill-all", 3), Cover.CERTAIN),
-        (("kill", 3), ("kill-all", 3), Cover.NONE),
-        (("kill", 1), ("power-failure", 1), Cover.NONE),
-        (("kill", 1), ("terminate", 1), Cover.NONE),
+        (("isolate", 3), ("cut partition", 5), Fit.YES),
+        (("isolate", 3), ("cut kill", 3), Fit.FURTHER_FAULTS),
+        (("isolate", 3), ("pause", 3), Fit.NO),
+        (("kill", 1), ("kill-all", 1), Fit.YES),
+        (("kill-all", 1), ("kill-all", 3), Fit.YES),
+        (("kill", 3), ("kill-all", 3), Fit.HARSHER_FAULTS),
+        (("kill", 1), ("power-failure", 1), Fit.HARSHER_FAULTS),
+        (("kill", 1), ("terminate", 1), Fit.NO),
     ],
 )
-def test_faults_are_compared_by_their_effect_on_a_cluster_of_that_size(accepted, seen, cover):
-    cause = Cause(harm=Harm.DATA, anomaly="lost", faults=accepted[:1], is_minimal=True)
+def test_faults_are_compared_by_their_effect_on_a_cluster_of_that_size(accepted, seen, fit):
+    cause = StoredCause(harm=Harm.DATA, anomaly="lost", faults=accepted[:1], is_minimal=True)
     entry = StoredFinding(title="", accepted="known", cause=cause, trial={"nodes": accepted[1]})
-    assert entry.cover(Signature("lost"), seen[0].split(), seen[1]) is cover
+    assert explains(entry.known, Cause(signature=Signature("lost"), faults=seen[0].split(), nodes=seen[1])) is fit
 
 
 @pytest.mark.parametrize(

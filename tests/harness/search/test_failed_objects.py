@@ -12,7 +12,7 @@ from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.search.failed_objects import FailedObjects
 from seatrial.harness.search.finding_set import FindingSet
 from seatrial.harness.search.findings import Failure
-from seatrial.harness.search.stored_findings import Cause, StoredFinding
+from seatrial.harness.search.stored_findings import StoredCause, StoredFinding
 from seatrial.harness.trial.shrinking.attempts import Attempt, Bench
 from seatrial.harness.trial.shrinking.reproduction import Reproduction
 from seatrial.harness.trial.shrinking.sequences import shrink_sequences
@@ -25,6 +25,11 @@ LONG, WRAPPED = "create + many add(price)", "create + add(price, wrapped) + lock
 
 def search(store, stored=()):
     """Return the reported findings by their sequences' names, and the number of runs."""
+    findings, runs = all_findings(store, stored)
+    return {finding.signature.place: finding for finding in findings}, runs
+
+
+def all_findings(store, stored=()):
     findings, numbers = FindingSet(stored), count()
 
     def run(trials):
@@ -40,7 +45,7 @@ def search(store, stored=()):
     while failed.has_open():
         batch = failed.take_batch()
         shrink_sequences(batch.trial, batch.cases, Bench(run=run), "local", findings.known_sequences())
-    return {group[0].signature.place: group[0] for group in findings.grouped()}, next(numbers)
+    return [group[0] for group in findings.grouped()], next(numbers)
 
 
 @pytest.fixture(scope="module")
@@ -49,7 +54,7 @@ def found():
 
 
 def accepting(finding):
-    cause = Cause.of(finding.failure, (), is_minimal=True)
+    cause = StoredCause.of(finding.failure, (), is_minimal=True, has_lost=finding.has_lost)
     return structs.replace(StoredFinding.of("", cause, finding.example.trial, BASE, Reproduction()), accepted="known")
 
 
@@ -92,15 +97,58 @@ def test_objects_that_have_had_no_turn_stay_reported_beside_a_sequence_for_their
     assert {finding.signature.place for finding in findings.reported()} == {"", LONG}
 
 
-def test_sequences_with_one_name_are_one_finding_even_if_an_argument_chooses_the_field():
-    def marks_by_price(cart, kind):
-        for item in cart["items"]:
-            cart["paid" if item["price"] == 1 else "seen"] = True
+def marks_by_price(cart, kind):
+    for item in cart["items"]:
+        cart["paid" if item["price"] == 1 else "seen"] = True
 
-    findings = FindingSet()
-    scripts = [(ChangeSequence((Step("create", {}), Step("add", {"price": price}))),) for price in (1, 2)]
-    for attempt in Store(marks_by_price).attempts([trial_of("kill", sequences=script) for script in scripts]):
-        (problem,) = attempt.problems
-        findings.add(Failure(problem=problem), attempt, 0)
-    (group,) = findings.grouped()
-    assert {finding.signature.error for finding in group} == {"describe: paid", "describe: seen"}
+
+def drops_or_doubles_by_price(cart, kind):
+    cart["items"] = [item for item in cart["items"] if item["price"] != 1] * 2
+
+
+def findings_of(store, *scripts, stored=()):
+    findings = FindingSet(stored)
+    for attempt in store.attempts([trial_of("kill", sequences=(ChangeSequence(steps),)) for steps in scripts]):
+        for problem in attempt.problems:
+            findings.add(Failure(problem=problem), attempt, 0)
+    return findings
+
+
+@pytest.mark.parametrize("mistake", [marks_by_price, drops_or_doubles_by_price])
+def test_different_damage_after_the_same_operations_is_two_findings(mistake):
+    scripts = [(Step("create", {}), Step("add", {"price": price})) for price in (1, 2)]
+    first, second = (group[0] for group in findings_of(Store(mistake), *scripts).grouped())
+    assert first.title == second.title
+    for accepted, other in ((first, second), (second, first)):
+        (group,) = findings_of(Store(mistake), *scripts, stored=[accepting(accepted)]).grouped()
+        assert group[0].example.trial == other.example.trial
+
+
+def test_damage_that_needs_fewer_changes_is_not_listed_again_with_a_longer_sequence():
+    scripts = [(Step("create", {}), Step("add", {"price": 1})), (Step("create", {}),)]
+    groups = findings_of(Store(counts_loads, marks_by_price), *scripts).grouped()
+    assert sorted([one.signature.place for one in group] for group in groups) == [["create"], ["create + add(price)"]]
+
+
+def drops_cheap_items(cart, kind):
+    cart["items"] = [item for item in cart["items"] if item["price"] > 300]
+
+
+def repeats_a_dear_item(cart, kind):
+    cart["items"] += [item for item in cart["items"] if item["price"] > 700][:1]
+
+
+def test_data_that_returns_does_not_shrink_into_a_loss():
+    findings, _ = all_findings(Store(drops_cheap_items, repeats_a_dear_item))
+    name = "create + add(price)"
+    assert {(one.signature.place, one.has_lost) for one in findings} == {(name, True), (name, False)}
+
+
+def test_a_loss_and_a_gain_in_two_fields_of_one_object_are_two_findings():
+    def drops_wrapped_items(cart, kind):
+        cart["items"] = [item for item in cart["items"] if not item["wrapped"]]
+
+    store = Store(drops_wrapped_items, lambda cart, kind: cart.update(loads=cart["loads"] + cart["locked"]))
+    findings, _ = all_findings(store)
+    assert sorted(one.signature.place for one in findings) == ["create + add(price, wrapped)", "create + lock"]
+    assert all_findings(store, [*map(accepting, findings)]) == ([], 1)

@@ -28,7 +28,8 @@ def elsewhere(tmp_path, monkeypatch):
 
 def listed(findings):
     shown = [one for first in findings for one in (first, *first["related"])]
-    return {Signature(one["anomaly"], one["error"], one["place"]): one["faults"] for one in shown}
+    smallest_last = sorted(shown, key=lambda one: -one["faults"])
+    return {Signature(one["anomaly"], one["error"], one["place"]): one["faults"] for one in smallest_last}
 
 
 @pytest.mark.slow
@@ -65,21 +66,21 @@ def test_each_signature_is_reported_or_accepted_by_name_in_any_order(runs, accep
 
 
 def test_the_worst_harm_leads_and_the_smallest_run_of_each_signature_is_kept(tmp_path):
-    term, lost = ({"name": name} for name in ("term-went-back", "lost-write"))
+    stale, lost = ({"name": name} for name in ("nonlinearizable", "lost-write"))
     runs = [
-        finished(failure("kill kill kill", **term), failure("kill kill kill", **lost), directory=tmp_path / "both"),
-        finished(failure("kill kill", **term), directory=tmp_path / "larger"),
-        finished(failure("kill", **term), directory=tmp_path / "smallest"),
+        finished(failure("kill kill kill", **stale), failure("kill kill kill", **lost), directory=tmp_path / "both"),
+        finished(failure("kill kill", **stale), directory=tmp_path / "larger"),
+        finished(failure("kill", **stale), directory=tmp_path / "smallest"),
     ]
     for name in ("both", "larger", "smallest"):
         (tmp_path / name).mkdir()
     campaign = searched(*runs)
     campaign.amend(campaign.findings.reported()[0], is_minimal=True)
     (finding,) = campaign.to_data()["findings"]
-    assert (finding["title"], finding["also"]) == ("lost-write after kill", ["term-went-back"])
+    assert (finding["title"], finding["also"]) == ("lost-write after kill", ["nonlinearizable"])
     assert sorted(path.name for path in tmp_path.iterdir()) == ["both", "smallest"]
     assert [(entry.title, *entry.also) for entry in campaign.to_store(BASE)] == [
-        ("lost-write after kill", Signature("term-went-back"))
+        ("lost-write after kill", Signature("nonlinearizable"))
     ]
 
 
@@ -117,21 +118,8 @@ def test_an_entry_that_was_not_shrunk_covers_the_subsets_of_its_faults(faults, v
     assert searched(finished(failure(faults, **LOST)), stored=stored).to_data()["validity"] == validity
 
 
-@pytest.mark.parametrize(
-    ("name", "leading"), [("nonlinearizable", "nonlinearizable"), ("term-went-back", "lost-write")]
-)
-def test_a_short_script_leads_its_group_if_a_client_saw_its_harm(name, leading):
-    many = " ".join(["kill"] * 9)
-    runs = [finished(failure(many, name="lost-write"), failure(many, name=name)), finished(failure("kill", name=name))]
-    campaign = searched()
-    for run in runs:
-        campaign.add(BASE, run)
-    (first,) = campaign.to_data()["findings"]
-    assert (first["anomaly"], len(first["related"])) == (leading, 1)
-
-
-@pytest.mark.parametrize(("faults", "leading"), [(9, "nonlinearizable"), (25, "lost-write")])
-def test_a_much_shorter_script_leads_its_group_although_it_is_still_long(faults, leading):
+@pytest.mark.parametrize(("faults", "leading"), [(1, "nonlinearizable"), (9, "nonlinearizable"), (25, "lost-write")])
+def test_a_much_shorter_script_leads_its_group(faults, leading):
     many, fewer = " ".join(["kill"] * 30), " ".join(["kill"] * faults)
     both = finished(failure(many, name="lost-write"), failure(many, name="nonlinearizable"))
     (first,) = searched(both, finished(failure(fewer, name="nonlinearizable"))).to_data()["findings"]
@@ -145,10 +133,87 @@ def test_a_crash_that_names_its_function_comes_before_one_that_does_not():
     assert [finding["place"] for finding in campaign.to_data()["findings"]] == ["compact", ""]
 
 
-@pytest.mark.parametrize(("is_shrunk", "groups", "entries"), [(False, 2, 3), (True, 1, 1)])
-def test_the_problems_of_a_short_trial_become_one_entry_only_by_shrinking(is_shrunk, groups, entries):
-    problems = (LOST, {"name": "nonlinearizable"}, DIED)
-    campaign = searched(finished(*(failure("cut kill", **problem) for problem in problems)))
-    for finding in campaign.findings:
-        campaign.amend(finding, is_minimal=is_shrunk)
-    assert (len(campaign.result().findings), len(campaign.to_store(BASE))) == (groups, entries)
+def titles_of(campaign):
+    return [[one.title for one in group] for group in campaign.findings.grouped()]
+
+
+def shrunk(campaign):
+    for finding in list(campaign.findings):
+        campaign.amend(finding, is_minimal=True)
+    return campaign
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "findings"),
+    [
+        (LOST, {"name": "nonlinearizable"}, 1),
+        ({"name": "term-went-back"}, {"name": "commit-index-went-back"}, 1),
+        ({"name": "process-crashed"}, {"name": "no-recovery"}, 1),
+        (LOST, {"name": "term-went-back"}, 2),
+        (LOST, DIED, 2),
+        (LOST, {"name": "no-recovery"}, 2),
+        (DIED | {"place": "compact"}, DIED | {"place": "export"}, 2),
+    ],
+)
+def test_the_problems_of_one_script_are_one_finding_and_one_entry_if_one_explains_the_other(first, second, findings):
+    campaign = shrunk(searched(finished(failure("kill", **first), failure("kill", **second))))
+    assert len(campaign.result().findings) == len(campaign.to_store(BASE)) == findings
+
+
+@pytest.mark.parametrize("less", [(), ("kill",)])
+@pytest.mark.parametrize("order", [1, -1])
+def test_a_problem_that_needs_less_absorbs_no_other(less, order):
+    both = finished(failure("cut kill", **LOST), failure("cut kill", name="nonlinearizable"))
+    alone = finished(failure(*less, name="nonlinearizable"), faults=dict.fromkeys(less, 1))
+    campaign = searched(*[both, alone][::order])
+    assert len(titles_of(campaign)) == len(titles_of(shrunk(campaign))) == 2
+
+
+@pytest.mark.parametrize(
+    ("runs", "after"),
+    [
+        (["kill", "cut"], ["kill", "cut"]),
+        (["kill", "cut kill", "power-failure"], ["kill"]),
+        (["kill pause", "cut pause", "pause"], ["pause"]),
+        (["kill pause", "cut latency", ""], [""]),
+        (["power-failure", "kill kill"], ["power-failure", "kill"]),
+        (["kill", "cut", "pause", "latency latency"], ["kill", "cut", "pause"]),
+    ],
+)
+def test_a_signature_has_a_finding_for_each_of_three_causes_even_before_shrinking(runs, after):
+    failures = [failure(*filter(None, [kinds]), **LOST) for kinds in runs]
+    campaign = searched(*(finished(one, faults=None if one.faults else {}) for one in failures))
+    assert [" ".join(finding.failure.kinds) for finding in campaign.findings.reported()] == after
+
+
+def test_a_run_that_lacks_the_faults_which_its_finding_turns_out_to_need_becomes_a_finding(tmp_path):
+    runs = {"first": "kill pause", "second": "cut pause pause", "third": "kill pause pause", "smallest": "kill"}
+    for name in runs:
+        (tmp_path / name).mkdir()
+    campaign = searched(*(finished(failure(kinds, **LOST), directory=tmp_path / name) for name, kinds in runs.items()))
+    assert titles_of(campaign) == [["lost-write after kill"]]
+    assert titles_of(shrunk(campaign)) == [["lost-write after kill"], ["lost-write after cut and pause"]]
+    assert sorted(path.name for path in tmp_path.iterdir()) == ["second", "smallest"]
+
+
+def test_a_loss_that_needs_a_power_failure_stays_beside_one_that_a_kill_causes():
+    campaign = shrunk(searched(finished(failure("pause power-failure", **LOST))))
+    campaign.add(BASE, finished(failure("kill", **LOST)))
+    assert len(titles_of(campaign)) == 2
+
+
+def test_queries_change_nothing():
+    runs = [finished(failure(kinds, **LOST), failure(kinds, **DIED)) for kinds in ("kill pause", "cut pause", "kill")]
+    campaign = searched(*runs, stored=accepting(failure("terminate", **LOST)))
+    before = repr(list(campaign.findings))
+    assert campaign.result() == campaign.result() and campaign.to_store(BASE) == campaign.to_store(BASE)
+    assert repr(list(campaign.findings)) == before
+
+
+@pytest.mark.parametrize(("deleted", "titles"), [("", ["kill", "cut"]), ("cut", ["kill"])])
+def test_a_failure_whose_run_an_earlier_release_has_deleted_is_merged_with_its_signature(deleted, titles):
+    other = searched(*(finished(failure(kind, **LOST), directory=kind) for kind in ("kill", "cut"))).findings
+    merged = searched().findings
+    merged.include(other, is_kept=lambda run: run.directory.name != deleted)
+    assert [finding.failure.kinds[0] for finding in merged.reported()] == titles
+    assert {seed for finding in merged for seed in finding.seeds} == {0, 1}

@@ -89,12 +89,12 @@ def test_many_findings_of_a_costly_system_share_a_limited_time_and_all_are_repor
 
 def test_problems_that_one_script_gives_under_different_seeds_are_accepted_together(search, tmp_path):
     def rule(trial, kinds):
-        symptom = Signature(("lost-write", "nonlinearizable", "replica-stuck")[trial.seed % 3])
+        symptom = Signature(("lost-write", "nonlinearizable", "replica-divergence")[trial.seed % 3])
         return [symptom] * any(kind in ("cut", "isolate", "partition") for kind in kinds)
 
     (finding,) = search(rule, ["isolate"], ["cut", "kill"]).findings
     (entry,) = load_findings(accepted := accept_all(tmp_path / "0"), BASE)
-    assert [one.anomaly for one in entry.also] == finding.also == ["nonlinearizable", "replica-stuck"]
+    assert [one.anomaly for one in entry.also] == finding.also == ["nonlinearizable", "replica-divergence"]
 
     def later(more):
         plans = ["partition"], ["cut", "kill"], ["isolate", "cut"]
@@ -107,7 +107,7 @@ def test_problems_that_one_script_gives_under_different_seeds_are_accepted_toget
 
 def test_accepting_every_entry_covers_all_that_the_search_saw(search, tmp_path):
     rule, plans = lost_after("kill", "cut", "isolate"), (["kill"], ["pause", "cut"], ["isolate"], ["pause", "kill"])
-    assert len(search(rule, *plans).findings) == 1
+    assert len(search(rule, *plans).findings) == 2
     entries = load_findings(accepted := accept_all(tmp_path / "0"), BASE)
     assert [entry.title for entry in entries] == ["lost-write after kill", "lost-write after cut"]
     assert not search(rule, *plans, findings=accepted).findings

@@ -6,6 +6,7 @@ import pytest
 from msgspec import structs
 from tests.harness.search.simulated import BASE, SimulatedPool, loses_after_kill, ran_in, search_in, sound
 
+from seatrial.checkers.problems import Signature
 from seatrial.harness.search.purposes import Retry
 from seatrial.harness.search.stored_findings import encode_findings, load_findings
 from seatrial.harness.trial.shrinking.reproduction import Reproduction
@@ -45,3 +46,19 @@ def test_an_entry_without_a_baseline_is_not_called_fixed_until_it_has_recurred(e
 
 def test_a_busy_host_gives_a_retry_under_the_engine_as_many_runs_as_an_idle_one(entry, tmp_path):
     assert retried(entry, sound, tmp_path / "busy", seconds=50).verified[0].answer == "fixed"
+
+
+@pytest.mark.parametrize(("needed", "is_fixed"), [("kill", False), ("pause", True)])
+def test_an_entry_is_not_fixed_while_its_script_shows_another_that_needs_its_faults(needed, is_fixed, tmp_path):
+    def sticks_at_times(trial, kinds):
+        return [Signature("replica-stuck")] * (needed in kinds and trial.seed % 4 == 1)
+
+    def both(trial, kinds):
+        return loses_after_kill(trial, kinds) + [Signature("replica-stuck")] * (needed in kinds)
+
+    assert len(search_in(tmp_path / "first", SimulatedPool(both), runs=2).findings) == 2
+    pool = SimulatedPool(sticks_at_times)
+    pool.seconds_of = lambda job: 0.1
+    loss = search_in(tmp_path / "later", pool, runs=1, findings=tmp_path / "first/findings.toml").verified[0]
+    assert (loss.title, loss.answer == "fixed") == ("lost-write after kill", is_fixed)
+    assert ("the script still gives replica-stuck" in loss.evidence) != is_fixed

@@ -6,8 +6,7 @@ import pytest
 from tests.harness.search.made_up import BASE, failure, finished, searched
 
 from seatrial.checkers.counts import Count, CountKind
-from seatrial.checkers.problems import Harm, Signature
-from seatrial.harness.search.stored_findings import Cause, Cover, StoredFinding, encode_findings, load_findings
+from seatrial.harness.search.stored_findings import encode_findings, load_findings
 from seatrial.harness.search.summary import format_junit, format_summary
 from seatrial.harness.trial.settings.model import BadTrial
 from seatrial.harness.trial.shrinking.reproduction import Reproduction
@@ -46,30 +45,6 @@ def test_only_an_entry_that_is_shown_to_be_fixed_is_a_pass(passes, label, is_ski
     assert f"{label}    replica-divergence after kill" in format_summary("store", result)
 
 
-TEN_WORDS = "panic the log of the group has no entry after"
-
-
-@pytest.mark.parametrize(
-    ("title", "error", "signature", "is_covered"),
-    [
-        ("nonlinearizable after kill", "", Signature("nonlinearizable"), True),
-        ("nonlinearizable: known, see the tracker", "", Signature("nonlinearizable"), True),
-        ("nonlinearizable after kill", "", Signature("lost-write"), False),
-        ("lost after kill", "", Signature("lost-write"), False),
-        ("G1c after kill (see the tracker)", "", Signature("lost-write"), False),
-        ("no-recovery after kill", "", Signature("no-recovery", "", "submit"), True),
-        ("process-crashed after kill", "", Signature("process-crashed", "SIGSEGV"), True),
-        ("process-crashed after kill", "", Signature("process-crashed", "panic gap"), False),
-        ("process-crashed after kill", TEN_WORDS, Signature("process-crashed", f"{TEN_WORDS} its end", "f"), True),
-        ("process-crashed after kill", "panic gap", Signature("process-crashed", "panic gap in a file"), False),
-    ],
-)
-def test_an_entry_of_release_0_5_covers_only_the_anomaly_in_its_title(title, error, signature, is_covered):
-    cause = Cause(harm=signature.harm, error=error, faults=("kill",), is_minimal=True)
-    entry = StoredFinding(title=title, accepted="known", cause=cause, trial={})
-    assert entry.cover(signature, ["kill"]) is (Cover.CERTAIN if is_covered else Cover.NONE)
-
-
 @pytest.mark.parametrize(
     ("text", "message"),
     [("[[finding]]\ntitel = 'x'", "titel"), ("format = 2", "upgrade"), ("[[", "findings.toml"), (None, "cannot read")],
@@ -79,14 +54,6 @@ def test_a_bad_file_of_findings_is_rejected(text, message, tmp_path):
         (tmp_path / "findings.toml").write_text(text)
     with pytest.raises(BadTrial, match=message):
         load_findings(tmp_path / "findings.toml", BASE)
-
-
-@pytest.mark.parametrize("title", ["BUG-412: restarts drop data", "bug: drops", "data loss after kill", "flaky", ""])
-def test_an_entry_of_release_0_5_with_another_title_covers_its_harm_as_it_did(title):
-    entry = StoredFinding(title=title, accepted="known", cause=Cause(harm=Harm.DATA, faults=("kill",)), trial={})
-    assert entry.cover(Signature("lost-write"), ["kill"]) is Cover.CERTAIN
-    assert entry.cover(Signature("lost-write"), ["pause"]) is Cover.NONE
-    assert entry.cover(Signature("no-recovery"), ["kill"]) is Cover.NONE
 
 
 def load_with(accepted, directory):

@@ -14,9 +14,9 @@ from seatrial.harness.faults.catalogue import ItemName
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.search.campaign import examination_of
 from seatrial.harness.search.checklist import Checklist, ShownItem
-from seatrial.harness.search.checklist_evidence import outcome_of
 from seatrial.harness.search.checklist_trials import Opening, with_evidence
 from seatrial.harness.search.facts import Facts
+from seatrial.harness.search.item_runs import item_run
 from seatrial.harness.search.probes import PROBES, first_facts
 from seatrial.harness.search.trials import Space
 from seatrial.harness.trial.runners.benches import take_unrecorded
@@ -37,14 +37,14 @@ def run_checklist(checklist: Checklist, facts: Facts, space: Space, root: Path) 
             trial = _with_certain_restart(item.trial) if item.name == ItemName.RESTART else item.trial
             job = Job(trial, trial.seed, place="again" if item.name in tried else "")
             ((_, run),) = runner.run_all([with_evidence(job, item.name, space)], root)
-            outcome = outcome_of(run.summary, examination_of(run))
-            checklist.add(item.name, outcome, run.cpu_s)
+            of_item = item_run(run.summary, examination_of(run), trial.nodes)
+            checklist.add(item.name, of_item, run.cpu_s)
             facts.add_trial(trial, run.summary)
             for fact in facts.new_in(run):
                 facts.learn(fact)
-            facts.add_failover(outcome.failover_s)
+            facts.add_failover(of_item.failover_s)
             tried.add(item.name)
-            replays = dict.fromkeys(outcome.signatures, run.summary.replay)
+            replays = {item.name: dict.fromkeys(of_item.signatures, run.summary.replay)}
             yield from (shown for shown in checklist.shown(replays) if shown.name == item.name)
     checklist.end()
     yield from (shown for shown in checklist.shown({}) if shown.name not in tried)

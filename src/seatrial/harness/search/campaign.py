@@ -12,14 +12,13 @@ import shlex
 from collections import Counter
 from collections.abc import Callable, Collection, Hashable, Iterator, Sequence
 from dataclasses import dataclass, field
-from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
 from msgspec import structs
 
 from seatrial.checkers.counts import CountKind
-from seatrial.checkers.problems import UNDECLARED_HABIT, Doubt, Omission, OmissionKind
+from seatrial.checkers.problems import UNDECLARED_HABIT, Doubt, Omission, OmissionKind, Signature
 from seatrial.checkers.stops import StopKind
 from seatrial.env import Rng
 from seatrial.harness.faults.generators.chains import STEP_WEIGHTS
@@ -27,17 +26,18 @@ from seatrial.harness.faults.process import Preempt
 from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.search.checklist import Checklist, ShownItem
-from seatrial.harness.search.checklist_evidence import outcome_of
 from seatrial.harness.search.directory import remove_run
 from seatrial.harness.search.effects import like
 from seatrial.harness.search.facts import Facts
 from seatrial.harness.search.finding_set import Finding, FindingSet, Tunable, tunables_of
 from seatrial.harness.search.findings import Examination, doubts_of
+from seatrial.harness.search.identity import Cause
+from seatrial.harness.search.item_runs import item_run
 from seatrial.harness.search.journal import Began, Decided, Ended, Moved, Ran, Record, Retried, Spent, Studied
 from seatrial.harness.search.log_lines import template_of
 from seatrial.harness.search.purposes import Comparison, Control, Drawn, Item, NewTrial, Probe, Purpose
 from seatrial.harness.search.result import SearchResult, ShownFinding, ShownGroup, Verified
-from seatrial.harness.search.stored_findings import Cause, StoredFinding
+from seatrial.harness.search.stored_findings import StoredCause, StoredFinding
 from seatrial.harness.search.story import story_of
 from seatrial.harness.search.totals import Totals
 from seatrial.harness.trial.judge.participation import Attendance
@@ -141,6 +141,7 @@ class Campaign:
     _attendance: Attendance = field(default_factory=Attendance)  # in the trials of the usual size
     _unvouched: list[Attempt] = field(default_factory=list)  # the failures after a call that the engine refused
     _set_aside: list[str] = field(default_factory=list)  # Each names a run that failed only beside other clusters.
+    _failures_of_items: list[tuple[str, Cause]] = field(default_factory=list)  # with the names of the items
     has_failed_fast: bool = False
     moved: Moved | None = None
     directories: set[Path] = field(default_factory=set)
@@ -175,7 +176,7 @@ class Campaign:
         ran = Ran(
             trial=trial,
             summary=run.summary,
-            examination=examination.with_variants(partial(self.findings.variant_of, run=attempt)),
+            examination=examination,
             cpu_s=run.cpu_s,
             purpose=purpose,
             replaced_by=replaced_by,
@@ -244,11 +245,15 @@ class Campaign:
                 self.checklist.end(record.problem or (FAILED_FAST if record.has_failed_fast else ""))
 
     def _apply_study(self, study: Studied) -> None:
-        for finding in self.findings:
+        for finding in list(self.findings):
             if (finding.signature, finding.example.summary.run_directory) == (study.signature, study.run_directory):
-                finding.is_minimal, finding.reproduction = study.is_minimal, study.reproduction
-                finding.companions = study.companions
-                finding.failure = structs.replace(finding.failure, story=study.story)
+                self.findings.study(
+                    finding,
+                    is_minimal=study.is_minimal,
+                    reproduction=study.reproduction,
+                    companions=study.companions,
+                    story=study.story,
+                )
 
     def _apply_run(self, ran: Ran) -> None:
         run = Finished(ran.summary, ran.cpu_s, ran.examination)
@@ -263,9 +268,12 @@ class Campaign:
                 self._unvouched = [*self._unconfirmed, example]
         has_failed_item = bool(failures and ran.examination.item)
         if isinstance(ran.purpose, Item) and (has_failed_item or not ran.is_attempt):
-            outcome = outcome_of(ran.summary, ran.examination)
-            self.checklist.add(ran.purpose.name, outcome, ran.cpu_s)
-            self.facts.add_failover(outcome.failover_s)
+            of_item = item_run(ran.summary, ran.examination, ran.trial.nodes)
+            self.checklist.add(ran.purpose.name, of_item, ran.cpu_s)
+            self.facts.add_failover(of_item.failover_s)
+            self._failures_of_items += [(ran.purpose.name, Cause.of(failure, ran.trial.nodes)) for failure in failures]
+        if not example.faults:
+            self.checklist.add_faultless(failure.problem.signature for failure in failures)
         if ran.is_attempt:
             self._set_aside += [one.text for one in ran.summary.not_tested if one.kind is OmissionKind.UNCONFIRMED]
         else:
@@ -326,18 +334,20 @@ class Campaign:
         return [group for (nodes, _), group in self._doubts.items() if nodes not in unusable]
 
     def avoided(self) -> set[str]:
-        """Return the kinds of fault that the next trial should omit, so that frequent findings do not hide other bugs.
+        """Return the kinds of fault that the next trial should omit, so that frequent findings hide no other bugs."""
+        frequent = (finding for finding in self.findings if len(finding.seeds) > KNOWN_SHARE_MAX * self.trials)
+        return {kind for finding in frequent for kind in self._faults_to_avoid(finding)}
 
-        Omitting one of a finding's faults is enough, so the one that trials use least (the lowest weight) is chosen.
-        """
+    def _faults_to_avoid(self, finding: Finding) -> set[str]:
+        """Return the fault of a finding that trials use least, and those with its effect. Omitting one is enough."""
         weights = {fault.name: weight for fault, weight in STEP_WEIGHTS.items()}
-        avoided = set()
-        for finding in self.findings:
-            kinds = finding.entry.cause.faults if finding.entry else finding.failure.kinds
-            if kinds and len(finding.seeds) > KNOWN_SHARE_MAX * self.trials:
-                rarest = min(kinds, key=lambda kind: weights.get(kind, 0))
-                avoided |= {rarest, *like([rarest], self.kinds, finding.example.trial.nodes)}
-        return avoided
+        kinds = finding.entry.cause.faults if finding.entry else finding.failure.kinds
+        rarest = sorted(kinds, key=lambda kind: weights.get(kind, 0))[:1]
+        return {*rarest, *like(rarest, self.kinds, finding.example.trial.nodes)}
+
+    def _avoided_for_accepted(self) -> set[str]:
+        """Return the kinds of fault that need not take effect, because trials avoid them for an accepted finding."""
+        return {kind for finding in self.findings.accepted() for kind in self._faults_to_avoid(finding)}
 
     def avoided_tunables(self, rng: Rng) -> set[Tunable]:
         """Return the option values that the next trial should avoid, so that known findings do not hide other bugs.
@@ -360,7 +370,8 @@ class Campaign:
 
     @property
     def examples(self) -> list[Attempt]:
-        keepers: list[Finding | Group] = [*self.findings, *self._doubts.values(), *self.exceptions.values()]
+        set_aside = (run for finding in self.findings for run in finding.set_aside)
+        keepers: list[Finding | Group] = [*self.findings, *set_aside, *self._doubts.values(), *self.exceptions.values()]
         return [*(keeper.example for keeper in keepers), *self._unconfirmed]
 
     @property
@@ -394,7 +405,9 @@ class Campaign:
             return f"{sum(len(group.seeds) for group in self.doubts)} of {self.trials} trials had no verdict"
         if self.cut_by_limit and not self._has_drawn_trial:
             return "no trial ended in time: use a longer --time-limit"
-        if missing := [kind for kind in self.required if not self.effective[kind]]:
+        avoided = self._avoided_for_accepted()
+        required = [kind for kind in self.required if kind not in avoided]
+        if missing := [kind for kind in required if not self.effective[kind]]:
             return f"no {' or '.join(missing)} took effect: use a longer --budget"
         if self.findings.reported():
             return ""
@@ -402,9 +415,9 @@ class Campaign:
             retry = self._retry_of(entry)
             if obstacle := (retry.obstacle if retry else "the search ended first; use a longer --time-limit"):
                 return f"the stored finding '{entry.title}' could not be tried: {obstacle}"
-        unfinished = [kind for kind in self.required if kind not in self.effective_until_end]
-        if self.cut_short and (unfinished or not self.passed):
-            trials = f"every trial with {' or '.join(unfinished)}" if unfinished else "every trial"
+        unfinished = [kind for kind in required if kind not in self.effective_until_end]
+        if self.cut_short and (unfinished or not (self.passed and self.effective_until_end)):
+            trials = f"every trial with {' or '.join(unfinished)}" if unfinished else "every trial with a fault"
             return f"an accepted problem ended {trials} early, which can hide others: fix it, or choose other --faults"
         if self.documented and not self.passed:
             return "every trial had anomalies that the system documents, which can hide others: choose other --faults"
@@ -435,6 +448,8 @@ class Campaign:
                 yield f"{', '.join(only_there)} took effect only in such trials"
         if self.has_failed_fast:
             yield f"the remaining trials, because {FAILED_FAST}"
+        if avoided := sorted(self._avoided_for_accepted().intersection(self.kinds) - self.effective.keys()):
+            yield f"{', '.join(avoided)}, which the trials avoided because of an accepted finding"
         if self.cut_by_limit:
             yield f"{plural(self.cut_by_limit, 'run')} that --time-limit ended"
         if self.cut_repeats:
@@ -453,7 +468,9 @@ class Campaign:
         """Return the entries of earlier searches, and one for each new finding."""
         entries = [self._with_baseline(entry) for entry in self.findings.stored]
         for finding, others in self.findings.new_entries():
-            cause = Cause.of(finding.failure, self.routine, is_minimal=finding.is_minimal)
+            cause = StoredCause.of(
+                finding.failure, self.routine, is_minimal=finding.is_minimal, has_lost=finding.has_lost
+            )
             reproduction = (finding.reproduction or Reproduction()).including(finding.example.summary)
             entry = StoredFinding.of(finding.title, cause, finding.example.trial, base, reproduction)
             also = dict.fromkeys(other.signature for other in others if other.signature != finding.signature)
@@ -494,8 +511,11 @@ class Campaign:
         )
 
     def shown_checklist(self) -> list[ShownItem]:
-        worst_last = reversed(self.findings.reported())
-        return self.checklist.shown({one.signature: one.example.summary.replay for one in worst_last})
+        replays: dict[str, dict[Signature, str]] = {}
+        for name, seen in self._failures_of_items:
+            if finding := self.findings.reported_for(seen):
+                replays.setdefault(name, {})[seen.signature] = finding.example.summary.replay
+        return self.checklist.shown(replays)
 
     def to_data(self, problem: str = "") -> dict[str, Any]:
         return self.result(problem).to_data()

@@ -20,6 +20,7 @@ from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.search.campaign import attempt_of, counts_as_trial, examination_of
 from seatrial.harness.search.finding_set import Finding
 from seatrial.harness.search.findings import Failure, doubts_of
+from seatrial.harness.search.identity import milder_faults_for
 from seatrial.harness.search.purposes import Comparison, Control, Probe
 from seatrial.harness.search.state import SearchState
 from seatrial.harness.search.stored_findings import StoredFinding
@@ -234,9 +235,9 @@ def _with_seeds(trial: Trial) -> list[Trial]:
 def _milder_trials(of_run: Sequence[Finding], entry: StoredFinding) -> Iterator[Trial]:
     """Yield a run's own trial and then its script, with the entry's faults in place of the harsher ones."""
     run, failures = of_run[0].example, [finding.failure for finding in of_run]
-    milder = entry.milder_faults_for(failures[0], run.trial.nodes)
+    milder = milder_faults_for(entry.known, of_run[0].cause)
     one_node = Target.LEADER if run.summary.reached.elections else Target.ONE
-    instead_of_all = Target.ALL if entry.has_stopped_majority else one_node
+    instead_of_all = Target.ALL if entry.known.has_stopped_majority else one_node
     script = _script_until(failures, run)
     for trial in (run.trial, *_with_seeds(script.part(script.removable, Fidelity()))):
         faults = [_milder_fault(fault, milder, instead_of_all) for fault in FaultPlan.from_data(trial.plan).faults]

@@ -13,6 +13,7 @@ import msgspec
 
 from seatrial.checkers.problems import Signature
 from seatrial.harness.output.rundir import RunDirectory
+from seatrial.harness.search.effects import effects_of
 from seatrial.harness.trial.settings.model import BadTrial
 from seatrial.inputs.structs import parse_struct_json
 
@@ -30,6 +31,7 @@ class ListedFinding(msgspec.Struct, frozen=True):
     title: str = ""
     error: str = ""
     place: str = ""
+    after: tuple[str, ...] = ()
     related: tuple[ListedFinding, ...] = ()
     number: int = 0
 
@@ -96,6 +98,12 @@ class Listing(msgspec.Struct, frozen=True):
         others = {finding.signature for finding in self.reported} - set(of_its_run)
         unlike = {other for other in others if not other.resembles(signature)}
         return ({finding.signature for finding in self.accepted} | unlike) - {signature}
+
+    def needing_faults_of(self, signature: Signature, nodes: int) -> set[Signature]:
+        """Return the signatures of the reported findings that need all the faults of one with this signature."""
+        needs = [(finding.signature, effects_of(finding.after, nodes)) for finding in self.reported]
+        own = [effects for other, effects in needs if other == signature]
+        return {other for other, effects in needs if any(map(effects.issuperset, own))}
 
     def runs_in(self, root: Path) -> dict[Path, ListedFinding]:
         """Return the directory of each run that shows a reported finding, with the most harmful such finding."""

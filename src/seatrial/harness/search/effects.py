@@ -42,6 +42,12 @@ def like(kinds: Iterable[str], among: Iterable[str], nodes: int) -> frozenset[st
     return frozenset(kind for kind in among if effects_of([kind], nodes) <= effects)
 
 
+def is_less(effects: frozenset[str], others: frozenset[str]) -> bool:
+    """Return whether the others do all that these effects do, and more. For example, a power failure also kills."""
+    included = {milder for effect in others for milder in INCLUDED.get(effect, ())}
+    return effects <= others | included and not others <= effects
+
+
 def stand_ins(kinds: Iterable[str], among: Iterable[str]) -> dict[str, str]:
     """Map the faults of `among` that can depose a leader in another way than `kinds` do, to the effect they replace.
 

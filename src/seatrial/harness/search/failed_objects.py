@@ -32,7 +32,7 @@ class _Symptom(NamedTuple):
     """All that an object showed. The objects of one bug tend to show the same."""
 
     signatures: frozenset[Signature]
-    has_lost: bool | None
+    has_lost: bool
 
 
 @dataclass(slots=True, eq=False)
@@ -133,4 +133,5 @@ def _objects_of(run: Attempt, signatures: Collection[Signature]) -> Iterator[_Ob
         for problem in (problem for problem in problems if key in problem.keys):
             own = next((one for one in problem.objects if one.key == key), failed)
             cases.append(Case(problem.signature, own.sequence, own.has_lost, own.severity))
-        yield _Object(run.trial, _Symptom(frozenset(case.signature for case in cases), failed.has_lost), cases)
+        has_lost = any(key in problem.lost_keys for problem in problems)
+        yield _Object(run.trial, _Symptom(frozenset(case.signature for case in cases), has_lost), cases)

@@ -1,22 +1,25 @@
-"""The findings of a search: the smallest run of each signature, and whether the user has accepted it.
+"""The findings of a search: the smallest run of each cause, and whether the user has accepted it.
 
-Invariant: every signature that is added is either reported or accepted by name, whatever the order of the runs.
+Invariants:
+1. Every failure that is added is reported, is explained by a reported finding, or is explained by an accepted entry.
+2. Only `add`, `include`, `decide` and `study` change a finding.
 """
 
 from __future__ import annotations
 
 import math
-from collections import Counter
-from collections.abc import Collection, Iterable, Iterator, Sequence
-from dataclasses import dataclass, field
-from typing import Final, NamedTuple
+from collections.abc import Callable, Collection, Iterator, Sequence
+from dataclasses import dataclass, field, replace
+from typing import Final
 
 from msgspec import structs
 
+from seatrial.checkers.answers.rules import ANSWER_CHANGED
 from seatrial.checkers.problems import OF_STATUSES, Harm, Signature
-from seatrial.harness.search.effects import effects_of
+from seatrial.harness.output.report.summary import Story
 from seatrial.harness.search.findings import Failure
-from seatrial.harness.search.stored_findings import Cause, Cover, StoredFinding
+from seatrial.harness.search.identity import Cause, Fit, explains, faults_among, fit_of_faults, milder_faults_for
+from seatrial.harness.search.stored_findings import StoredFinding
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.trial.shrinking.attempts import Attempt
 from seatrial.harness.trial.shrinking.parts import FEW_FAULTS
@@ -24,29 +27,31 @@ from seatrial.harness.trial.shrinking.reproduction import Reproduction
 from seatrial.harness.trial.shrinking.sequences import Case, cases_of, is_explained
 
 KINDS_IN_TITLE_MAX: Final = 3
-VARIANTS_MAX: Final = 3  # of one signature
+CAUSES_MAX: Final = 3  # of one signature. The last finding takes the failures with any further cause.
 
 Tunable = tuple[str, str]  # a name and a value
 
 
 @dataclass(slots=True, kw_only=True, eq=False)
 class Finding:
-    """The runs that had one signature, and the smallest of them.
+    """The runs that had one cause, and the smallest of them.
 
     Attributes:
-        entry: The accepted entry that covers these runs, or may cover them.
+        entry: The accepted entry that explains these runs, as well as `fit` says.
         first_cpu_s: The CPU time of the search until the end of the first.
         seeds: Those of the trials. The runs that only varied a failure do not count.
         reproduction: How often the example's script fails, once it has been shrunk and measured.
         companions: The signatures that the script gave while it was measured.
         tunables: The values that all of them had.
         cohorts: The runs in which it was a problem of some among many objects.
-        unexplained: Their failed objects, except those that a shrunk sequence has been seen to explain.
+        unexplained: Their failed objects, except those that a shrunk sequence explains.
+        set_aside: A few runs that lacked some of the example's faults. If it needs those, they have other causes.
     """
 
     failure: Failure
     example: Attempt
     entry: StoredFinding | None = None
+    fit: Fit = Fit.NO
     first_cpu_s: float = 0.0
     seeds: set[int] = field(default_factory=set)
     tunables: set[Tunable] = field(default_factory=set)
@@ -55,10 +60,22 @@ class Finding:
     companions: frozenset[Signature] = frozenset()
     cohorts: list[Attempt] = field(default_factory=list)
     unexplained: list[Case] = field(default_factory=list)
+    set_aside: list[Finding] = field(default_factory=list)
+
+    @classmethod
+    def of_run(cls, failure: Failure, run: Attempt, cpu_s: float) -> Finding:
+        finding = cls(failure=failure, example=run, first_cpu_s=cpu_s, tunables=tunables_of(run.trial))
+        if failure.problem.objects and run.trial.has_cohort and not run.trial.only_sequence:
+            finding.cohorts, finding.unexplained = [run], cases_of(failure.problem)
+        return finding
 
     @property
-    def failed_objects(self) -> int:
-        return sum(len(run.problem(self.signature).keys) for run in self.cohorts)
+    def signature(self) -> Signature:
+        return self.failure.problem.signature
+
+    @property
+    def cause(self) -> Cause:
+        return replace(Cause.of(self.failure, self.example.trial.nodes), is_minimal=self.is_minimal)
 
     @property
     def case(self) -> Case | None:
@@ -67,43 +84,25 @@ class Finding:
         return cases[0] if cases and self.example.trial.only_sequence else None
 
     @property
-    def signature(self) -> Signature:
-        return self.failure.problem.signature
-
-    @property
-    def effects(self) -> frozenset[str]:
-        return effects_of(self.failure.kinds, self.example.trial.nodes)
+    def has_lost(self) -> bool | None:
+        """Whether its sequence loses data, or else does other damage. Only a changed answer tells."""
+        if self.signature.anomaly != ANSWER_CHANGED or self.case is None:
+            return None
+        return self.failure.problem.objects[0].key in self.failure.problem.lost_keys
 
     @property
     def is_matched_by_faults(self) -> bool:
         """Whether only its faults tell it from other bugs with its signature."""
         return self.signature.is_weak and not self.failure.problem.objects
 
-    def produces(self, other: Finding) -> bool:
-        """Return whether its script has shown another finding's problem."""
-        return other.signature in self.example.signatures | self.companions
-
-    def stands_for(self, other: Finding) -> bool:
-        """Return whether one entry can describe both: a shrunk script shows both, and they need the same effects."""
-        if not self.is_shrunk or not (self.produces(other) or other.produces(self)):
-            return False
-        return self.effects == other.effects or (self.produces(other) and self.effects < other.effects)
-
     @property
     def is_short(self) -> bool:
         return self.example.faults <= FEW_FAULTS
 
     @property
-    def is_shrunk(self) -> bool:
-        """Whether its script is short after shrinking. A trial of the checklist is short, but can show several bugs."""
-        was_measured = self.reproduction is not None and self.reproduction.runs > 0
-        return self.is_short and (self.is_minimal or was_measured or self.case is not None)
-
-    @property
-    def obscurity(self) -> tuple[bool, int]:
+    def obscurity(self) -> int:
         """A key that sorts the findings of a group. A script that is half as long explains more than a worse harm."""
-        doublings = math.ceil(math.log2(max(1, self.example.faults / FEW_FAULTS)))
-        return self.signature.anomaly in OF_STATUSES, doublings
+        return math.ceil(math.log2(max(1, self.example.faults / FEW_FAULTS)))
 
     @property
     def title(self) -> str:
@@ -112,41 +111,58 @@ class Finding:
             return f"{name} after {len(kinds)} kinds of fault"
         return f"{name} after {' and '.join(kinds)}" if kinds else name
 
-    def add(self, failure: Failure, example: Attempt) -> None:
-        """Keep another run if it is the smallest so far."""
-        self.tunables &= tunables_of(example.trial)
-        if _is_of_cohort(failure, example.trial):
-            self.cohorts.append(example)
-            self.unexplained += cases_of(failure.problem)
-        if example.size < self.example.size:
-            self.failure, self.example = failure, example
-            self.reproduction, self.is_minimal, self.companions = None, False, frozenset()
+    def differs_only_in_faults(self, other: Finding) -> bool:
+        """Return whether both have one signature, damage and acceptance. Each undecided run stays apart."""
+        if self.signature != other.signature or self.entry is not other.entry or self.fit is not other.fit:
+            return False
+        if self.entry is not None:
+            return self.fit is not Fit.HARSHER_FAULTS
+        # The runs of cohorts are apart from the others, because the sequences that they shrink to replace only them.
+        return (self.has_lost, bool(self.cohorts)) == (other.has_lost, bool(other.cohorts))
 
+    def fit_of(self, other: Finding, *, if_minimal: bool = False) -> Fit:
+        """Return how well it explains runs that differ only in their faults. `if_minimal` assumes that it needs all."""
+        if self.entry is not None or not self.is_matched_by_faults:
+            return Fit.YES
+        return explains(replace(self.cause, is_minimal=self.is_minimal or if_minimal), other.cause)
 
-def _is_of_cohort(failure: Failure, trial: Trial) -> bool:
-    return bool(failure.problem.objects) and trial.has_cohort and not trial.only_sequence
+    def is_smaller_form_of(self, other: Finding) -> bool:
+        """Return whether it shows that another finding needs less. A minimal one has passed with milder faults."""
+        worst = Fit.FURTHER_FAULTS if other.is_minimal else Fit.HARSHER_FAULTS
+        return self.example.size < other.example.size and self.fit_of(other, if_minimal=True) <= worst
+
+    def is_simpler_than(self, other: Finding) -> bool:
+        """Return whether its run is smaller. Among equals, a sequence with smaller arguments explains more objects."""
+        if self.example.size == other.example.size and (case := self.case) and (others := other.case):
+            return others.sequence.contains(case.sequence) and not case.sequence.contains(others.sequence)
+        return self.example.size < other.example.size
+
+    def take(self, other: Finding) -> None:
+        """Add the runs of another finding, and keep the smaller example."""
+        is_smaller = other.is_simpler_than(self)
+        larger = self if is_smaller else other
+        runs = [*self.set_aside, *other.set_aside, Finding.of_run(larger.failure, larger.example, larger.first_cpu_s)]
+        if is_smaller:
+            self.failure, self.example = other.failure, other.example
+            self.reproduction, self.is_minimal, self.companions = other.reproduction, other.is_minimal, other.companions
+        self.set_aside = []
+        for run in sorted(runs, key=lambda run: run.example.size):
+            is_apart = all(one.fit_of(run, if_minimal=True) is Fit.NO for one in (self, *self.set_aside))
+            if is_apart and len(self.set_aside) < CAUSES_MAX - 1:
+                self.set_aside.append(run)
+        self.first_cpu_s = min(self.first_cpu_s, other.first_cpu_s)
+        self.seeds |= other.seeds
+        self.tunables &= other.tunables
+        self.cohorts += other.cohorts
+        self.unexplained += other.unexplained
+
+    def shows(self, other: Finding) -> bool:
+        """Return whether its script has shown another finding's problem."""
+        return other.signature in self.example.signatures | self.companions
 
 
 def tunables_of(trial: Trial) -> set[Tunable]:
     return set((trial.tunables or {}).items())
-
-
-class _Key(NamedTuple):
-    """The faults of a run split its signature by the entry that covers them, or that would if it were accepted.
-
-    The runs of cohorts are apart from the others, because the sequences that they shrink to replace only them.
-    """
-
-    signature: Signature
-    cover: Cover
-    entry_index: int | None = None
-    is_of_cohort: bool = False
-    variant: int = 0
-    run_directory: str = ""  # Each undecided run is apart from all others.
-
-    @classmethod
-    def of_new(cls, failure: Failure) -> _Key:
-        return cls(failure.problem.signature, Cover.NONE, variant=failure.variant)
 
 
 class FindingSet:
@@ -154,167 +170,176 @@ class FindingSet:
 
     def __init__(self, stored: Sequence[StoredFinding] = ()) -> None:
         self.stored = stored
-        self._findings: dict[_Key, Finding] = {}
+        self._accepting = [entry for entry in stored if entry.accepted]
+        self._findings: list[Finding] = []
 
     def __iter__(self) -> Iterator[Finding]:
-        return iter(self._findings.values())
+        return iter(self._findings)
 
     def add(self, failure: Failure, example: Attempt, cpu_s: float) -> Finding:
         """Add one problem of a run, and return the finding to which it belongs."""
-        key = self._key_of(failure, example.trial.nodes)
-        key = key._replace(is_of_cohort=key.cover is Cover.NONE and _is_of_cohort(failure, example.trial))
-        if key.cover is Cover.UNDECIDED:
-            key = key._replace(run_directory=example.summary.run_directory)
-        return self._add_to(key, failure, example, cpu_s)
+        run = Finding.of_run(failure, example, cpu_s)
+        run.fit, run.entry = self._acceptance_of(run.cause)
+        return self._place(run)
 
-    def undecided(self) -> list[Finding]:
-        """Return the runs that had harsher faults than an accepted entry. They are reported until they are decided."""
-        return [finding for key, finding in self._findings.items() if key.cover is Cover.UNDECIDED]
+    def include(self, other: FindingSet, is_kept: Callable[[Attempt], bool]) -> None:
+        """Add the findings of another search with the same entries.
+
+        Release 0.7.0 told fewer failures apart, and deleted their runs. Such a failure stays with its signature.
+        """
+        for finding in sorted(other, key=lambda one: not is_kept(one.example)):
+            finding.set_aside = []
+            kept = [one for one in self if one.signature == finding.signature and one.entry is finding.entry]
+            if kept and not is_kept(finding.example):
+                kept[0].seeds |= finding.seeds
+            else:
+                self._place(finding)
 
     def decide(self, signature: Signature, run_directory: str, *, has_recurred: bool) -> None:
         """Add an undecided run to those of its entry if it has recurred with the entry's faults, or else to the new."""
-        for key in [key for key in self._findings if key.cover is Cover.UNDECIDED]:
-            if (key.signature, key.run_directory) != (signature, run_directory):
-                continue
-            run = self._findings.pop(key)
-            decided = _Key(signature, Cover.POSSIBLE, key.entry_index) if has_recurred else _Key.of_new(run.failure)
-            finding = self._add_to(decided, run.failure, run.example, run.first_cpu_s)
-            finding.seeds |= run.seeds
+        for run in self.undecided():
+            if (run.signature, run.example.summary.run_directory) == (signature, run_directory):
+                self._findings.remove(run)
+                run.fit, run.entry = (Fit.FURTHER_FAULTS, run.entry) if has_recurred else (Fit.NO, None)
+                self._place(run)
 
-    def is_new(self, signature: Signature) -> bool:
-        """Return whether the signature has occurred in a run that no entry covers."""
-        return _Key(signature, Cover.NONE) in self._findings
+    def study(
+        self,
+        finding: Finding,
+        *,
+        is_minimal: bool,
+        reproduction: Reproduction | None,
+        companions: frozenset[Signature],
+        story: Story | None,
+    ) -> None:
+        """Record what is known about a finding's example. Once it needs each fault, the runs without them leave it."""
+        finding.is_minimal, finding.reproduction, finding.companions = is_minimal, reproduction, companions
+        finding.failure = structs.replace(finding.failure, story=story)
+        if is_minimal:
+            runs, finding.set_aside = finding.set_aside, []
+            for run in runs:
+                self._place(run).seeds.add(run.example.trial.seed)
 
-    def _add_to(self, key: _Key, failure: Failure, example: Attempt, cpu_s: float) -> Finding:
-        entry = None if key.entry_index is None else self.stored[key.entry_index]
-        tunables = tunables_of(example.trial)
-        first = Finding(failure=failure, example=example, entry=entry, first_cpu_s=cpu_s, tunables=tunables)
-        finding = self._findings.setdefault(key, first)
-        finding.add(failure, example)
+    def _acceptance_of(self, seen: Cause) -> tuple[Fit, StoredFinding | None]:
+        """Return the accepted entry that explains a failure best. Each failed object may have an entry of its own."""
+
+        def best_for(part: Cause) -> tuple[Fit, StoredFinding | None]:
+            fits = [(explains(entry.known, part), entry) for entry in self._accepting]
+            return min([(Fit.NO, None), *fits], key=lambda pair: pair[0])
+
+        parts = [replace(seen, objects=[case]) for case in seen.objects] or [seen]
+        return max(map(best_for, parts), key=lambda pair: pair[0])
+
+    def _place(self, new: Finding) -> Finding:
+        """Give some runs to the finding that explains them best, or else make them a finding."""
+        alike = [one for one in self._findings if one.differs_only_in_faults(new)]
+        fits = {one: one.fit_of(new) for one in alike}
+        explaining = sorted((one for one in alike if fits[one] is not Fit.NO), key=fits.__getitem__)[:1]
+        same = [one for one in alike if (one in explaining and fits[one] is Fit.YES) or new.is_smaller_form_of(one)]
+        finding, *others = same or explaining or alike[CAUSES_MAX - 1 :] or [new]
+        new.unexplained = _without(self._explaining_sequences(), new.unexplained) if new.unexplained else []
+        if finding is new:
+            self._findings.append(new)
+        else:
+            finding.take(new)
+        for other in others:
+            finding.take(other)
+            self._findings.remove(other)
+        if finding.example is new.example and finding.entry is None and (case := finding.case):
+            for one in self._findings:
+                one.unexplained = _without([case], one.unexplained)
         return finding
 
-    def _key_of(self, failure: Failure, nodes: int) -> _Key:
-        signature = failure.problem.signature
-        covers = [_cover_of(entry, failure, nodes) for entry in self.stored]
-        for cover in (Cover.CERTAIN, Cover.POSSIBLE, Cover.UNDECIDED):
-            if cover in covers:
-                return _Key(signature, cover, covers.index(cover))
-        accepting = [self._entry_that_accepts(case) for case in cases_of(failure.problem)]
-        if accepting and None not in accepting:
-            return _Key(signature, Cover.CERTAIN, accepting[0])
-        return _Key.of_new(failure)
-
-    def variant_of(self, failure: Failure, run: Attempt) -> int:
-        """Return the number of the finding whose entry would cover a failure, or else the next number.
-
-        A user who accepts every entry of a search has then accepted all that it saw after their shrinking.
-        """
-        variants = self._variants_of(failure.problem.signature)
-        if failure.problem.objects or not variants:
-            return 0
-        fitting = [number for number, finding in variants.items() if self._fits(finding, failure, run)]
-        unshrunk = [number for number, finding in variants.items() if finding.reproduction is None]
-        if candidates := fitting or unshrunk:
-            return candidates[0]
-        return min(len(variants), VARIANTS_MAX - 1)
-
-    def variants_for(self, others: Iterable[Finding]) -> dict[tuple[Signature, int], int]:
-        """Return the number that each variant of another search gets if its runs are added to these findings."""
-        numbers = {}
-        added: Counter[Signature] = Counter()
-        for other in others:
-            if other.entry or not other.is_matched_by_faults:
-                continue
-            number = self.variant_of(other.failure, other.example)
-            if number not in self._variants_of(other.signature):
-                number = min(number + added[other.signature], VARIANTS_MAX - 1)
-                added[other.signature] += 1
-            numbers[other.signature, other.failure.variant] = number
-        return numbers
-
-    def _variants_of(self, signature: Signature) -> dict[int, Finding]:
-        keys = (_Key(signature, Cover.NONE, variant=number) for number in range(VARIANTS_MAX))
-        return {key.variant: self._findings[key] for key in keys if key in self._findings}
-
-    def _fits(self, finding: Finding, failure: Failure, run: Attempt) -> bool:
-        """Return whether a run is a smaller form of a finding, or is one that its entry would not report."""
-        nodes = run.trial.nodes
-        if run.size < finding.example.size and effects_of(failure.kinds, nodes) <= finding.effects:
-            return True
-        return _cover_of(self._entry_if_accepted(finding), failure, nodes) is not Cover.NONE
-
-    def _entry_if_accepted(self, finding: Finding) -> StoredFinding:
-        first = next((other for other in self.reported() if other.stands_for(finding)), finding)
-        return StoredFinding(
-            title=first.title,
-            accepted="yes",
-            also=(finding.signature,),
-            cause=Cause.of(first.failure, (), is_minimal=first.is_minimal),
-            trial={"nodes": first.example.trial.nodes},
-        )
-
-    def _entry_that_accepts(self, case: Case) -> int | None:
-        """Return the index of an accepted entry whose sequence explains a failed object."""
-        accepting = (
-            index for index, entry in enumerate(self.stored) if entry.accepted and is_explained(case, entry.cases)
-        )
-        return next(accepting, None)
+    def _explaining_sequences(self) -> list[Case]:
+        """Return the sequences that are reported or accepted, so that the objects that contain them need not be."""
+        accepted = [case for entry in self._accepting for case in entry.known.sequences]
+        return [*accepted, *(case for one in self if one.entry is None and (case := one.case))]
 
     def known_sequences(self) -> list[Case]:
-        accepted = [case for entry in self.stored if entry.accepted for case in entry.cases]
-        return [*accepted, *filter(None, (finding.case for finding in self))]
+        return [*self._explaining_sequences(), *(case for one in self if one.entry and (case := one.case))]
+
+    def undecided(self) -> list[Finding]:
+        """Return the runs that had harsher faults than an accepted entry. They are reported until they are decided."""
+        return [finding for finding in self if finding.fit is Fit.HARSHER_FAULTS]
+
+    def is_new(self, signature: Signature) -> bool:
+        """Return whether the signature has occurred in a run that no entry explains, apart from those of cohorts."""
+        return any(one.signature == signature and one.entry is None and not one.cohorts for one in self)
 
     def of_cohorts(self) -> list[Finding]:
         """Return the findings that have failed objects to shrink, including those that a sequence has replaced."""
-        return [finding for key, finding in self._findings.items() if finding.cohorts and not self._is_accepted(key)]
+        return [finding for finding in self if finding.cohorts and not self._is_accepted(finding)]
 
     def accepted_faults_of(self, failure: Failure, among: Collection[str], nodes: int) -> frozenset[str]:
         """Return the faults under which a failure's weak signature is accepted, if the failure had others too."""
-        if self._key_of(failure, nodes).cover is not Cover.POSSIBLE:
+        seen = Cause.of(failure, nodes)
+        if self._acceptance_of(seen)[0] is not Fit.FURTHER_FAULTS:
             return frozenset()
-        entries = [entry for entry in self.stored if _cover_of(entry, failure, nodes) is Cover.POSSIBLE]
-        return frozenset(kind for entry in entries for kind in entry.faults_among(among, failure, nodes))
+        causes = [entry.known for entry in self._accepting if explains(entry.known, seen) is Fit.FURTHER_FAULTS]
+        return frozenset(kind for known in causes for kind in faults_among(among, known, seen))
 
     def reported_faults_of(self, failure: Failure, among: Collection[str], nodes: int) -> frozenset[str]:
         """Return the faults that the shrunk findings with a failure's weak signature need, if it had others too."""
-        variants = self._variants_of(failure.problem.signature).values()
-        may_get_variant = len(variants) < VARIANTS_MAX and not failure.problem.objects
-        if not may_get_variant or any(finding.reproduction is None for finding in variants):
+        seen = Cause.of(failure, nodes)
+        findings = [one for one in self if one.signature == seen.signature and one.entry is None]
+        if seen.objects or len(findings) >= CAUSES_MAX or any(one.reproduction is None for one in findings):
             return frozenset()
-        kinds: set[str] = set()
-        for entry in map(self._entry_if_accepted, variants):
-            if _cover_of(entry, failure, nodes) is Cover.CERTAIN:
-                return frozenset()
-            kinds.update(entry.faults_among(among, failure, nodes), entry.milder_faults_for(failure, nodes))
+        causes = [finding.cause for finding in findings]
+        if any(explains(known, seen) is Fit.YES for known in causes):
+            return frozenset()
+        kinds = [
+            kind for known in causes for kind in (*faults_among(among, known, seen), *milder_faults_for(known, seen))
+        ]
         return frozenset(kinds).intersection(among)
 
-    def _is_accepted(self, key: _Key) -> bool:
+    def _is_accepted(self, finding: Finding) -> bool:
         """A run that also had other faults counts as the accepted bug only if that bug is seen to still exist."""
-        if key.cover is Cover.UNDECIDED:
-            return False
-        return key.entry_index in {other.entry_index for other in self._findings if other.cover is Cover.CERTAIN}
+        if finding.entry is not None and finding.fit is Fit.FURTHER_FAULTS:
+            return self.has_seen(finding.entry)
+        return finding.fit is Fit.YES
+
+    def has_seen(self, entry: StoredFinding) -> bool:
+        if not entry.accepted:
+            return any(entry.describes(one.failure.problem) and _may_be_of(entry, one) for one in self)
+        accepted = (one for one in self if one.fit is Fit.YES)
+        return any(one.entry is entry or explains(entry.known, one.cause) is Fit.YES for one in accepted)
 
     def accepted(self) -> list[Finding]:
-        return _worst_first([finding for key, finding in self._findings.items() if key.cover is Cover.CERTAIN])
+        return _worst_first([finding for finding in self if finding.fit is Fit.YES])
 
     def reported(self) -> list[Finding]:
-        """Return one finding for each variant of a signature that is not accepted, the most harmful first."""
-        unaccepted = [key for key in self._findings if not self._is_accepted(key)]
-        unaccepted.sort(key=lambda key: -1 if key.entry_index is None else key.entry_index)
-        shrunk = [case for key in unaccepted if (case := self._findings[key].case)]
-        if shrunk:
-            shrunk += [case for entry in self.stored if entry.accepted for case in entry.cases]
-        unaccepted = [key for key in unaccepted if not _is_replaced(self._findings[key], shrunk)]
-        by_signature: dict[tuple[Signature, int], Finding] = {}
-        for key in unaccepted:  # A run that no entry can cover shows a new bug best.
-            by_signature.setdefault((key.signature, key.variant), self._findings[key])
-        return _worst_first([*by_signature.values()])
+        """Return each problem that is not accepted once, the most harmful first."""
+        unaccepted = [finding for finding in self if not self._is_accepted(finding)]
+        sequences = [case for entry in self._accepting for case in entry.known.sequences]
+        reported: list[Finding] = []
+        for finding in sorted((one for one in unaccepted if one.case), key=lambda one: one.example.size):
+            if _without(sequences, cases_of(finding.failure.problem)):
+                reported.append(finding)
+                sequences += cases_of(finding.failure.problem)[:1]
+        others = [one for one in unaccepted if not one.case and not _is_replaced(one, sequences)]
+        signatures: set[Signature] = set()
+        for finding in sorted(others, key=lambda one: one.entry is not None):  # These show a new bug best.
+            if finding.signature not in signatures or (finding.entry is None and finding.is_matched_by_faults):
+                reported.append(finding)
+                signatures.add(finding.signature)
+        return _worst_first(reported)
+
+    def reported_for(self, seen: Cause) -> Finding | None:
+        """Return the reported finding that stands for a failure which has been added, or None if it is accepted."""
+        fit, entry = self._acceptance_of(seen)
+        if entry is not None and (fit is Fit.YES or (fit is Fit.FURTHER_FAULTS and self.has_seen(entry))):
+            return None
+        fits = {
+            one: explains(replace(one.cause, sequences=[one.case] if one.case else []), seen) for one in self.reported()
+        }
+        candidates = [one for one in fits if one.signature == seen.signature or fits[one] is Fit.YES]
+        return min(candidates, key=fits.__getitem__, default=None)
 
     def grouped(self) -> list[list[Finding]]:
-        """Arrange the reported findings in groups. Each begins with its most harmful one with a short script."""
+        """Return the reported problems of each bug. A group begins with its most harmful one with a short script."""
         groups: list[list[Finding]] = []
         for finding in self.reported():
-            group = next((group for group in groups if _occur_together(group[0], finding)), None)
+            group = next((group for group in groups if are_one_finding(group[0], finding)), None)
             if group is None:
                 groups.append([finding])
             else:
@@ -322,58 +347,63 @@ class FindingSet:
         return [sorted(group, key=lambda finding: finding.obscurity) for group in groups]
 
     def new_entries(self) -> Iterator[tuple[Finding, list[Finding]]]:
-        """Yield each finding that needs an entry, with the others that this entry also names."""
+        """Yield the first problem of each group that has no entry, with the others that its new entry also names."""
         for group in self.grouped():
-            new = [finding for finding in group if self.entry_of(finding) is None]
-            while new:
-                first, *others = new
-                yield first, [other for other in others if first.stands_for(other)]
-                new = [other for other in others if not first.stands_for(other)]
+            if new := [finding for finding in group if self.entry_of(finding) is None]:
+                yield new[0], new[1:]
 
     def entry_of(self, finding: Finding) -> StoredFinding | None:
         """Return the entry of an earlier search that describes a reported finding, if there is one."""
-        failure, nodes = finding.failure, finding.example.trial.nodes
-        needs_its_faults = failure.variant > 0 or finding.is_shrunk
-        for entry in self.stored:
-            if entry.accepted or not entry.describes(failure.problem):
-                continue
-            has_other_faults = _cover_of(structs.replace(entry, accepted="yes"), failure, nodes) is Cover.NONE
-            if not (needs_its_faults and has_other_faults):
-                return entry
-        return None
-
-    def has_seen(self, entry: StoredFinding) -> bool:
-        if entry.accepted:
-            return Cover.CERTAIN in (_cover_of(entry, one.failure, one.example.trial.nodes) for one in self.accepted())
-        return any(entry.describes(finding.failure.problem) for finding in self)
+        describing = (one for one in self.stored if not one.accepted and one.describes(finding.failure.problem))
+        return next((entry for entry in describing if explains(entry.known, finding.cause) is not Fit.NO), None)
 
 
-def _is_replaced(finding: Finding, shrunk: Sequence[Case]) -> bool:
-    """Return whether reported sequences stand for a finding that has none."""
-    cases = cases_of(finding.failure.problem)
-    if finding.case or not cases:
+def are_one_finding(first: Finding, second: Finding) -> bool:
+    """Return whether two problems need the same faults or changes, and one explains the other."""
+    if not (first.shows(second) or second.shows(first)) or not _may_explain(first.signature, second.signature):
         return False
+    if first.failure.problem.objects and second.failure.problem.objects:
+        return _fails_with(first, second) and _fails_with(second, first) and first.has_lost == second.has_lost
+    return _needs_the_same(first, second) or _needs_the_same(second, first)
+
+
+def _may_explain(worse: Signature, other: Signature) -> bool:
+    """A crash explains an outage. Otherwise, both must do the same harm, to the clients or else to the statuses."""
+    if (worse.harm, other.harm) == (Harm.CRASH, Harm.OUTAGE):
+        return True
+    is_seen_alike = (worse.anomaly in OF_STATUSES) == (other.anomaly in OF_STATUSES)
+    return worse != other and is_seen_alike and worse.resembles(other)
+
+
+def _fails_with(finding: Finding, other: Finding) -> bool:
+    """Return whether a finding's run has shown another's problem in exactly its own objects."""
+    run = finding.example
+    return other.signature in run.signatures and {*run.problem(other.signature).keys} == {*finding.failure.problem.keys}
+
+
+def _needs_the_same(finding: Finding, other: Finding) -> bool:
+    """Their faults have the same effects. Or the other is not yet shrunk, but the finding's few faults show it too."""
+    fit = fit_of_faults(replace(finding.cause, is_minimal=True), other.cause)
+    is_bounded = finding.is_minimal and finding.shows(other) and not other.is_minimal
+    return fit is Fit.YES or (fit is not Fit.NO and is_bounded)
+
+
+def _may_be_of(entry: StoredFinding, finding: Finding) -> bool:
+    """Return false if an entry is about a loss and the finding about other damage, or the reverse."""
+    directions = {case.has_lost for case in entry.known.sequences} | {finding.has_lost}
+    return not {True, False} <= directions
+
+
+def _without(sequences: Sequence[Case], cases: Sequence[Case]) -> list[Case]:
+    return [case for case in cases if not is_explained(case, sequences)]
+
+
+def _is_replaced(finding: Finding, sequences: Sequence[Case]) -> bool:
+    """Return whether shrunk sequences explain all the failed objects of a finding that has none."""
     if finding.cohorts:
-        while finding.unexplained and is_explained(finding.unexplained[-1], shrunk):
-            finding.unexplained.pop()
         return not finding.unexplained
-    return all(is_explained(case, shrunk) for case in cases)
-
-
-def _cover_of(entry: StoredFinding, failure: Failure, nodes: int) -> Cover:
-    if entry.cases and not all(is_explained(case, entry.cases) for case in cases_of(failure.problem)):
-        return Cover.NONE  # The same operations with other values or a milder fault have the same signature.
-
-    def cover_with(kinds: Sequence[str]) -> Cover:
-        replaced = entry.stand_ins_for(failure, kinds)
-        return entry.cover(entry.signature_for(failure.problem), [replaced.get(kind, kind) for kind in kinds], nodes)
-
-    cover = cover_with(failure.kinds)
-    if cover is not Cover.NONE or failure.problem.objects:  # Sequences are compared by their severity.
-        return cover
-    milder = entry.milder_faults_for(failure, nodes)
-    if_milder = cover_with([milder.get(kind, kind) for kind in failure.kinds])
-    return Cover.NONE if if_milder is Cover.NONE else Cover.UNDECIDED
+    cases = cases_of(finding.failure.problem)
+    return bool(cases) and not _without(sequences, cases)
 
 
 def _worst_first(findings: list[Finding]) -> list[Finding]:
@@ -384,15 +414,3 @@ def _worst_first(findings: list[Finding]) -> list[Finding]:
         return signature.rank, not finding.is_short, not signature.place, signature
 
     return sorted(findings, key=order)
-
-
-def _occur_together(first: Finding, second: Finding) -> bool:
-    """Return whether one script shows both findings. Unless that script is shrunk, they must do the same harm."""
-    if first.stands_for(second) or second.stands_for(first):
-        return True
-    if first.case and second.case and first.title == second.title:  # An argument may choose the field.
-        return True
-    harm = first.signature.harm
-    if harm is not second.signature.harm or harm is Harm.CRASH:
-        return False
-    return first.produces(second) or second.produces(first)

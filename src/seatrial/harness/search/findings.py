@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
 import msgspec
@@ -41,7 +41,6 @@ class Failure(msgspec.Struct, frozen=True, kw_only=True):
         explanation: What the run's verdict says about the affected operations, or "".
         majority_stops: The kinds of fault that have stopped most of the nodes at once.
         fatal_kinds: The kinds of fault, such as a disk error, that have ended a process abruptly in its run.
-        variant: The number of its finding among those with its signature. They need faults with different effects.
     """
 
     problem: Problem
@@ -52,7 +51,6 @@ class Failure(msgspec.Struct, frozen=True, kw_only=True):
     has_deposed_leader: bool = False
     majority_stops: tuple[str, ...] = ()
     fatal_kinds: tuple[str, ...] = ()
-    variant: int = 0
 
     @property
     def faults(self) -> list[FaultEvent]:
@@ -83,10 +81,6 @@ class Examination(msgspec.Struct, frozen=True, kw_only=True):
     routine: list[str] = []
     exceptions: list[LoggedError] = []
     item: Outcome | None = None
-
-    def with_variants(self, variant_of: Callable[[Failure], int]) -> Examination:
-        failures = [msgspec.structs.replace(failure, variant=variant_of(failure)) for failure in self.failures]
-        return msgspec.structs.replace(self, failures=failures)
 
 
 def is_worth_keeping(examination: Examination) -> bool:

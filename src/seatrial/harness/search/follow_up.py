@@ -62,7 +62,7 @@ class FollowUp:
 
     def _objects_decide(self) -> bool:
         """Return whether only shrinking can show that the failed objects, which are all there is, are accepted."""
-        if not any(entry.accepted and entry.cases for entry in self._findings.stored):
+        if not any(entry.accepted and entry.known.sequences for entry in self._findings.stored):
             return False
         reported = self._findings.reported()
         return bool(reported) and all(finding.cohorts for finding in reported) and self._has_objects()

@@ -4,13 +4,12 @@ from __future__ import annotations
 
 import shlex
 import shutil
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 import msgspec
 from msgspec import structs
 
-from seatrial.checkers.problems import Signature
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.search.campaign import Campaign
 from seatrial.harness.search.checklist import Checklist
@@ -67,12 +66,15 @@ def merge(journals: Sequence[Journal], root: Path) -> tuple[Reports, str]:
     _require_same_acceptance(journals)
     sources: dict[Path, Path] = {}
     counted: set[bytes] = set()
+    merged = campaign.findings
     for journal in journals:
-        variants = campaign.findings.variants_for(replayed(journal).findings)
+        campaign.findings = FindingSet(merged.stored)  # Each search has kept only the runs of its own findings.
         for record in _moved(journal, root, sources):
             if isinstance(record, Ran):
                 record = counted_once(record, counted)
-            campaign.apply(_renumbered(record, variants) if isinstance(record, Ran) else record)
+            campaign.apply(record)
+        merged.include(campaign.findings, is_kept=lambda run: sources[run.directory].is_dir())
+    campaign.findings = merged
     _memory_after([*earlier, *journals]).save(root / MEMORY)
     for directory in {example.directory for example in campaign.examples}:
         _copy_run(sources[directory], RunDirectory(directory))
@@ -93,12 +95,6 @@ def _memory_after(journals: Sequence[Journal]) -> Memory:
                 case Cohort(number):
                     cohorts = max(cohorts, offset + number + 1)
     return Memory(system=journals[-1].began.driver, seed=first_seed, drawn=drawn, cohorts=cohorts or msgspec.UNSET)
-
-
-def _renumbered(ran: Ran, variants: Mapping[tuple[Signature, int], int]) -> Ran:
-    """The runs of one finding stay together, because their search has kept only the smallest."""
-    examination = ran.examination.with_variants(lambda one: variants.get((one.problem.signature, one.variant), 0))
-    return structs.replace(ran, examination=examination)
 
 
 def _shortcoming_of(journal: Journal) -> str:

@@ -66,6 +66,7 @@ class Retries:
             Limits(width=self._width, has_time=has_time),
             counts=lambda problem: entry.describes(problem) or is_alike(problem),
             anomalies=[signature.anomaly for signature in (entry.signature, *entry.also)],
+            beside=_beside(entry, state.campaign.findings.stored),
             draw=similar_trials(trial, entry.cause.faults),
         )
         verification.obstacle = verification.obstacle or _why_not_comparable(entry, trial)
@@ -76,6 +77,12 @@ def recurs_as(stored: Sequence[StoredFinding], signature: Signature, other: Prob
     """Return whether a problem counts as a recurrence. An accepted one does not."""
     is_accepted = any(entry.accepted and entry.describes(other) for entry in stored)
     return other.signature == signature or (other.signature.resembles(signature) and not is_accepted)
+
+
+def _beside(entry: StoredFinding, stored: Sequence[StoredFinding]) -> set[Signature]:
+    """Return the signatures of the entries that need all faults of this one."""
+    others = (other for other in stored if other.known.effects >= entry.known.effects)
+    return {signature for other in others for signature in (other.signature, *other.also)}
 
 
 def _why_not_comparable(entry: StoredFinding, trial: Trial) -> str:

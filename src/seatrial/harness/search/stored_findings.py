@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 import sys
 from collections.abc import Collection, Hashable, Sequence
-from enum import Enum, auto
+from functools import cached_property, partial
 from pathlib import Path
 from typing import Any, Final
 
@@ -17,22 +17,12 @@ from msgspec import structs
 
 from seatrial.assumptions import Edition
 from seatrial.checkers.answers.sequences import ChangeSequence, Severity, only_one_of
-from seatrial.checkers.problems import (
-    HARMS,
-    LOSSES,
-    NO_RECOVERY,
-    OF_STATUSES,
-    PROCESS_CRASHED,
-    Harm,
-    Problem,
-    Signature,
-)
-from seatrial.harness.cluster.logs import COMPLAINT, pattern_of
-from seatrial.harness.faults.process import Kill, KillAll
+from seatrial.checkers.problems import Harm, Problem, Signature
+from seatrial.harness.cluster.logs import pattern_of
 from seatrial.harness.faults.registry import by_name
-from seatrial.harness.search.effects import effects_of, like, milder_faults, stand_ins
 from seatrial.harness.search.findings import Failure
-from seatrial.harness.search.log_lines import template_of
+from seatrial.harness.search.identity import Cause
+from seatrial.harness.search.old_entries import USUAL_ANOMALY, OldCause, anomaly_in
 from seatrial.harness.trial.settings.model import BadTrial, Trial
 from seatrial.harness.trial.settings.prepared import Prepared
 from seatrial.harness.trial.shrinking.reproduction import Reproduction
@@ -46,7 +36,6 @@ from seatrial.text.toml_layout import toml_text
 FORMAT: Final = 1
 LOG_LINES_MAX: Final = 4
 ALWAYS_STORED: Final = ("nodes", "workloads", "seed", "operations_edition")
-KILLS: Final = frozenset({Kill.name, KillAll.name})
 HEADER: Final = "# For `seatrial search --findings`. To accept a finding, write the reason after `accepted`.\n\n"
 # A value of `accepted` that denies the acceptance. "no fix is planned" is a reason.
 _DENIAL: Final = re.compile(
@@ -60,21 +49,9 @@ _DENIAL: Final = re.compile(
 )
 # A value that accepts a finding, although it only stands in for a reason.
 _PLACEHOLDER: Final = re.compile(r"\W+|\W*(?:to.?do|tb[acd]|fixme|xxx|wip|pending|maybe|n/a)\W*", re.IGNORECASE)
-_GENERATED_TITLE: Final = re.compile(r"(?:[a-z]|G[-\d])[\w-]*(?: after (?P<fault>[\w-]+)|$)")
-_USUAL_ANOMALY: Final = {Harm.DATA: "nonlinearizable", Harm.CRASH: PROCESS_CRASHED, Harm.OUTAGE: NO_RECOVERY}
-_KNOWN_ANOMALIES: Final = frozenset({*_USUAL_ANOMALY.values(), *HARMS, *LOSSES, *OF_STATUSES})
 
 
-class Cover(Enum):
-    """Whether an accepted entry covers a failure."""
-
-    CERTAIN = auto()
-    POSSIBLE = auto()  # The signature is weak, and the failure had other faults beside those of the entry.
-    UNDECIDED = auto()  # The signature is weak, and the failure had harsher faults in place of those of the entry.
-    NONE = auto()
-
-
-class Cause(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+class StoredCause(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """The signature of a finding, and the circumstances of its smallest run.
 
     Attributes:
@@ -87,6 +64,7 @@ class Cause(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         has_deposed_leader: Whether a leader lost its office while it kept running.
         has_stopped_majority: Whether one fault stopped most of the nodes.
         is_root_cause: Whether `error` and `place` follow an error to its root cause, which release 0.6 did not.
+        has_lost: Whether the object of its sequence has lost data. Without it, an entry covers losses and other damage.
     """
 
     harm: Harm
@@ -101,9 +79,12 @@ class Cause(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     has_deposed_leader: bool = False
     has_stopped_majority: bool = False
     is_root_cause: bool = False
+    has_lost: bool | msgspec.UnsetType = msgspec.UNSET
 
     @classmethod
-    def of(cls, failure: Failure, routine: Collection[str], *, is_minimal: bool) -> Cause:
+    def of(
+        cls, failure: Failure, routine: Collection[str], *, is_minimal: bool, has_lost: bool | None = None
+    ) -> StoredCause:
         """Describe a failure. `routine` holds the templates of the log lines of passing runs."""
         signature = failure.problem.signature
         return cls(
@@ -119,10 +100,11 @@ class Cause(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
             has_deposed_leader=failure.has_deposed_leader,
             has_stopped_majority=bool(failure.majority_stops),
             is_root_cause=True,
+            has_lost=msgspec.UNSET if has_lost is None else has_lost,
         )
 
 
-class StoredFinding(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+class StoredFinding(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, dict=True):
     """One entry.
 
     Attributes:
@@ -136,11 +118,11 @@ class StoredFinding(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fi
     also: tuple[Signature, ...] = ()
     reproduction: Reproduction = Reproduction()
     measured_in: str = ""
-    cause: Cause
+    cause: StoredCause
     trial: dict[str, Any]
 
     @classmethod
-    def of(cls, title: str, cause: Cause, trial: Trial, base: Trial, reproduction: Reproduction) -> StoredFinding:
+    def of(cls, title: str, cause: StoredCause, trial: Trial, base: Trial, reproduction: Reproduction) -> StoredFinding:
         """Describe a finding for storage. Only the settings in which its trial differs from `base` are kept."""
         base_settings = msgspec.to_builtins(base)
         settings = {name: value for name, value in msgspec.to_builtins(trial).items() if value is not None}
@@ -149,20 +131,37 @@ class StoredFinding(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fi
         }
         return cls(title=title, cause=cause, trial=differing, reproduction=reproduction, measured_in=trial.environment)
 
-    @property
-    def signature(self) -> Signature:
-        """The stored signature. If the anomaly is unknown, the usual one of its harm stands in for it."""
-        return Signature(self._anomaly or _USUAL_ANOMALY[self.cause.harm], self.cause.error, self.cause.place)
+    @cached_property
+    def known(self) -> Cause:
+        """Its cause, as `explains` compares it with a failure, whichever release has written it."""
+        stored = self.cause
+        anomaly = stored.anomaly or anomaly_in(self.title, stored.faults)
+        signature = Signature(anomaly or USUAL_ANOMALY[stored.harm], stored.error, stored.place)
+        of_old_release = partial(OldCause, is_abridged=not stored.anomaly, has_anomaly=bool(anomaly))
+        return (Cause if stored.anomaly and stored.is_root_cause else of_old_release)(
+            signature=signature,
+            also=self.also,
+            faults=stored.faults,
+            nodes=self.trial.get("nodes", 3),
+            is_minimal=stored.is_minimal,
+            has_deposed_leader=stored.has_deposed_leader,
+            majority_stops=stored.faults if stored.has_stopped_majority else (),
+            sequences=self._sequence_with((signature, *self.also)),
+        )
 
-    @property
-    def cases(self) -> list[Case]:
-        """Its sequence of changes with each of its signatures, if it has been shrunk to one."""
+    def _sequence_with(self, signatures: Sequence[Signature]) -> list[Case]:
+        """Return its sequence of changes with each signature, if it has been shrunk to one."""
         sequence = only_one_of(msgspec.convert(self.trial.get("sequences", ()), list[ChangeSequence]))
         if sequence is None:
             return []
         severities = (Severity.of(by_name(fault["kind"]).traits) for fault in self.trial.get("plan", ()))
         severity = max(severities, default=Severity.MILD)
-        return [Case(signature, sequence, None, severity) for signature in (self.signature, *self.also)]
+        has_lost = None if self.cause.has_lost is msgspec.UNSET else self.cause.has_lost
+        return [Case(signature, sequence, has_lost, severity) for signature in signatures]
+
+    @property
+    def signature(self) -> Signature:
+        return self.known.signature
 
     @property
     def has_base_operations(self) -> bool:
@@ -173,82 +172,11 @@ class StoredFinding(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fi
     @property
     def identity(self) -> Hashable:
         """The fields that two files' entries for one finding share, however their users have edited them."""
-        return self.signature, self.also, self.cause.faults
-
-    @property
-    def _anomaly(self) -> str:
-        """In a file of release 0.5.0, only the title names the anomaly. It is "" if the user has replaced that."""
-        if self.cause.anomaly:
-            return self.cause.anomaly
-        name = re.split(r" after |[:,(]", self.title)[0].strip()
-        generated = _GENERATED_TITLE.match(self.title)
-        is_generated = generated is not None and generated["fault"] in (self.cause.faults or [None])
-        return name if is_generated or name in _KNOWN_ANOMALIES else ""
-
-    def signature_for(self, problem: Problem) -> Signature:
-        """Return the signature that this entry's release would have given a problem."""
-        if self.cause.is_root_cause or self.has_signature(problem.signature):
-            return problem.signature
-        return problem.former or problem.signature
+        return self.signature, self.also, self.cause.faults, self.cause.has_lost
 
     def describes(self, problem: Problem) -> bool:
-        return self.has_signature(self.signature_for(problem))
-
-    def has_signature(self, signature: Signature) -> bool:
-        """Return whether this entry describes a problem with the signature, as far as its release stored that."""
-        if signature in self.also:
-            return True
-        stored = self.signature
-        if self.cause.anomaly:
-            return stored == signature
-        if self._anomaly not in ("", signature.anomaly) or stored.harm is not signature.harm:
-            return False
-        if stored.error:
-            return stored.error == template_of(signature.error)
-        # An entry without an error is not about a crash that logs one.
-        return signature.harm is not Harm.CRASH or not COMPLAINT.search(signature.error)
-
-    def cover(self, signature: Signature, kinds: Collection[str], nodes: int = 3) -> Cover:
-        """Return whether the user has accepted, by this entry, a problem that followed these kinds of fault."""
-        if not (self.accepted and self.has_signature(signature)):
-            return Cover.NONE
-        nodes = self.fewest_nodes(nodes)
-        seen, accepted = effects_of(kinds, nodes), effects_of(self.cause.faults, nodes)
-        named = signature if signature in self.also else self.signature
-        if not named.is_weak or seen == accepted:
-            return Cover.CERTAIN
-        if self.cause.is_minimal:  # The accepted bug needs each of its faults.
-            return Cover.POSSIBLE if seen > accepted else Cover.NONE
-        if accepted and seen.isdisjoint(accepted):
-            return Cover.NONE
-        return Cover.CERTAIN if seen < accepted else Cover.POSSIBLE
-
-    def faults_among(self, kinds: Collection[str], failure: Failure, nodes: int) -> set[str]:
-        """Return those kinds of fault in a failure's run that count as this entry's."""
-        return {*like(self.cause.faults, kinds, self.fewest_nodes(nodes)), *self.stand_ins_for(failure, kinds)}
-
-    def stand_ins_for(self, failure: Failure, among: Collection[str]) -> dict[str, str]:
-        """Map the faults that count as one of this entry's, because both runs were seen to have the same effect."""
-        replaced: dict[str, str] = {}
-        if self.cause.has_deposed_leader and failure.has_deposed_leader:
-            replaced |= stand_ins(self.cause.faults, among)
-        if self.has_stopped_majority and set(failure.majority_stops) - set(self.cause.faults):
-            for kill in KILLS.intersection(self.cause.faults):
-                replaced |= dict.fromkeys(KILLS.difference(self.cause.faults), kill)
-        return replaced
-
-    @property
-    def has_stopped_majority(self) -> bool:
-        return self.cause.has_stopped_majority or KillAll.name in self.cause.faults
-
-    def milder_faults_for(self, failure: Failure, nodes: int) -> dict[str, str]:
-        """Map the faults that do more than one of this entry's, to those that do only as much."""
-        effects = {*effects_of(self.cause.faults, self.fewest_nodes(nodes)), *self.stand_ins_for(failure, ())}
-        return milder_faults(effects, failure.fatal_kinds)
-
-    def fewest_nodes(self, nodes: int) -> int:
-        """Return the size at which the effects of its faults are compared with those in a run with so many nodes."""
-        return 1 if self.trial.get("nodes") == 1 else nodes
+        """Return whether a problem has one of its signatures, whatever the faults."""
+        return self.known.signature_for(problem.signature, problem.former) is not None
 
     def trial_for(self, base: Trial) -> Trial:
         """Return the finding's trial for a search with these settings. Raises ValueError."""

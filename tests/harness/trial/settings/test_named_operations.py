@@ -6,7 +6,7 @@ from msgspec.structs import replace
 from seatrial.checkers.problems import Harm
 from seatrial.harness.search.cohorts import cohort_trial
 from seatrial.harness.search.resuming import with_accepted_operations
-from seatrial.harness.search.stored_findings import Cause, StoredFinding
+from seatrial.harness.search.stored_findings import StoredCause, StoredFinding
 from seatrial.harness.search.trials import Space
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.trial.settings.resolver import resolve
@@ -14,7 +14,7 @@ from seatrial.harness.trial.shrinking.reproduction import Reproduction
 from seatrial.harness.trial.shrinking.sequences import changes_of
 
 ETCD = {"system": "etcd", "workloads": ("operations",)}
-CAUSE = Cause(harm=Harm.DATA, anomaly="answer-changed")
+CAUSE = StoredCause(harm=Harm.DATA, anomaly="answer-changed")
 RELEASED = StoredFinding(title="old", cause=CAUSE, trial={"nodes": 1, "workloads": ["operations"], "seed": 1})
 
 

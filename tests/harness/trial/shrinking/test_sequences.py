@@ -9,7 +9,7 @@ from seatrial.harness.trial.shrinking.attempts import Bench
 from seatrial.harness.trial.shrinking.sequences import Case, shrink_sequences
 
 STEPS = (Step("create", {}, 1), Step("lock", {}, 1), Step("add", {"price": 700, "wrapped": True}, 2))
-CASE = Case(Signature("answer-changed", "describe: items"), ChangeSequence(STEPS, 3))
+CASE = Case(Signature("answer-changed", "describe: items"), ChangeSequence(STEPS, 3), has_lost=None)
 TRIAL = trial_of("kill", "terminate", "kill", "kill", objects=9)
 
 

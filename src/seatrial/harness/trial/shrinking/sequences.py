@@ -44,7 +44,7 @@ class Case(NamedTuple):
 
     signature: Signature
     sequence: ChangeSequence
-    has_lost: bool | None = False  # A stored finding does not say.
+    has_lost: bool | None = False  # None if it is unclear, or if an entry of release 0.7.0 does not say
     severity: Severity = Severity.MILD
 
     @property
@@ -163,18 +163,21 @@ def is_explained(case: Case, known: Iterable[Case]) -> bool:
 
 def _has_same_direction(known: Case, case: Case) -> bool:
     """A difference between nodes is neither a loss nor a gain."""
-    return case.signature.anomaly == DIFFERENT_ANSWERS or known.has_lost in (None, case.has_lost)
+    return case.signature.anomaly == DIFFERENT_ANSWERS or {known.has_lost, case.has_lost} != {True, False}
 
 
 def _run_round(trial: Trial, candidates: Mapping[_Lineage, Sequence[Draft]]) -> Steps[None]:
     failover_s = trial.fault_duration_s[1] / FAILOVERS if trial.fault_duration_s and trial.nodes > 1 else 0
     trial = structs.replace(trial, is_hasty=True, convergence_timeout_s=max(HASTY_S_MIN, failover_s))
     (run,) = yield [trial_with(trial, [*chain(*candidates.values())])]
+    lost_keys = {key for problem in run.problems for key in problem.lost_keys}
     first = 0
     for lineage, drafts in candidates.items():
         keys = _failed_keys(run, lineage.case.signature)
-        if lineage.case.has_lost:  # A loss must not turn into another bug.
-            keys &= {key for problem in run.problems for key in problem.lost_keys}
+        if lineage.case.has_lost:  # A loss must not turn into another bug, nor other damage into a loss.
+            keys &= lost_keys
+        elif lineage.case.has_lost is False and lineage.case.signature.anomaly == ANSWER_CHANGED:
+            keys -= lost_keys
         lineage.advance(drafts, [draft for number, draft in enumerate(drafts, first) if key_of(number) in keys])
         first += len(drafts)
 

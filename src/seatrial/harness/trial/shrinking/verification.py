@@ -245,6 +245,7 @@ def verifying(
     counts: Callable[[Problem], bool] = lambda _: True,
     is_related: Callable[[Problem], bool] = lambda _: True,
     anomalies: Collection[str] = (),
+    beside: Collection[Signature] = (),
     draw: Callable[[int], Trial] | None = None,
     on_progress: Callable[[Verification], None] = lambda _: None,
 ) -> Steps[Verification]:
@@ -256,6 +257,8 @@ def verifying(
         counts: Returns whether a problem does that. The runs with other problems are inconclusive.
         is_related: Returns whether it may be the same bug. If not, and a drawn trial has it, it is a discovery.
         anomalies: The finding's own. Without the edition of their check, they recur only as warnings.
+        beside: The other findings that need its faults. They may be other damage of the same bug, so it is not fixed
+            while its own script shows one of them.
         draw: Returns the trial of a search with this number and the same settings.
         on_progress: Is called after each run that has not ended the wait.
     """
@@ -284,6 +287,9 @@ def verifying(
                 return evidence
             if unconfirmed := _unconfirmed_among(anomalies, attempt.summary):
                 evidence.obstacle = f"{unconfirmed}; try --jobs 1"
+            if form is _Form.SCRIPT and (remaining := attempt.signatures.intersection(beside)):
+                evidence.obstacle = f"the script still gives {min(remaining).describe()}, which may be the same bug"
+                return evidence
             if warnings := [one for one in attempt.summary.edition_warnings if one.signature.anomaly in anomalies]:
                 evidence.obstacle = f"it has recurred as a warning: {warnings[0].describe()}"
                 return evidence

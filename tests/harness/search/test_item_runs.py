@@ -1,0 +1,34 @@
+"""An item is judged without the problems that another item shows with fewer or milder faults."""
+
+import pytest
+from tests.harness.search.made_up import failure, finished
+
+from seatrial.harness.search.checklist import Checklist, Outcome, PlannedItem, State
+from seatrial.harness.search.item_runs import item_run
+
+
+def run_with(name, kinds, *, ends_trial=False):
+    ending = {"doubt": "it ended early", "cause": name} if ends_trial else {}
+    run = finished(failure(kinds, name=name), item=Outcome(State.PASSED, "read back"), **ending)
+    return item_run(run.summary, run.examination, nodes=3)
+
+
+@pytest.mark.parametrize(
+    ("name", "kinds", "ends_trial", "state"),
+    [
+        ("term-went-back", "power-failure", False, State.PASSED),
+        ("term-went-back", "disk-error kill", False, State.PASSED),
+        ("term-went-back", "kill kill", False, State.FAILED),
+        ("term-went-back", "partition", False, State.FAILED),
+        ("process-crashed", "power-failure", True, State.NOT_TESTED),
+        ("lost-write", "power-failure", False, State.FAILED),
+    ],
+)
+@pytest.mark.parametrize("order", [1, -1])
+def test_a_problem_that_a_kill_causes_is_no_failure_of_a_harsher_item(name, kinds, ends_trial, state, order):
+    checklist = Checklist(PlannedItem(name=item, title="", seed=0) for item in ("restart", "other"))
+    runs = [("restart", run_with(name, "kill")), ("other", run_with(name, kinds, ends_trial=ends_trial))]
+    for item, run in runs[::order]:
+        checklist.add(item, run)
+    assert (checklist.outcome_of("restart").state, checklist.outcome_of("other").state) == (State.FAILED, state)
+    assert name in checklist.outcome_of("other").detail
