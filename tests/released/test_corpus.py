@@ -62,6 +62,8 @@ def cases():
         if "search" in user:
             script = f"seatrial search --env local --repeat 1 --seed 1 --nodes 3 {user['search']}"
             yield pytest.param(script, True, id=f"{name}-search")
+            if user.get("checklist"):  # `--repeat` and a shorter budget both skip it.
+                yield pytest.param(script.replace("--repeat 1", "--budget 10s"), True, id=f"{name}-checklist")
 
 
 def run_script(script, **settings):

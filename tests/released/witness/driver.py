@@ -63,3 +63,7 @@ def recording(method):
 for name, method in inspect.getmembers(Witness, inspect.isfunction):
     if not name.startswith("_") and name not in ABILITIES:
         setattr(Witness, name, recording(method))
+
+
+class WitnessOf07(Witness):
+    edition = "0.7"

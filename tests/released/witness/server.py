@@ -1,13 +1,19 @@
-"""A sound store of one node that appends the kind of each request to a file: server.py DATA_DIR PEER HTTP FILE"""
+"""A sound store of one node that appends the kind of each request to a file: server.py DATA_DIR PEER HTTP FILE
+
+For each write, it appends its cluster's id and the path to the file `writes` beside that one.
+"""
 
 import re
 import socket
 import sys
+import uuid
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 from urllib.parse import parse_qs, quote, urlsplit
 
 directory, peer, http, received = sys.argv[1:]
+if not (cluster := Path(directory, "cluster")).exists():
+    cluster.write_text(uuid.uuid4().hex)
 
 
 class Handler(BaseHTTPRequestHandler):
@@ -43,6 +49,9 @@ class Handler(BaseHTTPRequestHandler):
             words.append("on a separate cluster")
         with Path(received).open("a") as file:
             print(*words, file=file)
+        if self.command != "GET":
+            with Path(received).with_name("writes").open("a") as file:
+                print(cluster.read_text(), url.path, file=file)
 
     def reply(self, status, body=b""):
         self.send_response(status)
