@@ -14,7 +14,7 @@ from seatrial.checkers.answers import proposals
 from seatrial.checkers.answers.comparison import Comparison
 from seatrial.checkers.answers.fields import Answer, describe_differences
 from seatrial.checkers.answers.habits import EXISTENCE, HTTP_STATUS
-from seatrial.checkers.answers.log import PREFIX, Policy
+from seatrial.checkers.answers.log import PREFIX, UNUSED_KEY, Policy
 from seatrial.checkers.answers.rules import (
     ANSWER_CHANGED,
     DIFFERENT_ANSWERS,
@@ -161,7 +161,7 @@ def _anomaly(finding: Finding, origin_ns: int) -> Anomaly:
         detail["former_signature"] = {"error": mismatch.former_error}
     return Anomaly(
         name=name,
-        message=f"{summary_of(mismatch)}: {_circumstances(finding)}; {_changes_of(finding)}",
+        message=f"{summary_of(mismatch)}: {_circumstances(finding)}{_changes_of(finding)}",
         key=PREFIX + mismatch.question.key,
         node=failing_node,
         time_ns=time_ns,
@@ -170,9 +170,11 @@ def _anomaly(finding: Finding, origin_ns: int) -> Anomaly:
 
 
 def _changes_of(finding: Finding) -> str:
+    if finding.mismatch.question.key == UNUSED_KEY:
+        return ""
     accepted = ", ".join(without_repeats(one.operation for one in finding.changes if one.is_acknowledged))
     uncertain = ", ".join(without_repeats(one.operation for one in finding.changes if not one.is_acknowledged))
-    text = f"the accepted changes were: {accepted or 'none':.400}"
+    text = f"; the accepted changes were: {accepted or 'none':.400}"
     return f"{text}; these had an unknown outcome: {uncertain:.200}" if uncertain else text
 
 
@@ -195,6 +197,8 @@ def _circumstances(finding: Finding) -> str:
         return f"{quiet}the read still failed, although its last answer had been {expected.text}"
     if name == ANSWER_CHANGED or not mismatch.may_be_lag:
         although = "no change that resets it was sent" if mismatch.is_counter else "no change was sent in between"
+        if mismatch.question.key == UNUSED_KEY:
+            although = "no change that could explain this was sent in between"
         return f"the answer was {expected.text}, and later {actual.text}, although {although}"
     both = f"{answered} and {speakers([actual.node])} {actual.text}"
     if name == UNSTABLE_ANSWER:

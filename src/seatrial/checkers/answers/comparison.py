@@ -324,6 +324,8 @@ class Comparison:
             return False
         # The fallen counter of a single node is asked about again after the experiment, like any changed answer.
         is_alone = self.has_cohort and len(survey.served_ns) == 1 and signature.anomaly == ANSWER_CHANGED
+        if is_alone and self.policy is not Policy.LEARNED:
+            return False
         share = BRIEF_PATIENCE_SHARE if is_alone or signature in self.found else 1
         return survey.lasted_ns(question, signature) < share * survey.entry.patience_ns
 

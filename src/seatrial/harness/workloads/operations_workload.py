@@ -50,7 +50,8 @@ def policy_of(driver: object, edition: Edition, kind: type | None) -> Policy:
     if kind.__module__.startswith(_NAMED_SYSTEMS):
         is_of_base_edition = kind is getattr(type(driver), "clients", {}).get(NAME)
         return Policy.LEARNED if is_of_base_edition else Policy.NAMED
-    return Policy.LEARNED if type(driver).__module__.startswith(_NAMED_SYSTEMS) else Policy.DECLARED
+    driver_class = type(driver).__mro__[1] if getattr(driver, "is_user_build", False) else type(driver)
+    return Policy.LEARNED if driver_class.__module__.startswith(_NAMED_SYSTEMS) else Policy.DECLARED
 
 
 @dataclass(eq=False, kw_only=True)

@@ -121,7 +121,10 @@ class TwinExperiment:
         """Return for how long to watch the twins of objects of this age. Earlier editions need `patient_s`."""
         if self._requests.is_hasty:
             return 0
-        return max(WATCH_S_MIN, min(patient_s, PATIENT_S_MAX) if self._is_patient else min(age_s, WATCH_S_MAX))
+        if self._is_patient:
+            return max(WATCH_S_MIN, min(patient_s, PATIENT_S_MAX))
+        has_known_habits = self._comparison.policy is Policy.NAMED
+        return WATCH_S_MIN if has_known_habits else max(WATCH_S_MIN, min(age_s, WATCH_S_MAX))
 
     # -- answers that have changed although no change was sent
 

@@ -8,7 +8,7 @@ from functools import partial
 from itertools import islice
 from typing import Final
 
-from seatrial.checkers.answers.log import Faulted
+from seatrial.checkers.answers.log import Faulted, Policy
 from seatrial.checkers.answers.sequences import Severity, Timing
 from seatrial.env import Rng
 from seatrial.fault_traits import Trait
@@ -66,8 +66,14 @@ class CohortCheck:
             return
         await self._read_changed()
         self._absence_s = absence_s
-        self.cohort.plan_late_changes(spares_nodes=absence_s > 0)
+        if absence_s or not self._needs_quiet_episode():
+            self.cohort.plan_late_changes(spares_nodes=absence_s > 0)
         await self._start_race()
+
+    def _needs_quiet_episode(self) -> bool:
+        """Return whether no drawn change may race. Once one is in doubt, a total of all objects cannot be compared."""
+        has_keyless_read = not all(read.has_key for read in self._requests.reads)
+        return self._episodes == 1 and has_keyless_read and self._comparison.policy is not Policy.LEARNED
 
     def on_fault(self, event: FaultEvent) -> None:
         if event.type == "heal":  # A response that the fault has cut off is not worth its timeout.
