@@ -59,3 +59,13 @@ def test_a_terminal_gets_one_area_that_fits_and_is_erased_at_the_end(monkeypatch
         headline, _, finding, last = (reader.readline().decode().rstrip() for _ in range(4))
     assert headline.endswith("2 trials, 1 finding") and len(finding) <= 30 and "\x1b" not in finding
     assert last.endswith("\x1b[3A\r\x1b[Jthe summary")
+
+
+def test_a_note_on_a_terminal_breaks_between_words(monkeypatch):
+    monkeypatch.setenv("TERM", "xterm")
+    screen, device = pty.openpty()
+    termios.tcsetwinsize(device, (24, 20))
+    with os.fdopen(screen, "rb", buffering=0) as reader, os.fdopen(device, "w") as stream:
+        Progress(stream).note("found a stale read with --seed 1")
+        first, second = (reader.readline().decode().rstrip() for _ in range(2))
+    assert first.endswith("found a stale read") and second == "  with --seed 1"

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 import os
+import textwrap
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
@@ -93,8 +94,11 @@ class Progress:
         self._activities: dict[tuple[str, int], str] = {}  # the last line of each slow run, by its place and seed
 
     def note(self, text: str) -> None:
-        """Print a line that stays."""
-        self._write(printable(text) + "\n")
+        """Print a line that stays. A terminal would break it inside a word."""
+        line = printable(text)
+        if self._is_live and (columns := os.get_terminal_size(self._stream.fileno()).columns):
+            line = textwrap.fill(line, columns, subsequent_indent="  ", break_long_words=False, break_on_hyphens=False)
+        self._write(line + "\n")
 
     def note_items(self, items: Sequence[ShownItem]) -> None:
         """Print each item of the checklist whose result is new. One that had no trial waits for the summary."""
