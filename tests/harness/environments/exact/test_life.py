@@ -91,7 +91,12 @@ def check_sentence(fact, times):
     def nodes_at(stage):
         return {node for node in NODES if times.get((node, stage), math.inf) <= fact.time_ns}
 
-    if " acknowledged " in fact.text:
+    if hasty := re.match(r"node (\d) received .* answered node (\d) without (\w+) it; then node \2 ack", fact.text):
+        assert int(hasty[1]) == fact.node and fact.node in nodes_at(Stage.RECEIVED) - nodes_at(Stage.SYNCED)
+        assert (hasty[3] == "syncing") == (fact.node in nodes_at(Stage.WRITTEN))
+        assert (int(hasty[2]), Stage.ACKNOWLEDGED) in times
+        assert named_nodes("when only (.*) of 3 had synced", fact.text) == nodes_at(Stage.SYNCED)
+    elif " acknowledged " in fact.text:
         assert (*named_nodes(r"^node (\d)", fact.text), Stage.ACKNOWLEDGED) in times
         assert named_nodes("when only (.*) of 3 had synced", fact.text) == nodes_at(Stage.SYNCED)
         assert named_nodes("; (.*) had written it", fact.text) == nodes_at(Stage.WRITTEN) - nodes_at(Stage.SYNCED)
