@@ -139,7 +139,7 @@ class Machines(ABC):
     def short_writes(
         self, node: int, counted: Counter[str], *, files: str, times: int
     ) -> AbstractAsyncContextManager[None]:
-        """Write only half of the data of a write, and fail the next write to the same file with ENOSPC.
+        """Write only the first part of a write, and fail the next write to the same file with ENOSPC.
 
         `files` and `times` are as in `hit_calls`. `counted` receives the number of writes that were cut short.
         """

@@ -178,9 +178,11 @@ class FailCall(OnCalls):
 
 
 class ShortWrite(Fault):
-    """Write only half of the targets' next write, and fail the following write to that file, as a disk that fills up.
+    """Cut the targets' next write short, and fail the following write to that file, as a disk that fills up.
 
-    `files` is a glob pattern. `times` is the number of writes that are cut short, or 0 for no limit.
+    Half of an append is written. Any other write ends with its first block of 4 KiB, or fails if it has only one,
+    because a disk does not fill up within a block. `files` is a glob pattern. `times` is the number of writes that are
+    cut short, or 0 for no limit.
     """
 
     needs: ClassVar[str] = "calls"

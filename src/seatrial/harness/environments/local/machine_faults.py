@@ -227,7 +227,8 @@ class LocalMachines(Machines):
     def short_writes(
         self, node: int, counted: Counter[str], *, files: str, times: int
     ) -> AbstractAsyncContextManager[None]:
-        return self._hit(node, counted, "writes_cut_short", on="write", action="short", files=files, times=times)
+        rule = {"on": "write", "action": "short", "whole_blocks": True, "files": files, "times": times}
+        return self._hit(node, counted, "writes_cut_short", **rule)
 
     @asynccontextmanager
     async def held_call(self, node: int, call: FileCall, *, files: str = "*", nth: int = 1) -> AsyncIterator[HeldCall]:

@@ -123,9 +123,10 @@ long write_to_file(Thread *t, int fd, struct iovec data, off_t offset, int optio
     if (flags & O_DIRECT && (start | data.iov_len) % SECTOR_BYTES) return -EINVAL; /* A tmpfs would accept it. */
     TRY(limit_write(t, start, &data.iov_len));
     if (t->call.is_cut_short && data.iov_len) {
-        data.iov_len /= 2;
-        if (flags & O_DIRECT) data.iov_len -= data.iov_len % SECTOR_BYTES;
-        if (!data.iov_len) return -ENOSPC;
+        bool appends = start + data.iov_len > (u64)status.st_size && !(flags & O_DIRECT);
+        size_t kept = appends ? data.iov_len / 2 : (size_t)(PAGE_SIZE - start % PAGE_SIZE);
+        if (!kept || kept >= data.iov_len) return -ENOSPC;
+        data.iov_len = kept;
     }
     Change *change = before_change(node, fd, start, data.iov_len);
     long written = or_error(pwritev2(fd, &data, 1, offset, options));

@@ -48,6 +48,7 @@ ADD_AND_SEND = 2
 MESSAGE_BYTES = 1 << 16
 ASYNCHRONOUS: Final = ("io_uring_setup", "io_uring_enter", "io_setup", "io_submit")
 PROBLEMS_MAX: Final = 20
+BLOCK_BYTES: Final = 4096
 INTERRUPTION: Final = struct.Struct("d?")  # The fields of `interruptions.Interruption`, or zeros.
 
 
@@ -74,6 +75,7 @@ class CallFault:
     error: int = 0
     delay_s: float = 0
     action: str = ""  # "short", "stop", "stop-after", or "hold" to delay all calls until the rule is removed
+    whole_blocks: bool = False  # Whether a short write that does not extend its file ends at the end of a block.
     held: str = ""  # The call at which the hold began.
     seen: int = 0
     hit: int = 0
@@ -465,9 +467,11 @@ class Supervisor:
             if rule.delay_s or rule.action == "stop":
                 return True
             if rule.action == "short":
-                if _write_half(node, notification, request):
+                if _write_half(node, notification, request, whole_blocks=rule.whole_blocks):
                     return True
                 error = errno.ENOSPC
+                if rule.whole_blocks:
+                    node.full_file = request.path
         if error:
             if recorder:
                 recorder.append(operation._replace(error=error))
@@ -501,13 +505,19 @@ def _divert_or_reject(node: SupervisedNode, confinement: Confinement, notificati
     return ruling != ALLOW
 
 
-def _write_half(node: SupervisedNode, notification: Notification, request: RequestedOperation) -> bool:
+def _write_half(
+    node: SupervisedNode, notification: Notification, request: RequestedOperation, *, whole_blocks: bool
+) -> bool:
     """Simulate a disk that fills up: write half of the data on the node's behalf, and report a short write.
 
     Return False if this call cannot be split.
     """
-    call, half = notification.call, (request.data or b"")[: request.length // 2]
-    if not half or "write" not in call.name:
+    kept = request.length // 2
+    appends = request.status is not None and request.offset + request.length > request.status.st_size
+    if whole_blocks and (request.direct or not appends):
+        kept = BLOCK_BYTES - request.offset % BLOCK_BYTES
+    call, half = notification.call, (request.data or b"")[:kept]
+    if not half or kept >= request.length or "write" not in call.name:
         return False
     if request.moves_offset and not _seek(call.thread, request.descriptor, request.offset + len(half)):
         return False
