@@ -6,6 +6,7 @@ Invariant: the stack trace of a warning never gives the place of a crash.
 from __future__ import annotations
 
 import re
+import signal
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from enum import IntEnum
@@ -30,6 +31,7 @@ EARLIER_ERRORS_MAX: Final = 30
 LEVEL_WITHIN_CHARACTERS: Final = 120
 LAST_WORDS_MAX: Final = 20  # lines between an uncaught error and the exit
 TRACE_LINE_MAX: Final = 1000
+FATAL_SIGNALS: Final = (signal.SIGABRT, signal.SIGBUS, signal.SIGFPE, signal.SIGILL, signal.SIGSEGV, signal.SIGTRAP)
 PARSERS: Final = (python_traces, rust_traces, go_traces, recovered_go_traces, cpp_traces, thrown_traces)
 
 
@@ -108,6 +110,11 @@ def root_cause_in(log: str) -> LoggedError:
     if trace is None:
         return error
     return error._replace(message=trace.headline[:LINE_MAX], frame=trace.frame or error.frame, wrapper=trace.wrapper)
+
+
+def has_panicked(exit_status: int, log: str) -> bool:
+    """Return whether a process died of a fatal signal or with a stack trace, as opposed to an orderly exit."""
+    return -exit_status in FATAL_SIGNALS or _trace_of(fatal_error_in(log), log) is not None
 
 
 def _trace_of(error: LoggedError, log: str) -> Trace | None:

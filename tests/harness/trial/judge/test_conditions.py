@@ -142,7 +142,13 @@ def test_many_short_stalls_count_only_if_a_method_of_the_user_caused_them(place,
 
 
 def test_a_run_without_an_acknowledgement_is_unknown():
-    assert_unknown(judged(load(write="fail", read="fail")), "no operation was acknowledged")
+    assert_unknown(judged(load(write="fail", read="fail")), "the cluster never accepted a write")
+    assert "no operation was acknowledged" in judged(load(write="fail", read="fail")).reason
+
+
+@pytest.mark.parametrize("read", ["ok", "fail"])
+def test_a_cluster_that_never_accepts_a_write_says_so_first(read):
+    assert judged(load(write="fail", read=read)).reason.startswith("the cluster never accepted a write")
 
 
 def test_faults_that_had_no_time_are_not_missed_if_the_run_ended_early():

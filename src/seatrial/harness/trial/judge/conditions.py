@@ -269,18 +269,33 @@ def assess(claims: Claims, evidence: Evidence, stops: Sequence[Stop] = ()) -> As
     acknowledged = sum(op.type is OpType.OK for op in evidence.history)
     broken = {rule: _doubts_of(rule, claims, evidence) for rule in RULES}
     doubts = [doubt_of_stop(stop) for stop in stops]
+    refusal = _lack_of_writes(evidence)
     if broken[harness_kept_up]:  # Timeouts and missing responses then say nothing about the system.
         doubts = broken[harness_kept_up]
     elif not acknowledged:
-        doubts.append(Doubt(DoubtKind.CONDITION, "no operation was acknowledged", NOTHING_ACKNOWLEDGED))
+        text = f"{refusal}, and no operation was acknowledged" if refusal else "no operation was acknowledged"
+        doubts.insert(0, Doubt(DoubtKind.CONDITION, text, NOTHING_ACKNOWLEDGED))
     else:
         # An incomplete run lacks final reads and recovery, and the reason for that is already given.
         consequences = (system_recovered, checkers_could_fail) if stops else ()
         for rule in RULES:
             if rule not in consequences:
                 doubts += broken[rule]
+        if doubts and refusal:  # It explains the other doubts, so it comes first.
+            doubts.insert(0, Doubt(DoubtKind.CONDITION, refusal, NOTHING_ACKNOWLEDGED))
     stats = {"acknowledged": acknowledged, "unfinished": len(stops)}
     return Assessment(doubts, list(_omissions(claims, evidence)), stats)
+
+
+def _lack_of_writes(evidence: Evidence) -> str:
+    """Return a sentence if writes were sent and none of them succeeded, or else ""."""
+    last = None
+    for op in evidence.history:
+        if op.type is not OpType.INVOKE and access_of(op) == "write":
+            if op.type is OpType.OK:
+                return ""
+            last = op
+    return "" if last is None else f"the cluster never accepted a write (last error: {last.error!s:.120})"
 
 
 def doubt_of_stop(stop: Stop) -> Doubt:

@@ -21,7 +21,8 @@ from seatrial.env import RealClock
 from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.cluster.driver_edition import declared_by
-from seatrial.harness.cluster.errors import ClusterError, NodeExited
+from seatrial.harness.cluster.errors import ClusterError, DeadlineExceeded, NodeExited
+from seatrial.harness.cluster.fatal_errors import has_panicked
 from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.cluster.survival import objection_on_only_node
 from seatrial.harness.environments.local.cluster import ProcessCluster
@@ -156,9 +157,10 @@ async def _note_participation(probes: Probes, collected: Collected, timeout_s: f
 
 
 async def _set_up(cluster: ProcessCluster, workloads: Sequence[Workload], console: Console) -> list[Endpoint] | None:
-    """Set up the workloads and return the nodes' endpoints, or None if a declared operation has crashed a node.
+    """Set up the workloads and return the nodes' endpoints, or None if a node's crash is a finding.
 
-    Raises CouldNotRun if the setup fails. If a process exits meanwhile, it is raised without waiting for a timeout.
+    That is so if a declared operation has crashed it, or if it has panicked after it was ready, and nothing suggests a
+    mistake in the system's description. After any other exit or failure, CouldNotRun is raised at once.
     """
     try:
         return await cluster.unless_exited(prepare(cluster, workloads, console))
@@ -166,12 +168,17 @@ async def _set_up(cluster: ProcessCluster, workloads: Sequence[Workload], consol
         has_sent_operations = any(isinstance(one, OperationsWorkload) and one.watch for one in workloads)
         if has_sent_operations and cluster.crashes():
             return None
-        raise CouldNotRun(with_diagnosis(cluster, error)) from error
+        diagnosed = with_diagnosis(cluster, error)
+        exits = [one for one in cluster.crashes() if one.node and not (one.starting or one.cause)]
+        if diagnosed == str(error) and any(has_panicked(one.exit_status, one.log_tail) for one in exits):
+            return None
+        has_no_leader = isinstance(error.__cause__, DeadlineExceeded) and not cluster.crashes()
+        raise CouldNotRun(f"the cluster never accepted a write: {diagnosed}" if has_no_leader else diagnosed) from error
 
 
 def _record_of_early_crash(cluster: Cluster) -> Collected:
     crashes = list(cluster.crashes())
-    text = f"the load never started, because {crashes[0].who} crashed while the declared operations were first sent"
+    text = f"the load never started, because {crashes[0].who} crashed while the workloads were being prepared"
     stop = Stop(StopKind.NODE_LOST, text, tuple(crash.node for crash in crashes if crash.node))
     return Collected(recorder=Recorder(RealClock()), crashes=crashes, stops=[stop])
 
