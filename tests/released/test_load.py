@@ -16,6 +16,7 @@ from seatrial.harness.faults.plan import FaultPlan, Load
 from seatrial.harness.search.checklist import Checklist, Lack, Outcome, State
 from seatrial.harness.search.checklist_trials import Opening, planned_items
 from seatrial.harness.search.cohorts import cohort_trial
+from seatrial.harness.search.facts import Facts
 from seatrial.harness.search.quotas import RECORD_BYTES, written_bytes
 from seatrial.harness.search.trials import RATE, Space
 
@@ -39,7 +40,7 @@ def planned_trials(space):
     yield from filter(None, (cohort_trial(space, number, is_large=True) for number in range(12)))
     for lack in (Lack.SNAPSHOT, Lack.TRANSFER):
         checklist = Checklist(planned_items(space, 1))
-        opening = Opening(checklist, 60, is_long=True)
+        opening = Opening(checklist, Facts(), 60, is_long=True)
         yield from (one.trial for one in iter(lambda: opening.next_quick_trial(space), None))  # noqa: B023
         checklist.add(ItemName.SNAPSHOT, Outcome(State.NOT_TESTED, lack=lack))
         yield from (one.trial for one in iter(lambda: opening.further_trial(space), None))  # noqa: B023

@@ -13,7 +13,7 @@ from seatrial.history import Json, Op
 AUDIT: Final = "recovery-audit"
 INVISIBLE_WRITE: Final = "invisible-write"
 READ_ONLY_NODES: Final = "read_only_nodes"  # a key of the verdict's statistics
-SOLE_WRITER: Final = "sole_writer"  # another one, if only one node acknowledged the writes that every node was sent
+ACKNOWLEDGED_BY: Final = "acknowledged_by"  # another one, if every node was sent writes and all keys were written
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -76,8 +76,8 @@ def verdict_of_audit(record: AuditRecord) -> Verdict:
     stats: dict[str, Json] = {"keys": record.keys, "requests": record.requests}
     if record.read_only_nodes:
         stats[READ_ONLY_NODES] = list(record.read_only_nodes)
-    if len(record.acknowledged_by) == 1 and not record.refusals:
-        stats[SOLE_WRITER] = record.acknowledged_by[0]
+    if record.acknowledged_by and not record.refusals:
+        stats[ACKNOWLEDGED_BY] = list(record.acknowledged_by)
     if record.retries is not None:
         found.extend(_applied_twice(retry) for retry in record.retries if retry.was_applied_again)
         stats["retries"] = len(record.retries)

@@ -11,6 +11,8 @@ from seatrial.cli.doctor.checklist import run_checklist
 from seatrial.harness.faults.catalogue import CHECKLIST
 from seatrial.harness.search.checklist import Checklist
 from seatrial.harness.search.checklist_trials import planned_items
+from seatrial.harness.search.facts import Facts
+from seatrial.harness.search.probes import first_facts
 from seatrial.harness.search.trials import Space
 
 pytestmark = [pytest.mark.slow, pytest.mark.full, pytest.mark.timeout(900)]
@@ -56,13 +58,26 @@ def run_items(directory, names, old="", new="", *, has_status=True):
     (file := directory / "raftkv.toml").write_text(system if has_status else re.sub(r"\[status\][^[]*", "", system))
     space = Space.of({"system": str(file), "environment": "exact", "seed": 1, "bundle": False, "deletions": "never"})
     checklist = Checklist(item for item in planned_items(space, 1) if item.name in names)
-    return {item.name: item for item in run_checklist(checklist, space, directory / "runs")}
+    facts = Facts(first_facts(space))
+    return {item.name: item for item in run_checklist(checklist, facts, space, directory / "runs")}
 
 
 @pytest.mark.parametrize("has_status", [True, False])
 def test_the_sound_store_passes_every_item_that_it_has_the_operations_for(engine, tmp_path, has_status):
     items = run_items(tmp_path, CHECKLIST, has_status=has_status)
     assert {name: item.detail for name, item in items.items() if item.state != "passed"}.keys() == {"member-replaced"}
+    assert not [item.detail for item in items.values() if "each node in turn" in item.detail]
+
+
+@pytest.mark.parametrize(("relays", "state"), [(False, "passed"), (True, "not tested")])
+def test_an_item_is_not_charged_with_the_loss_of_the_leader(engine, tmp_path, monkeypatch, relays, state):
+    """Node 1 always leads first, and every other leader has forgotten the keys. `relays` hides who leads."""
+    monkeypatch.setattr(Facts, "has_known_leader", False if relays else Facts.has_known_leader)
+    old = "now + ELECTION_MS + random() % ELECTION_MS; }"
+    new = """now + ELECTION_MS + (me == 1 && !term ? -250 : random() % ELECTION_MS);
+        if (role == CANDIDATE && me != 1) items.size = 0, memset(slots, 0, sizeof slots); }"""
+    items = run_items(tmp_path, ["replication", "follower-down", "leader-killed"], old, new, has_status=False)
+    assert (items["follower-down"].state, items["leader-killed"].state) == (state, "failed")
 
 
 @pytest.mark.parametrize("name", MISTAKES)
@@ -75,3 +90,14 @@ def test_an_item_fails_with_its_mistake(engine, tmp_path, name):
 def test_a_store_that_keeps_only_the_number_has_not_shown_a_large_value(engine, tmp_path):
     item = run_items(tmp_path, ["large-value"], "size > REQUEST_BYTES_MAX", "0")["large-value"]
     assert item.state == "not tested" and "only the number" in item.detail
+
+
+@pytest.mark.parametrize("has_status", [True, False])
+@pytest.mark.parametrize(
+    ("vote", "state", "text"),
+    [("return 0;", "not tested", "never accepted a write"), ("abort();", "failed", "process-crashed")],
+)
+def test_a_cluster_without_a_leader_says_so_and_its_panic_is_a_finding(engine, tmp_path, has_status, vote, state, text):
+    old = "static int on_vote(Message *m) {"
+    item = run_items(tmp_path, ["replication"], old, f"{old} {vote}", has_status=has_status)["replication"]
+    assert item.state == state and text in item.detail[:80], item.detail

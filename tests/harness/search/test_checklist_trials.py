@@ -64,3 +64,16 @@ def test_the_clients_send_during_the_restart_that_follows_a_snapshot(tmp_path):
         assert not shape.is_quiet(0)
 
     asyncio.run(restart())
+
+
+def test_only_edition_0_8_adds_items_and_the_short_write(tmp_path):
+    def tried(line):
+        (file := tmp_path / f"{len(line)}.toml").write_text(
+            f'name = "s"\ncommand = ["true"]\nports.peer = 7000\n{line}'
+        )
+        space = Space.of({"system": str(file), "environment": "local", "seed": 1})
+        return {item.name: item.seed for item in planned_items(space, 1) if not item.obstacle}, space.kinds
+
+    (old, old_kinds), (new, new_kinds) = tried(""), tried('edition = "0.8"')
+    assert old.items() < new.items() and max(old.values()) < 10_000_000 < min(new[name] for name in new.keys() - old)
+    assert ("short-write" in old_kinds, "short-write" in new_kinds) == (False, "fail-call" in new_kinds)

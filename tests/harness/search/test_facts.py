@@ -9,7 +9,7 @@ from tests.harness.search.simulated import SimulatedPool, search_in
 from seatrial.checkers.problems import Signature
 from seatrial.env import Rng
 from seatrial.harness.environments.exact.departures import ENGINE
-from seatrial.harness.output.report.summary import RunSummary
+from seatrial.harness.output.report.summary import CheckerSummary, RunSummary
 from seatrial.harness.search.checklist import Outcome, State
 from seatrial.harness.search.facts import Facts
 from seatrial.harness.trial.runners.finished import Finished
@@ -64,3 +64,20 @@ def facts_of(root, rng, problems):
 def test_an_unrelated_problem_changes_no_fact(seed, tmp_path):
     problem = Signature(Rng(seed).child("problem").choice(["thread-died", "nonlinearizable", "replica-stuck"]))
     assert facts_of(tmp_path / "with", Rng(seed), [problem]) == facts_of(tmp_path / "without", Rng(seed), [])
+
+
+@pytest.mark.parametrize(
+    ("writers", "trial", "shown"),
+    [
+        ([2], Trial(nodes=3, faults=()), "yes (observed: node 2 acknowledged writes, and the others refused"),
+        ([1, 2, 3], Trial(nodes=3, faults=()), "no (observed: nodes 1, 2 and 3 acknowledged writes"),
+        ([2], Trial(nodes=3, faults=("kill",)), "unknown"),
+        ([1], Trial(nodes=1, faults=()), "unknown"),
+    ],
+)
+def test_the_writes_of_a_run_without_faults_show_whether_there_is_a_leader(writers, trial, shown):
+    facts = Facts()
+    audit = CheckerSummary(checker="recovery-audit", validity="VALID", stats={"acknowledged_by": writers})
+    facts.add_trial(trial, RunSummary(checkers=(audit,)))
+    assert f"has a known leader: {shown}" in " ".join(fact.describe() for fact in facts.shown())
+    assert facts.has_known_leader is shown.startswith("yes")

@@ -14,6 +14,7 @@ from seatrial.harness.faults.catalogue import CHECKLIST
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.search.checklist import Checklist
 from seatrial.harness.search.checklist_trials import planned_items
+from seatrial.harness.search.facts import Facts
 from seatrial.harness.search.trials import Space
 from seatrial.history import OpType
 
@@ -127,7 +128,7 @@ def test_the_checklist_reads_the_receiver_of_a_snapshot(engine, tmp_path, has_mi
     subprocess.run([shutil.which("cc") or "gcc", "-o", "raftkv", "raftkv.c"], cwd=tmp_path, check=True)
     (system := tmp_path / "raftkv.toml").write_text((RAFT / "raftkv.toml").read_text().replace('digest = "digest"', ""))
     space = Space.of({"system": str(system), "environment": "exact", "seed": 1, "bundle": False, "deletions": "never"})
-    items = run_checklist(Checklist(planned_items(space, 1)), space, tmp_path / "runs")
+    items = run_checklist(Checklist(planned_items(space, 1)), Facts(), space, tmp_path / "runs")
     states = {item.name: item.state for item in items}
     assert states == dict.fromkeys(CHECKLIST, "passed") | {"snapshot": snapshot, "member-replaced": "not tested"}
 
@@ -143,5 +144,5 @@ def test_followers_that_never_take_over_fail_the_checklist(engine, tmp_path):
     (system := tmp_path / "raftkv.toml").write_text((RAFT / "raftkv.toml").read_text().replace("commit_index =", "#"))
     space = Space.of({"system": str(system), "environment": "exact", "seed": 1, "bundle": False, "deletions": "never"})
     checklist = Checklist(one for one in planned_items(space, 1) if one.name == "leader-killed")
-    first, second = run_checklist(checklist, space, tmp_path / "runs")
+    first, second = run_checklist(checklist, Facts(), space, tmp_path / "runs")
     assert first.has_stalled and second.detail.startswith("majority-stalls")

@@ -97,7 +97,6 @@ def test_an_edit_during_the_search_stays_beside_the_new_findings(tmp_path):
     pool = SimulatedPool(lambda *run: loses_after_kill(*run) or crashes_by_seed(*run))
     search = begun(tmp_path / "next", pool, runs=1, resume=file.parent)
     file.write_text(file.read_text().replace('"known"', '"edited"') + "# a comment")
-    new = search.conclude(search.run()).findings
-    reasons = [entry["accepted"] for entry in tomllib.loads(file.read_text())["finding"]]
-    assert new and reasons == ["edited", *[""] * len(new)]
+    search.conclude(search.run())
+    assert [entry["accepted"] for entry in tomllib.loads(file.read_text())["finding"]] == ["edited", ""]
     assert "# a comment" in file.read_text()

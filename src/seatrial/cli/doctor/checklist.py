@@ -30,7 +30,7 @@ UNLESS_VOLATILE: Final = "only if the system is not meant to survive that crash,
 
 def run_checklist(checklist: Checklist, facts: Facts, space: Space, root: Path) -> Iterator[ShownItem]:
     """Yield each item when its trial has ended, and then those that had none. Failed runs stay in `root`."""
-    opening = Opening(checklist)
+    opening = Opening(checklist, facts)
     tried = set()
     with closing(Runner(Repeats(runs=1))) as runner:
         while item := opening.next_quick_trial(space) or opening.further_trial(space):

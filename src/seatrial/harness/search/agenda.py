@@ -7,6 +7,7 @@ from typing import Final
 
 from msgspec import structs
 
+from seatrial.harness.faults.catalogue import ItemName
 from seatrial.harness.search.accounts import HALF
 from seatrial.harness.search.checklist_trials import ItemTrial, Opening
 from seatrial.harness.search.controls import Controls
@@ -19,6 +20,7 @@ from seatrial.harness.search.schedule import is_cohort_due, next_cohort, next_tr
 from seatrial.harness.search.state import SearchState
 from seatrial.harness.search.tasks import Phase, Task
 from seatrial.harness.trial.runners.repeat import Repeats
+from seatrial.harness.trial.settings.facts import Topic
 
 COHORT_PERIOD: Final = 3  # One in so many of the trials that `--repeat` counts is a cohort.
 FOLLOWING_WORKERS: Final = (2, 8)  # Within these limits, findings get half of the workers while trials are drawn.
@@ -35,7 +37,10 @@ class Agenda:
         self.probes, self.controls = Probes(state), Controls(state)
         self._retries, self._follow_up = Retries(state, self._width), FollowUp(state, self._width)
         self._state, self._accounts = state, state.accounts
-        self._opening = Opening(state.campaign.checklist, repeats.budget_s or 0, is_long=state.accounts.is_long)
+        campaign = state.campaign
+        self._opening = Opening(
+            campaign.checklist, campaign.facts, repeats.budget_s or 0, is_long=state.accounts.is_long
+        )
         self._runs = repeats.runs
         self._memory = memory
         self._workers = workers
@@ -50,7 +55,7 @@ class Agenda:
         """Return the most urgent run that can start now."""
         if task := self.controls.next_task() or self.probes.next_task():
             return task
-        if self.probes.is_waiting:
+        if self.probes.is_waiting or self._is_finding_leader:
             return None
         return next(filter(None, (source() for source in self._order())), None)
 
@@ -107,6 +112,12 @@ class Agenda:
         if task is None and self._accounts.has_time(Phase.FOLLOWING_UP):
             return self.controls.next_task(Phase.FOLLOWING_UP)
         return task
+
+    @property
+    def _is_finding_leader(self) -> bool:
+        """Without a status, the first item shows whether writes reveal the leader. The other plans depend on that."""
+        is_running = any(task.purpose == Item(ItemName.REPLICATION) for task in self._state.running)
+        return is_running and not self._state.campaign.facts.knows(Topic.LEADER)
 
     def _early_item(self) -> Task | None:
         """Items that share the time of findings get half of it before the drawn trials."""

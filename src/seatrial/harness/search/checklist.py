@@ -43,6 +43,7 @@ class Lack(StrEnum):
     RESTART = "restart"  # Another problem ended the trial before a snapshot was loaded.
     WRITES = "writes"  # They stalled while a node was away.
     POWER = "power"  # The power failure was skipped, as on real processes that use io_uring.
+    OWN_FAULT = "own fault"  # Its problems followed the outage of a further node, which may have been the leader.
 
 
 class Outcome(msgspec.Struct, frozen=True, omit_defaults=True):

@@ -19,14 +19,13 @@ from msgspec import structs
 from seatrial.checkers.base import Evidence
 from seatrial.checkers.counts import CountKind, total
 from seatrial.checkers.problems import UNDECLARED_HABIT, DoubtKind, OmissionKind
-from seatrial.checkers.recovery_audit import AUDIT, SOLE_WRITER
 from seatrial.checkers.weak_registers import LINEARIZABLE, REGISTER_LEVELS
 from seatrial.fault_traits import Trait
 from seatrial.harness.cluster.snapshots import quoted
 from seatrial.harness.cluster.survival import NOT_TESTED
 from seatrial.harness.faults.base import node_names
 from seatrial.harness.faults.catalogue import ItemName
-from seatrial.harness.faults.generators.plain import PROMOTION, has_many_writes
+from seatrial.harness.faults.generators.plain import PROMOTION, WITNESS, has_many_writes
 from seatrial.harness.faults.plan import FaultPlan, PlannedFault
 from seatrial.harness.faults.targets import Target
 from seatrial.harness.faults.triggers import SNAPSHOT_SEEN
@@ -82,7 +81,22 @@ def examine_item(name: ItemName, installed: str, run: RunDirectory, summary: Run
         witnesses_in(summary.not_tested),
         summary.established,
     )
-    return structs.replace(examination, item=shown_by(name, records))
+    return structs.replace(examination, item=_of_other_fault(records, examination) or shown_by(name, records))
+
+
+def _of_other_fault(records: Records, examination: Examination) -> Outcome | None:
+    """Return an outcome if no problem was seen before a further node was stopped, and that node may have led."""
+    for event in records.evidence.faults:
+        planned = records.plan.faults[event.id] if event.id < len(records.plan.faults) else None
+        if event.type == "inject" and planned and planned.episode_name == WITNESS and isinstance(planned.target, tuple):
+            seen_ns = [failure.problem.seen_ns or math.inf for failure in examination.failures]
+            if seen_ns and min(seen_ns) > event.time_ns:
+                reason = (
+                    f"its trial found a problem, but only after a {event.fault} of {node_names(event.targets)}, "
+                    f"which may have been the leader; {ADD_POSITION}"
+                )
+                return Outcome(State.NOT_TESTED, reason, lack=Lack.OWN_FAULT)
+    return None
 
 
 def shown_by(name: ItemName, records: Records) -> Outcome:
@@ -102,18 +116,13 @@ def shown_by(name: ItemName, records: Records) -> Outcome:
     return Outcome(State.PASSED, "; ".join(shown), failover_s)
 
 
-def sole_writer_in(summary: RunSummary) -> int | None:
-    """Return the node that alone acknowledged the writes which the run finally sent to every node, if there is one."""
-    audits = (checker.stats for checker in summary.checkers if checker.checker == AUDIT)
-    node = next(audits, {}).get(SOLE_WRITER)
-    return node if isinstance(node, int) and summary.nodes > 1 else None
-
-
 def outcome_of(summary: RunSummary, examination: Examination) -> Outcome:
     """Return the outcome of an item from its run's verdict, and from the evidence that the worker has found."""
     shown = examination.item or Outcome(State.NOT_TESTED, "its trial left no records")
     # Whatever has spoiled this trial would spoil a longer one too, but perhaps not a restart alone.
     lack = Lack.RESTART if shown.lack in (Lack.SNAPSHOT, Lack.TRANSFER) else shown.lack
+    if shown.lack is Lack.OWN_FAULT:
+        return shown
     if examination.failures:
         failed = Outcome.of_problems([failure.problem for failure in examination.failures])
         is_loss = any(failure.problem.signature.anomaly == "lost-write" for failure in examination.failures)

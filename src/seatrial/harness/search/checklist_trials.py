@@ -30,6 +30,7 @@ from seatrial.harness.faults.plan import CHECKLIST_PURPOSE, SECOND_US, FaultPlan
 from seatrial.harness.faults.upgrade_plans import UPGRADE
 from seatrial.harness.search.checklist import Checklist, Lack, PlannedItem
 from seatrial.harness.search.checklist_evidence import examine_item
+from seatrial.harness.search.facts import Facts
 from seatrial.harness.search.trials import Space
 from seatrial.harness.trial.runners.repeat import Job, Repeats
 from seatrial.harness.trial.settings.model import Trial
@@ -77,9 +78,12 @@ def why_no_checklist(repeats: Repeats) -> str:
     return ""
 
 
-def trial_of(item: PlannedItem, space: Space, scenario: Scenario | None = None) -> Trial:
+def trial_of(
+    item: PlannedItem, space: Space, scenario: Scenario | None = None, *, has_sole_writer: bool = False
+) -> Trial:
     """Return the trial of an item, with the system's default options. Only snapshots need its smallest limits."""
     scope = _scope_of(space)
+    scope = replace(scope, setting=replace(scope.setting, has_sole_writer=has_sole_writer))
     is_snapshot = item.name == ItemName.SNAPSHOT
     episodes = (scenario or CHECKLIST[ItemName(item.name)].generate)(scope)
     plan = plan_of(
@@ -99,8 +103,9 @@ def with_evidence(job: Job, name: str, space: Space) -> Job:
 class Opening:
     """The trials that a checklist has yet to start. Only a search that `is_long` sends thousands of writes."""
 
-    def __init__(self, checklist: Checklist, budget_s: float = 0, *, is_long: bool = False) -> None:
+    def __init__(self, checklist: Checklist, facts: Facts, budget_s: float = 0, *, is_long: bool = False) -> None:
         self._checklist = checklist
+        self._facts = facts
         self._budget_s = budget_s
         self._is_long = is_long
         self._waiting = [item for item in checklist.items if not item.obstacle]
@@ -130,7 +135,7 @@ class Opening:
         item = next(item for item in self._checklist.items if item.name == name)
         self._started[name] += 1
         try:
-            return ItemTrial(name, trial_of(item, space, scenario))
+            return ItemTrial(name, trial_of(item, space, scenario, has_sole_writer=self._facts.has_known_leader))
         except Impossible:  # For example, the search has moved to an environment without its fault.
             return None
 

@@ -11,7 +11,9 @@ from collections import Counter
 from collections.abc import Iterable
 from typing import Final, Literal
 
+from seatrial.checkers.recovery_audit import ACKNOWLEDGED_BY, AUDIT
 from seatrial.checkers.stops import StopKind
+from seatrial.harness.faults.base import node_names
 from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.trial.runners.finished import Finished
 from seatrial.harness.trial.settings.facts import Fact, Source, Topic
@@ -56,10 +58,20 @@ class Facts:
             self._engine_trials += trial.runs_in.has_engine
         elif not is_usual_size:
             self._failed_starts.setdefault(trial.nodes, summary.reason)
+        if trial.nodes > 1 and not (trial.plan or trial.faults or self.knows(Topic.LEADER)):
+            self._add_writers(summary)
         if summary.has_stopped_for(StopKind.LARGE_VALUES_REFUSED):
             self.learn(Fact.observed(Topic.LARGE_VALUES, False, summary.reason))
         elif trial.value_size and summary.acknowledged and not self.knows(Topic.LARGE_VALUES):
             self.learn(Fact.observed(Topic.LARGE_VALUES, True, f"a trial wrote values of {trial.value_size:,} bytes"))
+
+    def _add_writers(self, summary: RunSummary) -> None:
+        """A run ends by writing through every node. Without a fault, that shows whether only one acknowledges."""
+        stats = next((checker.stats for checker in summary.checkers if checker.checker == AUDIT), {})
+        if writers := stats.get(ACKNOWLEDGED_BY):
+            is_sole = len(writers) == 1
+            others = ", and the others refused or redirected them" if is_sole else ""
+            self.learn(Fact.observed(Topic.LEADER, is_sole, f"{node_names(writers)} acknowledged writes{others}"))
 
     def new_in(self, run: Finished) -> list[Fact]:
         """Return the facts that a run shows apart from its summary, which is all that the journal stores of it."""
@@ -81,6 +93,10 @@ class Facts:
 
     def _value_of(self, topic: Topic) -> object:
         return self._known[topic].value if topic in self._known else None
+
+    @property
+    def has_known_leader(self) -> bool:
+        return self._value_of(Topic.LEADER) is True
 
     @property
     def lacks_keys(self) -> bool:

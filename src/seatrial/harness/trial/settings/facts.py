@@ -23,6 +23,7 @@ class Topic(StrEnum):
     DELETIONS = "deletes keys"
     SIZES = "numbers of nodes"
     LARGE_VALUES = "takes large values"
+    LEADER = "has a known leader"
     FAILOVER = "failover time"
     SLOW_START = "starts slowly"
     ENGINE = "suits the engine"
@@ -45,6 +46,7 @@ KEYS: Final = {
     Topic.DELETIONS: "supports_deletion",
     Topic.SIZES: "--nodes",
     Topic.LARGE_VALUES: "",
+    Topic.LEADER: "status",
     Topic.FAILOVER: "failover_time",
     Topic.SLOW_START: "start_timeout",
     Topic.ENGINE: "--env",
@@ -106,6 +108,10 @@ def declared_facts(trial: Trial, driver: Driver, fixed: Collection[str]) -> Iter
         yield Fact.declared(Topic.DELETIONS, driver.supports_deletion)
     if "nodes" in fixed or driver.node_count:
         yield Fact.declared(Topic.SIZES, [trial.nodes], "the number of nodes is fixed")
+    if driver.tells_leader:
+        yield Fact.declared(Topic.LEADER, True, "the status names it")
+    elif driver.leaderless:
+        yield Fact.declared(Topic.LEADER, False, "leaderless is set")
     if driver.failover_time:
         yield Fact.declared(Topic.FAILOVER, float(driver.failover_time))
     if "environment" in fixed:
