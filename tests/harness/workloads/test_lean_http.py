@@ -183,3 +183,21 @@ def test_a_client_takes_over_the_connection_of_one_that_has_just_ended_and_the_l
         return len(opened)
 
     assert asyncio.run(connections_of_three_clients()) == 1
+
+
+def test_the_headers_of_the_client_are_sent_unless_a_request_has_its_own():
+    async def head_of_request():
+        heads, client = [], LeanHttp(answer_s=60)
+        client.headers.update({"Authorization": "a", "X-Kind": "b"})
+
+        async def respond(reader, writer):
+            heads.append(await reader.readuntil(b"\r\n\r\n"))
+            writer.write(b"HTTP/1.0 200 OK\r\n\r\n")
+            writer.close()
+
+        async with await asyncio.start_server(respond, "127.0.0.1", 0) as server:
+            port = server.sockets[0].getsockname()[1]
+            await client.request("GET", f"http://127.0.0.1:{port}/", headers={"x-kind": "c"})
+        return heads[0]
+
+    assert asyncio.run(head_of_request()).endswith(b"\r\nauthorization: a\r\nx-kind: c\r\n\r\n")

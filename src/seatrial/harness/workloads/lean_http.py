@@ -120,6 +120,7 @@ class LeanHttp:
     def __init__(
         self, *, answer_s: float = ANSWER_S, reuse: bool = True, spares: SpareConnections | None = None
     ) -> None:
+        self.headers: dict[str, str] = {}  # They are sent with each request that lacks them, as in httpx.
         self._spares = spares
         self._answer_s = answer_s
         self._reuse = reuse
@@ -143,6 +144,8 @@ class LeanHttp:
         path = f"{parts.path}?{query}" if query else parts.path
         body = content or b""
         lines = [f"{method} {path} HTTP/1.1", f"host: {parts.netloc}", f"content-length: {len(body)}"]
+        if self.headers:
+            headers = {name.lower(): text for some in (self.headers, headers or {}) for name, text in some.items()}
         lines += [f"{name}: {value}" for name, value in (headers or {}).items()]
         known = self._reusable(parts.netloc)
         connection = known or await self._connect(parts.netloc)
