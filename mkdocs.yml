@@ -69,6 +69,7 @@ nav:
       - guides/exact-replay.md
       - guides/inject-faults.md
       - guides/operations.md
+      - guides/recordings.md
       - guides/operation-arguments.md
       - guides/load.md
       - guides/pytest.md

@@ -93,6 +93,7 @@ MAY_IMPORT = {
     "harness.output.rundir": "",
     "harness.output.view": "harness.output.report harness.output.rundir",
     "harness.proxy": "harness.environments.local.subreaper",
+    "harness.recorder": "harness.cluster harness.drivers harness.environments.local harness.workloads",
     "harness.scripted": "harness.cluster harness.faults.base harness.workloads checkers sim.case",
     "harness.search": "harness.cluster harness.environments.exact harness.faults harness.output.record_file "
     "harness.drivers.registry harness.output.report harness.output.rundir harness.trial checkers "
@@ -127,6 +128,7 @@ STANDARD_LIBRARY_ONLY = {
 # Each of these third-party packages is confined to the listed modules.
 STANDS_IN = {
     "jinja2": {"harness.output.report.html"},
+    "hiredis": {"harness.workloads.resp.connection", "harness.recorder.resp_tap"},
     "click": {"cli.parser", "inputs.click_commands"},
     "prometheus_client": {"server.metrics", "harness.proxy.metrics"},
     "uvloop": {"server.process", "harness.proxy.process"},

@@ -287,7 +287,7 @@ class Operations:
 
     def _untried(self, evidence: Evidence) -> Iterator[Omission]:
         """Yield the declared changes of which the load has no acknowledged request, at all or since the first fault."""
-        changes = {DECLARED_CHANGE + one.name: one.name for one in self.record.declared if not one.reads}
+        changes = {one.f: one.name for one in self.record.declared if one.f.startswith(DECLARED_CHANGE)}
         outcomes = {(op.f, op.type) for op in evidence.history} if changes else set()
         for f, name in changes.items():
             if (f, OpType.OK) not in outcomes:

@@ -499,6 +499,10 @@ def up(
         Option(help="The seed of faults and workloads. With --faults, the default is a new seed, which is printed."),
     ] = None,
     app: App = None,
+    record: Annotated[
+        Path | None,
+        Option(help="Record the HTTP or RESP requests to SEATRIAL_ADDRESS in this file, for a search to replay."),
+    ] = None,
     topic: Annotated[
         list[str] | None, Option(help="A topic to create, as NAME or NAME:PARTITIONS; repeatable.")
     ] = None,
@@ -532,6 +536,7 @@ def up(
         seatrial up --topic orders:3
         seatrial up --topic orders -- go test ./...
         seatrial up --system patroni --faults kill:leader,drop-response -- npm test
+        seatrial up --system store.toml --nodes 1 --record requests.jsonl -- go test ./...
     """
     from seatrial.harness.trial.settings.resolver import compose_system
     from seatrial.scenario.control.up import UpOptions, up_command
@@ -556,6 +561,7 @@ def up(
         json=json,
         command=command or (),
         applications=app or (),
+        record=record,
     )
     try:
         return up_command(asked)

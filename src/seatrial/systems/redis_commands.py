@@ -41,7 +41,7 @@ class CommandClient(Client):
     first_releases: ClassVar[dict[Address, int]] = {}
 
     def __init__(self) -> None:
-        self.connections: dict[Address, Any] = {}
+        self.connections: dict[tuple[Address, int], Any] = {}  # by address and version of RESP
 
     async def create_schema(self) -> None:
         (info,) = await self.exchange(self.node.address("peer"), ["INFO", "server"])
@@ -56,13 +56,13 @@ class CommandClient(Client):
         for connection in self.connections.values():
             await connection.disconnect(nowait=True)
 
-    async def exchange(self, address: Address, *commands: Command) -> list[Any]:
+    async def exchange(self, address: Address, *commands: Command, protocol: int = 2) -> list[Any]:
         """Send commands together, and return the reply or the error of each."""
-        if address not in self.connections:
-            self.connections[address] = Connection(
-                host=address.host, port=address.port, db=DATABASE, protocol=2, socket_timeout=None
+        if (address, protocol) not in self.connections:
+            self.connections[address, protocol] = Connection(
+                host=address.host, port=address.port, db=DATABASE, protocol=protocol, socket_timeout=None
             )
-        connection, replies = self.connections[address], []
+        connection, replies = self.connections[address, protocol], []
         try:
             await connection.send_packed_command(connection.pack_commands(commands))
             for _ in commands:
@@ -117,11 +117,24 @@ class CommandClient(Client):
 
     async def read_all(self, *commands: Command) -> list[Any]:
         """Return the replies of this node, with None for a missing key or for a command that its release lacks."""
+        return list(map(_answer, await self.read_once_written(commands)))
+
+    async def read_once_written(self, commands: Sequence[Command], protocol: int = 2) -> list[Any]:
+        address = self.node.address("peer")
         while True:
-            persistence, *replies = await self.exchange(self.node.address("peer"), ["INFO", "persistence"], *commands)
+            persistence, *replies = await self.exchange(address, ["INFO", "persistence"], *commands, protocol=protocol)
             if not UNWRITTEN.search(persistence):
-                return list(map(_answer, replies))
+                return replies
             await asyncio.sleep(POLL_S)
+
+    # The commands that the server describes are sent through these two methods.
+
+    async def send_changes(self, commands: Sequence[Command]) -> list[Any]:
+        return await self.change_all(*commands)
+
+    async def send_reads(self, commands: Sequence[Command]) -> list[Any]:
+        """Use RESP3 where the server has COMMAND DOCS, so that the fields of the replies have names."""
+        return await self.read_once_written(commands, **self.since_7(protocol=3))
 
     async def read_value(self, name: str, *commands: Command) -> tuple[dict[str, Any] | None, list[Any]]:
         """Return the fields of a key's expiry, or None if it does not exist, and the replies to the commands."""

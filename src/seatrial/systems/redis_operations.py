@@ -3,7 +3,7 @@
 A release that lacks a command rejects it.
 """
 
-from typing import Any
+from typing import Any, ClassVar
 
 from seatrial.api import Failed, abridged, operation
 from seatrial.systems.redis_commands import fields_of
@@ -15,10 +15,16 @@ EXPIRE_COMMANDS = {"EX": "EXPIRE", "PX": "PEXPIRE", "EXAT": "EXPIREAT", "PXAT": 
 EXISTING = "{exists.types.*}"
 SCRIPT = "return redis.call('APPEND', KEYS[1], redis.call('SPOP', KEYS[2]) or ARGV[1])"
 LIBRARY = "#!lua name={key}\nredis.register_function('{key}', function() return '{text}' end)"
+# The fields that each server takes from its own clock, and those that show the layout in memory.
+CLOCKS = ("XINFO STREAM.*-time",)
+LAYOUTS = ("XINFO STREAM.*.radix-tree-*", "ARINFO", "VINFO", "VLINKS")
 
 
 class DataOperations(StreamOperations, ValueOperations):
     """Each key stands for a value of each type, and for a library of functions."""
+
+    # The exceptions for the commands that the server describes.
+    described_commands: ClassVar = {"object": {"ignore": [*CLOCKS, *LAYOUTS]}}
 
     @operation(reads=True)
     async def exists(self, key: str) -> Any:

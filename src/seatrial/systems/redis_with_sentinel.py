@@ -247,7 +247,8 @@ class Redis(Driver):
             await sentinel.execute_command("SENTINEL FAILOVER", "main")
 
     def documented(self, anomaly: str, faults: Collection[str]) -> str | None:
-        waits_for_replicas = anomaly == "answer-changed" and DataOperations in self.clients.values()
+        has_operations = any(issubclass(client, DataOperations) for client in self.clients.values())
+        waits_for_replicas = anomaly == "answer-changed" and has_operations
         is_on_all_nodes = waits_for_replicas and self.option("appendonly") == "yes"
         if lost_in(FILE_LOSSES if is_on_all_nodes else FAILOVERS, anomaly, faults):
             return "Redis replicates asynchronously, so acknowledged writes can be lost in a failover or a crash"

@@ -11,6 +11,7 @@ from typing import Any, Final, NamedTuple, TypeAlias
 
 from msgspec import Struct
 
+from seatrial.checkers.access import DECLARED_CHANGE, DECLARED_READ
 from seatrial.checkers.answers.sequences import Severity, Step
 
 PREFIX: Final = "operations."  # of the keys in the history. The log and the system know them without it.
@@ -41,6 +42,12 @@ class Declaration(Struct, frozen=True, kw_only=True, omit_defaults=True):
     unordered: tuple[str, ...] = ()
     volatile: tuple[str, ...] = ()
     settles_within: float = 0
+    adds_read: bool = False  # A recorded read is a step of a sequence, after which its object's read includes it.
+
+    @property
+    def f(self) -> str:
+        """Its name in the history."""
+        return f"{DECLARED_READ if self.reads or self.adds_read else DECLARED_CHANGE}{self.name}"
 
 
 class Question(NamedTuple):

@@ -561,7 +561,7 @@ async def _apply_load(
 async def _check_operations(cluster: ProcessCluster, workload: OperationsWorkload, report: Report) -> list[str]:
     """Try each declared operation, and show its answer. Return those that did not end, or could not be read."""
     await workload.setup(endpoints_of(cluster), timeout=REQUEST_TIMEOUT_S)
-    problems = []
+    problems = _check_source(workload, report)
     for operation in (*workload.requests.changes, *workload.requests.reads):
         outcome = workload.log.outcomes.get(operation.f)
         if outcome is None:  # An earlier read has timed out.
@@ -582,6 +582,20 @@ async def _check_operations(cluster: ProcessCluster, workload: OperationsWorkloa
         advice = f"if this is intended, {REPLICATION.switch}"
         report.add("note", f"the nodes differ after a change: {summary_of(mismatch)}; {advice}")
     return problems
+
+
+def _check_source(workload: OperationsWorkload, report: Report) -> list[str]:
+    """Show how many of the recorded or described changes were tried. Return a problem if all were rejected."""
+    if (source := workload.requests.source) is None:
+        return []
+    changes = [one.f for one in map(source.change, source.changes()) if not one.adds_read]
+    outcomes = [workload.log.outcomes[f] for f in changes if f in workload.log.outcomes]
+    errors = [outcome.error for outcome in outcomes if outcome.type is not OpType.OK]
+    if len(errors) == len(outcomes):
+        return [f"no recorded or described change was accepted; check the credentials in [client]: {errors[:1]}"]
+    accepted = f"{len(outcomes) - len(errors)} of {len(outcomes)} were accepted"
+    report.add("tried", f"a sample of the {plural(len(changes), 'kind')} of recorded or described change: {accepted}")
+    return []
 
 
 def _rank_as_example(sample: tuple[Op, Op]) -> tuple[bool, bool]:

@@ -6,14 +6,15 @@ import json
 import re
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 from seatrial.harness.drivers.toml_schema import ClientTable, HttpRequest, SystemFile
 from seatrial.harness.workloads.described_client import FORMS, DescribedClient, RequestTemplate
 from seatrial.harness.workloads.program_client import program_client
 from seatrial.harness.workloads.registry import found
+from seatrial.harness.workloads.resp.client import RespClient
+from seatrial.harness.workloads.resp.connection import Login
 from seatrial.harness.workloads.user_client import Client
-from seatrial.inputs.durations import seconds
 from seatrial.inputs.plugins import file_of
 from seatrial.inputs.suggestions import unknown_name_message
 
@@ -32,13 +33,11 @@ def clients_of(system: SystemFile, here: Path, problems: list[str]) -> dict[str,
     if errors := [f"[client] {error}" for error in _errors(table, system)]:
         problems += errors
         return {}
-    if table.keeps_default_client:
+    attributes = table.attributes
+    if system.speaks_resp:
+        return {"kv": RespClient.configured(port=table.port, login=login_of(table), **attributes)}
+    if table.keeps_default_client or _serves_only_recording(table, system):
         return {}
-    attributes: dict[str, Any] = {"any_node": True} if table.any_node else {}
-    if table.timeout:
-        attributes["timeout"] = seconds(str(table.timeout))
-    if table.consistency:
-        attributes["consistency"] = table.consistency
     if table.command:
         argv = [word.replace("{here}", str(here)) for word in table.command]
         return dict.fromkeys(table.workloads or WORKLOADS, program_client(argv, directory=here, **attributes))
@@ -51,6 +50,16 @@ def clients_of(system: SystemFile, here: Path, problems: list[str]) -> dict[str,
         problems.append(f"[client] python: {error}")
         return {}
     return dict.fromkeys(table.workloads or WORKLOADS, client_class)
+
+
+def login_of(table: ClientTable) -> Login:
+    return Login(table.user, table.password)
+
+
+def _serves_only_recording(table: ClientTable, system: SystemFile) -> bool:
+    """Return whether the table only adds settings, such as headers, to the requests of a recording."""
+    has_client = table.command or table.python or table.protocol or table.read or table.write
+    return system.recording is not None and not has_client
 
 
 def _resolve_reference(reference: str, here: Path) -> str:
@@ -82,16 +91,30 @@ def _template(request: HttpRequest, method_without_body: str) -> RequestTemplate
 def _errors(table: ClientTable, system: SystemFile) -> Iterator[str]:
     """Yield a message for each mistake in a [client] table."""
     is_http = any(getattr(table, key) for key in HTTP_KEYS)
-    given_clients = [client for client in (table.command, table.python, is_http) if client]
+    given_clients = [client for client in (table.command, table.python, is_http, table.protocol) if client]
+    yield from _resp_errors(table, system)
     if table.keeps_default_client:
         yield from _header_errors(table)
+    elif _serves_only_recording(table, system):
+        yield from _pattern_and_header_errors(table)
     elif len(given_clients) != 1:
         yield (
-            "needs exactly one of: command, python, or the requests read and write; "
+            "needs exactly one of: command, python, protocol, or the requests read and write; "
             "the default HTTP interface accepts only consistency and headers"
         )
     elif is_http:
         yield from _http_errors(table, system)
+
+
+def _resp_errors(table: ClientTable, system: SystemFile) -> Iterator[str]:
+    if not system.speaks_resp:
+        if table.user or table.password or table.port != "peer":
+            yield 'port, user and password require protocol = "resp"'
+        return
+    if table.port not in system.ports:
+        yield unknown_name_message("port", table.port, system.ports)
+    if set(table.workloads) - {"kv", "set"}:
+        yield "protocol serves only the workloads kv and set; omit workloads"
 
 
 def _http_errors(table: ClientTable, system: SystemFile) -> Iterator[str]:
@@ -102,6 +125,10 @@ def _http_errors(table: ClientTable, system: SystemFile) -> Iterator[str]:
     yield from _request_errors("read", table.read, KEY_PLACEHOLDERS)
     yield from _request_errors("write", table.write, (*KEY_PLACEHOLDERS, *VALUE_PLACEHOLDERS))
     yield from unknown_placeholders("value", table.value, KEY_PLACEHOLDERS)
+    yield from _pattern_and_header_errors(table)
+
+
+def _pattern_and_header_errors(table: ClientTable) -> Iterator[str]:
     for key in ("acknowledged", "missing", "refused"):
         try:
             re.compile(getattr(table, key))

@@ -21,6 +21,7 @@ from seatrial.harness.cluster.node import Address, Node
 from seatrial.harness.drivers.toml_client import clients_of
 from seatrial.harness.drivers.toml_operations import operations_client
 from seatrial.harness.drivers.toml_placeholders import Placeholders, fill, problems_in
+from seatrial.harness.drivers.toml_recording import sourced_client
 from seatrial.harness.drivers.toml_schema import DRIVER_METHODS, IMAGE_KEYS, ClientTable, Peers, StatusQuery, load
 from seatrial.harness.drivers.toml_status import StatusReader
 from seatrial.harness.environments.containers.container import join_command
@@ -66,7 +67,9 @@ class TomlDriver(Driver):
         self.search_workloads = tuple(map(self._workload_named, self.search_workloads))
         if self._system.client and not self.search_workloads:
             self.search_workloads = [name for name in self._system.client.workloads if file_of(name) is None]
-        if sender := operations_client(self._system, next(iter(self.clients.values()), None), problems):
+        first = next(iter(self.clients.values()), None)
+        sender = operations_client(self._system, first, problems)
+        if sender := sourced_client(self._system, sender or first, self._here, problems) or sender:
             self.clients = {**self.clients, "operations": sender}
         # A companion can also use the ports of the other services, which are not known here.
         if not is_companion and (unknown := list(dict.fromkeys(self._unknown_placeholders()))):

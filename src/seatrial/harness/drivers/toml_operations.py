@@ -9,6 +9,7 @@ import asyncio
 import json
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from dataclasses import replace
+from functools import partial
 from itertools import count
 from typing import Any, Final
 
@@ -46,6 +47,7 @@ Send = Callable[..., Awaitable[Json]]
 def operations_client(system: SystemFile, base: type[Client] | None, problems: list[str]) -> type[Client] | None:
     """Return a subclass of the file's client `base` with the declared operations. Add any errors to `problems`."""
     entries = {name: entry for name, entry in system.operations.items() if isinstance(entry, OperationTable)}
+    entries = {name: entry for name, entry in entries.items() if name not in system.sourced_operations}
     operations, errors = [], []
     for name, entry in entries.items():
         mistakes = list(_errors(name, entry, system, base))
@@ -124,28 +126,40 @@ def _require_places(arguments: Arguments, entry: OperationTable) -> None:
 
 
 def _http_sender(template: RequestTemplate, table: ClientTable, edition: Edition, *, reads: bool) -> Send:
-    """Return the method that sends a request. Before edition 0.8, a change that gets 429 has an unknown outcome."""
-    absent, retries_changes = dict.fromkeys(template.typed), edition.includes(Edition.V0_8)
-
-    def had_no_effect(response: Any) -> bool:
-        is_throttled = retries_changes and response.status_code == TOO_MANY_REQUESTS
-        return is_throttled or bool(table.refused and matches(table.refused, text_of(response)))
-
-    async def send_until_served(client: Client, words: dict[str, Json]) -> Any:
-        for attempt in count():
-            response = await send(client, template, table.headers, words)
-            pauses_s = PAUSES_S.get(response.status_code, ())
-            if attempt >= len(pauses_s) or not (reads or (retries_changes and had_no_effect(response))):
-                break
-            await asyncio.sleep(pauses_s[attempt])
-        return response
+    absent, responses = dict.fromkeys(template.typed), Responses(table.refused, edition)
 
     async def perform(client: Client, key: str, value: int | dict[str, Json] = 1) -> Json:
         words = absent | value if isinstance(value, dict) else {"value": value, "number": value}
-        response = await send_until_served(client, {"key": key, **words})
-        status, text = response.status_code, text_of(response)
-        message = f"HTTP {' '.join(text.split()):.200}"
-        if had_no_effect(response):
+        attempt = partial(send, client, template, table.headers, {"key": key, **words})
+        return responses.answer_in(await responses.served(attempt, reads=reads), reads=reads)
+
+    return perform
+
+
+class Responses:
+    """The meaning of a system's HTTP responses. Before edition 0.8, a change that gets 429 has an unknown outcome."""
+
+    def __init__(self, refused: str, edition: Edition) -> None:
+        self._refused, self._retries_changes = refused, edition.includes(Edition.V0_8)
+
+    def _had_no_effect(self, response: Any) -> bool:
+        is_throttled = self._retries_changes and response.status_code == TOO_MANY_REQUESTS
+        return is_throttled or bool(self._refused and matches(self._refused, text_of(response)))
+
+    async def served(self, attempt: Callable[[], Awaitable[Any]], *, reads: bool) -> Any:
+        """Send a request, and repeat it a few times while the node is busy. Return the last response."""
+        for number in count():
+            response = await attempt()
+            pauses_s = PAUSES_S.get(response.status_code, ())
+            if number >= len(pauses_s) or not (reads or (self._retries_changes and self._had_no_effect(response))):
+                break
+            await asyncio.sleep(pauses_s[number])
+        return response
+
+    def answer_in(self, response: Any, *, reads: bool) -> Json:
+        """Return the answer in a response, or raise the exception that describes its outcome."""
+        status, message = response.status_code, f"HTTP {' '.join(text_of(response).split()):.200}"
+        if self._had_no_effect(response):
             raise Failed(message)
         if status in TIMEOUT_STATUSES and not reads:  # A read that keeps failing is an unreadable object.
             raise TimeoutError(message)
@@ -153,8 +167,6 @@ def _http_sender(template: RequestTemplate, table: ClientTable, edition: Edition
             return _answer_of(response)
         _, is_definite = read_error(response)
         raise Failed(message) if is_definite or status in REJECTIONS else PlainError(message)
-
-    return perform
 
 
 def _answer_of(response: Any) -> Json:
@@ -183,6 +195,8 @@ def _text_of(entry: OperationTable) -> str:
 
 
 def _errors(name: str, entry: OperationTable, system: SystemFile, base: type[Client] | None) -> Iterator[str]:
+    if entry.omit:
+        yield f"{name}: omit applies only to a recorded request or a RESP command; delete the operation instead"
     if not entry.path:
         is_program = base is not None and issubclass(base, ProgramClient)
         if not (is_program or hasattr(base, name.replace("-", "_"))):

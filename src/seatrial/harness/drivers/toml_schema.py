@@ -16,6 +16,9 @@ from seatrial.harness.cluster.driver import OPERATIONS, TOTAL_CRASHES, Companion
 from seatrial.harness.cluster.spec import NODES_MAX
 from seatrial.harness.drivers.packages.installer import Packages
 from seatrial.harness.proxy.messages.format import MessageFormat
+from seatrial.harness.workloads.recorded.http_source import KIND
+from seatrial.harness.workloads.resp.commands import NAME
+from seatrial.harness.workloads.sources import READ
 from seatrial.inputs.durations import seconds
 from seatrial.inputs.files import read_settings, toml_of
 from seatrial.inputs.structs import parse_struct
@@ -82,11 +85,30 @@ class ClientTable(Table, frozen=True):
     consistency: Text = ""
     any_node: Flag = False
     workloads: Names = ()
+    protocol: Annotated[Literal["", "resp"], Meta(description='"resp"')] = ""
+    port: Name = "peer"
+    user: Text = ""
+    password: Text = ""
 
     @property
     def keeps_default_client(self) -> bool:
         """Whether it only adds headers or a consistency level to the default HTTP interface."""
         return self == ClientTable(headers=self.headers, consistency=self.consistency)
+
+    @property
+    def attributes(self) -> dict[str, Any]:
+        """The attributes of `Client` that it sets."""
+        given = {"any_node": self.any_node, "timeout": seconds(str(self.timeout)), "consistency": self.consistency}
+        return {name: value for name, value in given.items() if value}
+
+
+class RecordingTable(Table, frozen=True):
+    file: Name
+    object: Annotated[str | tuple[str, ...], Meta(description='a path such as "/tables/{key}", or a list of them')] = ()
+
+    @property
+    def objects(self) -> tuple[str, ...]:
+        return (self.object,) if isinstance(self.object, str) else self.object
 
 
 class StatusQuery(Table, frozen=True):
@@ -127,6 +149,7 @@ class OperationTable(Table, frozen=True):
     resets: Flag = False
     deferred: Flag = False
     atomic: Flag = True
+    omit: Flag = False
     after: Names = ()
     arguments: Annotated[dict[str, Any] | None, Meta(description='a table, such as { size = "1..1000" }')] = None
     weight: Annotated[float, Meta(gt=0, description="a number above 0")] = 1.0
@@ -203,6 +226,7 @@ class SystemFile(Table, frozen=True):
     status: StatusQuery | None = None
     endpoints: dict[str, Annotated[str | bool, Meta(description="text in quotes")]] = {}
     client: ClientTable | None = None
+    recording: RecordingTable | None = None
     service: ServiceTable | None = None
     maintenance: dict[str, Action] = {}  # the earlier place of the URLs and commands in `operations`
     operations: dict[str, OperationEntry] = {}
@@ -221,6 +245,23 @@ class SystemFile(Table, frozen=True):
         tables = [entry for entry in self.operations.values() if isinstance(entry, OperationTable)]
         requests = {(table.method.upper(), table.path) for table in tables}
         return (self.client or ClientTable()).keeps_default_client and ("DELETE", "/api/v1/kv/{key}") in requests
+
+    @property
+    def speaks_resp(self) -> bool:
+        return self.client is not None and self.client.protocol == "resp"
+
+    @property
+    def has_source(self) -> bool:
+        """Whether it has changes that are not declared under [operations]."""
+        return self.speaks_resp or self.recording is not None
+
+    @property
+    def sourced_operations(self) -> dict[str, OperationTable]:
+        """The entries of [operations] that only describe the source's read, or one of its kinds of request."""
+        form = NAME if self.speaks_resp else KIND
+        entries = self.operations.items() if self.has_source else ()
+        tables = {name: entry for name, entry in entries if isinstance(entry, OperationTable)}
+        return {name: entry for name, entry in tables.items() if name == READ or form.fullmatch(name)}
 
     @property
     def actions(self) -> dict[str, str | tuple[str, ...]]:

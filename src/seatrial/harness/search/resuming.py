@@ -140,13 +140,15 @@ def copy_journals(journals: Sequence[Journal], root: Path) -> None:
 
 
 def with_accepted_operations(space: Space, stored: Sequence[StoredFinding]) -> Space:
-    """Keep a named system's operations of 0.6 while a finding of theirs is accepted. Others would rename that bug."""
-    accepted = [entry for entry in stored if entry.accepted and entry.has_base_operations]
-    if not accepted or space.base.operations_edition is None:
+    """Keep a named system's earlier operations while a finding of theirs is accepted. Others would rename that bug."""
+    newest = space.base.operations_edition
+    accepted = {entry.operations_edition: entry for entry in reversed(stored) if entry.accepted}
+    edition = next((one for one in ("0.6", "0.7") if one in accepted and one != newest), None)
+    if edition is None or newest in (None, "0.6"):
         return space
     omission = (
-        f"not tested: the operations of the edition 0.7, because the accepted finding '{accepted[0].title}' has the "
-        "earlier ones; remove its entry, search again, and accept the new finding"
+        f"not tested: the operations of the edition {newest}, because the accepted finding "
+        f"'{accepted[edition].title}' has the earlier ones; remove its entry, search again, and accept the new finding"
     )
-    base = msgspec.structs.replace(space.base, operations_edition="0.6")
+    base = msgspec.structs.replace(space.base, operations_edition=edition)
     return replace(space, base=base, omitted=(*space.omitted, omission))

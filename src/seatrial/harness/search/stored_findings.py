@@ -164,10 +164,10 @@ class StoredFinding(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fi
         return self.known.signature
 
     @property
-    def has_base_operations(self) -> bool:
-        """Whether its trial sends the declared operations of release 0.6, if its system is a named one."""
-        edition = self.trial.get("operations_edition", Edition.BASE)
-        return "operations" in self.trial.get("workloads", ()) and edition == Edition.BASE
+    def operations_edition(self) -> str | None:
+        """The edition of the declared operations that its trial sends, if its system is a named one."""
+        has_operations = "operations" in self.trial.get("workloads", ())
+        return self.trial.get("operations_edition", Edition.BASE.value) if has_operations else None
 
     @property
     def identity(self) -> Hashable:
@@ -181,7 +181,7 @@ class StoredFinding(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fi
     def trial_for(self, base: Trial) -> Trial:
         """Return the finding's trial for a search with these settings. Raises ValueError."""
         parsed = Trial.of_table(self.trial, Path())
-        if base.operations_edition and self.has_base_operations:
+        if base.operations_edition and self.operations_edition == Edition.BASE.value:
             base = structs.replace(base, operations_edition="0.6")
         return structs.replace(base, **{name: getattr(parsed, name) for name in self.trial})
 

@@ -14,7 +14,7 @@ from typing import Final
 
 from msgspec import structs
 
-from seatrial.checkers.access import DECLARED_CHANGE, DECLARED_READ
+from seatrial.checkers.access import DECLARED_READ
 from seatrial.checkers.answers.log import (
     PREFIX,
     UNUSED_KEY,
@@ -45,6 +45,7 @@ ROUND_S_MAX: Final = 60.0  # for one node's answers to all questions
 POLL_S_MIN: Final = 0.5
 POLL_S_MAX: Final = 5.0
 REFRESH_S: Final = 1.0  # Many indexes show a change within this time.
+SUPPLIED_OBJECTS: Final = 12  # for the calibration, if the changes come from a source
 KEPT_KEYS: Final = 6
 SETTLE_S: Final = 0.25  # A system may finish a change in the background, just after its response.
 WATCHED_MAX: Final = 24  # While the nodes differ on more questions than this, only so many are repeated.
@@ -80,6 +81,9 @@ class AnswerWatch:
         # A change without a key comes first, because it could erase the results of the others.
         ordered = sorted(changes, key=lambda change: change.has_key)
         keys = await self._new_objects([self._after_needs([*first, change]) for change in ordered])
+        if requests.source and not sequences:
+            keys += (supplied := [requests.new_key() for _ in range(SUPPLIED_OBJECTS)])
+            await self._send(chain.from_iterable(requests.for_supplied_object(key, self._rng) for key in supplied))
         await self._survey(Purpose.CALIBRATION, keys, CALIBRATION_S)
         if (
             disputed := self._comparison.undecided_keys()
@@ -106,7 +110,7 @@ class AnswerWatch:
     async def _send(self, requests: Iterable[Request]) -> None:
         def offers() -> Iterator[Offer]:
             for request in requests:
-                step = Step(request.f.removeprefix(DECLARED_CHANGE), request.value)
+                step = Step(self._requests.operations[request.f].name, request.value)
                 yield Offer((request.key or "").removeprefix(PREFIX), step, self._requests.nodes)
 
         await self._sender.send([offers()])
@@ -139,7 +143,7 @@ class AnswerWatch:
     async def discard_old_keys(self, living: Collection[str]) -> None:
         """Reset all but the newest keys, if a change can. Each may have a log and a leader, which cost CPU time."""
         requests = self._requests
-        resets = [change for change in requests.changes if change.resets and change.has_key]
+        resets = [change for change in requests.operations.values() if change.resets and change.has_key]
         if not resets or requests.is_hasty:
             return
         kept = {*living, *self._comparison.undecided_keys(), *self._comparison.expiries.keys, *self._discarded}

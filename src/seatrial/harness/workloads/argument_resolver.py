@@ -68,6 +68,10 @@ class Resolver:
         self._ids = {field for one in self._reads.values() for field in one.fields}  # Each names an object.
         self._memories: defaultdict[str | None, _Memory] = defaultdict(_Memory)
 
+    def declare(self, change: Operation) -> None:
+        """Add a change that has no references."""
+        self._by_f[change.f] = change
+
     async def perform(self, request: Request, send: Perform) -> Completion:
         """Send a request with its real arguments. It fails without being sent if a required one has no value."""
         memory = self._memories[request.key]

@@ -6,7 +6,6 @@ import asyncio
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import NamedTuple
 
-from seatrial.checkers.access import DECLARED_CHANGE
 from seatrial.checkers.answers.log import PREFIX
 from seatrial.checkers.answers.sequences import Step
 from seatrial.harness.workloads.base import Client, Completion, Request
@@ -63,7 +62,7 @@ class ChangeSender:
         """
         key, step, nodes = offer
         for node in nodes:
-            request = Request(DECLARED_CHANGE + step.operation, PREFIX + key, step.arguments, node)
+            request = Request(self._log.comparison.declared[step.operation].f, PREFIX + key, step.arguments, node)
             completion = await client.perform(request)
             if completion.type is OpType.OK or (completion.type is OpType.INFO and node in self._log.accepting):
                 break

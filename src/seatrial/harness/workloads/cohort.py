@@ -14,6 +14,7 @@ from seatrial.checkers.answers.sequences import ChangeSequence, Step, Timing, Us
 from seatrial.env import Rng
 from seatrial.harness.workloads.change_choice import Profile
 from seatrial.harness.workloads.operation_requests import CHANGES_PER_KEY, OperationRequests, key_of
+from seatrial.harness.workloads.sources import Call
 from seatrial.inputs.suggestions import unknown_name_message
 
 FEW_OBJECTS: Final = 4  # for each episode of a trial that also has other load
@@ -40,7 +41,7 @@ class Member:
 
     Attributes:
         episodes: The number of episodes after which it retires, counted from the start of the run.
-        script: Its remaining changes, unless they are drawn for a `profile`.
+        script: Its remaining changes, unless they are drawn for a `profile`, or are the `calls` of a source.
         to_draw: The numbers of the changes that it still gets in this episode.
     """
 
@@ -53,6 +54,11 @@ class Member:
     uses: Uses = field(default_factory=Counter)
     may_overlap: bool = False
     was_changed: bool = False
+    calls: Iterator[Call] | None = None
+
+    @property
+    def is_drawn(self) -> bool:
+        return bool(self.profile or self.calls)
 
 
 class Cohort:
@@ -90,7 +96,7 @@ class Cohort:
         if not self.is_small and self.episode == EPISODES_WITH_SUBSET:
             self._requests.enable(self._requests.changes)
         long_objects = min(LONG_OBJECTS, self._objects // LONG_OBJECTS)
-        if self._requests.choice.enabled:
+        if self._requests.choice.enabled or self._requests.source:
             self.size += self._objects
             self.members += [
                 self._new_member(is_long=number >= self._objects - long_objects) for number in range(self._objects)
@@ -99,6 +105,12 @@ class Cohort:
     def _new_member(self, *, is_long: bool) -> Member:
         key = self._requests.new_key()
         rng, choice = self._rng.child(key), self._requests.choice
+        if supply := self._requests.supply(rng):
+            member = Member(
+                key, rng, self.episode + (1 if self.is_small else rng.choice(LIFETIMES)), calls=supply.calls
+            )
+            member.to_draw[Timing.BEFORE] = supply.length
+            return member
         if self.is_small:
             member = Member(key, rng, self.episode + 1, profile=choice.new_profile(rng, size=FEW_OBJECTS_OPERATIONS))
             member.to_draw[Timing.BEFORE] = rng.integer(*CHANGES_PER_KEY)
@@ -114,7 +126,7 @@ class Cohort:
         return member
 
     def _drawn(self) -> list[Member]:
-        return [member for member in self.members if member.profile]
+        return [member for member in self.members if member.is_drawn]
 
     def plan_late_changes(self, *, spares_nodes: bool) -> None:
         """Choose the objects whose changes race with the fault, and those whose changes its target misses."""
@@ -166,6 +178,8 @@ class Cohort:
         return True
 
     def _draw(self, member: Member, timing: Timing, *, overlaps: bool = False) -> Step:
+        if member.calls:
+            return Step(*next(member.calls), self.episode, timing, overlaps)
         assert member.profile is not None
         operation = self._requests.choice.next(member.profile, member.rng)
         return Step(operation.name, operation.draw(member.rng), self.episode, timing, overlaps)
@@ -187,7 +201,7 @@ class Cohort:
 
 def check_sequences(sequences: Iterable[ChangeSequence], requests: OperationRequests) -> None:
     """Raise ValueError unless a system with these operations can be sent the sequences."""
-    changes = {one.name: one for one in requests.changes}
+    changes = {one.name: one for one in requests.operations.values() if not one.reads}
     for sequence in sequences:
         moments = [step.moment for step in sequence.changes]
         if moments != sorted(moments):

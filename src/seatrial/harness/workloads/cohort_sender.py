@@ -88,7 +88,7 @@ class CohortSender:
         fixed_nodes = self._shuffled_nodes(member) if member.was_changed else None
         for sent, batch in enumerate(self.cohort.batches(member, self.timing)):
             deadline = self._deadline if sent < LONG_ENOUGH else began + LONG_ENOUGH_S
-            if member.profile and self._now() > deadline:
+            if member.is_drawn and self._now() > deadline:
                 break
             member.was_changed = True
             for step in batch:
@@ -120,9 +120,9 @@ class CohortSender:
         """Send a change to the first node. If that may be a follower that accepts none, try the others."""
         nodes = sorted(nodes, key=self._declining.__contains__)
         log = partial(self.log.responded, key, step, is_concurrent=is_concurrent)
-        rejections = []
+        declared, rejections = self.log.comparison.declared[step.operation], []
         for tried, node in enumerate(nodes):
-            request = Request(DECLARED_CHANGE + step.operation, PREFIX + key, step.arguments, node)
+            request = Request(declared.f, PREFIX + key, step.arguments, node)
             completion = Completion(type=OpType.INFO, error="cancelled")
             try:
                 completion = await attempt(connection.client, request, self.recorder, connection.number)
@@ -133,6 +133,8 @@ class CohortSender:
                 rejections.append(completion)
             if completion.type is OpType.INFO:
                 connection.number = self.recorder.new_client()
+            if completion.type is OpType.OK and declared.adds_read:  # Even a follower may serve it.
+                break
             if completion.type is OpType.OK:
                 self._accepting.add(node)
                 self._declining.update(nodes[:tried])

@@ -62,6 +62,7 @@ class OperationLog:
     def __init__(self, operations: Iterable[Operation], policy: Policy = Policy.LEARNED) -> None:
         self._declared = {one.f: one.declaration for one in operations}
         self._counters = list(dict.fromkeys(path for one in self._declared.values() for path in one.grows))
+        self._sourced: dict[str, Operation] = {}
         self._began_s: float | None = None
         self._ranks: dict[str, tuple[bool, bool]] = {}  # of the outcomes
         self.entries: list[Entry] = []
@@ -71,6 +72,11 @@ class OperationLog:
         self.accepting: set[int | None] = set()
         self.store: Callable[[], None] | None = None
         self._is_stored = False
+
+    def declare(self, change: Operation) -> None:
+        """Add a change before its first request."""
+        self._declared[change.f] = self.comparison.declared[change.name] = change.declaration
+        self._sourced[change.f] = change
 
     def now_ns(self) -> int:
         """Return the time since the first call."""
@@ -106,9 +112,10 @@ class OperationLog:
         if request.f not in self.outcomes or rank > self._ranks[request.f]:
             self.outcomes[request.f], self._ranks[request.f] = completion, rank
         if not declared.reads and completion.type is not OpType.FAIL:
-            texts = tuple(_generated_texts(request.value, sent))
+            recorded = self._sourced[request.f].texts(request.value) if request.f in self._sourced else ()
+            texts = (*_generated_texts(request.value, sent), *(text[:TEXT_PREFIX] for text in recorded))
             self.add(Change(declared.name, key, request.value, is_ok, self.now_ns(), texts))
-        if is_ok and not declared.reads:
+        if is_ok and not (declared.reads or declared.adds_read):
             self.accepting.add(request.node)
         if is_ok and declared.has_key:
             self._add_peaks(Answer(completion.value, key))

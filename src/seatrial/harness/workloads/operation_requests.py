@@ -6,8 +6,9 @@ damage. Each run uses its own subset of the changes, so that a crash in one of t
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from itertools import islice
 from typing import Final
 
 from seatrial.checkers.answers.log import PREFIX
@@ -16,6 +17,7 @@ from seatrial.env import Rng
 from seatrial.harness.workloads.base import Completion, Request
 from seatrial.harness.workloads.change_choice import ChangeChoice, Profile
 from seatrial.harness.workloads.operations import Operation
+from seatrial.harness.workloads.sources import Call, Source, Supply
 from seatrial.history import OpType
 
 ACTIVE_KEYS: Final = 2
@@ -23,6 +25,7 @@ CHANGES_PER_KEY: Final = (4, 13)
 OPERATIONS_PER_KEY: Final = 10
 READ_CHANCE: Final = 0.15
 ALL_CHANGES_CHANCE: Final = 0.4
+SOURCE_CHANCE: Final = 0.5  # for an object, if the system has both a source and declared changes
 KEPT_CHANCE: Final = 0.7  # for each change but the first, if a run does not use them all
 
 
@@ -36,8 +39,20 @@ def key_of(number: int) -> str:
 
 @dataclass(slots=True)
 class _ActiveKey:
-    profile: Profile
+    profile: Profile | None
     changes_left: int
+    calls: Iterator[Call] | None = None
+
+
+class _Changes(dict[str, Operation]):
+    def __init__(self, declared: Sequence[Operation], source: Source | None) -> None:
+        super().__init__((one.name, one) for one in declared)
+        self._source = source
+
+    def __missing__(self, name: str) -> Operation:
+        if self._source is None:
+            raise KeyError(name)
+        return self._source.change(name)
 
 
 class OperationRequests:
@@ -52,9 +67,11 @@ class OperationRequests:
         watch_s: For how long the first objects are watched before any fault, to find the system's habits.
         avoided: The sequences that no drawn object of a cohort may come to contain.
         nodes: The nodes that a request can name, or only None if the client hides them.
+        changes: The declared changes. Those of the `source` are only among the `operations`.
     """
 
-    def __init__(self, operations: Sequence[Operation]) -> None:
+    def __init__(self, operations: Sequence[Operation], source: Source | None = None) -> None:
+        self.source = source
         self.operations = {one.f: one for one in operations}
         self.reads = [one for one in self.operations.values() if one.reads]
         self.changes = [one for one in self.operations.values() if not one.reads]
@@ -69,6 +86,11 @@ class OperationRequests:
         self._active: dict[str, _ActiveKey] = {}
         self._rng = Rng(0)
 
+    @property
+    def changes_by_name(self) -> Mapping[str, Operation]:
+        """The declared changes. It also finds those of the source, which need not have been loaded."""
+        return _Changes(self.changes, self.source)
+
     def begin(self, rng: Rng) -> None:
         """Choose the run's changes. It keeps those that create objects, and those that the system weights higher."""
         self._rng = rng
@@ -77,6 +99,12 @@ class OperationRequests:
         essential = self.choice.creators[:1] or self.changes[:1]
         kept = [one for one in self.changes if one in essential or rng.chance(KEPT_CHANCE * max(1, one.weight))]
         self.enable(kept)
+
+    def supply(self, rng: Rng) -> Supply | None:
+        """Return the changes of a new object if they come from the source, and None if they are declared ones."""
+        if self.source and (not self.choice.enabled or rng.chance(SOURCE_CHANCE)):
+            return self.source.supply(rng)
+        return None
 
     def enable(self, changes: Sequence[Operation]) -> None:
         self.choice.enabled = [one for one in changes if one.has_key]
@@ -89,17 +117,24 @@ class OperationRequests:
         keyless = [] if self.withholds_keyless else self.keyless
         self._active = {key: active for key, active in self._active.items() if active.changes_left}
         if len(self._active) < ACTIVE_KEYS:
-            self._active[self.new_key()] = _ActiveKey(
-                self.choice.new_profile(rng, size=min(2 * len(keyed), OPERATIONS_PER_KEY)),
-                rng.integer(*CHANGES_PER_KEY),
-            )
+            self._active[self.new_key()] = self._new_active_key()
         key, active = rng.choice(list(self._active.items()))
         changes = [*keyed, *keyless]
-        if self.reads and (not changes or rng.chance(READ_CHANCE)):
+        if self.reads and (not (changes or active.calls) or rng.chance(READ_CHANCE)):
             return self.request(rng.choice(self.reads), key, rng)
         active.changes_left -= 1
+        if active.calls:
+            return self._request_of(next(active.calls), key, rng)
+        assert active.profile is not None
         change = rng.choice(changes)
         return self.request(self.choice.next(active.profile, rng) if change.has_key else change, key, rng)
+
+    def _new_active_key(self) -> _ActiveKey:
+        rng = self._rng
+        if supply := self.supply(rng):
+            return _ActiveKey(None, *supply)
+        profile = self.choice.new_profile(rng, size=min(2 * len(self.choice.enabled), OPERATIONS_PER_KEY))
+        return _ActiveKey(profile, rng.integer(*CHANGES_PER_KEY))
 
     def request(self, operation: Operation, key: str, rng: Rng) -> Request:
         """Return a request to a random node."""
@@ -107,10 +142,21 @@ class OperationRequests:
 
     def for_new_object(self, key: str, changes: Sequence[Operation], rng: Rng) -> Iterator[Request]:
         """Yield a request for each change, until one would complete an avoided sequence."""
+        return self._until_avoided(self.request(change, key, rng) for change in changes)
+
+    def for_supplied_object(self, key: str, rng: Rng) -> Iterator[Request]:
+        """Yield the first changes of an object of the source likewise."""
+        assert self.source is not None
+        length, calls = self.source.supply(rng)
+        return self._until_avoided(self._request_of(call, key, rng) for call in islice(calls, length))
+
+    def _request_of(self, call: Call, key: str, rng: Rng) -> Request:
+        return Request(self.changes_by_name[call.operation].f, PREFIX + key, call.arguments, rng.choice(self.nodes))
+
+    def _until_avoided(self, requests: Iterator[Request]) -> Iterator[Request]:
         steps: list[Step] = []
-        for change in changes:
-            request = self.request(change, key, rng)
-            steps.append(Step(change.name, request.value))
+        for request in requests:
+            steps.append(Step(self.operations[request.f].name, request.value))
             if any(map(ChangeSequence(tuple(steps)).contains, self.avoided)):
                 return
             yield request
@@ -125,7 +171,7 @@ class OperationRequests:
 
     def completed(self, request: Request, completion: Completion) -> None:
         operation, active = self.operations[request.f], self._active.get((request.key or "").removeprefix(PREFIX))
-        if active is None or operation.reads or not operation.has_key:
+        if active is None or active.profile is None or operation.reads or not operation.has_key:
             return
         if completion.type is OpType.OK or completion.is_refusal:
             self.choice.learn(active.profile, operation, is_accepted=completion.type is OpType.OK)

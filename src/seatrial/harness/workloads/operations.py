@@ -9,7 +9,6 @@ from dataclasses import dataclass
 from functools import cached_property, wraps
 from typing import Any, Final, TypeVar
 
-from seatrial.checkers.access import DECLARED_CHANGE, DECLARED_READ
 from seatrial.checkers.answers.log import Declaration
 from seatrial.env import Rng
 from seatrial.harness.workloads.argument_domains import Field, Integers, Reference
@@ -30,6 +29,7 @@ class Operation:
     Attributes:
         send: The client's method. After the key, it takes a dict of the arguments, or else a change's number.
         has_key: False if the request names no key, and so may concern all of them.
+        adds_read: True for a recorded read. It is a step like a change, after which its object's read includes it.
     """
 
     name: str
@@ -40,6 +40,7 @@ class Operation:
     expires: bool = False
     resets: bool = False
     has_key: bool = True
+    adds_read: bool = False
     arguments: Arguments | None = None
     weight: float = 1.0
     deferred: bool = False
@@ -82,6 +83,10 @@ class Operation:
         elif not NUMBERS.contains(value):
             raise ValueError(f"the value must be a number from {NUMBERS.low} to {NUMBERS.high}, not {value!r:.80}")
 
+    def texts(self, value: Json) -> list[str]:
+        """Return the long texts that a request writes, apart from generated ones."""
+        return []
+
     @property
     def fields(self) -> list[Field]:
         """The fields to which its arguments may refer."""
@@ -93,10 +98,10 @@ class Operation:
         fields = self.arguments.required_fields() if self.arguments else []
         return list(dict.fromkeys([*(field.operation for field in fields), *self.after]))
 
-    @property
+    @cached_property
     def f(self) -> str:
         """Its name in the history."""
-        return f"{DECLARED_READ if self.reads else DECLARED_CHANGE}{self.name}"
+        return self.declaration.f
 
     @property
     def declaration(self) -> Declaration:
@@ -111,6 +116,7 @@ class Operation:
             atomic=bool(self.atomic),
             resets=bool(self.resets),
             has_key=self.has_key,
+            adds_read=self.adds_read,
             unordered=tuple(self.unordered),
             volatile=tuple(self.volatile),
             settles_within=self.settles_within,

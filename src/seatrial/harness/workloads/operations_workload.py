@@ -27,6 +27,7 @@ from seatrial.harness.workloads.kv_register import are_plain
 from seatrial.harness.workloads.operation_log import OperationLog
 from seatrial.harness.workloads.operation_requests import OperationRequests
 from seatrial.harness.workloads.operations import operations_of
+from seatrial.harness.workloads.sources import Sourced
 from seatrial.harness.workloads.user_client import Client, Session
 from seatrial.harness.workloads.user_workload import prepared
 from seatrial.history import OpType
@@ -69,7 +70,11 @@ class OperationsWorkload:
     policy: Policy = Policy.LEARNED
 
     def __post_init__(self) -> None:
-        self.requests = OperationRequests(operations_of(self.kind))
+        source = None
+        if self.kind and issubclass(self.kind, Sourced):
+            source = self.kind.new_source()
+            self.kind = type(self.kind.__name__, (self.kind,), {"__module__": self.kind.__module__, "source": source})
+        self.requests = OperationRequests(operations_of(self.kind), source)
         self.log = OperationLog(self.requests.operations.values(), self.policy)
         self.resolver = Resolver(self.requests.operations.values())
         self.watch: AnswerWatch | None = None
@@ -78,8 +83,9 @@ class OperationsWorkload:
 
     def use_cohort(self, objects: int | None, sequences: Sequence[ChangeSequence], *, is_hasty: bool = False) -> None:
         """Send only the changes of a trial's `objects` and `sequences`. Raises ValueError."""
-        check_sequences(sequences, self.requests)
         self.objects, self.sequences, self.clients = objects, sequences, 1
+        self._declare_sourced_changes()
+        check_sequences(sequences, self.requests)
         self.requests.is_hasty = is_hasty
         self.requests.is_silent = self.log.comparison.has_cohort = self.log.comparison.is_alone = True
 
@@ -88,6 +94,20 @@ class OperationsWorkload:
         self.policy, self.requests.watch_s = Policy.DECLARED, watch_s
         self.log = OperationLog(self.requests.operations.values(), self.policy)
         self.use_cohort(self.objects, self.sequences)
+
+    def load_source(self) -> None:
+        """Read the recording, unless the trial sends only its sequences. Raises ValueError."""
+        if self.requests.source and (self.objects or not self.sequences):
+            self.requests.source.load()
+
+    def _declare_sourced_changes(self) -> None:
+        if (source := self.requests.source) is None:
+            return
+        scripted = (step.operation for sequence in self.sequences for step in sequence.changes)
+        for change in map(source.change, dict.fromkeys([*source.changes(), *filter(source.is_change, scripted)])):
+            self.requests.operations[change.f] = change
+            self.log.declare(change)
+            self.resolver.declare(change)
 
     @property
     def script(self) -> str:
@@ -104,8 +124,11 @@ class OperationsWorkload:
         if not self.kind.any_node:
             self.requests.nodes = [endpoint.node for endpoint in endpoints]
         session = self.client(endpoints, 0, Rng(0))
-        connect = partial(session.prepare, _do_nothing)
+        source = self.requests.source
+        self.load_source()
+        connect = partial(session.prepare, source.connect if source else _do_nothing)
         await prepared(session, connect, self.name, timeout=timeout, schema=self.creates_schema)
+        self._declare_sourced_changes()
         self.watch = AnswerWatch(self.requests, self.log, partial(self.client, endpoints, 0, Rng(0)), self.kind.timeout)
         await self.watch.calibrate(self.sequences)
 
@@ -120,7 +143,7 @@ class OperationsWorkload:
         timeout = timeout or kind.timeout
         attributes = {
             "__module__": kind.__module__,
-            "reads": {one.f for one in self.requests.reads},
+            "reads": {f for f, one in self.requests.operations.items() if one.reads or one.adds_read},
             "timeout": timeout,
             "open_timeout": kind.open_timeout or kind.timeout,
             **{f.replace("-", "_"): one.send for f, one in self.requests.operations.items()},

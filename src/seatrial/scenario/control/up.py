@@ -18,7 +18,7 @@ from collections.abc import Mapping, Sequence
 from contextlib import AsyncExitStack, suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
-from typing import Any
+from typing import Any, cast
 
 from seatrial.applications.process import FAULTS, default_name
 from seatrial.checkers.base import merge
@@ -26,9 +26,11 @@ from seatrial.exit_status import EXIT_STATUS, print_error
 from seatrial.harness.cluster.errors import ClusterError, DeadlineExceeded
 from seatrial.harness.cluster.machine_faults import NEEDS
 from seatrial.harness.cluster.node import KafkaLogin
+from seatrial.harness.environments.local.cluster import ProcessCluster
 from seatrial.harness.environments.local.machine_faults import machine_lacks, needed_at_start
 from seatrial.harness.faults.registry import by_name
 from seatrial.harness.output.view.http import listen, served, url_of
+from seatrial.harness.recorder.session import ADDRESS_VARIABLE, RecordingSession
 from seatrial.harness.scripted.errors import CheckFailed
 from seatrial.harness.trial.judge.checking import verdict_of_exits
 from seatrial.harness.trial.settings.model import Trial
@@ -63,6 +65,7 @@ class UpOptions:
         faults: The kinds of faults to inject while the cluster runs, in plans that are generated from `seed`.
         command: A command to run against the cluster.
         applications: The shell commands of the application's programs, which run as long as the cluster.
+        record: The file in which to record the requests of clients.
     """
 
     system: str = "own"
@@ -82,6 +85,7 @@ class UpOptions:
     json: bool = False
     command: Sequence[str] = ()
     applications: Sequence[str] = ()
+    record: Path | None = None
 
 
 def up_command(options: UpOptions) -> int:
@@ -122,6 +126,7 @@ async def _live(options: UpOptions, stopped: asyncio.Event) -> int:
     of_nodes, of_programs = _split_faults(options)
     seed = secrets.randbits(32) if options.seed is None else options.seed
     trial = _trial(replace(options, faults=of_nodes, seed=seed))
+    session = options.record and RecordingSession.of(options.record, options.system)
     listening = listen(options.control, options.token, "--control")
     async with local(
         system=options.system,
@@ -150,6 +155,9 @@ async def _live(options: UpOptions, stopped: asyncio.Event) -> int:
         planned = control.planned = PlannedFaults(cluster, trial, of_programs) if trial or of_programs else None
         rates = asyncio.create_task(control.keep_rates())
         async with served(control.app, listening), AsyncExitStack() as stack:
+            if session:
+                address = await stack.enter_async_context(session.recording(cast(ProcessCluster, cluster._inner)))
+                cluster.variables = {**cluster.variables, ADDRESS_VARIABLE: str(address)}
             for text in options.applications:
                 await stack.enter_async_context(cluster.application(text))
             if options.json or not options.command:

@@ -1,5 +1,7 @@
 """Trials and findings from release 0.6.0 keep their original operations."""
 
+import dataclasses
+
 import pytest
 from msgspec.structs import replace
 
@@ -9,9 +11,11 @@ from seatrial.harness.search.resuming import with_accepted_operations
 from seatrial.harness.search.stored_findings import StoredCause, StoredFinding
 from seatrial.harness.search.trials import Space
 from seatrial.harness.trial.settings.model import Trial
+from seatrial.harness.trial.settings.named_operations import driver_of
 from seatrial.harness.trial.settings.resolver import resolve
 from seatrial.harness.trial.shrinking.reproduction import Reproduction
 from seatrial.harness.trial.shrinking.sequences import changes_of
+from seatrial.harness.workloads.sources import Sourced
 
 ETCD = {"system": "etcd", "workloads": ("operations",)}
 CAUSE = StoredCause(harm=Harm.DATA, anomaly="answer-changed")
@@ -51,3 +55,22 @@ def test_only_an_accepted_finding_of_the_earlier_operations_keeps_them_for_a_sea
     kept = with_accepted_operations(space, [accepted])
     assert not draws_arguments(kept.trial(1)) and "'old'" in kept.omitted[-1]
     assert cohort_trial(space, 0) and not cohort_trial(kept, 0)
+
+
+@pytest.mark.parametrize(
+    ("fields", "is_described"),
+    [({}, True), ({"format": 2, "operations_edition": "0.7"}, False), ({"options": {"appendonly": "no"}}, True)],
+)
+def test_redis_gets_the_commands_that_it_describes_only_in_a_new_trial(fields, is_described, tmp_path):
+    pytest.importorskip("redis")
+    trial = resolve({}, {"system": "redis", "workloads": ("operations",), **fields})
+    assert issubclass(driver_of(trial, trial.options).clients["operations"], Sourced) == is_described
+    assert (str(tmp_path) in trial.command(tmp_path / "trial.toml")) != is_described
+
+
+def test_an_accepted_finding_of_0_7_keeps_the_operations_of_redis_and_changes_nothing_for_etcd(space):
+    accepted = replace(RELEASED, accepted="known", trial=RELEASED.trial | {"operations_edition": "0.7"})
+    assert with_accepted_operations(space, [accepted]) is space
+    of_redis = dataclasses.replace(space, base=replace(space.base, system="redis", operations_edition="0.8"))
+    kept = with_accepted_operations(of_redis, [accepted])
+    assert kept.base.operations_edition == "0.7" and "the edition 0.8" in kept.omitted[-1]

@@ -149,8 +149,8 @@ class CohortCheck:
             await self._twins.check(unlisted)
         sound = set(keys).difference(self._comparison.undecided_keys()) - self._comparison.failed_keys()
         members = [member for member in self.cohort.members if member.key in sound]
-        scripted = [member.key for member in members if not member.profile]
-        await self._twins.compare(scripted, [member.key for member in members if member.profile])
+        scripted = [member.key for member in members if not member.is_drawn]
+        await self._twins.compare(scripted, [member.key for member in members if member.is_drawn])
 
     def _retire(self) -> None:
         """Drop the objects that have failed. One that may have expired must stay as it is, unless a script goes on."""

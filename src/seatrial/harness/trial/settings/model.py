@@ -94,7 +94,7 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     options: dict[str, str] = {}
     plan: tuple[dict[str, Any], ...] = ()
     # The edition of a named system's declared operations. None: "0.6" in a stored trial, and otherwise the newest.
-    operations_edition: Literal["0.6", "0.7"] | None = None
+    operations_edition: Literal["0.6", "0.7", "0.8"] | None = None
     objects: int | None = None  # the new objects that the workload `operations` changes before each episode
     sequences: tuple[ChangeSequence, ...] | None = None  # the changes of further objects, as a finding stores them
     avoided_sequences: tuple[ChangeSequence, ...] | None = None  # None of the `objects` gets all changes of one.
@@ -149,6 +149,11 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         if self.operations_edition is None:
             return self.format is not None
         return self.operations_edition == Edition.BASE.value
+
+    @property
+    def newest_operations_edition(self) -> Literal["0.7", "0.8"]:
+        """The last edition that has changed the operations of its named system."""
+        return "0.8" if self.system == "redis" else "0.7"
 
     @property
     def has_search_requests(self) -> bool:
@@ -288,7 +293,8 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         """
         has_script = self.plan or self.stored_plan or self.has_cohort or self.is_searched
         # The engine's recording is beside the file, and no option chooses the edition of the operations.
-        if has_script or self.runs_in.has_engine or self.operations_edition == Edition.BASE.value:
+        has_earlier_operations = self.operations_edition not in (None, self.newest_operations_edition)
+        if has_script or self.runs_in.has_engine or has_earlier_operations:
             return shlex.join(["seatrial", "run", str(stored)])
         # A value is omitted if the resolver would give it anyway.
         implied = msgspec.structs.asdict(Trial()) | dict.fromkeys(("system", "workloads", "duration_s", "seed"))

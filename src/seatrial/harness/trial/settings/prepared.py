@@ -63,6 +63,7 @@ class Prepared:
             _set_load(workloads, trial, plan)
             if trial.has_cohort and with_workloads:
                 _set_cohort(workloads, trial, plan)
+            _load_recording(workloads)
             if plan.is_from_catalogue and not trial.runs_in.is_simulated:
                 enable_probes(workloads, trial)
             if trial.has_search_requests and plan.episodes() and has_digests(driver):
@@ -150,6 +151,12 @@ def _set_cohort(workloads: tuple[Workload, ...], trial: Trial, plan: FaultPlan) 
         raise BadTrial("`objects` and `sequences` require episodes: give each fault `episode` and `ordered = true`")
     workload.use_cohort(trial.objects, trial.sequences or (), is_hasty=bool(trial.is_hasty))
     workload.requests.avoided = trial.avoided_sequences or ()
+
+
+def _load_recording(workloads: tuple[Workload, ...]) -> None:
+    for workload in workloads:
+        if isinstance(workload, OperationsWorkload):
+            workload.load_source()
 
 
 def _sample_reads(workloads: tuple[Workload, ...]) -> None:

@@ -149,9 +149,9 @@ def shrinking_sequences(
     return runs
 
 
-def changes_of(trial: Trial) -> dict[str, Operation]:
+def changes_of(trial: Trial) -> Mapping[str, Operation]:
     workload = next(one for one in Prepared.of(trial).workloads if isinstance(one, OperationsWorkload))
-    return {one.name: one for one in workload.requests.changes}
+    return workload.requests.changes_by_name
 
 
 def is_explained(case: Case, known: Iterable[Case]) -> bool:

@@ -1,0 +1,1 @@
+"""Records the requests of a command for `seatrial up --record`, and reports what it understands of them."""

@@ -1,0 +1,121 @@
+"""The file of a recording: a header, and then one JSON object for each request, in the order of their responses.
+
+{"format": "seatrial-recording", "version": 1, "protocol": "http"}
+{"method": "PUT", "path": "/tables/a", "status": 201, "response": "{}"}
+
+{"format": "seatrial-recording", "version": 1, "protocol": "resp"}
+{"command": "HSET", "arguments": "a field 1", "keys": [0]}
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Annotated, Final, Literal, TypeVar
+
+import msgspec
+from msgspec import Meta
+
+from seatrial.inputs.files import text_of
+
+FORMAT: Final = "seatrial-recording"
+VERSION: Final = 1
+FILE_BYTES_MAX: Final = 256 << 20
+MESSAGE_BYTES_MAX: Final = 64 << 10  # A longer body or command is not stored.
+Protocol = Literal["http", "resp"]
+HeaderName = Annotated[str, Meta(pattern=r"\A[!#-'*+.0-9^-z|~-]+\Z")]  # in lower case
+HeaderValue = Annotated[str, Meta(pattern=r"\A[\t -~]*\Z")]
+
+
+class Header(msgspec.Struct, frozen=True):
+    format: str
+    version: int
+    protocol: str = ""
+
+
+class HttpExchange(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True, gc=False):
+    """A request and its response.
+
+    Attributes:
+        binary: The body in Base64, if it is not UTF-8.
+        is_cut: Whether the request was too large to be stored whole.
+        response: The response's body, if it is text and not too large.
+        ms: The time until the end of the response.
+    """
+
+    method: Annotated[str, Meta(pattern=r"\A[!-~]+\Z")]
+    path: Annotated[str, Meta(pattern=r"\A[!-~]+\Z")]
+    headers: dict[HeaderName, HeaderValue] = {}
+    body: str = ""
+    binary: bytes = b""
+    is_cut: bool = False
+    status: Annotated[int, Meta(ge=100, le=999)]
+    response_headers: dict[str, str] = {}
+    response: str = ""
+    ms: int = 0
+
+
+class RespExchange(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True, gc=False):
+    """A command and its reply. Only a change or a read of keys has its arguments stored.
+
+    Attributes:
+        arguments: The words after the command's name, quoted as for redis-cli.
+        keys: The positions of the keys among those words, counted from 0.
+        reply: The reply, if it is a short string and so may be an id.
+    """
+
+    command: str
+    arguments: str = ""
+    keys: tuple[Annotated[int, Meta(ge=0)], ...] = ()
+    reads: bool = False
+    is_cut: bool = False
+    is_rejected: bool = False
+    reply: str = ""
+
+
+Row = TypeVar("Row", HttpExchange, RespExchange)
+
+
+def line_of_row(row: Header | HttpExchange | RespExchange) -> bytes:
+    return msgspec.json.format(msgspec.json.encode(row), indent=0) + b"\n"
+
+
+def rows_of(path: Path, kind: type[Row]) -> Iterator[tuple[int, Row]]:
+    """Yield each request with the number of its line. Raises ValueError that names the file and the line."""
+    lines = [(number, line) for number, line in enumerate(_text(path).split("\n"), 1) if line.strip()]
+    _check_header(path, lines[0][1] if lines else "", "http" if kind is HttpExchange else "resp")
+    decoder = msgspec.json.Decoder(kind)
+    for number, line in lines[1:]:
+        try:
+            row = decoder.decode(line)
+        except (ValueError, RecursionError) as error:
+            raise ValueError(f"{path}, line {number}: {error}; correct or delete the line: {line!r:.80}") from None
+        yield number, row
+
+
+def _text(path: Path) -> str:
+    try:
+        if not path.is_file():
+            raise ValueError("there is no such recording; create it with `seatrial up --record`")
+        if path.stat().st_size > FILE_BYTES_MAX:
+            raise ValueError(f"the recording is larger than {FILE_BYTES_MAX >> 20} MiB; record fewer tests")
+        return text_of(path.read_bytes())
+    except OSError as error:
+        raise ValueError(f"cannot read the recording {path}: {error.strerror}") from error
+    except ValueError as error:
+        raise ValueError(f"{path}: {error}") from None
+
+
+def _check_header(path: Path, line: str, protocol: Protocol) -> None:
+    try:
+        header = msgspec.json.decode(line, type=Header)
+    except (ValueError, RecursionError):
+        header = Header("", 0)
+    if header.format != FORMAT:
+        raise ValueError(f"{path} is not a recording of `seatrial up --record`: it begins with {line!r:.80}")
+    if header.version != VERSION:
+        raise ValueError(
+            f"{path} has format version {header.version}, but this release reads {VERSION}; upgrade Seatrial"
+        )
+    if header.protocol != protocol:
+        raise ValueError(f"{path} records the protocol {header.protocol!r}, but the system's client uses {protocol!r}")

@@ -1,0 +1,1 @@
+"""A client of any server that speaks RESP, the protocol of Redis. It learns the commands from the server."""

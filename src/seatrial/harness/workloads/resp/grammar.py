@@ -1,0 +1,172 @@
+"""Draws changes from the grammar that a server describes, and builds the reads of a whole value.
+
+The values come from small pools, so that the changes of an object meet. Those of accepted changes are preferred.
+"""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import cycle
+from typing import Final
+
+from seatrial.env import Rng
+from seatrial.harness.workloads.resp.commands import Argument, Description
+from seatrial.harness.workloads.resp.words import KEYS, Word, line_of
+from seatrial.harness.workloads.sources import Call, Supply
+
+NAMES: Final = ("a", "a", "b")
+STRINGS: Final = ("a", "b", "c", "", "0", "1", "2", "3", "-1", "1.5", "x" * 200, *"$>-+*")
+# A size or an offset is either small, or too large for the server to allocate.
+INTEGERS: Final = (0, 1, 1, 2, 3, -1, -2, 7, 100, 10_000, 2**63 - 1)
+DOUBLES: Final = (0, 1, -1, 1.5, 0.1, 1e-9, 1e300, "inf")
+# A deadline has passed, passes between two faults, or outlasts the run. None is likely to pass between two changes.
+DURATIONS_S: Final = (0, 1, 1, 1, 100_000, 200_000)
+TIMES_S: Final = (1, 4_000_000_000, 4_000_000_007)
+OPTION_CHANCE: Final = 0.25
+REPEATS: Final = (1, 1, 2, 3)
+ACCEPTED_CHANCE: Final = 0.6
+CREATIONS: Final = 2
+LENGTHS: Final = (4, 8, 12, 12, 20)
+COMMANDS_PER_OBJECT: Final = (2, 7)
+GENERIC: Final = "generic"  # the group of the commands for keys of any type
+GENERIC_CHANCE: Final = 0.3
+WORD: Final = "{word}"  # In a read, this stands for a field or a member of the value.
+
+Place = tuple[str, str]  # a command, and the name of one of its arguments
+
+
+class _Expansion(ABC):
+    """One way through a grammar."""
+
+    def words(self, grammar: Sequence[Argument]) -> Iterator[Word]:
+        count = 0  # An integer such as `numkeys` counts the repetitions of the argument after it.
+        for argument in grammar:
+            if "optional" in argument.flags and not self.includes(argument):
+                continue
+            token = [argument.token] if argument.token else []
+            if argument.type == "integer" and argument.name.startswith("num"):
+                count = self.repeats()
+                yield from (*token, b"%d" % count)
+                continue
+            for number in range((count or self.repeats()) if "multiple" in argument.flags else 1):
+                yield from token if number == 0 or "multiple_token" in argument.flags else ()
+                if argument.parts:
+                    parts = argument.parts
+                    yield from self.words([self.alternative(parts)] if argument.type == "oneof" else parts)
+                elif argument.type != "pure-token":
+                    yield self.value(argument)
+
+    @abstractmethod
+    def includes(self, option: Argument) -> bool: ...
+
+    @abstractmethod
+    def repeats(self) -> int: ...
+
+    @abstractmethod
+    def alternative(self, parts: Sequence[Argument]) -> Argument: ...
+
+    @abstractmethod
+    def value(self, argument: Argument) -> Word: ...
+
+
+class _RandomChange(_Expansion):
+    """A random way. `picks` lists its values that are worth learning."""
+
+    def __init__(self, command: str, accepted: defaultdict[Place, list[bytes]], rng: Rng) -> None:
+        self._command, self._accepted, self._rng = command, accepted, rng
+        self.picks: list[tuple[Place, bytes]] = []
+
+    def includes(self, option: Argument) -> bool:
+        return self._rng.chance(OPTION_CHANCE)
+
+    def repeats(self) -> int:
+        return self._rng.choice(REPEATS)
+
+    def alternative(self, parts: Sequence[Argument]) -> Argument:
+        return self._rng.choice(parts)
+
+    def value(self, argument: Argument) -> Word:
+        rng, place = self._rng, (self._command, argument.name)
+        if argument.type == "key":
+            return rng.choice((KEYS[0], KEYS[0], KEYS[0], KEYS[0], KEYS[1]))
+        if argument.is_duration or argument.type == "unix-time":
+            seconds = rng.choice(DURATIONS_S if argument.is_duration else TIMES_S)
+            return b"%d" % (seconds * (1000 if "milli" in argument.name else 1))
+        if self._accepted[place] and rng.chance(ACCEPTED_CHANCE):
+            value = rng.choice(self._accepted[place])
+        else:
+            pools: dict[str, Sequence[object]] = {"integer": INTEGERS, "double": DOUBLES}
+            value = str(rng.choice(pools.get(argument.type) or rng.choice((NAMES, NAMES, STRINGS)))).encode()
+        self.picks.append((place, value))
+        return value
+
+
+class _WholeRead(_Expansion):
+    """The way that reads as much as possible: the whole range, and optionally with every flag."""
+
+    def __init__(self, *, has_flags: bool) -> None:
+        self._has_flags = has_flags
+        self._range = cycle((b"0", b"-1"))
+
+    def includes(self, option: Argument) -> bool:
+        first = option.parts[0] if option.type == "block" and option.parts else option
+        return self._has_flags and first.type == "pure-token"
+
+    def repeats(self) -> int:
+        return 1
+
+    def alternative(self, parts: Sequence[Argument]) -> Argument:
+        return parts[0]
+
+    def value(self, argument: Argument) -> Word:
+        return {"key": KEYS[0], "string": WORD}.get(argument.type) or next(self._range)
+
+
+def reads_of(command: Description) -> list[tuple[Word, ...]]:
+    """Return the arguments with which a read is sent."""
+    variants = (tuple(_WholeRead(has_flags=has_flags).words(command.grammar)) for has_flags in (False, True))
+    return list(dict.fromkeys(variants))
+
+
+class Grammar:
+    """The drawn changes of one run."""
+
+    def __init__(self, changes: Iterable[Description]) -> None:
+        self.changes = {one.name: one for one in changes}
+        self._groups: defaultdict[str, list[str]] = defaultdict(list)
+        for one in self.changes.values():
+            self._groups[one.group].append(one.name)
+        self._accepted: defaultdict[Place, list[bytes]] = defaultdict(list)
+        self._creators: set[str] = set()
+        self._picks: dict[Call, list[tuple[Place, bytes]]] = {}
+
+    def supply(self, rng: Rng) -> Supply:
+        """Return changes with a few commands for one type of value. A type with more commands is more likely."""
+        group = self._groups[rng.choice(list(self.changes.values())).group]
+        names = rng.sample(group, min(len(group), rng.integer(*COMMANDS_PER_OBJECT)))
+        if self._groups.get(GENERIC) and rng.chance(GENERIC_CHANCE):
+            names.append(rng.choice(self._groups[GENERIC]))
+        return Supply(rng.choice(LENGTHS), self._calls(group, names, rng))
+
+    def _calls(self, group: Sequence[str], names: Sequence[str], rng: Rng) -> Iterator[Call]:
+        """Most commands do nothing to a missing key, so begin with some that are known to create one."""
+        for _ in range(CREATIONS):
+            yield self.draw(rng.choice([name for name in group if name in self._creators] or group), rng)
+        while True:
+            yield self.draw(rng.choice(names), rng)
+
+    def add_creator(self, command: Description) -> None:
+        self._creators.add(command.name)
+
+    def draw(self, name: str, rng: Rng) -> Call:
+        expansion = _RandomChange(name, self._accepted, rng)
+        call = Call(name, line_of(expansion.words(self.changes[name].grammar)))
+        self._picks[call] = expansion.picks
+        return call
+
+    def learn(self, call: Call, *, is_accepted: bool) -> None:
+        for place, value in self._picks.pop(call, ()):
+            if is_accepted:
+                self._accepted[place].append(value)

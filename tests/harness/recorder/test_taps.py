@@ -1,0 +1,88 @@
+import gzip
+import json
+
+import pytest
+
+from seatrial.harness.recorder.credentials import Credentials
+from seatrial.harness.recorder.http_tap import HttpTap
+from seatrial.harness.recorder.resp_tap import RespTap
+from seatrial.harness.workloads.recorded.file import MESSAGE_BYTES_MAX, line_of_row
+from seatrial.harness.workloads.resp.connection import packed
+
+
+def fed(tap, requests, responses, size):
+    for feed, data in ((tap.from_client, requests), (tap.from_server, responses)):
+        for start in range(0, len(data), size):
+            feed(data[start : start + size])
+    tap.from_server(b"")
+
+
+def http_rows(requests, responses, size=1 << 20):
+    rows = []
+    fed(HttpTap(Credentials(), rows.append), requests, responses, size)
+    return rows
+
+
+def request(line, body=b"", *headers):
+    head = "\r\n".join([f"{line} HTTP/1.1", "Host: a", f"Content-Length: {len(body)}", *headers])
+    return head.encode() + b"\r\n\r\n" + body
+
+
+def response(body=b"", *headers):
+    return "\r\n".join(["HTTP/1.1 200 OK", f"Content-Length: {len(body)}", *headers]).encode() + b"\r\n\r\n" + body
+
+
+@pytest.mark.parametrize("size", [1, 7, 1 << 20])
+def test_pipelined_http_is_parsed_however_it_is_split(size):
+    requests = (
+        b"PUT /a HTTP/1.1\r\nHost: a\r\nExpect: 100-continue\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nhi\r\n0\r\n\r\n"
+    )
+    requests += request("HEAD /a") + request("POST /a", b"\xff", "X-Kind: b") + request("GET /a")
+    responses = b"HTTP/1.1 100 Continue\r\n\r\n" + response(b"1") + b"HTTP/1.1 404 No\r\nContent-Length: 9\r\n\r\n"
+    responses += response(gzip.compress(b"3"), "Content-Encoding: gzip") + b"HTTP/1.0 200 OK\r\n\r\nto the end"
+    rows = http_rows(requests, responses, size)
+    assert [(row.method, row.headers, row.body or row.binary, row.status, row.response) for row in rows] == [
+        ("PUT", {}, "hi", 200, "1"),
+        ("HEAD", {}, b"", 404, ""),
+        ("POST", {"x-kind": "b"}, b"\xff", 200, "3"),
+        ("GET", {}, b"", 200, "to the end"),
+    ]
+
+
+def test_a_large_body_is_not_stored():
+    large = b"x" * (MESSAGE_BYTES_MAX + 1)
+    first, second = http_rows(request("PUT /a", large) + request("GET /a"), response() + response(large), 4096)
+    assert (first.is_cut, first.body, second.is_cut, second.response) == (True, "", False, "")
+
+
+def test_no_credential_is_stored():
+    body = json.dumps(
+        {"user": "ada", "password": "hunter-1", "peer": "http://ada:hunter-2@b/", "n": {"apiKey": "hunter-3"}}
+    )
+    requests = request(
+        "POST /login?access_token=hunter-4&page_token=7", body.encode(), "Authorization: Bearer hunter-5"
+    )
+    requests += request("POST /keys/hunter-5", b"name=ada&passwd=hunter-6", "X-Api-Key: hunter-7", "Cookie: a=hunter-8")
+    responses = response(b'{"token": "hunter-9"}', "Set-Cookie: a=hunter-8") + response(b'["hunter-7"]')
+    text = b"".join(map(line_of_row, http_rows(requests, responses))).decode()
+    assert "hunter" not in text
+    assert all(kept in text for kept in ("page_token=7", "name=ada", '\\"user\\": \\"ada\\"'))
+
+
+def test_another_protocol_ends_the_parsing():
+    with pytest.raises(ValueError, match=r"(?i)illegal|request line"):
+        http_rows(b"\x16\x03\x01 a handshake of TLS\r\n\r\n", b"")
+
+
+@pytest.mark.parametrize("size", [1, 1 << 20])
+def test_resp_commands_get_their_replies_also_in_transactions(size):
+    commands = ["MULTI", "INCR a", "EXEC", "MULTI", "INCR b", "DISCARD", "GET a"]
+    replies = b"+OK\r\n+QUEUED\r\n*1\r\n:1\r\n+OK\r\n+QUEUED\r\n+OK\r\n>2\r\n+invalidate\r\n_\r\n$1\r\n1\r\n"
+    answered = []
+    fed(RespTap(answered.append), b"".join(packed(line.encode().split()) for line in commands), replies, size)
+    assert [tuple(one) for one in answered if len(one.words) > 1] == [([b"INCR", b"a"], 1), ([b"GET", b"a"], b"1")]
+
+
+def test_a_subscription_ends_the_parsing():
+    with pytest.raises(ValueError, match="no longer correspond"):
+        fed(RespTap(pytest.fail), packed([b"subscribe", b"a"]), b"*1\r\n+subscribe\r\n", 99)

@@ -1,0 +1,43 @@
+import pytest
+
+from seatrial.harness.workloads.recorded.resp_slices import resp_slices_of
+
+
+def row(line, keys=(0,), **fields):
+    command, _, arguments = line.partition(" ")
+    return {"command": command, "arguments": arguments, "keys": keys if arguments else (), **fields}
+
+
+def lines(path, omitted=()):
+    slices = resp_slices_of(path, frozenset(omitted)).library.slices
+    return [[" ".join(step.call) for step in one] for one in slices]
+
+
+def test_a_key_lives_until_it_is_deleted_or_flushed(recording):
+    rows = [row("GET a", reads=True), row("SET a a"), row("SADD b x"), row("GET a", reads=True), row("DEL a")]
+    rows += [row("INCR a"), row("FLUSHALL"), row("LPUSH b {key}"), row("LPOP b")]
+    assert lines(recording("resp", rows), omitted=["LPOP"]) == [
+        ["SET {key} a", "GET {key}"],
+        ["SADD {key} x"],
+        ["INCR {key}"],
+        ['LPUSH {key} "{key}"'],
+    ]
+
+
+def test_a_command_with_two_keys_joins_their_slices(recording):
+    rows = [row("SADD a 1"), row("SADD b 2"), row("SADD b 3"), row("SMOVE a b 1", keys=(0, 1))]
+    assert lines(recording("resp", rows)) == [
+        ["SADD {key}:b 1", "SADD {key} 2", "SADD {key} 3", "SMOVE {key}:b {key} 1"]
+    ]
+
+
+def test_an_id_that_the_server_chose_refers_to_its_reply(recording):
+    rows = [row("XADD s 12345-678 f v", reply="12345-678"), row("XADD s * f v", reply="1700000000000-0")]
+    rows += [row("XDEL s 12345-678 1700000000000-0")]
+    assert lines(recording("resp", rows))[0][-1] == "XDEL {key} 12345-678 {XADD:2}"
+
+
+@pytest.mark.parametrize("bad", [row("SET a 1", keys=(2,)), row('SET a "1'), row("set a 1")])
+def test_a_malformed_command_is_named_by_its_line(recording, bad):
+    with pytest.raises(ValueError, match="line 2: "):
+        lines(recording("resp", [bad]))
