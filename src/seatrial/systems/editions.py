@@ -13,7 +13,8 @@ def clients_with(operations: type, driver: Driver, named: type[Driver]) -> Any:
 
     A user's subclass of the `named` driver keeps its clients if it declares no edition, or has chosen its own.
     """
-    has_edition = type(driver) is named or inspect.getattr_static(driver, "edition", None) in EDITIONS
+    is_named = type(driver) is named or driver.is_user_build  # --system-binary derives a class from the named one.
+    has_edition = is_named or inspect.getattr_static(driver, "edition", None) in EDITIONS
     if has_edition and driver.clients is named.clients:
         return {**driver.clients, "operations": operations}
     return driver.clients

@@ -114,3 +114,10 @@ def test_a_change_that_a_replica_of_redis_lacks_has_an_unknown_outcome(redis_nod
     requests = Request("do:set", "n2", {"value": 7}, 1), Request("ask:get", "n2", node=1)
     change, read = outcomes(workload_of("redis", "redis"), nodes, requests)
     assert (change.type, read.value) == (OpType.INFO, {"content": "7"})
+
+
+@pytest.mark.parametrize(("system", "library"), [("redis", "redis"), ("nats", "nats")])
+def test_a_users_build_gets_the_operations_of_the_named_system(system, library):
+    pytest.importorskip(library, exc_type=ImportError)
+    usual, own = (by_name(system, None, options) for options in ({}, {"binary": "/build/server"}))
+    assert own.is_user_build and own.clients["operations"] is usual.clients["operations"]
