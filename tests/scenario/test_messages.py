@@ -8,6 +8,7 @@ from contextlib import AsyncExitStack
 from pathlib import Path
 
 import pytest
+from tests import warm
 
 from seatrial.api import Driver
 from seatrial.harness.cluster.driver import message_format_of
@@ -129,6 +130,19 @@ def test_the_built_in_server_takes_the_same_settings():
             assert fault.bit
 
     asyncio.run(scenario())
+
+
+@pytest.mark.slow
+@pytest.mark.full
+def test_a_type_without_a_match_fails_no_test_that_turns_warnings_into_errors(tmp_path):
+    (tmp_path / "test_beats.py").write_text(
+        "async def test_pings(cluster):\n"
+        "    async with cluster.messages('drop', at=3, types=['ping', 'pnog']) as fault:\n"
+        "        await fault.wait_for_messages(timeout=30)\n"
+    )
+    options = "-p", "no:asyncio", "-W", "error", "--cluster-env=local", f"--cluster-system={system(tmp_path)}"
+    done = warm.run([sys.executable, "-m", "pytest", *options, "test_beats.py"], cwd=tmp_path, timeout=200)
+    assert done.returncode == 0 and "matched no message of the type 'pnog'" in done.stdout, done.stdout
 
 
 def test_the_built_in_server_rejects_a_limit():
