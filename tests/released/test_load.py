@@ -13,7 +13,7 @@ from seatrial.assumptions import Edition
 from seatrial.harness.environments.registry import EXACT
 from seatrial.harness.faults.catalogue import ItemName
 from seatrial.harness.faults.plan import FaultPlan, Load
-from seatrial.harness.search.checklist import Checklist, Lack, Outcome, State
+from seatrial.harness.search.checklist import Checklist, ItemRun, Lack, Outcome, State
 from seatrial.harness.search.checklist_trials import Opening, planned_items
 from seatrial.harness.search.cohorts import cohort_trial
 from seatrial.harness.search.facts import Facts
@@ -42,7 +42,8 @@ def planned_trials(space):
         checklist = Checklist(planned_items(space, 1))
         opening = Opening(checklist, Facts(), 60, is_long=True)
         yield from (one.trial for one in iter(lambda: opening.next_quick_trial(space), None))  # noqa: B023
-        checklist.add(ItemName.SNAPSHOT, Outcome(State.NOT_TESTED, lack=lack))
+        outcome = Outcome(State.NOT_TESTED, lack=lack)
+        checklist.add(ItemName.SNAPSHOT, ItemRun(outcome_without=lambda _, outcome=outcome: outcome))
         yield from (one.trial for one in iter(lambda: opening.further_trial(space), None))  # noqa: B023
 
 
