@@ -53,7 +53,7 @@ def rule_of(rng):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(SEARCHES))
-def test_a_generated_search_ends_within_its_printed_time_plus_one_run(seed, tmp_path):
+def test_a_generated_search_ends_within_its_printed_time_plus_the_runs_that_have_begun(seed, tmp_path):
     rng = Rng(seed)
     pool = SimulatedPool(rule_of(rng), width=rng.choice([1, 1, 2, 3]))
     pool.driver, longest_s = rng.choice([Driver(), WithEdition()]), rng.choice([15, 40, 200])
@@ -65,7 +65,9 @@ def test_a_generated_search_ends_within_its_printed_time_plus_one_run(seed, tmp_
     if limit_s < math.inf:
         assert pool.now_s <= limit_s - reporting_s(limit_s) + 1e-3
     else:
-        assert pool.now_s - search.accounts.spent_s(Phase.DECIDING) <= printed_s + longest_s
+        beyond_budget_s = max(0, search.accounts.spent_s(Phase.DRAWING) - search.accounts.allowed_s(Phase.DRAWING))
+        assert pool.now_s - search.accounts.spent_s(Phase.DECIDING) - beyond_budget_s <= printed_s + longest_s
+        assert beyond_budget_s <= longest_s
         assert search.accounts.spent_s(Phase.DECIDING) <= longest_s  # Only the first drawn trial decides here.
         assert Drawn(0) in [ran.purpose for ran in ran_in(tmp_path / "out")]
 
@@ -87,3 +89,12 @@ def test_a_checklist_without_an_edition_leaves_time_for_the_finding_of_a_drawn_t
     pool.driver, pool.seconds_of = Driver(), lambda job: 15 if job.seed >= 1_000_000 else 1
     (finding,) = search_in(tmp_path / "out", pool, budget_s=10, plans=[["pause", "cut"]]).findings
     assert finding.is_minimal and finding.reproduction.runs == 4
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("driver", "item_s"), [(Driver(), 100), (WithEdition(), 400)])
+def test_an_item_that_outlasts_all_accounts_takes_nothing_from_the_budget(driver, item_s, tmp_path):
+    pool = SimulatedPool(lambda trial, kinds: [LOST] * (trial.seed == 3))
+    pool.driver, pool.seconds_of = driver, lambda job: item_s if job.seed >= 1_000_000 else 2
+    assert search_in(tmp_path / "out", pool, budget_s=10).validity == "INVALID"
+    assert sum(isinstance(ran.purpose, Drawn) for ran in ran_in(tmp_path / "out")) == 5

@@ -1,7 +1,7 @@
 """The time of each phase of a search, and so the time at which it ends.
 
 Invariant: apart from the runs that decide the verdict, no run starts once its phase has used its time, or once the
-phases together have used theirs. A run that has started is ended only by `--time-limit`.
+phases together have used theirs. Only `--time-limit` shortens the budget, or ends a run that has started.
 """
 
 from __future__ import annotations
@@ -73,7 +73,9 @@ class Accounts:
         return self._spent_s[phase]
 
     def left_s(self, phase: Phase) -> float:
-        return min(self.allowed_s(phase) - self._spent_s[phase], self.left_in_all_s)
+        """The budget never pays for the excess of another phase, because that could cost a search its finding."""
+        shared_s = self._limit.left_for_runs_s if phase is Phase.DRAWING else self.left_in_all_s
+        return min(self.allowed_s(phase) - self._spent_s[phase], shared_s)
 
     def has_time(self, phase: Phase) -> bool:
         return self.left_s(phase) > 0
@@ -122,7 +124,7 @@ class Accounts:
         phases = [Phase.DRAWING, Phase.FOLLOWING_UP, *[Phase.OPENING] * is_opening]
         runs_s = min(self.left_in_all_s, sum(max(0, self.left_s(phase)) for phase in phases))
         retries_s = max(0, self._retries_s - self._spent_s[Phase.DECIDING]) * is_opening
-        return max(0, runs_s) + retries_s + reporting_s(self._total_s)
+        return max(0, runs_s, self.left_s(Phase.DRAWING)) + retries_s + reporting_s(self._total_s)
 
     def is_unbounded(self, task: Task) -> bool:
         """Return whether a run's time now counts against neither an account nor `--time-limit`."""
