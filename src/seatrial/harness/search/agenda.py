@@ -55,13 +55,15 @@ class Agenda:
         """Return the most urgent run that can start now."""
         if task := self.controls.next_task() or self.probes.next_task():
             return task
-        if self.probes.is_waiting or self._is_finding_leader:
+        if self.probes.is_waiting:
             return None
         return next(filter(None, (source() for source in self._order())), None)
 
     def _order(self) -> list[Source]:
         if self.is_failing_fast:
             return [self._worst_finding]
+        if self._is_finding_leader:
+            return []
         # Each kind of trial is tried once, the cheapest first. Those before the first drawn trial always run.
         opening: list[Source] = [self._early_item, self._first_cohort, self._first_trial, self._cohort_with_replicas]
         answers = [self._finding, *opening] if self._accounts.is_half_over else [*opening, self._finding]

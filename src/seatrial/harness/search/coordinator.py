@@ -34,7 +34,7 @@ from seatrial.harness.search.reports import Reports
 from seatrial.harness.search.result import SearchResult
 from seatrial.harness.search.resuming import Earlier, copy_journals
 from seatrial.harness.search.state import SearchState
-from seatrial.harness.search.tasks import Task
+from seatrial.harness.search.tasks import Phase, Task
 from seatrial.harness.search.time_limit import OutOfTime, TimeLimit
 from seatrial.harness.search.trials import Space
 from seatrial.harness.trial.runners.finished import Finished
@@ -135,17 +135,17 @@ class Coordinator:
 
     def _start_tasks(self) -> bool:
         """Give each free worker a task. Return whether there is a run to wait for."""
-        running = self._state.running
-        while len(running) < self._pool.width and (task := self._agenda.next_task()):
+        running, width = self._state.running, self._pool.width
+        while len(running) < width and (task := self._agenda.next_task()):
             if isinstance(task.purpose, Drawn | Cohort):
                 self._save_memory()  # A resumed search must not count this seed again.
             task.began_s = self._limit.spent_s
             running.append(task)
             self._jobs[task] = self._job_of(task)
             self._pool.start(self._jobs[task], self._root)
-        is_explaining = any(isinstance(task.purpose, Study) for task in running)
         if self._agenda.is_failing_fast:  # The other runs are abandoned, unless they keep every worker from it.
-            return is_explaining or len(running) >= self._pool.width
+            return any(map(_is_awaited_by_follow_up, running)) or len(running) >= width
+        is_explaining = any(isinstance(task.purpose, Study) for task in running)
         if self._has_new_explanations and running and not is_explaining:
             self._has_new_explanations = False
             self._kept_runs.complete()
@@ -273,6 +273,12 @@ class Coordinator:
             findings=[first.title for first, *_ in self.campaign.findings.grouped()],
         )
         self._progress.show(status)
+
+
+def _is_awaited_by_follow_up(task: Task) -> bool:
+    """A finding is not shrunk during a probe, or while a control may still show that it is accepted."""
+    is_deciding = isinstance(task.purpose, Probe | Comparison) and task.phase is Phase.DECIDING
+    return is_deciding or isinstance(task.purpose, Study)
 
 
 def _beginning_of(space: Space, repeats: Repeats, earlier: Earlier) -> Began:
