@@ -44,7 +44,7 @@ nav:
   - Find bugs in your system:
       - start/install.md
       - guides/hosts.md
-      - guides/your-own-system.md
+      - start/describe.md
       - guides/search-and-ci.md
       - guides/no-findings.md
       - guides/checklist.md

@@ -46,5 +46,5 @@ EOF
   tests/harness/faults/test_nemesis.py::test_a_fault_bites_takes_out_its_target_and_heals \
   tests/harness/faults/test_nemesis.py::test_cancelling_heals_before_it_goes_on \
   tests/harness/proxy/test_ours.py \
-  "tests/docs/test_documented_commands.py::test_every_command_on_the_page_works[docs/guides/your-own-system.md]" \
+  "tests/docs/test_documented_commands.py::test_every_command_on_the_page_works[docs/guides/connect-a-client.md]" \
   "tests/docs/test_documented_commands.py::test_every_command_on_the_page_works[docs/guides/inject-faults.md]"
