@@ -35,7 +35,6 @@ validation:
 nav:
   - Home: index.md
   - Tutorial:
-      - tutorial/1-install.md
       - tutorial/2-find-a-bug.md
       - tutorial/3-read-the-finding.md
       - tutorial/4-debug-it.md
@@ -43,7 +42,6 @@ nav:
       - tutorial/6-keep-it-fixed.md
   - Find bugs in your system:
       - start/install.md
-      - guides/hosts.md
       - start/describe.md
       - guides/search-and-ci.md
       - guides/no-findings.md

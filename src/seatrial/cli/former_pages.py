@@ -3,6 +3,7 @@
 from typing import Final
 
 FORMER_PAGES: Final = {
+    "1-install": "start/install",
     "client-programs": "guides/connect-a-client",
     "drivers": "guides/write-a-driver",
     "environments": "start/choose",
@@ -10,6 +11,7 @@ FORMER_PAGES: Final = {
     "examples": "reference/pytest-examples",
     "first-run": "guides/inject-faults",
     "grpc": "guides/connect-a-client",
+    "hosts": "start/install",
     "how-to": "guides/inject-faults guides/search-and-ci guides/named-systems start/ci guides/check-history "
     "start/choose server/running",
     "machine-faults": "guides/inject-faults",
