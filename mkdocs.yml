@@ -62,7 +62,6 @@ nav:
       - guides/compose.md
       - guides/maelstrom.md
   - Test a cluster:
-      - start/choose.md
       - guides/broken-rules.md
       - guides/exact-replay.md
       - guides/inject-faults.md

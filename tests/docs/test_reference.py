@@ -243,7 +243,7 @@ def systems_page() -> Iterator[str]:
     summaries = {shown_name(entry.name): entry.summary for entry in systems.systems()}
     yield descriptions("System", summaries | {"own": "Another name of `builtin`, which stored files and JSON use."})
     yield "## Environments"
-    yield "`--env` selects [the environment](../start/choose.md#environments)."
+    yield "`--env` selects [the environment](../index.md#environments)."
     yield descriptions("Environment", {name: environment.summary for name, environment in ENVIRONMENTS.items()})
     yield "## System file"
     yield "To test your own system, describe it in [a system file](system-file.md)."
@@ -414,7 +414,7 @@ def support() -> Iterator[str]:
     yield "# What works where"
     yield (
         "Each cell lists the commands that can inject these [faults](faults.md) in that "
-        "[environment](../start/choose.md#environments). Some faults also need support from the system's driver or "
+        "[environment](../index.md#environments). Some faults also need support from the system's driver or "
         "from the host. `seatrial doctor` checks the host."
     )
     yield table(

@@ -4,16 +4,17 @@ from typing import Final
 
 FORMER_PAGES: Final = {
     "1-install": "start/install",
+    "choose": "index",
     "client-programs": "guides/connect-a-client",
     "drivers": "guides/write-a-driver",
-    "environments": "start/choose",
+    "environments": "index",
     "etcd-bug": "guides/named-systems",
     "examples": "reference/pytest-examples",
     "first-run": "guides/inject-faults",
     "grpc": "guides/connect-a-client",
     "hosts": "start/install",
-    "how-to": "guides/inject-faults guides/search-and-ci guides/named-systems start/ci guides/check-history "
-    "start/choose server/running",
+    "how-to": "guides/inject-faults guides/search-and-ci guides/named-systems start/ci guides/check-history index "
+    "server/running",
     "machine-faults": "guides/inject-faults",
     "process-faults": "concepts/fault-reach",
     "quick-reference": "guides/pytest",
