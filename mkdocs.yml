@@ -70,7 +70,6 @@ nav:
       - guides/operation-arguments.md
       - guides/load.md
       - guides/pytest.md
-      - guides/extending.md
       - guides/check-history.md
       - guides/troubleshooting.md
   - Test a storage engine:

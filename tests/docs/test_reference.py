@@ -639,7 +639,7 @@ def describe_module(title: str, module: ModuleType, introduction: str, **reachab
 
 
 def python_api() -> Iterator[str]:
-    introduction = "Import these names from `seatrial.api` to [write your own components](../guides/extending.md)."
+    introduction = "Import these names from `seatrial.api` to [write your own components](../guides/own-model.md#write-workloads-checkers-and-faults)."
     return describe_module("Python API: extensions", api, introduction)
 
 

@@ -10,6 +10,7 @@ FORMER_PAGES: Final = {
     "environments": "index",
     "etcd-bug": "guides/named-systems",
     "examples": "reference/pytest-examples",
+    "extending": "guides/own-model",
     "first-run": "guides/inject-faults",
     "grpc": "guides/connect-a-client",
     "hosts": "start/install",
