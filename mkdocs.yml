@@ -68,7 +68,6 @@ nav:
       - guides/operations.md
       - guides/recordings.md
       - guides/operation-arguments.md
-      - guides/load.md
       - guides/pytest.md
       - guides/check-history.md
       - guides/troubleshooting.md

@@ -16,6 +16,7 @@ FORMER_PAGES: Final = {
     "hosts": "start/install",
     "how-to": "guides/inject-faults guides/search-and-ci guides/named-systems start/ci guides/check-history index "
     "server/running",
+    "load": "guides/inject-faults",
     "machine-faults": "guides/inject-faults",
     "process-faults": "concepts/fault-reach",
     "quick-reference": "guides/pytest",
