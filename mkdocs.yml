@@ -83,7 +83,6 @@ nav:
       - guides/simulate-asyncio.md
   - Concepts:
       - concepts/how-a-run-works.md
-      - concepts/plans.md
       - concepts/exact-engine.md
       - concepts/fault-reach.md
       - concepts/finds-and-misses.md

@@ -382,7 +382,7 @@ def faults_page() -> Iterator[str]:
     yield "\n".join(f"- **`{name}`**: {note}" for name, note in notes.items() if note)
     yield "## Storms"
     in_storms = codes(name for name in faults.names() if faults.by_name(name).storm_weight)
-    yield f"[Storms](../concepts/plans.md#storms) use these faults, if you list them without a target: {in_storms}."
+    yield f"[Storms](../concepts/how-a-run-works.md#storms) use these faults, if you list them without a target: {in_storms}."
     yield "## Targets"
     yield descriptions("Target", {target: TARGETS[target] for target in Target} | ROLES)
     yield "## Rules of the `messages` fault"

@@ -18,6 +18,7 @@ FORMER_PAGES: Final = {
     "server/running",
     "load": "guides/inject-faults",
     "machine-faults": "guides/inject-faults",
+    "plans": "concepts/how-a-run-works",
     "process-faults": "concepts/fault-reach",
     "quick-reference": "guides/pytest",
     "reading-from-followers": "server/follower-reads",
