@@ -35,11 +35,7 @@ validation:
 nav:
   - Home: index.md
   - Tutorial:
-      - tutorial/2-find-a-bug.md
-      - tutorial/3-read-the-finding.md
-      - tutorial/4-debug-it.md
-      - tutorial/5-verify-the-fix.md
-      - tutorial/6-keep-it-fixed.md
+      - start/tutorial.md
   - Find bugs in your system:
       - start/install.md
       - start/describe.md

@@ -22,7 +22,7 @@ from seatrial.harness.search.directory import RESULT, Listing
 from seatrial.harness.search.result import SearchResult
 
 ROOT = Path(__file__).resolve().parents[1]
-STORIES = {"README": [ROOT / "README.md"], "tutorial": sorted((ROOT / "docs/tutorial").glob("*.md"))}
+STORIES = {"README": [ROOT / "README.md"], "tutorial": [ROOT / "docs/start/tutorial.md"]}
 PICTURE = ROOT / "docs/report.png"
 PLACE = ROOT / "runs/demo"
 BLOCK = re.compile(

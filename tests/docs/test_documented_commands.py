@@ -35,8 +35,8 @@ from seatrial.harness.drivers.compose.project import parser
 from seatrial.harness.environments.registry import ENVIRONMENTS
 
 ROOT = Path(__file__).resolve().parents[2]
-# scripts/readme_story.py runs the commands of the README and of the tutorial, whose pages share one directory.
-TUTORIAL = set((ROOT / "docs/tutorial").glob("*.md"))
+# scripts/readme_story.py runs the commands of the README and of the tutorial.
+TUTORIAL = {ROOT / "docs/start/tutorial.md"}
 PAGES = sorted({*(ROOT / "docs").rglob("*.md"), *(ROOT / "src").rglob("*.md")} - TUTORIAL)
 LATEST_RELEASE = "01106e1a"
 COMMAND_S_MAX = 1200  # It ends a hang. The longest search needs over 400 CPU seconds, and shares its cores.

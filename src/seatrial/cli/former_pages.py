@@ -4,6 +4,11 @@ from typing import Final
 
 FORMER_PAGES: Final = {
     "1-install": "start/install",
+    "2-find-a-bug": "start/tutorial",
+    "3-read-the-finding": "start/tutorial",
+    "4-debug-it": "start/tutorial",
+    "5-verify-the-fix": "start/tutorial",
+    "6-keep-it-fixed": "start/tutorial",
     "choose": "index",
     "client-programs": "guides/connect-a-client",
     "drivers": "guides/write-a-driver",
