@@ -39,11 +39,8 @@ nav:
   - Find bugs in your system:
       - start/install.md
       - start/describe.md
-      - guides/search-and-ci.md
-      - guides/no-findings.md
-      - guides/checklist.md
-      - start/report.md
-      - start/verify.md
+      - start/search.md
+      - reference/checklist.md
       - start/ci.md
       - guides/long-searches.md
   - Connect your system:
@@ -58,8 +55,7 @@ nav:
       - guides/compose.md
       - guides/maelstrom.md
   - Test a cluster:
-      - guides/broken-rules.md
-      - guides/exact-replay.md
+      - start/debug-and-verify.md
       - guides/inject-faults.md
       - guides/operations.md
       - guides/recordings.md
@@ -79,7 +75,6 @@ nav:
       - guides/simulate-asyncio.md
   - Concepts:
       - concepts/how-a-run-works.md
-      - concepts/exact-engine.md
       - concepts/fault-reach.md
       - concepts/finds-and-misses.md
       - concepts/signatures.md

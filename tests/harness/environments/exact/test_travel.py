@@ -139,7 +139,7 @@ def test_gdb_finds_the_lost_write_with_the_libraries_of_the_bundle(laptop):
 @pytest.mark.external
 @pytest.mark.skipif(not (shutil.which("gdb") and shutil.which("go")), reason="gdb or go is not installed")
 def test_the_guides_steps_lead_from_the_verdict_to_etcds_faulty_line(tmp_path):
-    guide = (Path(__file__).parents[4] / "docs/guides/exact-replay.md").read_text()
+    guide = (Path(__file__).parents[4] / "docs/start/debug-and-verify.md").read_text()
     plan = re.search(r"# file: crash.toml\n(.*?)```", guide, re.DOTALL)[1]
     (tmp_path / "crash.toml").write_text(plan)
     command = re.search(r"^\$ seatrial (run .*)", guide, re.MULTILINE)[1]
