@@ -47,7 +47,6 @@ nav:
       - guides/connect-a-client.md
       - guides/own-model.md
       - guides/write-a-driver.md
-      - guides/editions.md
       - start/rust.md
   - Other systems:
       - guides/named-systems.md

@@ -13,6 +13,7 @@ FORMER_PAGES: Final = {
     "choose": "index",
     "client-programs": "guides/connect-a-client",
     "drivers": "guides/write-a-driver",
+    "editions": "project/compatibility",
     "environments": "index",
     "etcd-bug": "guides/named-systems",
     "exact-engine": "concepts/fault-reach",
