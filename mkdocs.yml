@@ -66,7 +66,6 @@ nav:
       - guides/explore.md
       - guides/failpoints.md
       - guides/message-filters.md
-      - guides/go-and-rust-tests.md
       - guides/assertions.md
   - Test an application:
       - guides/database-application.md

@@ -21,6 +21,7 @@ FORMER_PAGES: Final = {
     "examples": "reference/pytest-examples",
     "extending": "guides/own-model",
     "first-run": "guides/inject-faults",
+    "go-and-rust-tests": "guides/pytest",
     "grpc": "guides/connect-a-client",
     "hosts": "start/install",
     "how-to": "guides/inject-faults start/search guides/named-systems start/ci guides/check-history index "
