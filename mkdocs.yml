@@ -64,9 +64,7 @@ nav:
       - guides/troubleshooting.md
   - Test a storage engine:
       - guides/explore.md
-      - guides/failpoints.md
       - guides/message-filters.md
-      - guides/assertions.md
   - Test an application:
       - guides/database-application.md
       - guides/kafka-application.md
