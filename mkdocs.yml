@@ -57,8 +57,6 @@ nav:
       - start/debug-and-verify.md
       - guides/inject-faults.md
       - guides/operations.md
-      - guides/recordings.md
-      - guides/operation-arguments.md
       - guides/pytest.md
       - guides/check-history.md
       - guides/troubleshooting.md

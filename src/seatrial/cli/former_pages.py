@@ -31,6 +31,7 @@ FORMER_PAGES: Final = {
     "load": "guides/inject-faults",
     "machine-faults": "guides/inject-faults",
     "no-findings": "start/search",
+    "operation-arguments": "guides/operations",
     "plans": "concepts/how-a-run-works",
     "process-faults": "concepts/fault-reach",
     "quick-reference": "guides/pytest",
