@@ -33,60 +33,57 @@ validation:
   anchors: warn
 
 nav:
-  - Home: index.md
-  - Tutorial:
-      - start/tutorial.md
-  - Find bugs in your system:
+  - Start:
+      - index.md
       - start/install.md
+      - start/tutorial.md
+  - Test your cluster:
       - start/describe.md
       - start/search.md
-      - reference/checklist.md
+      - start/debug-and-verify.md
       - start/ci.md
-      - guides/long-searches.md
-  - Connect your system:
+      - start/troubleshooting.md
+  - How to:
       - guides/connect-a-client.md
-      - guides/own-model.md
       - guides/write-a-driver.md
-      - start/rust.md
-  - Other systems:
+      - guides/operations.md
+      - guides/recordings.md
+      - guides/own-model.md
+      - guides/inject-faults.md
+      - guides/long-searches.md
+      - guides/pytest.md
+      - guides/message-filters.md
+      - guides/rust.md
       - guides/named-systems.md
       - guides/images.md
       - guides/compose.md
       - guides/maelstrom.md
-  - Test a cluster:
-      - start/debug-and-verify.md
-      - guides/inject-faults.md
-      - guides/operations.md
-      - guides/pytest.md
-      - guides/check-history.md
-      - guides/troubleshooting.md
-  - Test a storage engine:
       - guides/explore.md
-      - guides/message-filters.md
-  - Test an application:
       - guides/database-application.md
       - guides/kafka-application.md
       - guides/simulate-asyncio.md
-  - Concepts:
+      - guides/check-history.md
+  - Understand:
       - concepts/how-a-run-works.md
       - concepts/fault-reach.md
       - concepts/finds-and-misses.md
-      - concepts/signatures.md
-      - concepts/glossary.md
+      - project/performance.md
   - Reference:
       - reference/cli.md
-      - reference/scripts.md
+      - reference/system-file.md
+      - reference/anomalies.md
+      - reference/output.md
+      - reference/checklist.md
+      - reference/signatures.md
       - reference/faults.md
       - reference/episodes.md
       - reference/support.md
       - reference/workloads.md
-      - reference/system-file.md
-      - reference/anomalies.md
-      - reference/output.md
       - reference/systems.md
       - reference/histories.md
       - reference/outcomes.md
       - reference/files.md
+      - reference/scripts.md
       - reference/pytest-plugin.md
       - reference/pytest-examples.md
       - reference/python-api.md
@@ -96,9 +93,8 @@ nav:
       - reference/applications.md
       - reference/proxy.md
       - reference/known-bugs.md
-  - Project:
-      - project/performance.md
       - project/compatibility.md
+      - reference/glossary.md
   - Built-in server:
       - server/running.md
       - server/kafka.md

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).resolve().parents[2]
-PAGE = (ROOT / "docs/start/rust.md").read_text()
+PAGE = (ROOT / "docs/guides/rust.md").read_text()
 ENVIRONMENT = os.environ | {"PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"}
 COMMANDS = re.findall(r"^\$ (.*)$", PAGE, flags=re.MULTILINE)
 
@@ -43,7 +43,7 @@ def test_a_scenario_runs_in_go_test(tmp_path):
 
 @pytest.mark.parametrize(("language", "file"), [("go", "scenario-go/raft_test.go"), ("rust", "openraft/tests/raft.rs")])
 def test_the_guide_shows_the_tests_as_they_are(language, file):
-    (block,) = re.findall(rf"(?s)```{language}\n(.*?)```", (ROOT / "docs/guides/go-and-rust-tests.md").read_text())
+    (block,) = re.findall(rf"(?s)```{language}\n(.*?)```", (ROOT / "docs/guides/pytest.md").read_text())
     assert block in (ROOT / "examples" / file).read_text()
 
 

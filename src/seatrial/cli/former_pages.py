@@ -51,7 +51,7 @@ FORMER_PAGES: Final = {
     "tutorial/4-your-own-system": "start/describe",
     "tutorial/5-your-own-program-in-the-simulator": "guides/simulate-asyncio",
     "verify": "start/debug-and-verify",
-    "vocabulary": "concepts/glossary",
+    "vocabulary": "reference/glossary",
     "your-application": "guides/kafka-application",
     "your-own-system": "start/describe",
     "zoo": "reference/known-bugs",
