@@ -98,8 +98,7 @@ VERDICT_KEYS = {
     "versions": "The versions of Seatrial, Python, the host and the system, as its program reports it.",
     "program": "The path of the system's program, if it is known.",
     "checkers": "Each checker's [verdict](python-api.md#verdict), with its anomalies.",
-    "problems": "The first occurrence of each [signature](glossary.md), even if it "
-    "does not affect `validity`.",
+    "problems": "The first occurrence of each [signature](glossary.md), even if it does not affect `validity`.",
     "deletions": "The trial's `deletions`, which a search finds out once.",
     "doubts": "The reasons why the run is not a pass, such as a fault that had no effect. `caused_by` is the "
     "signature of the problem from which a doubt follows, if there is one.",

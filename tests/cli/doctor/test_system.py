@@ -96,7 +96,7 @@ def test_a_sound_description_is_ready(tmp_path, capsys):
     status, report = doctor(describe(tmp_path), capsys)
     assert (status, report["problem"]) == (0, [])
     on_edition, on_witness = report["note"]
-    assert on_edition == 'without edition = "0.8", the newest checks only warn; see `seatrial docs editions`'
+    assert on_edition == 'without edition = "0.8", the newest checks only warn; see `seatrial docs compatibility`'
     assert on_witness.startswith("not tested: whether node 2 has joined")
     assert "store.py" in report["command"][1] and "id = 2" in report["file"][1]
     assert 'follower, leader 1\n  answer: {"leader": 1}' in report["status"][1]

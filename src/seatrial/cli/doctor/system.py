@@ -424,7 +424,7 @@ def _edition_to_add(prepared: Prepared, report: Report) -> list[str]:
     can_declare = isinstance(driver, TomlDriver) or plugins.is_reference(prepared.trial.system)
     if not can_declare or edition_of(driver) is newest:
         return []
-    report.add("note", f"without {newest.line}, the newest checks only warn; see `seatrial docs editions`")
+    report.add("note", f"without {newest.line}, the newest checks only warn; see `seatrial docs compatibility`")
     if (declared := edition_of(driver)) is not Edition.BASE:  # A second line would make a system file invalid.
         return [f"{newest.line}  # in place of {declared.line}"]
     if (own := getattr(driver, "edition", None)) not in (None, *Edition):

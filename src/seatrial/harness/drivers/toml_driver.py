@@ -32,7 +32,7 @@ from seatrial.inputs.files import text_of
 from seatrial.inputs.plugins import beside, file_of
 from seatrial.inputs.suggestions import unknown_name_message
 
-PLACEHOLDERS_PAGE = "`seatrial docs your-own-system` lists the placeholders"
+PLACEHOLDERS_PAGE = "`seatrial docs describe` lists the placeholders"
 ELECTION_S = 3  # for a system that declares no failover time
 ARGUMENT_SLOTS = BOOTSTRAP_SLOT, JOIN_SLOT = ("{*bootstrap_arguments}", "{*join_arguments}")
 

@@ -153,7 +153,7 @@ def operation(
         expires: Whether the result of a change disappears or changes by itself.
         resets: Whether a change may lower a counter. Old keys also get it.
         arguments: The values to draw for each parameter, such as `{"size": "1..65536", "id": "optional {add.id}"}`.
-            `seatrial docs operation-arguments` describes the notation.
+            `seatrial docs guides/operations` describes the notation.
         weight: How often a change is sent, relative to the others.
         deferred: Whether the system stores a change only some time after its response, so that a crash may undo it.
         atomic: False if a fault may leave a change half done, for example because it consists of several requests.
