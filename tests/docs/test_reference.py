@@ -381,7 +381,8 @@ def faults_page() -> Iterator[str]:
     yield "\n".join(f"- **`{name}`**: {note}" for name, note in notes.items() if note)
     yield "## Storms"
     in_storms = codes(name for name in faults.names() if faults.by_name(name).storm_weight)
-    yield f"[Storms](../concepts/how-a-run-works.md#storms) use these faults, if you list them without a target: {in_storms}."
+    storms = "[Storms](../concepts/how-a-run-works.md#storms)"
+    yield f"{storms} use these faults, if you list them without a target: {in_storms}."
     yield "## Targets"
     yield descriptions("Target", {target: TARGETS[target] for target in Target} | ROLES)
     yield "## Rules of the `messages` fault"
@@ -638,7 +639,7 @@ def describe_module(title: str, module: ModuleType, introduction: str, **reachab
 
 
 def python_api() -> Iterator[str]:
-    introduction = "Import these names from `seatrial.api` to [write your own components](../guides/own-model.md#write-workloads-checkers-and-faults)."
+    introduction = "Import these names from `seatrial.api` to [write your own components](../guides/own-model.md)."
     return describe_module("Python API: extensions", api, introduction)
 
 
