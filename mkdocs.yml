@@ -47,6 +47,7 @@ nav:
       - guides/connect-a-client.md
       - guides/write-a-driver.md
       - guides/operations.md
+      - guides/recordings.md
       - guides/own-model.md
       - guides/inject-faults.md
       - guides/long-searches.md
