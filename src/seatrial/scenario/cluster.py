@@ -25,7 +25,7 @@ from seatrial.former_names import sync_renamed_methods
 from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.driver_edition import edition_of
 from seatrial.harness.cluster.errors import ClusterError, NodeExited
-from seatrial.harness.cluster.status import StatusByNode, agreed_leader, of_group
+from seatrial.harness.cluster.status import StatusByNode, is_led
 from seatrial.harness.environments.registry import ENVIRONMENTS
 from seatrial.harness.faults.base import Fault, Injection
 from seatrial.harness.faults.nemesis import run_plan
@@ -59,15 +59,6 @@ from seatrial.text.wording import plural
 
 LOG_LINES = 20
 DIGEST_TIMEOUT_S = 5.0  # Computing a digest reads all of a node's data.
-
-
-def _is_led(statuses: StatusByNode) -> bool:
-    """Return whether all nodes responded and a majority of each group's replicas agree on its leader."""
-    answers = [status for said in statuses.values() for status in said]
-    if any(status.error is not None for status in answers):
-        return False
-    groups = {status.group for status in answers}
-    return all(agreed_leader(statuses, group, of_group(statuses, group)) is not None for group in groups)
 
 
 class ScenarioCluster(RecordedCluster):
@@ -584,7 +575,7 @@ class ScenarioCluster(RecordedCluster):
             self.node_checks.excuse_expected()
             for exited in self.crashes():
                 raise exited
-            return not self.driver.tells_leader or _is_led(statuses) or None
+            return not self.driver.tells_leader or is_led(statuses) or None
 
         decide({})  # Report any crash first, because the nodes are about to be restarted.
         await self.heal_everything(timeout)

@@ -145,3 +145,12 @@ def disagreement(statuses: StatusByNode, nodes: Collection[int]) -> str | None:
                 indexes = f"applied index {applied}, commit index {committed} and last index {last}"
                 return f"group {group}: node {status.node} has {indexes}"
     return None
+
+
+def is_led(statuses: StatusByNode) -> bool:
+    """Return whether all nodes responded and a majority of each group's replicas agree on its leader."""
+    answers = [status for said in statuses.values() for status in said]
+    if any(status.error is not None for status in answers):
+        return False
+    groups = {status.group for status in answers}
+    return all(agreed_leader(statuses, group, of_group(statuses, group)) is not None for group in groups)
