@@ -4,7 +4,8 @@ from dataclasses import replace
 
 import pytest
 from msgspec import structs
-from tests.harness.search.simulated import SimulatedPool, ran_in, search_in
+from tests.harness.search.simulated import SimulatedPool, accept_all, ran_in, search_in
+from tests.harness.trial.shrinking.pretend import injections_of
 
 from seatrial.checkers.problems import Signature
 from seatrial.harness.output.rundir import RunDirectory
@@ -24,6 +25,7 @@ class RecordingPool(SimulatedPool):
         super().start(job, root)
         run = RunDirectory(self.running[-1][2])
         job.trial.save(run.trial)
+        run.faults.write_bytes(b"".join(encode_json(event) + b"\n" for event in injections_of(job.trial)))
         events = [("write", OpType.INVOKE, 1), ("write", OpType.OK, 1), ("read", OpType.INVOKE, None)]
         ops = [
             Op(index=index, time_ns=index, client=0, type=kind, f=f, key="kv.1", value=value)
@@ -57,3 +59,32 @@ def test_a_failure_beside_other_clusters_counts_only_once_it_has_recurred_alone(
     assert result.validity == validity
     assert [ran.replaced_by for ran in ran_in(tmp_path / "out") if ran.replaced_by] == [Control.ALONE]
     assert ("failed beside other clusters" in str(result.unknown)) is (alone == "hangs")
+
+
+def accepted_after_kill(root, signature):
+    search_in(root, SimulatedPool(lambda trial, kinds: [signature] * ("kill" in kinds)), runs=2)
+    return accept_all(root)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("kind", "validity"), [("kill", "VALID"), ("cut", "UNKNOWN")])
+def test_an_entry_excuses_the_damage_of_a_cut_trial_only_if_that_had_its_faults(kind, validity, tmp_path):
+    findings = accepted_after_kill(tmp_path / "first", Signature("nonlinearizable"))
+    pool, plans = RecordingPool(None), [["pause"], ["pause"], [kind]]
+    pool.seconds_of = lambda job: 1 if job.place or job.seed != 2 else 1000
+    result = search_in(tmp_path / "out", pool, runs=3, limit_s=30, plans=plans, findings=findings)
+    assert result.validity == validity and ("had seen damage" in str(result.unknown)) is (kind == "cut")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("kind", "validity"), [("kill", "VALID"), ("cut", "UNKNOWN")])
+def test_an_accepted_failure_that_was_not_yet_repeated_alone_allows_a_pass(kind, validity, tmp_path):
+    outage = Signature("no-recovery")
+    pool = SimulatedPool(
+        lambda trial, kinds: [outage] * (not {"kill", "cut"}.isdisjoint(kinds)),
+        hangs=lambda job: job.suspect,
+        spoils=lambda job, run: replace(run, is_suspect=not job.place and job.seed == 1),
+    )
+    findings = accepted_after_kill(tmp_path / "first", outage)
+    result = search_in(tmp_path / "out", pool, runs=3, limit_s=30, plans=[["pause"], [kind]], findings=findings)
+    assert result.validity == validity

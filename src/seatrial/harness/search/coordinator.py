@@ -220,9 +220,10 @@ class Coordinator:
         return Ended(cut=len(cut), cut_repeats=sum(isinstance(task.purpose, Comparison) for task in cut))
 
     def _why_no_pass(self, task: Task, run: RunDirectory) -> str:
-        if (reason := cut_runs.unconfirmed_failure(task)) or task not in self._jobs:
+        stored = self.campaign.findings.stored
+        if (reason := cut_runs.unconfirmed_failure(task, stored)) or task not in self._jobs:
             return reason
-        damage = cut_runs.recorded_damage(run, self.campaign.findings.stored, self._limit)
+        damage = cut_runs.recorded_damage(task.trial, run, stored, self._limit)
         return damage or cut_runs.seeming_hang(task, self._limit.spent_s - task.began_s, self._longest_s)
 
     def _remove_unfinished_runs(self) -> None:

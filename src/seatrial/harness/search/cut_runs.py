@@ -6,19 +6,23 @@ Invariant: damage that such a run has recorded is never discarded.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import partial
 from typing import Final
 
-from seatrial.checkers.problems import Harm
+from seatrial.checkers.problems import Harm, Problem
 from seatrial.harness.faults.generators.plain import has_many_writes
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.output.rundir import RunDirectory
+from seatrial.harness.search.findings import counted_problems
+from seatrial.harness.search.identity import Cause, Fit, explains
 from seatrial.harness.search.purposes import Comparison, Control, NewTrial
 from seatrial.harness.search.stored_findings import StoredFinding
 from seatrial.harness.search.tasks import Task
 from seatrial.harness.search.time_limit import OutOfTime, TimeLimit
 from seatrial.harness.trial.judge.seen_damage import seen_damage
 from seatrial.harness.trial.judge.stored_run import check_run
+from seatrial.harness.trial.settings.model import Trial
 
 # A trial that the time limit ends may hang if it has run this long, and this many times as long as any other.
 STUCK_S: Final = 30.0
@@ -31,16 +35,28 @@ def is_trial(task: Task) -> bool:
     return isinstance(task.purpose, NewTrial | Comparison)
 
 
-def unconfirmed_failure(task: Task) -> str:
+def _new_problems(trial: Trial, run: RunSummary, stored: Sequence[StoredFinding]) -> list[Problem]:
+    """Return the failures that no accepted entry can explain. The faults are assumed to have had every effect."""
+    kinds = tuple(run.faults.injected)
+    cause = partial(Cause, faults=kinds, nodes=trial.nodes, has_deposed_leader=True, majority_stops=kinds)
+
+    def may_be_accepted(problem: Problem) -> bool:
+        seen = cause(signature=problem.signature, former=problem.former)
+        return any(entry.accepted and explains(entry.known, seen) is not Fit.NO for entry in stored)
+
+    return [problem for problem in counted_problems(trial, run) if not may_be_accepted(problem)]
+
+
+def unconfirmed_failure(task: Task, stored: Sequence[StoredFinding]) -> str:
     """Describe the failure that a control was about to confirm, or return ""."""
     for stand_in in task.stand_ins:
         doubted = stand_in.doubted
         if stand_in.control is Control.ON_REAL_PROCESSES and doubted.was_checked:
             return "a trial failed under the engine, and --time-limit left no time to repeat it on real processes"
-        if stand_in.control is Control.ALONE and doubted.problems:
+        if stand_in.control is Control.ALONE and (new := _new_problems(task.trial, doubted, stored)):
             return (
                 f"the run in {doubted.run_directory} failed beside other clusters, and --time-limit left no time to "
-                f"repeat it alone: {doubted.problems[0].describe():.200}"
+                f"repeat it alone: {new[0].describe():.200}"
             )
     return ""
 
@@ -52,18 +68,17 @@ def seeming_hang(task: Task, seconds: float, longest_s: float) -> str:
     return f"the trial was still running after {seconds:.0f} s, when --time-limit ended it"
 
 
-def recorded_damage(run: RunDirectory, stored: Sequence[StoredFinding], limit: TimeLimit) -> str:
+def recorded_damage(trial: Trial, run: RunDirectory, stored: Sequence[StoredFinding], limit: TimeLimit) -> str:
     """Describe the damage in an unfinished run's records, or return "". The engine stores none before a run's end."""
     if not (run.trial.exists() and run.history.exists()):
         return ""
     accepted = [signature for entry in stored if entry.accepted for signature in (entry.signature, *entry.also)]
     try:
         with limit.enforced(CHECKING_S):
-            problems = RunSummary.of(check_run(run, allow_code=True)).problems
+            summary = RunSummary.of(check_run(run, allow_code=True))
             in_answers = seen_damage(run, accepted)
     except (OutOfTime, OSError, ValueError) as error:
         return f"--time-limit ended a trial, and its records could not be checked: {error}"
-    harmful = [one for one in problems if one.signature.harm is not Harm.OUTAGE and not one.documented]
-    new = [one for one in harmful if not any(entry.accepted and entry.describes(one) for entry in stored)]
+    new = [one for one in _new_problems(trial, summary, stored) if one.signature.harm is not Harm.OUTAGE]
     damage = new[0].describe() if new else in_answers
     return damage and f"--time-limit ended a trial that had seen damage; use a longer one to confirm it: {damage:.200}"

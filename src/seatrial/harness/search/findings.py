@@ -96,9 +96,7 @@ def examine(run: RunDirectory, summary: RunSummary) -> Examination:
     events = run.load_faults()
     logs = read_logs(run)
     first_lines = first_of_each_template(logs)
-    problems = [problem for problem in summary.problems if not problem.documented]
-    if trial.is_hasty:
-        problems = [problem for problem in problems if problem.signature.harm is Harm.CRASH]
+    problems = counted_problems(trial, summary)
     failures = [_with_context(failure_of(problem, plan, events), first_lines, summary) for problem in problems]
     statuses = run.load_statuses() if failures and trial.nodes > 1 else []
     failures = [with_effects(failure, trial.nodes, events, statuses) for failure in failures]
@@ -113,6 +111,12 @@ def examine(run: RunDirectory, summary: RunSummary) -> Examination:
         routine=[] if is_inconclusive else _routine_templates(first_lines, failures),
         exceptions=_caught_errors(logs, summary.problems),
     )
+
+
+def counted_problems(trial: Trial, summary: RunSummary) -> list[Problem]:
+    """Return the problems of a run that a search takes for failures."""
+    problems = [problem for problem in summary.problems if not problem.documented]
+    return [problem for problem in problems if problem.signature.harm is Harm.CRASH or not trial.is_hasty]
 
 
 def doubts_of(summary: RunSummary) -> list[Doubt]:
