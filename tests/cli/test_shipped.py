@@ -45,6 +45,14 @@ def test_every_page_is_listed_and_printed_by_its_full_or_short_name(capsys: pyte
     assert "did you mean 'glossary'" in capsys.readouterr().err
 
 
+def test_the_list_begins_with_the_main_path_and_has_the_steps_of_an_upgrade(capsys: pytest.CaptureFixture[str]) -> None:
+    assert docs_command(None) == 0
+    listed = [line.split()[0] for line in capsys.readouterr().out.splitlines()]
+    assert listed[3:7] == ["start/describe", "start/search", "start/debug-and-verify", "start/ci"]
+    assert docs_command("changelog") == 0
+    assert "### Upgrading to 0.6.0" in capsys.readouterr().out
+
+
 def test_the_page_names_of_earlier_releases_still_work(capsys: pytest.CaptureFixture[str]) -> None:
     archives = (DOCS.parent / "tests/released").glob("*.zip")
     released = {name for archive in archives for name in zipfile.ZipFile(archive).namelist()}

@@ -23,15 +23,19 @@ SOURCE_PAGES: Final = {
     "server/simulation": "simtest/README.md",
     "server/transport": "server/transport/README.md",
 }
-PARTS: Final = (".", "tutorial", "start", "concepts", "guides", "reference", "project", "server")
+PARTS: Final = (".", "start", "guides", "concepts", "reference", "project", "server")
+# The pages that are read in this order. The others are independent, and are listed by name.
+FIRST_PAGES: Final = ("index", "install", "tutorial", "describe", "search", "debug-and-verify", "ci")
 
 
 def _pages() -> dict[str, Path]:
     """Return the pages by name, with the parts of the manual in reading order."""
     root = shipped("docs")
     paths = [path for part in PARTS for path in sorted((root / part).glob("*.md"))]
+    paths.sort(key=lambda path: FIRST_PAGES.index(path.stem) if path.stem in FIRST_PAGES else len(FIRST_PAGES))
     pages = {path.relative_to(root).with_suffix("").as_posix(): path for path in paths}
     pages |= {name: PACKAGE / path for name, path in SOURCE_PAGES.items()}
+    pages["changelog"] = shipped("CHANGELOG.md")
     return pages | {name: shipped(path) for name, path in TEST_LISTS.items()}
 
 
