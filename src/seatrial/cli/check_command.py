@@ -271,6 +271,8 @@ def report_command(root: Path, *, json: bool = False, allow_code: bool = False) 
 
     A run without a verdict is checked first. For a search, the report of each finding is rendered.
     """
+    if not root.exists() and (named := Listing.finding_called(root)):
+        root = named.run_in(root.parent).root
     if not root.is_dir():
         return print_error(f"{root} is not a run directory", "invalid-input")
     if listing := Listing.of(root):

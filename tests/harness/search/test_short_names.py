@@ -1,12 +1,16 @@
 """A finding keeps its number while its run changes, and its link leads to that run."""
 
+from functools import partial
+
 import pytest
 from msgspec import structs
 from tests.harness.search.made_up import failure, finished, searched
 from tests.harness.search.simulated import SimulatedPool, loses_after_kill, search_in
 
+from seatrial.cli.check_command import report_command
 from seatrial.harness.search.directory import Listing, only_run_in
 from seatrial.harness.search.short_names import ShortNames
+from seatrial.harness.trial.settings.model import BadTrial
 
 
 @pytest.fixture(autouse=True)
@@ -64,4 +68,7 @@ def test_commands_resolve_the_name_after_the_search_has_moved_and_lost_its_links
     run = (moved / "1").resolve(strict=True)
     (moved / "1").unlink()
     assert only_run_in(moved / "1", "debug").root == run and Listing.finding_called(moved / "1").title == found.title
-    assert only_run_in(moved / "2", "debug") is None and only_run_in(run, "debug") is None
+    assert only_run_in(run, "debug") is None
+    for command in (partial(only_run_in, command="debug"), report_command):
+        with pytest.raises(BadTrial, match="has no finding 2; choose from 1"):
+            command(moved / "2")

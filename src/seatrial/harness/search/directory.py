@@ -86,8 +86,11 @@ class Listing(msgspec.Struct, frozen=True):
     def finding_called(cls, path: Path) -> ListedFinding | None:
         """Return the finding whose short name is `path`, even if its link was lost in a copy. Raises BadTrial."""
         listing = cls.of(path.parent) if path.name.isdecimal() and not (path / RESULT).exists() else None
-        findings = listing.findings if listing else ()
-        return next((one for one in findings if one.number and str(one.number) == path.name), None)
+        by_name = {str(one.number): one for one in (listing.findings if listing else ()) if one.number}
+        if listing and path.name not in by_name and not path.exists():
+            others = f"; choose from {', '.join(sorted(by_name, key=int))}" if by_name else ""
+            raise BadTrial(f"the search in {path.parent} has no finding {path.name}{others}")
+        return by_name.get(path.name)
 
     @property
     def reported(self) -> list[ListedFinding]:
