@@ -5,6 +5,7 @@ from copy import deepcopy
 from dataclasses import replace
 
 from seatrial.api import Client, Driver, Evidence, Failed, Node, operation
+from seatrial.checkers.answers.log import Policy
 from seatrial.checkers.operations import Operations
 from seatrial.env import RealClock, Rng
 from seatrial.harness.faults.episodes import Episode, plan_of
@@ -75,6 +76,7 @@ class Store:
     has_engine = True
     timeout_s = 2
     check_class = OperationsCheck
+    policy = Policy.LEARNED
     driver = type("Carts", (Driver,), {"survives_on_all_nodes": ("kill",), "edition": "0.7"})()
 
     def __init__(self, *mistakes, catches_up=True):
@@ -104,7 +106,9 @@ class Store:
             Collected(recorder=Recorder(RealClock())),
             [],
         )
-        workload = OperationsWorkload(kind=self.client_class().configured(store=self), open_http=LeanHttp)
+        workload = OperationsWorkload(
+            kind=self.client_class().configured(store=self), open_http=LeanHttp, policy=self.policy
+        )
         if trial.has_cohort:
             workload.use_cohort(trial.objects, trial.sequences or (), is_hasty=bool(trial.is_hasty))
             workload.requests.avoided = trial.avoided_sequences or ()

@@ -7,10 +7,13 @@ import pytest
 from tests.harness.trial.live.carts import Carts, Store, counts_loads, keeps_16_items, trial_of
 
 from seatrial.api import operation
+from seatrial.checkers.answers.log import Policy
 from seatrial.checkers.answers.sequences import ChangeSequence, Step
 from seatrial.checkers.counts import CountKind, total
 from seatrial.harness.trial.settings.model import BadTrial, Trial
 from seatrial.harness.trial.settings.prepared import Prepared
+from seatrial.harness.trial.shrinking.attempts import Bench
+from seatrial.harness.trial.shrinking.sequences import cases_of, shrink_sequences
 from seatrial.history import OpType
 
 CREATE, ADD = Step("create", {}), Step("add", {"price": 1})
@@ -151,3 +154,46 @@ def test_a_periodic_task_that_first_runs_during_a_late_fault_is_no_damage():
     store = Store(sweeps_from_second_7)
     assert not store.run(trial_of(*["kill"] * 6, "terminate", objects=2)).problems
     assert "describe: drifting loads" in [entry.subject for entry in store.account]
+
+
+class Lending(Carts):
+    """A lent cart disappears after 1.2 s, unless it is locked by then."""
+
+    @operation(arguments={}, expires=True)
+    async def lend(self, key):
+        def expire(carts):
+            if key in carts and not carts[key]["locked"]:
+                del carts[key]
+
+        for cart in await self.copies(key):
+            cart["seen"] = "lent"
+        for carts in self.store.reached():
+            asyncio.get_running_loop().call_later(1.2, expire, carts)
+
+
+class LendingStore(Store):
+    policy = Policy.DECLARED
+
+    def __init__(self, *, expires_in_replay):
+        super().__init__()
+        self.expires_in_replay = expires_in_replay
+
+    def client_class(self):
+        return Lending
+
+    def _recover(self, kind):
+        carts = self.replicas[1]
+        for key in [key for key, cart in carts.items() if cart["seen"] == "lent" and self.expires_in_replay]:
+            del carts[key]
+        self.down = ()
+
+
+@pytest.mark.slow
+@pytest.mark.full
+def test_a_loss_beyond_expiry_shrinks_to_the_change_that_cancels_the_deadline():
+    store, changes = LendingStore(expires_in_replay=True), (CREATE, ADD, Step("lend", {}), ADD, Step("lock", {}))
+    trial = trial_of("kill", sequences=script(*changes), client=f"{__file__}:Lending")
+    (problem,) = store.run(trial).problems.values()
+    (run,) = shrink_sequences(trial, cases_of(problem), Bench(run=store.attempts), "local")
+    assert [step.operation for step in run.trial.sequences[0].changes] == ["create", "lend", "lock"]
+    assert not LendingStore(expires_in_replay=False).run(run.trial).problems
