@@ -135,7 +135,7 @@ class Comparison:
         self.objects = Objects()
         self.tally = Tally()
         self.twins = Twins(self.declared, self.habits, self.objects, self.table)
-        self.expiries = Expiries(self.habits, self.objects)
+        self.expiries = Expiries(self.declared, self.habits, self.objects)
         self.listings = Listings(self.habits, self.objects)
         self.learner = Learner(self.declared, self.objects, self._written)
         self.found: dict[Signature, dict[Question, Finding]] = {}
@@ -660,7 +660,8 @@ class Comparison:
 
     def _can_refute(self, replies: Replies, mismatch: Mismatch) -> bool:
         """Return whether these replies would show an earlier mismatch, if it still existed."""
-        if not replies.answers or replies.late:
+        last = self._remembered.get(replies.question) if replies.question.key == UNUSED_KEY else None
+        if not replies.answers or replies.late or (last and 0 < mismatch.since < last.position):  # Twins replaced it.
             return False
         is_unchanged = self._is_unchanged_since(replies.question, mismatch.replies.position)
         return is_unchanged or not mismatch.may_be_expiry

@@ -10,25 +10,30 @@ from dataclasses import dataclass, field, replace
 from typing import Final
 
 from seatrial.checkers.answers import rules
+from seatrial.checkers.answers.drawn import has_reference
 from seatrial.checkers.answers.fields import Answer, field_of, is_of_whole_list
 from seatrial.checkers.answers.habits import EXISTENCE, Habits, is_among
-from seatrial.checkers.answers.log import Question
+from seatrial.checkers.answers.log import Change, Declaration, Question
 from seatrial.checkers.answers.objects import Objects
 from seatrial.checkers.answers.rules import Finding, Mismatch, Replies
 from seatrial.checkers.answers.twin_rules import size_at
 
 LATENESS_NS: Final = 2_000_000_000  # A running system may remove what has expired this much later than a restart does.
-SENDING_NS_MAX: Final = 1_000_000_000  # If an object's changes were further apart, they may have met other deadlines.
+SENDING_NS_MAX: Final = 1_000_000_000  # A twin gets all changes at once, so a later one may meet other deadlines.
 AGE_NS_MAX: Final = 120_000_000_000
 
 
 @dataclass(slots=True)
 class _Suspicion:
-    """The answer before a fault, the differences after it, and the time from the first deadline's start until then."""
+    """The answer before a fault, the differences after it, and the time from the first deadline's start until then.
+
+    It `has_late_changes` if the object was changed long after that start.
+    """
 
     before: Replies
     findings: list[Finding]
     age_ns: int
+    has_late_changes: bool
 
 
 @dataclass(slots=True)
@@ -54,7 +59,8 @@ class Expiries:
         undecided: The objects that have changed, and for which no twin could show why.
     """
 
-    def __init__(self, habits: Mapping[str, Habits], objects: Objects) -> None:
+    def __init__(self, declared: Mapping[str, Declaration], habits: Mapping[str, Habits], objects: Objects) -> None:
+        self._declared = declared
         self._habits = habits
         self._objects = objects
         self._suspicions: dict[Question, _Suspicion] = {}
@@ -80,8 +86,13 @@ class Expiries:
         since_ns = self._objects.expiring_since_ns(question.key)
         age_ns = findings[0].mismatch.replies.time_ns - since_ns
         self.undecided.add(question)
-        if self._objects.changed_ns(question.key) - since_ns <= SENDING_NS_MAX and age_ns <= AGE_NS_MAX:
-            self._suspicions.setdefault(question, _Suspicion(before, findings, age_ns))
+        late = [one for one in self._objects.changes(question.key) if one.time_ns > since_ns + SENDING_NS_MAX]
+        if age_ns <= AGE_NS_MAX and not any(map(self._depends_on_deadlines, late)):
+            self._suspicions.setdefault(question, _Suspicion(before, findings, age_ns, bool(late)))
+
+    def _depends_on_deadlines(self, change: Change) -> bool:
+        """Return whether a change sets a deadline, or picks its target from what has not expired."""
+        return self._declared[change.operation].expires or has_reference(change.value)
 
     def add_twin(self, key: str, original: str) -> None:
         self._twins.setdefault(original, []).append(key)
@@ -100,7 +111,7 @@ class Expiries:
         due_ns: dict[str, int] = {}
         for question, suspicion in self._suspicions.items():
             twins = self._faithful_twins(question)
-            if any(self._beyond(one.mismatch, twins) for one in suspicion.findings):
+            if twins and any(self._beyond(one.mismatch, twins) for one in suspicion.findings):
                 for key in (twin.first.question.key for twin in twins):
                     due_ns[key] = max(due_ns.get(key, 0), self._due_ns(key, suspicion))
         return due_ns
@@ -120,9 +131,12 @@ class Expiries:
             ]
             if findings and any(one.last.time_ns < self._due_ns(one.last.question.key, suspicion) for one in twins):
                 continue
+            still_exists = any(map(self._habits[question.read].exists, original.last.answers))
+            if not (findings or still_exists) and any(self._beyond(one.mismatch, twins) for one in suspicion.findings):
+                continue  # It has expired since, so the difference cannot be confirmed.
             self.undecided.discard(question)
             conclusion.findings += findings
-            if findings or any(map(self._habits[question.read].exists, original.last.answers)):
+            if findings or still_exists:
                 conclusion.compared.append((suspicion.before, suspicion.findings[0].mismatch.replies))
         self._suspicions, self._twins = {}, {}
         return conclusion
@@ -132,9 +146,23 @@ class Expiries:
         return self._objects.changed_ns(twin) + suspicion.age_ns + LATENESS_NS + settling_ns
 
     def _faithful_twins(self, question: Question) -> list[_Watched]:
-        """Return the twins that have accepted the same changes as their original, and have been read."""
+        """Return the twins that have accepted the same changes as their original, and have been read.
+
+        After late changes, the twins must also have begun with the original's values in the fields that have changed.
+        """
         keys = (key for key in self._twins.get(question.key, ()) if self._objects.have_same_changes(key, question.key))
-        return [twin for key in keys if (twin := self._watched.get(Question(question.read, key)))]
+        twins = [twin for key in keys if (twin := self._watched.get(Question(question.read, key)))]
+        suspicion = self._suspicions[question]
+        if not suspicion.has_late_changes:
+            return twins
+        before, habits = suspicion.before.answers[0], self._habits[question.read]
+        fields = {field_of(path) for one in suspicion.findings for path in one.mismatch.differences}
+        paths = [path for path in before.fields if field_of(path) in fields and not habits.is_ignored_over_time(path)]
+
+        def began_alike(twin: _Watched) -> bool:
+            return any(all(one.without_key(at) == before.without_key(at) for at in paths) for one in twin.first.answers)
+
+        return twins if all(map(began_alike, twins)) else []
 
     def _beyond(self, mismatch: Mismatch, twins: list[_Watched]) -> Mismatch | None:
         """Return the part of a mismatch that none of the twins explains, if there is any."""

@@ -113,6 +113,11 @@ def test_expires_excuses_only_what_a_twin_has_lost(edition, verdict):
     assert "describe: items" in [one.signature.error for one in (*result.problems.values(), *result.warnings)]
 
 
+def test_a_list_must_name_the_objects_that_may_expire_but_have_not():
+    result, _ = result_of(case_of("list-lost", "optional-ttl", episode=1, seed=589))
+    assert [signature.error for signature in result.problems] == ["shelves: shelves"]
+
+
 def test_a_finding_offers_a_line_unless_the_client_wrote_the_field():
     def message(damage, *habits):
         (problem,) = result_of(case_of(damage, *habits, objects=8))[0].problems.values()
