@@ -96,10 +96,10 @@ def test_each_kind_of_doubt_has_an_entry_and_the_remedy_follows_its_subject():
 
 
 def test_each_label_of_a_summary_has_an_entry():
-    pattern = re.compile(r'(?:Paragraph|\b(?:format_)?rows?)\(\s*"([a-z][a-z ]*)"')
+    pattern = re.compile(r'(?:Paragraph|report\.add|\b(?:format_)?rows?)\(\s*"([a-z][a-z ]*)"')
     paths = [*(SOURCE / "cli").rglob("*.py"), *(SOURCE / "harness").glob("[os]*/**/*.py")]
     used = {label for path in paths for label in pattern.findall(path.read_text())}
-    assert {"replay", "warning"} <= used
+    assert {"replay", "warning", "problem"} <= used
     assert not used - registry.by_name(registry.labels()).keys(), "add these to src/seatrial/text/names/labels.toml"
 
 

@@ -32,6 +32,7 @@ from seatrial.checkers.txn.levels import STRONGEST
 from seatrial.checkers.weak_registers import LINEARIZABLE, REGISTER_LEVELS
 from seatrial.cli.doctor.behavior import try_operations
 from seatrial.cli.doctor.checklist import advice_on, probed_facts, run_checklist
+from seatrial.cli.doctor.ending import format_ending, format_entry
 from seatrial.cli.doctor.habits import describe_damage, find_habits, format_lines, watch_s_for
 from seatrial.cli.doctor.outsiders import joining_problem
 from seatrial.env import RealClock, Rng
@@ -61,7 +62,7 @@ from seatrial.harness.output.report.summary import CheckerSummary, RunSummary
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.search.checklist import Checklist, State
 from seatrial.harness.search.checklist_trials import planned_items
-from seatrial.harness.search.summary import LABEL_WIDTH, item_lines
+from seatrial.harness.search.summary import item_lines
 from seatrial.harness.search.trials import Space
 from seatrial.harness.trial.judge.participation import HOW_TO_JOIN
 from seatrial.harness.trial.live.phases import LEADER_TIMEOUT_S, CouldNotRun, endpoints_of
@@ -80,9 +81,8 @@ from seatrial.harness.workloads.recorder import Recorder
 from seatrial.harness.workloads.runner import run_final, run_workload
 from seatrial.history import Op, OpType
 from seatrial.inputs import plugins
-from seatrial.inputs.system_names import shown_name
 from seatrial.lifetimes import cancellation
-from seatrial.text.terminal import printable
+from seatrial.text.ending import LABEL_WIDTH
 from seatrial.text.wording import plural
 
 REQUEST_TIMEOUT_S: Final = 20.0
@@ -121,7 +121,7 @@ class Report:
     def add(self, kind: str, text: str) -> None:
         self.entries.setdefault(kind, []).append(text)
         if not self._quiet:
-            print(f"{kind:9}" + "\n         ".join(map(printable, text.splitlines())), flush=True)
+            print(format_entry(kind, text), flush=True)
 
 
 def system_command(options: Mapping[str, Any], *, json: bool) -> int:
@@ -163,13 +163,8 @@ def system_command(options: Mapping[str, Any], *, json: bool) -> int:
         report.add("logs", str(examined / "nodes"))
     elif "bug" not in report.entries:
         shutil.rmtree(directory, ignore_errors=True)
-    summary = f"{shown_name(trial.system)} is {'not ready' if problems else 'ready'} for a trial"
-    bugs = report.entries.get("bug")
-    if bugs and problems:
-        summary += ", because it crashes without a fault"
-    elif bugs:
-        summary += f", but it failed {plural(len(bugs), 'item')} of the checklist"
-    print(json_library.dumps({"ready": not problems, **report.entries}) if json else f"\n{summary}")
+    result = {"ready": not problems, **report.entries}
+    print(json_library.dumps(result) if json else format_ending(trial.system, options, report.entries))
     return 2 if problems else 0
 
 

@@ -13,8 +13,7 @@ from seatrial.harness.search.gaps import has_run, known_facts, not_tested, novel
 from seatrial.harness.search.last_screen import commands_for, describe_effort, last_screen, verdict_of
 from seatrial.harness.search.result import SearchResult, ShownFinding, ShownGroup
 from seatrial.harness.search.story import story_lines
-from seatrial.text.ending import LABEL_WIDTH as LABEL_WIDTH
-from seatrial.text.ending import row
+from seatrial.text.ending import LABEL_WIDTH, row
 from seatrial.text.screen import as_text, terminal_columns
 from seatrial.text.terminal import printable
 from seatrial.text.wording import plural
