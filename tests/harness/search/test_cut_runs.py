@@ -40,6 +40,7 @@ def test_damage_in_the_records_of_a_cut_trial_is_not_discarded(read, validity, t
     result = search_in(tmp_path / "out", RecordingPool(read), runs=9, limit_s=20)
     assert result.validity == validity
     assert ["had seen damage" in group.message for group in result.unknown] == [True] * (read is None)
+    assert all("longer --time-limit" in group.remedy for group in result.unknown)
     assert (tmp_path / "out/seed-2/history.jsonl").exists() is (read is None)
 
 

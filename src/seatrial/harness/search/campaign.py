@@ -44,6 +44,7 @@ from seatrial.harness.trial.judge.participation import Attendance
 from seatrial.harness.trial.runners.finished import Finished
 from seatrial.harness.trial.runners.pace import why_unsuited
 from seatrial.harness.trial.runners.register_trial import WITHOUT_REGISTERS
+from seatrial.harness.trial.runners.repeat import TIME_LIMIT
 from seatrial.harness.trial.settings.facts import Fact
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.trial.shrinking.attempts import Attempt, is_unfinished
@@ -560,8 +561,9 @@ class Campaign:
 
 
 def _identity_of(doubt: Doubt) -> Hashable:
-    """Return the key that groups a doubt. An error without a subject has other ports and seeds in each trial."""
-    return doubt.identity if doubt.subject else (doubt.kind, re.sub(r"\d+", "", doubt.text))
+    """Return the key that groups a doubt. Unless its subject names a cause, that is its text without numbers."""
+    names_cause = doubt.subject not in ("", TIME_LIMIT)
+    return doubt.identity if names_cause else (doubt.kind, re.sub(r"\d+", "", doubt.text))
 
 
 def _add_to(group: Group, of_one_run: Group) -> None:

@@ -81,4 +81,4 @@ def recorded_damage(trial: Trial, run: RunDirectory, stored: Sequence[StoredFind
         return f"--time-limit ended a trial, and its records could not be checked: {error}"
     new = [one for one in _new_problems(trial, summary, stored) if one.signature.harm is not Harm.OUTAGE]
     damage = new[0].describe() if new else in_answers
-    return damage and f"--time-limit ended a trial that had seen damage; use a longer one to confirm it: {damage:.200}"
+    return damage and f"--time-limit ended a trial that had seen damage: {damage:.200}"

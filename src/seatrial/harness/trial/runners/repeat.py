@@ -53,6 +53,7 @@ from seatrial.harness.trial.settings.resolver import resolve
 OVERTIME_S: Final = 3600.0  # the time beyond its duration that a run has to download its system, start, read and check
 PROGRESS_EVERY_S: Final = 1.0
 TRIES: Final = 3  # Give up after this many runs if all of them failed before they could be checked.
+TIME_LIMIT: Final = "time-limit"  # the subject of the doubt about an abandoned job
 
 Files = dict[str, bytes]
 
@@ -265,12 +266,13 @@ class Runner:
 
 
 def abandoned(job: Job, root: Path, reason: str) -> Finished:
-    """Return the result of a job that was ended early. Its directory has at least its trial."""
+    """Return the result of a job that `--time-limit` has ended. Its directory has at least its trial."""
     run = _directory(root / job.place, job.seed)
     if not run.trial.exists():
         run.root.mkdir(parents=True, exist_ok=True)
         job.trial.keep(run.root)
-    return _at_home(job.trial, job.seed, root / job.place, _unknown_if_lost(Lost(reason)), {})
+    finished = Finished(RunSummary.not_run(reason, TIME_LIMIT), lost=Lost(reason))
+    return _at_home(job.trial, job.seed, root / job.place, finished, {})
 
 
 def run_jobs(jobs: Iterable[Job], repeats: Repeats, root: Path) -> Iterator[tuple[Job, Finished]]:
