@@ -6,6 +6,7 @@ Most failed runs are soon replaced by smaller ones, so they postpone that work, 
 from __future__ import annotations
 
 import json
+import shlex
 import shutil
 from collections.abc import Callable, Sequence
 from contextlib import suppress
@@ -82,7 +83,8 @@ class KeptRuns:
 
     def _report_without_bundle(self, run: RunDirectory) -> None:
         if has_postponed(run):
-            self._note(f"there was no time for a bundle, so run `seatrial debug {run.root}` before you rebuild")
+            command = shlex.join(["seatrial", "debug", str(run.root)])
+            self._note(f"there was no time for a bundle, so run `{command}` before you rebuild")
             shutil.rmtree(run.root / "bundle", ignore_errors=True)  # It may be incomplete.
         if run.verdict.exists() and not run.report.exists():
             write_with_report(run, json.loads(run.verdict.read_bytes()))
