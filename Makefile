@@ -38,7 +38,7 @@ check: lint      ## lint, types and the tests that start no process
 	$(BIN)/pytest -q -n 2 --dist worksteal -m 'not slow and not full and not external'
 
 # There are more workers than cores, because tests of real processes spend half of their time waiting.
-test: $(STAMP)   ## the quick tests of all suites, real processes included (under 3 minutes on two cores)
+test: $(STAMP)   ## the quick tests of all suites, real processes included (about 4 minutes on two cores)
 	$(BIN)/pytest -q -n 3 --dist worksteal -m 'not full and not external'
 
 suites: $(STAMP) ## list the suites; with SINCE=COMMIT, those of the files that changed
