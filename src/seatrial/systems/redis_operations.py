@@ -17,7 +17,7 @@ SCRIPT = "return redis.call('APPEND', KEYS[1], redis.call('SPOP', KEYS[2]) or AR
 LIBRARY = "#!lua name={key}\nredis.register_function('{key}', function() return '{text}' end)"
 # The fields that each server takes from its own clock, and those that show the layout in memory.
 CLOCKS = ("XINFO STREAM.*-time",)
-LAYOUTS = ("XINFO STREAM.*.radix-tree-*", "ARINFO", "VINFO", "VLINKS")
+LAYOUTS = ("XINFO STREAM.radix-tree-*", "ARINFO", "VINFO", "VLINKS")
 
 
 class DataOperations(StreamOperations, ValueOperations):

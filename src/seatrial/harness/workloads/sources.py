@@ -110,7 +110,7 @@ class Source(ABC):
 
     @abstractmethod
     async def read(self, client: Any, key: str) -> Json:
-        """Return a list of answers for each kind of read, or None if the object does not exist."""
+        """Return a list of values for each field of each kind of read, or None if the object does not exist."""
 
 
 class Sourced:

@@ -53,7 +53,7 @@ def test_drawn_changes_are_safe_never_block_and_are_mostly_accepted(with_redis):
     async def test(source, client):
         names, accepted = set(source.changes()), Counter()
         assert {"HSET", "BLPOP", "XGROUP CREATE"} <= names
-        assert names.isdisjoint({"MIGRATE", "FLUSHALL", "RESTORE", "SORT", "EVAL", "CONFIG SET", "GET", "LPOS", "ZREM"})
+        assert names.isdisjoint({"MIGRATE", "FLUSHALL", "RESTORE", "SORT", "EVAL", "CONFIG SET", "GET", "LPOS", "SET"})
         for number in range(400):
             length, calls = source.supply(Rng(number))
             for call in islice(calls, length):
@@ -63,7 +63,7 @@ def test_drawn_changes_are_safe_never_block_and_are_mostly_accepted(with_redis):
                     accepted[call.operation] += 1
         assert len(accepted) > 0.85 * len(names), names - set(accepted)
 
-    with_redis(test, omitted=["ZREM"])
+    with_redis(test, omitted=["SET"])  # Redis 8.8.0 answers one form of it twice.
 
 
 def test_a_script_cannot_send_a_dangerous_command(with_redis):
@@ -88,7 +88,9 @@ def test_the_read_shows_the_state_of_each_key_whatever_led_to_it(with_redis):
         assert await state("n3", "SADD {key} d c b a", "HINCRBY {key}:b f 1", "SREM {key} d") == direct
         assert (await state("n3", "EXPIREAT {key} 4000000000"))["EXPIRETIME"] == [4000000000, -1]
         stream = await state("n4", "XADD {key} * f 1", "XADD {key} * f 2", "XDEL {key} {XADD:1}")
-        assert stream["XINFO STREAM"][0]["first-entry"][1] == ["f", "2"]
+        assert stream["XINFO STREAM.first-entry"][0][1] == ["f", "2"]
+        await source.send(client, "n4", Call("XGROUP CREATE", "{key} readers 0"))
+        assert (await state("n4"))["XINFO STREAM.groups.name"] == ["readers"]
         assert [source.change(name).expires for name in ("PEXPIRE", "HSET", "XREADGROUP")] == [True, False, False]
 
     with_redis(test)

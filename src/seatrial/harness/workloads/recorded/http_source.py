@@ -155,13 +155,15 @@ class HttpSource(Source):
         return answer
 
     async def read(self, client: Client, key: str) -> Json:
+        """Return a list for each field of each kind of read, so that bugs in two fields get two signatures."""
         answer: dict[str, list[Json]] = {}
         exists = False
         for request, kind in list(self._memories[key].reads.items()):
             response = await self._exchange(client, request, reads=True)
             exists |= response.status_code not in MISSING
             _, _, rest = kind.partition(KEY)  # The segments before the name may have a version, which looks like an id.
-            answer.setdefault(f"{request.method} {KEY}{rest}", []).append(self._answer_of(response))
+            for name, value in self._answer_of(response).items():
+                answer.setdefault(f"{request.method} {KEY}{rest}.{name}", []).append(value)
         return answer if exists else None
 
     def _answer_of(self, response: Any) -> Json:

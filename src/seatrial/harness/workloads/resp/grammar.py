@@ -111,8 +111,11 @@ class _WholeRead(_Expansion):
         self._range = cycle((b"0", b"-1"))
 
     def includes(self, option: Argument) -> bool:
-        first = option.parts[0] if option.type == "block" and option.parts else option
-        return self._has_flags and first.type == "pure-token"
+        """A flag may also be a block whose values are all optional, as in FULL [COUNT count]."""
+        parts = option.parts if option.type == "block" else [option]
+        return self._has_flags and all(
+            one.type == "pure-token" or (one is not option and "optional" in one.flags) for one in parts
+        )
 
     def repeats(self) -> int:
         return 1

@@ -90,12 +90,30 @@ def _words_in(reply: Any) -> Iterator[bytes]:
 
 
 def answer_of(results: Iterable[Result]) -> Json:
-    """Return the replies by command, or None if there are none. A read that does not apply is omitted."""
+    """Return a list of replies for each command, or None if there are none. A read that does not apply is omitted.
+
+    Each field of a record gets its own list, such as "XINFO GROUPS.pending", so that two bugs get two signatures.
+    """
     answer: dict[str, list[Json]] = {}
     for (command, _), reply in results:
-        if not is_error(reply):
-            answer.setdefault(command.name, []).append(json_of(reply, command))
+        if is_error(reply):
+            continue
+        value = json_of(reply, command)
+        is_data = command.has(UNORDERED)  # The names in such a map are the client's.
+        for name, part in [(command.name, value)] if is_data else _fields_of(command.name, value):
+            answer.setdefault(name, []).append(part)
     return answer or None
+
+
+def _fields_of(name: str, value: Json) -> Iterator[tuple[str, Json]]:
+    if isinstance(value, dict) and value:
+        for field, inner in value.items():
+            yield from _fields_of(f"{name}.{field}", inner)
+    elif isinstance(value, list) and value and all(isinstance(item, dict) for item in value):
+        for item in value:
+            yield from _fields_of(name, item)
+    else:
+        yield name, value
 
 
 def json_of(reply: Any, command: Description) -> Json:
