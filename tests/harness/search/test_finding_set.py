@@ -217,3 +217,9 @@ def test_a_failure_whose_run_an_earlier_release_has_deleted_is_merged_with_its_s
     merged.include(other, is_kept=lambda run: run.directory.name != deleted)
     assert [finding.failure.kinds[0] for finding in merged.reported()] == titles
     assert {seed for finding in merged for seed in finding.seeds} == {0, 1}
+
+
+def test_problems_after_several_faults_are_one_finding_only_once_they_are_seen_to_need_the_same():
+    campaign = searched(finished(failure("cut kill", **LOST), failure("cut kill", name="retry-applied-twice")))
+    assert len(titles_of(campaign)) == len(campaign.to_store(BASE)) == 2
+    assert len(titles_of(shrunk(campaign))) == len(campaign.to_store(BASE)) == 1

@@ -335,11 +335,14 @@ class FindingSet:
         candidates = [one for one in fits if one.signature == seen.signature or fits[one] is Fit.YES]
         return min(candidates, key=fits.__getitem__, default=None)
 
-    def grouped(self) -> list[list[Finding]]:
-        """Return the reported problems of each bug. A group begins with its most harmful one with a short script."""
+    def grouped(self, *, if_minimal: bool = False) -> list[list[Finding]]:
+        """Return the reported problems of each bug. A group begins with its most harmful one with a short script.
+
+        `if_minimal` assumes that a script which is not yet shrunk needs all its faults.
+        """
         groups: list[list[Finding]] = []
         for finding in self.reported():
-            group = next((group for group in groups if are_one_finding(group[0], finding)), None)
+            group = next((group for group in groups if _are_one(group[0], finding, if_minimal=if_minimal)), None)
             if group is None:
                 groups.append([finding])
             else:
@@ -358,12 +361,14 @@ class FindingSet:
         return next((entry for entry in describing if explains(entry.known, finding.cause) is not Fit.NO), None)
 
 
-def are_one_finding(first: Finding, second: Finding) -> bool:
+def _are_one(first: Finding, second: Finding, *, if_minimal: bool) -> bool:
     """Return whether two problems need the same faults or changes, and one explains the other."""
     if not (first.shows(second) or second.shows(first)) or not _may_explain(first.signature, second.signature):
         return False
     if first.failure.problem.objects and second.failure.problem.objects:
         return _fails_with(first, second) and _fails_with(second, first) and first.has_lost == second.has_lost
+    if not (if_minimal or any(one.is_minimal or len(one.cause.effects) <= 1 for one in (first, second))):
+        return False  # Each may need another of their faults.
     return _needs_the_same(first, second) or _needs_the_same(second, first)
 
 

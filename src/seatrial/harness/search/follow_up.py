@@ -71,7 +71,7 @@ class FollowUp:
         return (self._of_objects is not None and not self._of_objects.is_finished) or self._failed_objects.has_open()
 
     def _due(self, *, only_worst: bool, only_objects: bool) -> Iterator[Inquiry]:
-        leading = [first for first, *_ in self._findings.grouped()]
+        leading = [first for first, *_ in self._findings.grouped(if_minimal=True)]
         findings = leading[:1] if only_worst else [*dict.fromkeys([*leading, *self._findings.reported()])]
         has_objects = self._has_objects() and (not only_worst or any(finding.cohorts for finding in findings))
         undecided = self._findings.undecided()
