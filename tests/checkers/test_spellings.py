@@ -129,6 +129,50 @@ def test_a_result_without_a_clear_meaning_decides_nothing(check, operation, read
     assert verdict["validity"] == "UNKNOWN" and "result = " in verdict["reason"]
 
 
+@pytest.mark.parametrize(
+    ("given", "output"),
+    [
+        (CAS, {"ok": True, "applied": 0}),
+        (CAS, 2),
+        ({"Op": "cas", "Key": "x", "Old": 1, "New": 2, "From": "client", "Node": 1}, True),
+        ({"Op": "cas", "Key": "x", "Expected": 1, "Value": 2, "NewValue": 0, "To": "server"}, True),
+    ],
+    ids=str,
+)
+def test_a_usual_name_with_another_meaning_does_not_change_a_write(check, given, output):
+    assert check(after_put((given, output), got(2)))["validity"] == "VALID"
+    assert check(after_put((given, output), got(1)))["validity"] == "INVALID"
+
+
+@pytest.mark.parametrize("further", [{"v": 0}, {"data": {"term": 1}}, {"result": "ok"}, {"missing": 1}], ids=str)
+def test_a_usual_name_with_another_meaning_does_not_change_a_read(check, further):
+    of_empty_key = GET | {"Key": "empty"}, further  # Go omits an empty value.
+    assert check(after_put(of_empty_key, (GET, further | {"value": 1})))["validity"] == "VALID"
+
+
+@pytest.mark.parametrize("value", ["pending", "failed", {"pending": True}, {"present": False}], ids=str)
+def test_a_stored_value_says_nothing_about_an_outcome(check, value):
+    def history(read):
+        operations = [("put", "old", "old"), ("put", value, value), ("get", None, read)]
+        return [
+            {"call": 10 * number, "return": 10 * number + 5, "op": f, "key": "x", "value": written, "output": output}
+            for number, (f, written, output) in enumerate(operations)
+        ]
+
+    assert check(history(value))["validity"] == "VALID"
+    assert check(history("old"))["validity"] == "INVALID"
+
+
+def test_a_number_of_failed_attempts_does_not_excuse_a_stale_read(check):
+    assert check(after_put((PUT_2, {"failed": 1}), got(2)))["validity"] == "VALID"
+    assert check(after_put((PUT_2, {"failed": 1}), got(1)))["validity"] == "UNKNOWN"
+
+
+@pytest.mark.parametrize("value", [False, 7])
+def test_a_cas_that_returns_only_a_value_has_no_known_result(check, value):
+    assert check(after_put((CAS, {"value": value}), got(2)))["validity"] == "UNKNOWN"
+
+
 def test_the_revision_of_a_write_does_not_hide_a_stale_read(check):
     assert check(after_put((PUT_2, {"Revision": 2, "latency_ms": 3}), got(1)))["validity"] == "INVALID"
 

@@ -12,6 +12,7 @@ from __future__ import annotations
 import json
 from collections.abc import Iterable, Mapping
 from functools import lru_cache
+from itertools import product
 from typing import Final, NamedTuple
 
 from seatrial.checkers.formats import spellings
@@ -30,6 +31,9 @@ _CLIENT: Final = ("client", "clientid", "process", "thread", "worker")
 _OUTPUT: Final = ("output", "result", "response")
 _OLD: Final = ("arg1", "from", "old", "expected", "expect", "oldvalue", "expectedvalue")
 _NEW: Final = ("arg2", "to", "new", "newvalue", "desired", "value")
+_USUAL_PAIRS: Final = (("arg1", "arg2"), ("from", "to"), ("old", "new"), ("expected", "new"), ("expected", "value"))
+_PAIRS: Final = (*_USUAL_PAIRS, *product(_OLD, _NEW))  # A record may also have a `to` that names its server.
+_USUAL_VALUE: Final = ("value", "val")
 _STATUS: Final = ("status", "outcome")
 _ERROR: Final = ("error", "err")
 _NO_ERROR: Final = ("ok", "nil", "<nil>", "none", "null")
@@ -45,11 +49,15 @@ _KNOWN: Final = _OF_REQUEST | {"input", *RETURNED, *_OF_OUTCOME, *spellings.FOUN
 
 
 class Interval(NamedTuple):
-    """The events of one record, the fields that were ignored, and the guess that its completion needed, if any."""
+    """The events of one record, the fields that were ignored, and the guess that its completion needed, if any.
+
+    `is_respelled` says that a read has its value from a field such as `data`, which may also hold something else.
+    """
 
     events: list[dict[str, Json]]
     ignored: list[str]
     guess: Guess | None = None
+    is_respelled: bool = False
 
 
 class _Outcome(NamedTuple):
@@ -87,7 +95,7 @@ def _unknown(value: Json) -> dict[str, Json]:
 
 
 def _is_known(name: str, value: Json) -> bool:
-    return name in _KNOWN and (name != "timeout" or spellings.as_flag(value) is not None or value == 0)
+    return name in _KNOWN and not spellings.is_amount(name, value)
 
 
 def _word(value: Json) -> str:
@@ -98,13 +106,14 @@ def read(record: dict[str, Json], line: int) -> Interval:
     """Return the invocation of an operation, and its completion if it returned. Raises UnreadableHistory."""
     flat = _fields(record)
     given, output = flat.get("input"), first(flat, *_OUTPUT)
-    request, reply = flat | _fields(given), _fields(output)
+    request = flat | _fields(given)
     value = first(request, *WRITTEN) if given is None or type(given) is dict else given
     f = _operation(request, value, line)
     if f == "cas":
-        old, new = ([request[name] for name in names if name in request][:1] for names in (_OLD, _NEW))
-        value = old + new if old and new else value
-    of_record, of_input, of_output = _unknown(record), _unknown(given), _unknown(output)
+        value = _arguments_of_cas(request) or value
+    returned, remark = _returned(f, value, flat, output)
+    envelope = None if returned == output else output  # The fields of a stored value say nothing about an outcome.
+    of_record, of_input, of_output = _unknown(record), _unknown(given), _unknown(envelope)
     if value is None and f in spellings.WRITES and request.keys().isdisjoint(WRITTEN) and of_input:
         raise spellings.write_without_value(f, of_input, line)
     ignored = [*of_record, *of_input, *of_output]
@@ -113,8 +122,7 @@ def read(record: dict[str, Json], line: int) -> Interval:
     if call is None:
         raise UnreadableHistory("the operation has no time of its call", line)
     invocation = {**common, "type": "invoke", "time": call, "value": None if f in READS else value}
-    response = flat | reply
-    returned, remark = _returned(f, value, flat, output)
+    response = flat | _fields(envelope)
     outcome = _outcome(f, response, remark, line)
     never_returned = (end in (0, -1) and end != call) or (type(end) in (int, float) and end >= _NEVER)
     if end is None or never_returned or outcome.kind == "info":
@@ -127,10 +135,23 @@ def read(record: dict[str, Json], line: int) -> Interval:
     suspects = of_output | {name: one for name, one in beside.items() if not spellings.is_metadata(name)}
     if outcome.kind != "ok" or is_absent:
         return Interval(events, ignored)
-    if remark is False or (f == "cas" and remark not in (None, "", value)):  # A write may return false on success.
+    if f == "cas" and remark is None:
+        remark = first(_fields(output), *RETURNED)
+    if remark is False or (f == "cas" and not _is_echo(remark, value)):  # A write may return false on success.
         suspects[f"result = {json.dumps(remark, default=str):.40}"] = remark
     unclear = _unclear(f, suspects, returned, is_stated=outcome.is_stated)
-    return Interval(events, ignored, Guess(f, unclear) if unclear else None)
+    is_respelled = f in READS and returned not in (None, output, value) and first(response, *_USUAL_VALUE) is None
+    return Interval(events, ignored, Guess(f, unclear) if unclear else None, is_respelled)
+
+
+def _arguments_of_cas(request: Mapping[str, Json]) -> list[Json] | None:
+    return next(([request[old], request[new]] for old, new in _PAIRS if old in request and new in request), None)
+
+
+def _is_echo(result: Json, arguments: Json) -> bool:
+    """Return whether the result of a `cas` is empty or repeats its arguments. A 0 or a 1 may be a flag instead."""
+    is_argument = type(arguments) is list and result in arguments and result not in (0, 1)
+    return is_argument or result in (None, "", arguments)
 
 
 def _unclear(f: str, unknown: Mapping[str, Json], returned: Json, *, is_stated: bool) -> tuple[str, ...]:
@@ -161,8 +182,8 @@ def _returned(f: str, value: Json, flat: Mapping[str, Json], output: Json) -> tu
     reply = _fields(output)
     result = first(reply, "result", "res") if type(output) is dict else output
     if f not in READS and f != "txn":
-        return value, result
-    if type(output) is dict and ("input" in flat or not reply.keys().isdisjoint(("value", "val"))):
+        return value, None if type(result) is str and result == value else result
+    if type(output) is dict and ("input" in flat or not reply.keys().isdisjoint(_USUAL_VALUE)):
         name = next((name for name in RETURNED if name in reply), None)
         returned = reply[name] if name else None
         return value if returned is None and f == "txn" else returned, None if returned is result else result

@@ -39,6 +39,9 @@ with neither invocations nor times supports no claim about real time or lost wri
 | that the outcome is unknown | true in `unknown`, `timeout`, `timed_out`, `indeterminate`, `ambiguous`, `uncertain`, |
 | | `pending` or `failed` |
 
+If any read has a `value`, a read without one found nothing, whatever its `data` or `v`. A number does not count as true
+or false under a name that may be an amount, such as `failed` or `applied`.
+
 **Unknown fields.** An operation may have an unknown field, and no known field for its result. The verdict is then
 UNKNOWN if it is a `cas`, if no read has a known value, or if a violation depends on that result. The message names the
 field. Other unknown fields only cause a warning. An event with a `type` may also use the names above for its value, or

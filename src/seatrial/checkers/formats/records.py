@@ -258,10 +258,13 @@ def _scan(text: bytes, line: int, records: StoredRecords) -> None:
             if count == 1 and not records.ops:
                 records.has_intervals = intervals.has_interval(value) and value.get("type") != "invoke"
         if records.has_intervals and isinstance(value, dict):
-            events, ignored, guess = intervals.read(value, number)
+            events, ignored, guess, is_respelled = intervals.read(value, number)
             ops = [_event(one, number) for one in events]
             records.ignored |= dict.fromkeys(ignored)
             records.guesses += [(ops[-1], guess)] if guess else []
+            if is_respelled:
+                records.extras.append((ops[-1], Extras(value=ops[-1].value)))
+                ops[-1].value = None
         else:
             ops = [_event(value, number)]
             records.note_extras(ops[0], value)

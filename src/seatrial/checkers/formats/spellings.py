@@ -28,6 +28,8 @@ METADATA: Final = frozenset({
     *("id", "opid", "requestid", "index", "seq", "term", "version", "revision", "rev", "server", "leader", "host"),
     *("latency", "duration", "elapsed", "attempt", "attempts", "retries", "metadata", "time", "timestamp"),
 })  # fmt: skip
+# A number under one of these names may be a count, a position or a duration.
+_AMOUNTS: Final = frozenset({"timeout", "failed", "pending", "missing", "absent", "present", "applied", "matched"})
 _UNITS: Final = ("ns", "us", "ms")
 _FLAGS: Final = {"true": True, "yes": True, "false": False, "no": False}
 _NAMED_MAX: Final = 5
@@ -49,7 +51,8 @@ class Guess(NamedTuple):
             question, names = "whether it took effect", (*SUCCEEDED, "status", "error")
         return (
             f"the {self.f} has {unknown_fields(self.fields)}, and no known field says {question}; the names that "
-            f"Seatrial understands are {', '.join(names)}, and for an unknown outcome {', '.join(UNANSWERED)}"
+            f"Seatrial understands are {', '.join(names)}, and for an unknown outcome true in "
+            f"{', '.join(UNANSWERED)}"
         )
 
 
@@ -64,6 +67,11 @@ def is_metadata(field: str) -> bool:
     return name in METADATA or (name.endswith(_UNITS) and name[:-2] in METADATA)
 
 
+def is_amount(name: str, value: Json) -> bool:
+    """Return whether a field has the name of a flag, but may hold something else. Zero failures mean none."""
+    return name in _AMOUNTS and as_flag(value) is None and not (value == 0 and name in UNANSWERED)
+
+
 def first(fields: Mapping[str, Json], *names: str) -> Json:
     return next((fields[name] for name in names if fields.get(name) is not None), None)
 
@@ -74,11 +82,11 @@ def as_flag(value: Json) -> bool | None:
 
 
 def flag(fields: Mapping[str, Json], names: Iterable[str]) -> bool | None:
-    """Return the first of these fields that is a boolean, or 0 or 1. A `timeout` of 1 may be a duration."""
+    """Return the first of these fields that is a boolean, or else 0 or 1 under a name that is no amount."""
     for name in names:
         if (value := fields.get(name)) is None:
             continue
-        if type(value) is int and value in (0, 1) and name != "timeout":
+        if type(value) is int and value in (0, 1) and name not in _AMOUNTS:
             return bool(value)
         if (meaning := as_flag(value)) is not None:
             return meaning
