@@ -8,7 +8,7 @@ from msgspec import structs
 
 from seatrial.checkers.base import Evidence
 from seatrial.checkers.problems import Doubt, DoubtKind
-from seatrial.harness.faults.catalogue import CHECKLIST
+from seatrial.harness.faults.catalogue import CHECKLIST, ItemName
 from seatrial.harness.faults.episodes import Scope, Setting, plan_of
 from seatrial.harness.faults.plan import parse_kinds
 from seatrial.harness.output.report.summary import RunSummary
@@ -17,6 +17,7 @@ from seatrial.harness.search.checklist_evidence import outcome_of, shown_by
 from seatrial.harness.search.findings import Examination
 from seatrial.harness.search.item_records import Records
 from seatrial.harness.trial.judge.established import established_by
+from seatrial.harness.workloads.generators import LARGE_KEY
 from seatrial.history import FaultEvent, History, Op, OpType, StatusSample
 
 S = 10**9
@@ -150,3 +151,18 @@ def test_a_trial_without_a_verdict_neither_passes_nor_shows_a_stall():
     stalled = outcome("leader-killed", writes=[BEFORE])
     assert stalled.lack is Lack.WRITES
     assert doubted(DoubtKind.CONDITION, stalled).lack is not Lack.WRITES
+
+
+@pytest.mark.parametrize(
+    ("value", "state", "detail"),
+    [(7, State.PASSED, "read back whole"), ("7... (9 of 2,097,152 bytes)", State.NOT_TESTED, "came back damaged")],
+)
+def test_a_damaged_large_value_is_no_evidence_even_if_another_finding_has_its_anomaly(value, state, detail):
+    history = History()
+    for f, sent, returned in [("write", 7, 7), ("read", None, 7), ("read", None, value)]:
+        request = Op(index=len(history), time_ns=len(history), client=0, type=OpType.INVOKE, f=f, key=f"kv.{LARGE_KEY}")
+        history.append(replace(request, value=sent))
+        history.append(replace(request, index=len(history), type=OpType.OK, value=returned, node=1))
+    records = Records(plan_of([]), Evidence(history=history, nodes=NODES), lambda node: "")
+    shown = shown_by(ItemName.LARGE_VALUE, records)
+    assert shown.state is state and detail in shown.detail

@@ -32,3 +32,15 @@ def test_a_problem_that_a_kill_causes_is_no_failure_of_a_harsher_item(name, kind
         checklist.add(item, run)
     assert (checklist.outcome_of("restart").state, checklist.outcome_of("other").state) == (State.FAILED, state)
     assert name in checklist.outcome_of("other").detail
+
+
+@pytest.mark.parametrize(
+    ("name", "state"),
+    [("stale-read", State.PASSED), ("process-crashed", State.FAILED), ("request-hangs", State.FAILED)],
+)
+def test_each_bug_that_needs_no_fault_fails_the_first_item_that_shows_it(name, state):
+    checklist = Checklist(PlannedItem(name=item, title="", seed=0) for item in ("first", "second", "third"))
+    for item, problem in [("first", "nonlinearizable"), ("second", name), ("third", name)]:
+        run = finished(failure("", name=problem), faults={}, item=Outcome(State.PASSED, "read back"))
+        checklist.add(item, item_run(run.summary, run.examination, nodes=3))
+    assert [checklist.outcome_of(item.name).state for item in checklist.items] == [State.FAILED, state, State.PASSED]

@@ -152,12 +152,14 @@ class Checklist:
     def _is_foreign(self, signature: Signature, name: str, run: ItemRun) -> bool:
         """Return whether another item answers for a problem.
 
-        Those that need no fault fail only the first item that shows any. One that another item shows with fewer or
-        milder faults fails only that item, unless clients saw wrong data: an item's own claim has then not held.
+        Those that need no fault and resemble each other fail only the first item that shows any. One that another item
+        shows with fewer or milder faults fails only that item, unless clients saw wrong data: an item's own claim has
+        then not held.
         """
         runs = [(item.name, other) for item in self.items for other in self._runs.get(item.name, ())]
         if signature in self._faultless:
-            return name != next(item for item, other in runs if not self._faultless.isdisjoint(other.signatures))
+            alike = set(filter(signature.resembles, self._faultless))
+            return name != next(item for item, other in runs if not alike.isdisjoint(other.signatures))
         if signature.harm is Harm.DATA and signature.anomaly not in OF_STATUSES:
             return False
         return any(signature in other.signatures and is_less(other.effects, run.effects) for _, other in runs)

@@ -243,6 +243,8 @@ def _large_value(records: Records) -> str:
     large = [one for one in records.exchanges if has_large_value(one.request)]
     writes = [one.response for one in large if is_write(one.request)]
     reads = [one.response for one in large if not is_write(one.request)]
+    if damaged := next((read for read in reads if isinstance(read.value, str)), None):  # See `measured`.
+        raise NotShown(f"the value came back damaged, as {damaged.value}")
     if whole := {read.node for read in reads if read.type is OpType.OK and read.value is not None}:
         return f"the value was then read back whole, from {plural(len(whole), 'node')}"
     is_absent = any(read.type is OpType.OK for read in reads)
