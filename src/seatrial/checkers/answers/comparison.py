@@ -600,13 +600,13 @@ class Comparison:
             return (
                 earlier if habits.is_strict and self.listings.conclude(replies, earlier, self._survey.latest) else None
             )
-        has_twins_for_expiry = self.has_cohort or self.policy is Policy.DECLARED
-        if not (has_twins_for_expiry and self.objects.is_expiring(question.key)):
+        if not ((self.has_cohort or self.policy is Policy.DECLARED) and self.objects.is_expiring(question.key)):
             return earlier
         before = self._before(question)
-        if before is None or replies.late or not self.objects.has_fault_followed(before.position):
-            return None
-        if not habits.exists(before.answers[0]):
+        if before is None and question.key in self.listings.unlisted:
+            self.expiries.undecided.add(question)
+        existed = before and habits.exists(before.answers[0]) and self.objects.has_fault_followed(before.position)
+        if before is None or replies.late or not existed:
             return None
         if mismatches := self.expiries.mismatches(replies, before):
             self.expiries.suspect(before, [self._finding(one) for one in mismatches])
