@@ -21,6 +21,12 @@ UNSAFE: Final = frozenset({"admin", "@admin", "@dangerous", "@scripting"})
 BLOCKING: Final = frozenset({"blocking", "@blocking"})
 RANDOM: Final = frozenset({"nondeterministic_output", "random"})
 UNORDERED: Final = frozenset({"nondeterministic_output_order", "sort_for_script"})
+# A server without ACL categories, such as Redis 5, does not mark these commands.
+_UNMARKED: Final = {
+    "@dangerous": re.compile(r"MIGRATE|RESTORE(?:-ASKING)?|SORT(?:_RO)?|PFDEBUG"),
+    "@scripting": re.compile(r"(?:EVAL|EVALSHA|FCALL)(?:_RO)?"),
+    "@blocking": re.compile(r"B[LRZ]M?(?:POP|MOVE)\w*|XREAD(?:GROUP)?"),
+}
 # These reads return the remaining time or the representation in memory, which are not part of the state.
 _NOT_OF_STATE: Final = re.compile(r".*TTL|(?:MEMORY|OBJECT)\b.*")
 _NO_DEADLINES: Final = (b"BLOCK", b"TIME")  # a timeout, and the time of a delivery
@@ -137,9 +143,10 @@ def _with_subcommands(entries: Sequence[Any]) -> Iterator[Any]:
 def _description(entry: Sequence[Any], manual: Mapping[str, Mapping[bytes, Any]]) -> Description:
     name, _, flags, first, last, step, *more = entry
     document = manual.get(_name_of(name), {})
+    known = {flag for flag, names in _UNMARKED.items() if names.fullmatch(_name_of(name))}
     return Description(
         name=_name_of(name),
-        flags=frozenset(flag.decode() for some in (flags, *more[:2]) for flag in some),
+        flags=frozenset(flag.decode() for some in (flags, *more[:2]) for flag in some) | known,
         keys=(int(first), int(last), max(1, step)),
         group=document.get(b"group", b"").decode(),
         grammar=tuple(map(_argument, document.get(b"arguments", ()))),
