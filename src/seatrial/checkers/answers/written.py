@@ -8,6 +8,7 @@ from __future__ import annotations
 import json
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator
+from contextlib import suppress
 from typing import Final, NamedTuple, TypeAlias
 
 from seatrial.checkers.answers.fields import Answer
@@ -95,4 +96,14 @@ def _arguments_of(change: Change) -> dict[str, str]:
     """Return the JSON text of each argument that is a constant, or of the last element of a list of those."""
     arguments: dict[str, Json] = change.value if isinstance(change.value, dict) else {"": change.value}
     last = {name: value[-1] if isinstance(value, list) and value else value for name, value in arguments.items()}
-    return {name: json.dumps(value) for name, value in last.items() if isinstance(value, str | int | float)}
+    texts = {name: json.dumps(value) for name, value in last.items() if isinstance(value, str | int | float)}
+    return texts | {f"{name}.{path}": text for name, value in last.items() for path, text in _floats_in(value)}
+
+
+def _floats_in(value: Json) -> Iterator[tuple[str, str]]:
+    """Yield the floats of an argument that is JSON text, such as a recorded body, with their paths."""
+    if isinstance(value, str) and value.startswith(("{", "[")):
+        with suppress(ValueError, RecursionError):
+            for path, (*_, text) in Answer(json.loads(value), "{key}").fields.items():
+                if isinstance(json.loads(text), float):
+                    yield path, text
