@@ -1,12 +1,16 @@
+import asyncio
 import gzip
 import json
+from base64 import b64encode
 
 import pytest
 
+from seatrial.harness.cluster.node import Address
 from seatrial.harness.recorder.credentials import Credentials
 from seatrial.harness.recorder.http_tap import HttpTap
+from seatrial.harness.recorder.relay import Recorder
 from seatrial.harness.recorder.resp_tap import RespTap
-from seatrial.harness.workloads.recorded.file import MESSAGE_BYTES_MAX, line_of_row
+from seatrial.harness.workloads.recorded.file import MESSAGE_BYTES_MAX, HttpExchange, line_of_row, rows_of
 from seatrial.harness.workloads.resp.connection import packed
 
 
@@ -67,6 +71,63 @@ def test_no_credential_is_stored():
     text = b"".join(map(line_of_row, http_rows(requests, responses))).decode()
     assert "hunter" not in text
     assert all(kept in text for kept in ("page_token=7", "name=ada", '\\"user\\": \\"ada\\"'))
+
+
+@pytest.mark.parametrize(
+    "body",
+    [
+        '--x\r\nContent-Disposition: form-data; name="password"\r\n\r\nhunter\r\n--x\r\n\r\nada',
+        "<login><password>hunter</password><user>ada</user></login>",
+        "password: hunter\nuser: ada\n",
+        "password=hunter&user=ada Zoë\n",
+        '\ufeff{"password": "hunter", "user": "ada"}',
+        json.dumps({"settings": json.dumps({"password": "hunter"}), "user": "ada"}),
+        '{"peer": "http://me:a@hunter@b/", "user": "ada"}',
+    ],
+)
+def test_a_named_credential_is_removed_from_any_text(body):
+    (row,) = http_rows(request("POST /a", body.encode()), response(body.encode(), "Location: /b?token=hunter"))
+    assert b"hunter" not in line_of_row(row)
+    assert "ada" in row.body
+
+
+@pytest.mark.parametrize(
+    ("header", "answer"),
+    [
+        ("Authorization: Bearer hunter-12", b""),
+        (f"Authorization: Basic {b64encode(b'me:hunter-12').decode()}", b""),
+        ("Cookie: theme=standard; sid=hunter-12", b""),
+        ("Accept: text/plain", b'{"token": "hunter-12", "tokenizer": "standard"}'),
+    ],
+)
+def test_a_known_credential_is_removed_under_any_name(header, answer):
+    requests = request("GET /a", b"", header) + request("PUT /b/hunter-12", b"standard", "X-User: hunter-12")
+    _, row = http_rows(requests, response(answer) + response(b'{"error": "hunter-12 is wrong"}'))
+    assert b"hunter" not in line_of_row(row)
+    assert row.body == "standard"
+
+
+def test_a_credential_is_also_removed_from_the_response_that_issued_it(tmp_path):
+    async def serve(reader, writer):
+        for answer in (b'{"key": "hunter-12"}', b""):
+            await reader.readuntil(b"\r\n\r\n")
+            writer.write(response(answer))
+        writer.close()
+
+    async def record():
+        recorder = Recorder(tmp_path / "requests.jsonl", None)
+        async with asyncio.timeout(60), await asyncio.start_server(serve, "127.0.0.1") as server, recorder.running():
+            address = await recorder.listen(Address("127.0.0.1", 0), Address(*server.sockets[0].getsockname()))
+            reader, writer = await asyncio.open_connection(address.host, address.port)
+            writer.write(request("POST /login"))
+            await reader.readuntil(b"}")
+            writer.write(request("GET /a", b"", "Authorization: Token hunter-12"))
+            await reader.read()
+            writer.close()
+
+    asyncio.run(record())
+    (path,) = tmp_path.iterdir()
+    assert [row.response for _, row in rows_of(path, HttpExchange)] == ['{"key": "REDACTED"}', ""]
 
 
 def test_another_protocol_ends_the_parsing():

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from base64 import b64decode
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
 from typing import Final
 
 from seatrial.harness.workloads.recorded import http_values
@@ -11,16 +13,24 @@ from seatrial.harness.workloads.recorded.http_values import MEMBER, Value
 
 REDACTED: Final = "REDACTED"
 _SECRET: Final = re.compile(
-    r"passw|passphrase|^(?:pass|pwd|sig|auth)$|secret|credential|(?:api|access|private)[_-]?key|authoriz|cookie"
+    r"passw|passphrase|\b(?:pass|pwd|sig|auth)\b|secret|credential|(?:api|access|private)[_-]?key|authoriz|cookie"
     r"|signature|jwt|(?<!page)(?<!page_)(?<!next)(?<!next_)token",
     re.IGNORECASE,
 )
 _SECRET_HEADER: Final = re.compile(r"auth|session|(?<!idempotency)-key$")
-_LOGIN_IN_URL: Final = re.compile(r"(:\\?/\\?/|%3A%2F%2F)[^\s/\"]{1,300}?(@|%40)", re.IGNORECASE)
+_LOGIN_IN_URL: Final = re.compile(r"(:\\?/\\?/|%3A%2F%2F)[^\s/\"]{1,300}(@|%40)", re.IGNORECASE)
+# A named value in any text: in a part of a multipart form, or after "=", ":" or an XML tag.
+_NAMED_VALUE: Final = re.compile(
+    rf"((?:{_SECRET.pattern})[\w.-]{{0,50}}+"
+    r"""(?:"(?:\r\n[^\r\n]{1,200}+){0,5}\r\n\r\n|["']? ?[=:>] ?["']?))([^\s&<"'][^&<"'\r\n]*)""",
+    re.IGNORECASE,
+)
+_WORD: Final = re.compile(r"\w[\w.~+-]{6,}\w")
+_COOKIE: Final = re.compile(r'="?([^;"]+)')
 
 
 class Credentials:
-    """The credentials of one recording. A value that a header has carried is also removed from all later messages.
+    """The credentials of one recording. Once a value is known as one, it is also removed where it has no such name.
 
     Attributes:
         headers: The names of the request headers that were omitted.
@@ -29,18 +39,22 @@ class Credentials:
     def __init__(self) -> None:
         self.headers: set[str] = set()
         self._values: set[str] = set()
+        self._in_headers: set[str] = set()  # Even a plain word among these is removed where it is a whole value.
 
     def in_request_headers(self, headers: Mapping[str, str]) -> dict[str, str]:
         kept = self.in_headers(headers)
         for name in headers.keys() - kept.keys():
             self.headers.add(name)
-            if len(value := headers[name].rpartition(" ")[2]) >= len(REDACTED):  # A shorter one may be any word.
-                self._values.add(value)
+            if len(value := headers[name].rpartition(" ")[2]) >= len(REDACTED):
+                self._in_headers.add(value)
         return kept
 
     def in_headers(self, headers: Mapping[str, str]) -> dict[str, str]:
-        public = (name for name in headers if not (_SECRET.search(name) or _SECRET_HEADER.search(name)))
-        return {name: _without_logins(headers[name]) for name in public}
+        secret = {name for name in headers if _SECRET.search(name) or _SECRET_HEADER.search(name)}
+        for name in secret:
+            for value in _carried_by(name, headers[name]):
+                self._learn(value)
+        return {name: self._in_text(_without_logins(text)) for name, text in headers.items() if name not in secret}
 
     def in_path(self, path: str) -> str:
         resource, mark, query = _without_logins(path).partition("?")
@@ -48,11 +62,46 @@ class Credentials:
         return "/".join(segments) + mark + http_values.in_query(query, self._replacement)
 
     def in_body(self, body: str) -> str:
-        return http_values.in_body(_without_logins(body), self._replacement)
+        body = http_values.in_body(_without_logins(body), self._replacement)
+        return self.without_known(body) if http_values.is_json(body) else self._in_text(body)
+
+    def without_known(self, text: str) -> str:
+        """Remove each word that is known as a credential by now."""
+        return _WORD.sub(lambda word: REDACTED if word[0] in self._values else word[0], text) if self._values else text
+
+    def _in_text(self, text: str) -> str:
+        def redacted(found: re.Match[str]) -> str:
+            self._learn(found[2])
+            return found[1] + REDACTED
+
+        return self.without_known(_NAMED_VALUE.sub(redacted, text))
 
     def _replacement(self, value: Value) -> str | None:
-        is_named = value.name != MEMBER and bool(value.text) and _SECRET.search(value.name)
-        return REDACTED if not value.is_number and (is_named or value.text in self._values) else None
+        if value.is_number:
+            return None
+        if value.name != MEMBER and value.text and _SECRET.search(value.name):
+            self._learn(value.text)
+            return REDACTED
+        is_known = value.text in self._values or value.text in self._in_headers
+        return REDACTED if is_known or _NAMED_VALUE.search(value.text) else None
+
+    def _learn(self, value: str) -> None:
+        """A short value, a number or a plain word may also be ordinary data."""
+        is_word = value.isalpha() and len(value) < 2 * len(REDACTED)
+        if len(value) >= len(REDACTED) and not (is_word or value.replace(".", "").isdecimal()):
+            self._values.add(value)
+
+
+def _carried_by(name: str, header: str) -> Iterator[str]:
+    """Yield the credentials in a header. Only the first pair of Set-Cookie is the cookie."""
+    if name.endswith("cookie"):
+        yield from _COOKIE.findall(header if name == "cookie" else header.partition(";")[0])
+        return
+    scheme, _, value = header.rpartition(" ")
+    yield value
+    if scheme.lower() == "basic":
+        with suppress(ValueError):
+            yield b64decode(value).decode().partition(":")[2]
 
 
 def _without_logins(text: str) -> str:

@@ -70,7 +70,16 @@ class Recorder:
                 file.flush()
                 if failure:
                     raise failure
-                partial_path.replace(self._path) if self.requests else partial_path.unlink()
+                if self.requests:
+                    self._finish(partial_path)
+                partial_path.unlink()
+
+    def _finish(self, partial_path: Path) -> None:
+        """Copy the rows. A value may have turned out to be a credential only after the response that issued it."""
+        clean_path = partial_path.with_suffix(".clean")
+        with partial_path.open("rb") as rows, clean_path.open("wb") as file:
+            file.writelines(self.credentials.without_known(row.decode()).encode() for row in rows)
+        clean_path.replace(self._path)
 
     async def _write(self, write: Callable[[bytes], int]) -> None:
         room = FILE_BYTES_MAX - READ_BYTES

@@ -84,7 +84,11 @@ def in_body(body: str, replace: Replace) -> str:
         field = text if colon else field
         return f'"{new}"{colon or ""}' if new else token[0]
 
-    return _JSON_TOKEN.sub(replacement, body) if body.lstrip().startswith(("{", "[")) else body
+    return _JSON_TOKEN.sub(replacement, body) if is_json(body) else body
+
+
+def is_json(body: str) -> bool:
+    return body.lstrip().startswith(("{", "["))
 
 
 def json_or_none(text: str | bytes) -> Json:
