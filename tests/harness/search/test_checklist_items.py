@@ -48,7 +48,7 @@ MISTAKES = {
 }
 
 
-def run_items(directory, names, old="", new="", *, has_status=True):
+def run_items(directory, names, old="", new="", *, has_status=True, **options):
     """Build the store with one change to its source, and return these items of its checklist by name."""
     source, system = (RAFT / "raftkv.c").read_text(), (RAFT / "raftkv.toml").read_text()
     assert not old or source.count(old) == 1
@@ -56,7 +56,8 @@ def run_items(directory, names, old="", new="", *, has_status=True):
     (directory / "raftkv.c").write_text(source)
     subprocess.run([shutil.which("cc") or "gcc", "-w", "-o", "raftkv", "raftkv.c"], cwd=directory, check=True)
     (file := directory / "raftkv.toml").write_text(system if has_status else re.sub(r"\[status\][^[]*", "", system))
-    space = Space.of({"system": str(file), "environment": "exact", "seed": 1, "bundle": False, "deletions": "never"})
+    options |= {"system": str(file), "environment": "exact", "seed": 1, "bundle": False, "deletions": "never"}
+    space = Space.of(options)
     checklist = Checklist(item for item in planned_items(space, 1) if item.name in names)
     facts = Facts(first_facts(space))
     return {item.name: item for item in run_checklist(checklist, facts, space, directory / "runs")}
@@ -85,6 +86,11 @@ def test_an_item_fails_with_its_mistake(engine, tmp_path, name):
     old, new, anomaly = MISTAKES[name]
     item = run_items(tmp_path, [name], old, new)[name]
     assert item.state == "failed" and item.detail.startswith(anomaly), item.detail
+
+
+def test_a_weakly_consistent_store_gets_no_large_value_that_would_leave_its_run_undecided(engine, tmp_path):
+    item = run_items(tmp_path, ["large-value"], consistency="eventual")["large-value"]
+    assert item.state == "not tested" and "requires --consistency linearizable" in item.detail
 
 
 def test_a_store_that_keeps_only_the_number_has_not_shown_a_large_value(engine, tmp_path):

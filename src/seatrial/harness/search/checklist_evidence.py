@@ -241,6 +241,8 @@ def _sent_meanwhile(records: Records) -> str:
 
 def _large_value(records: Records) -> str:
     large = [one for one in records.exchanges if has_large_value(one.request)]
+    if not large:
+        raise NotShown("the value was not sent, because that requires --consistency linearizable")
     writes = [one.response for one in large if is_write(one.request)]
     reads = [one.response for one in large if not is_write(one.request)]
     if damaged := next((read for read in reads if isinstance(read.value, str)), None):  # See `measured`.

@@ -24,7 +24,7 @@ from seatrial.harness.faults.generators.obligations import IDLE_S
 from seatrial.harness.faults.nemesis import Observer
 from seatrial.harness.faults.plan import CHECKLIST_PURPOSE, Load, PlannedFault
 from seatrial.harness.faults.targets import Target
-from seatrial.harness.trial.live.audit import auditable
+from seatrial.harness.trial.live.audit import auditable, linearizable
 from seatrial.harness.trial.live.checks import LiveChecks, When
 from seatrial.harness.trial.live.contention import Contention
 from seatrial.harness.trial.live.context import broken, not_healed
@@ -230,7 +230,8 @@ class LiveRun(Observer):
                 workload.registers.only_one_key = True
         elif load is Load.LARGE_VALUE:
             with self.collected.stopping_at_bad_extension():
-                for workload in auditable(run.workloads)[:1]:
+                # Weaker levels compare every key after a quiet period, and the final reads omit this one.
+                for workload in linearizable(run.workloads)[:1]:
                     await write_large_value(run, workload)
                     self._has_large_value = True
         elif load is Load.IDLE:
@@ -269,7 +270,7 @@ class LiveRun(Observer):
         if self._has_large_value:
             self._has_large_value = False
             with self.collected.stopping_at_bad_extension():
-                await read_large_value(self.run, auditable(self.run.workloads)[0])
+                await read_large_value(self.run, linearizable(self.run.workloads)[0])
         if self._stops_load:
             with self._announced_if_long("waiting for the replicas to agree and accept writes"):
                 await self.check()
