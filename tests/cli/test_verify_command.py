@@ -31,12 +31,17 @@ def subject(tmp_path):
 @pytest.mark.parametrize(
     ("findings", "answer", "evidence"),
     [
-        ([LOST, CRASH], "fixed", "other runs still gave process-crashed in compact"),
-        ([LOST], "still fails", "the script gives process-crashed in compact: m"),
+        ({LOST: ("isolate", "kill"), CRASH: ("kill",)}, "fixed", "other runs still gave process-crashed in compact"),
+        ({LOST: ("kill",), CRASH: ("kill",)}, "cannot tell", "which may be the same bug"),
+        ({LOST: ("kill",)}, "still fails", "the script gives process-crashed in compact: m"),
     ],
 )
 def test_a_crash_counts_unless_the_search_has_found_it_in_another_run(findings, answer, evidence, subject, tmp_path):
-    listing = Listing(findings=tuple(ListedFinding(one.anomaly, "seed-1", place=one.place) for one in findings))
+    listing = Listing(
+        findings=tuple(
+            ListedFinding(one.anomaly, "seed-1", place=one.place, after=after) for one, after in findings.items()
+        )
+    )
     crashes_once = RuleRunner(lambda trial, _: [CRASH] * (trial == subject.trial))
 
     (verification,), _ = _verify_all([subject], Benches(crashes_once, tmp_path), listing, budget_s=3600)

@@ -62,7 +62,7 @@ Given.__abstractmethods__ = frozenset()
 
 
 def cluster_with(*exits, env="local", state=lambda node: (1, "a")):
-    cluster = ScenarioCluster(Given(state), SimpleNamespace(clock=RealClock(), env=env), seed=0)
+    cluster = ScenarioCluster(Given(state), SimpleNamespace(clock=RealClock(), env=env, open_load_http=None), seed=0)
     cluster._inner.unexpected_exits += exits
     return cluster
 

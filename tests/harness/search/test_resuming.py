@@ -98,5 +98,7 @@ def test_an_edit_during_the_search_stays_beside_the_new_findings(tmp_path):
     search = begun(tmp_path / "next", pool, runs=1, resume=file.parent)
     file.write_text(file.read_text().replace('"known"', '"edited"') + "# a comment")
     search.conclude(search.run())
-    assert [entry["accepted"] for entry in tomllib.loads(file.read_text())["finding"]] == ["edited", ""]
+    edited, *new = tomllib.loads(file.read_text())["finding"]
+    assert edited["accepted"] == "edited" and {entry["accepted"] for entry in new} == {""}
+    assert new[0]["title"] == "process-crashed in f2 after pause"
     assert "# a comment" in file.read_text()

@@ -92,7 +92,9 @@ def through_check(trial, directory, *records):
 
 
 def through_pytest(trial, directory, ops, statuses, faults):
-    cluster = ScenarioCluster(Idle(trial.system), SimpleNamespace(clock=RealClock(), env="local"), seed=0)
+    cluster = ScenarioCluster(
+        Idle(trial.system), SimpleNamespace(clock=RealClock(), env="local", open_load_http=None), seed=0
+    )
     for op in ops:
         cluster.records.history.append(op)
     cluster.records.statuses += statuses

@@ -13,7 +13,6 @@ import msgspec
 
 from seatrial.checkers.problems import Signature
 from seatrial.harness.output.rundir import RunDirectory
-from seatrial.harness.search.effects import effects_of
 from seatrial.harness.trial.settings.model import BadTrial
 from seatrial.inputs.structs import parse_struct_json
 
@@ -104,6 +103,8 @@ class Listing(msgspec.Struct, frozen=True):
 
     def needing_faults_of(self, signature: Signature, nodes: int) -> set[Signature]:
         """Return the signatures of the reported findings that need all the faults of one with this signature."""
+        from seatrial.harness.search.effects import effects_of  # `seatrial check` needs no faults or clients.
+
         needs = [(finding.signature, effects_of(finding.after, nodes)) for finding in self.reported]
         own = [effects for other, effects in needs if other == signature]
         return {other for other, effects in needs if any(map(effects.issuperset, own))}
