@@ -59,7 +59,7 @@ def test_a_search_without_a_verdict_is_not_made_up_for_by_another(merged, tmp_pa
     search_in(tmp_path / "a", SimulatedPool(), runs=1)
     search_in(tmp_path / "b", SimulatedPool(hangs=lambda job: True), runs=1, limit_s=5)
     status, result = merged("a", "b")
-    assert status == 2 and result["reason"].startswith("b: no trial ended in time")
+    assert status == 2 and result["reason"].startswith("b: no random trial ended in time")
 
 
 def test_equal_trials_count_once_and_the_result_resumes_with_new_seeds(merged, tmp_path):

@@ -405,7 +405,7 @@ class Campaign:
         if self.doubts:
             return f"{sum(len(group.seeds) for group in self.doubts)} of {self.trials} trials had no verdict"
         if self.cut_by_limit and not self._has_drawn_trial:
-            return "no trial ended in time: use a longer --time-limit"
+            return "no random trial ended in time: use a longer --time-limit"
         avoided = self._avoided_for_accepted()
         required = [kind for kind in self.required if kind not in avoided]
         if missing := [kind for kind in required if not self.effective[kind]]:
