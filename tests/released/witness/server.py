@@ -45,7 +45,7 @@ class Handler(BaseHTTPRequestHandler):
         words = [self.command, path, *sorted(parse_qs(url.query))]
         if path.startswith("/sizes/") and body:
             words.append(re.sub(r"^[1-8]$", "1..8", body.decode()))
-        if self.command == "DELETE" and "seatrial-deletion-" in directory:
+        if self.command == "DELETE" and ("seatrial-deletion-" in directory or "-probe/" in directory):
             words.append("on a separate cluster")
         with Path(received).open("a") as file:
             print(*words, file=file)

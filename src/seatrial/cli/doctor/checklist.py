@@ -10,6 +10,8 @@ from typing import Final
 
 from msgspec import structs
 
+from seatrial.assumptions import Edition
+from seatrial.harness.cluster.driver_edition import edition_of
 from seatrial.harness.faults.catalogue import ItemName
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.search.campaign import examination_of
@@ -51,8 +53,10 @@ def run_checklist(checklist: Checklist, facts: Facts, space: Space, root: Path) 
 
 
 def probed_facts(space: Space) -> Facts:
-    """Return the facts that a search has before its first trial."""
+    """Return the facts that a search has before its first trial. A probe is a new request, so it needs the edition."""
     facts = Facts(first_facts(space))
+    if not edition_of(space.driver).includes(Edition.V0_8):
+        return facts
     for topic, probe in PROBES.items():
         if not facts.knows(topic) and (fact := take_unrecorded(probe(space))):
             facts.learn(fact)

@@ -155,6 +155,7 @@ class Coordinator:
         """Only the first run of a drawn trial is `seed-N`, because other runs may share their seeds."""
         state, purpose, trial = self._state, task.purpose, task.trial
         is_first_run = isinstance(purpose, Drawn | Cohort) and not task.stand_ins
+        place = "" if is_first_run else next(self._places)
         is_alone = bool(task.stand_ins) and task.stand_ins[-1].control is Control.ALONE
         may_give_up = state.first_space.can_leave_engine and not state.campaign.facts.trusts_engine
         job = Job(
@@ -163,7 +164,7 @@ class Coordinator:
             examine,
             is_worth_keeping,
             completes=False,
-            place="" if is_first_run else next(self._places),
+            place=place + "-probe" if isinstance(purpose, Probe) else place,
             budget_s=self._repeats.budget_s,
             ends_if_slow=may_give_up and trial.runs_in.has_engine and not isinstance(purpose, Retry),
             suspect=task.stand_ins[-1].doubted if is_alone else None,
