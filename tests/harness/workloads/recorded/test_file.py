@@ -10,7 +10,7 @@ ROW = {"method": "PUT", "path": "/a", "body": "é", "status": 201}
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
 @pytest.mark.parametrize("line_end", ["\n", "\r\n", " \n\n"])
 def test_a_file_is_read_however_an_editor_saved_it(recording, encoding, line_end):
-    path = recording("http", [ROW, ROW | {"a field of a later release": 1}])
+    path = recording("http", [ROW, ROW])
     path.write_bytes(path.read_text().replace("\n", line_end).encode(encoding))
     assert [row for _, row in rows_of(path, HttpExchange)] == [HttpExchange(**ROW)] * 2
 
@@ -22,6 +22,7 @@ def test_a_file_is_read_however_an_editor_saved_it(recording, encoding, line_end
         ({"path": "/a", "status": 200}, "line 3: .*missing required field `method`"),
         (ROW | {"path": "/a HTTP/1.1\r\nhost: b"}, r"line 3: .*\$.path"),
         (ROW | {"headers": {"a": "b\r\nc: d"}}, r"line 3: .*\$.headers"),
+        (ROW | {"bodyy": "a"}, "line 3: .*unknown field `bodyy`"),
         ([1], "line 3: Expected `object`"),
     ],
 )
@@ -36,7 +37,7 @@ def test_a_malformed_request_is_named_by_its_line(recording, row, error):
         ("", "is not a recording"),
         ('{"log": {"entries": []}}', "is not a recording"),
         ("[" * 100_000, "is not a recording"),
-        ('{"format": "seatrial-recording", "version": 2}', "format version 2, but this release reads 1"),
+        ('{"format": "seatrial-recording", "version": 2, "new": 1}\n{"new": 1}', "version 2, but this release reads 1"),
         ('{"format": "seatrial-recording", "version": 1, "protocol": "http"}', "records the protocol 'http'"),
         ('{"format": "seatrial-recording", "version": 1, "protocol": "resp"}\n{"comm', "line 2: .*truncated"),
     ],

@@ -5,6 +5,8 @@
 
 {"format": "seatrial-recording", "version": 1, "protocol": "resp"}
 {"command": "HSET", "arguments": "a field 1", "keys": [0]}
+
+People edit this file, so an unknown field of a request is an error. A file with a new field needs a new version.
 """
 
 from __future__ import annotations
@@ -33,7 +35,7 @@ class Header(msgspec.Struct, frozen=True):
     protocol: str = ""
 
 
-class HttpExchange(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True, gc=False):
+class HttpExchange(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True, gc=False, forbid_unknown_fields=True):
     """A request and its response.
 
     Attributes:
@@ -55,7 +57,7 @@ class HttpExchange(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True
     ms: int = 0
 
 
-class RespExchange(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True, gc=False):
+class RespExchange(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True, gc=False, forbid_unknown_fields=True):
     """A command and its reply. Only a change or a read of keys has its arguments stored.
 
     Attributes:
