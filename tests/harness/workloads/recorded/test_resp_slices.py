@@ -37,7 +37,18 @@ def test_an_id_that_the_server_chose_refers_to_its_reply(recording):
     assert lines(recording("resp", rows))[0][-1] == "XDEL {key} 12345-678 {XADD:2}"
 
 
-@pytest.mark.parametrize("bad", [row("SET a 1", keys=(2,)), row('SET a "1'), row("set a 1")])
+@pytest.mark.parametrize(
+    "line", ["SETRANGE a {} x", "SETBIT a {} 1", "BITFIELD a GET u8 0 set u8 {} 1", "BITFIELD a INCRBY u8 #{} 1"]
+)
+def test_a_write_at_a_far_offset_is_omitted_and_counted(recording, line):
+    far = [row(line.format(offset)) for offset in (65_537, 2**32 - 1, "9" * 5000)]
+    near = [line.format(65_536), "SETRANGE a 0 4294967295", "BITFIELD a SET u32 0 4294967295", "INCRBY a 4294967295"]
+    path = recording("resp", [*far, *map(row, near)])
+    assert lines(path) == [[one.replace(" a ", " {key} ") for one in near]]
+    assert resp_slices_of(path).omitted == {"write at an offset over 65,536": 3}
+
+
+@pytest.mark.parametrize("bad", [row("SET a 1", keys=(2,)), row('SET a "1'), row("set a 1"), row("GET a", read=True)])
 def test_a_malformed_command_is_named_by_its_line(recording, bad):
     with pytest.raises(ValueError, match="line 2: "):
         lines(recording("resp", [bad]))

@@ -28,6 +28,9 @@ DELETIONS: Final = ("DEL", "UNLINK")
 FLUSHES: Final = ("FLUSHALL", "FLUSHDB")
 NO_KEY: Final = "are not a safe change or a steady read of keys"
 MANY_KEYS: Final = f"have more than {len(KEYS)} keys"
+OFFSET_MAX: Final = 65_536
+FAR_OFFSET: Final = f"write at an offset over {OFFSET_MAX:,}"
+_OFFSET: Final = re.compile(rb"#?(\d+)")
 _ID: Final = re.compile(r"(?=.*\d)[!-~]{8,}")  # Shorter strings are also equal by chance.
 
 
@@ -98,7 +101,21 @@ def _objection(command: _Command, omitted: frozenset[str]) -> str | None:
         return DECLARED
     if len(command.keys) > len(KEYS):
         return MANY_KEYS
+    if any(offset > OFFSET_MAX for offset in _offsets(command)):
+        return FAR_OFFSET
     return None if command.keys else NO_KEY
+
+
+def _offsets(command: _Command) -> list[float]:
+    """Return the offsets up to which a command fills a string. A single one can make the server allocate 512 MiB."""
+    words = command.words
+    if command.row.command in ("SETRANGE", "SETBIT"):
+        offsets = words[1:2]
+    elif command.row.command == "BITFIELD":
+        offsets = [word for verb, word in zip(words, words[2:], strict=False) if verb.upper() in (b"SET", b"INCRBY")]
+    else:
+        return []
+    return [float(found[1]) for word in offsets if isinstance(word, bytes) and (found := _OFFSET.fullmatch(word))]
 
 
 def _slice_of(life: Sequence[_Command]) -> Slice:
