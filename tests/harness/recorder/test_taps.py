@@ -81,6 +81,8 @@ def test_no_credential_is_stored():
         "password: hunter\nuser: ada\n",
         "password=hunter&user=ada Zoë\n",
         '\ufeff{"password": "hunter", "user": "ada"}',
+        '\ufeff{"credentials": {"value": "hunter"}, "user": "ada"}',
+        '{"user": "ada", "password": "hunter',
         json.dumps({"settings": json.dumps({"password": "hunter"}), "user": "ada"}),
         '{"peer": "http://me:a@hunter@b/", "user": "ada"}',
     ],
@@ -91,12 +93,22 @@ def test_a_named_credential_is_removed_from_any_text(body):
     assert "ada" in row.body
 
 
+@pytest.mark.parametrize("secret", ["hunter", "]}", 98765432, 0, -12, 1.5e30])
+@pytest.mark.parametrize("shape", ["%s", '{"value": %s}', '[{"a": {}, "b": [[], %s]}]', '{"a": {"b": null}, "c": %s}'])
+def test_every_value_inside_a_secret_field_is_removed_and_no_other(shape, secret):
+    template = f'[{{"before": -1.5, "credentials": {shape}, "value": 7}}, "after"]'
+    body = (template % json.dumps(secret)).encode()
+    (row,) = http_rows(request("POST /a", body), response(body))
+    assert row.body == row.response == template % '"REDACTED"'
+
+
 @pytest.mark.parametrize(
     ("header", "answer"),
     [
         ("Authorization: Bearer hunter-12", b""),
         (f"Authorization: Basic {b64encode(b'me:hunter-12').decode()}", b""),
         ("Cookie: theme=standard; sid=hunter-12", b""),
+        ("Accept: text/plain", b'{"credentials": {"value": "hunter-12"}}'),
         ("Accept: text/plain", b'{"token": "hunter-12", "tokenizer": "standard"}'),
     ],
 )

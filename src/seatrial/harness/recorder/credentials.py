@@ -6,10 +6,11 @@ import re
 from base64 import b64decode
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
+from functools import lru_cache
 from typing import Final
 
 from seatrial.harness.workloads.recorded import http_values
-from seatrial.harness.workloads.recorded.http_values import MEMBER, Value
+from seatrial.harness.workloads.recorded.http_values import Value
 
 REDACTED: Final = "REDACTED"
 _SECRET: Final = re.compile(
@@ -50,7 +51,7 @@ class Credentials:
         return kept
 
     def in_headers(self, headers: Mapping[str, str]) -> dict[str, str]:
-        secret = {name for name in headers if _SECRET.search(name) or _SECRET_HEADER.search(name)}
+        secret = {name for name in headers if _is_secret(name) or _SECRET_HEADER.search(name)}
         for name in secret:
             for value in _carried_by(name, headers[name]):
                 self._learn(value)
@@ -62,7 +63,7 @@ class Credentials:
         return "/".join(segments) + mark + http_values.in_query(query, self._replacement)
 
     def in_body(self, body: str) -> str:
-        body = http_values.in_body(_without_logins(body), self._replacement)
+        body = http_values.in_body(_without_logins(body), self._replacement, covers=_is_secret)
         return self.without_known(body) if http_values.is_json(body) else self._in_text(body)
 
     def without_known(self, text: str) -> str:
@@ -77,9 +78,10 @@ class Credentials:
         return self.without_known(_NAMED_VALUE.sub(redacted, text))
 
     def _replacement(self, value: Value) -> str | None:
-        if value.is_number:
-            return None
-        if value.name != MEMBER and value.text and _SECRET.search(value.name):
+        is_named = bool(value.text) and _is_secret(value.name)
+        if value.is_number:  # It becomes a string, so that the text remains JSON.
+            return f'"{REDACTED}"' if is_named or value.text in self._in_headers else None
+        if is_named:
             self._learn(value.text)
             return REDACTED
         is_known = value.text in self._values or value.text in self._in_headers
@@ -90,6 +92,11 @@ class Credentials:
         is_word = value.isalpha() and len(value) < 2 * len(REDACTED)
         if len(value) >= len(REDACTED) and not (is_word or value.replace(".", "").isdecimal()):
             self._values.add(value)
+
+
+@lru_cache(maxsize=256)
+def _is_secret(name: str) -> bool:
+    return bool(_SECRET.search(name))
 
 
 def _carried_by(name: str, header: str) -> Iterator[str]:

@@ -93,3 +93,8 @@ def test_a_recorded_read_is_no_change_in_the_history_and_long_texts_count_as_wri
     update, read = source.change(UPDATE.operation), source.change(READ.operation)
     assert (update.f, read.f) == ("do:PUT /v1/notes/{key}", "ask:GET /v1/notes/{key}")
     assert (update.texts({"json": body}), read.texts({"json": body})) == (["a text of over twenty characters"], [])
+
+
+def test_a_long_number_is_not_a_written_text():
+    body = '{"a": 0.00012345678901234567, "b": "a text that is long enough"}'
+    assert Notes().source.texts({"json": body}) == ["a text that is long enough"]

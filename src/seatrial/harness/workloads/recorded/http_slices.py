@@ -287,7 +287,7 @@ class _Translation:
         if value.text == self._name and value.name != MEMBER and not value.is_number:
             return KEY
         offer = self._offers.get(value.text)
-        if offer is None or (value.text.isdecimal() and not _is_id_field(value.name)):
+        if offer is None or ((value.is_number or value.text.isdecimal()) and not _is_id_field(value.name)):
             self._sent.add(value.text)
             return None
         if not offer.id:

@@ -96,7 +96,8 @@ class HttpSource(Source):
     def texts(self, arguments: Json) -> list[str]:
         values: list[Value] = []
         in_body(arguments.get("json") or arguments.get("body", ""), values.append)
-        return [value.text for value in values if value.name != MEMBER and _LONG_TEXT.fullmatch(value.text)]
+        strings = (value.text for value in values if value.name != MEMBER and not value.is_number)
+        return list(filter(_LONG_TEXT.fullmatch, strings))
 
     def _deletes(self, kind: str) -> bool:
         return kind.removeprefix("DELETE ") in self._rules.objects

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import json
 import re
-from collections import deque
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
-from typing import Final, NamedTuple
+from itertools import islice
+from typing import Final
 from urllib.parse import unquote, unquote_plus
 
 import msgspec
@@ -18,11 +18,17 @@ HEADER: Final = "header:"  # This precedes the name of a response's header, in p
 SEGMENT: Final = "/"  # the name of a value in a path
 MEMBER: Final = "{}"  # the name of a value that is itself the name of a JSON field
 VALUES_MAX: Final = 200  # of a response
-_JSON_TOKEN: Final = re.compile(r'"((?:[^"\\]|\\.)*+)"(\s*:)?|(?<![\w.+-])\d++(?![\w.])')
+# A string that is not closed ends with the text. If it did not match, each quote in it would begin another scan.
+_JSON_TOKEN: Final = re.compile(
+    r'"(?P<string>(?:[^"\\]++|\\.)*+)(?P<end>"(?:\s*+:)?)?'
+    r"|(?P<bracket>[][{}])"
+    r"|(?<![\w.+-])-?\d++(?:\.\d++)?+(?:[eE][+-]?\d++)?+(?![\w.])",
+    re.DOTALL,
+)
 _FORM: Final = re.compile(r"[\w.%\[\]-]+=[!-~]*")
 
 
-class Value(NamedTuple):
+class Value(msgspec.Struct, frozen=True, gc=False):
     """A decoded value, with the name of its field, parameter or header."""
 
     name: str
@@ -66,29 +72,41 @@ def _bare(header: str) -> str:
     return header.removeprefix("W/").strip('"')
 
 
-def in_body(body: str, replace: Replace) -> str:
-    """Replace the values of a form or of JSON text, and keep all other characters."""
+def in_body(body: str, replace: Replace, covers: Callable[[str], bool] | None = None) -> str:
+    """Replace the values of a form or of JSON text, and keep all other characters.
+
+    If `covers` accepts the name of a JSON field, each value inside that field has that name, however deep it is.
+    """
     if _FORM.fullmatch(body):
         return in_query(body, replace)
     field = ""
+    enclosing: list[str] = []  # the name of each open object or array
 
     def replacement(token: re.Match[str]) -> str:
         nonlocal field
-        text, colon = token.groups()
+        text, end, bracket = token.groups()
+        if bracket:
+            if bracket in "{[":
+                enclosing.append(field)
+            elif enclosing:
+                field = enclosing.pop()
+            return token[0]
         if text is None:
             return replace(Value(field, token[0], is_number=True)) or token[0]
         if "\\" in text:
             with suppress(ValueError):
                 text = json.loads(f'"{text}"')
-        new = replace(Value(MEMBER if colon else field, text))
-        field = text if colon else field
-        return f'"{new}"{colon or ""}' if new else token[0]
+        is_member = end and end[-1] == ":"
+        new = replace(Value(MEMBER if is_member else field, text))
+        if is_member and not (covers and enclosing and covers(enclosing[-1])):
+            field = text
+        return f'"{new}{end or ""}' if new else token[0]
 
     return _JSON_TOKEN.sub(replacement, body) if is_json(body) else body
 
 
 def is_json(body: str) -> bool:
-    return body.lstrip().startswith(("{", "["))
+    return body.removeprefix("\ufeff").lstrip().startswith(("{", "["))
 
 
 def json_or_none(text: str | bytes) -> Json:
@@ -100,15 +118,14 @@ def json_or_none(text: str | bytes) -> Json:
 
 def returned_values(body: Json, headers: Mapping[str, str]) -> Iterator[tuple[str, Value]]:
     """Yield the strings and integers of a response with their places, the outermost first."""
-    pending: deque[tuple[str, str, Json]] = deque([("", "", body)])
-    for _ in range(VALUES_MAX):
-        if not pending:
-            break
-        path, name, value = pending.popleft()
+    places: list[tuple[str, str, Json]] = [("", "", body)]
+    for path, name, value in places:  # The list grows meanwhile.
         if isinstance(value, dict):
-            pending += ((f"{path}.{field}", field, inner) for field, inner in value.items())
+            fields = islice(value.items(), VALUES_MAX - len(places))
+            places += [(f"{path}.{field}", field, inner) for field, inner in fields]
         elif isinstance(value, list):
-            pending += ((f"{path}.{index}", name, inner) for index, inner in enumerate(value[:VALUES_MAX]))
+            elements = enumerate(value[: VALUES_MAX - len(places)])
+            places += [(f"{path}.{index}", name, inner) for index, inner in elements]
         elif type(value) in (str, int):
             yield path[1:] or ".", Value(name, str(value), is_number=type(value) is int)
     for name, text in headers.items():

@@ -36,7 +36,8 @@ def _quoted(word: bytes) -> str:
 def words_of(line: str) -> list[Word]:
     """Parse a line. Raises ValueError."""
     words: list[Word] = []
-    for quoted, plain, stray in _WORD.findall(line):
+    for word in _WORD.finditer(line):
+        quoted, plain, stray = word.groups("")
         if stray:
             raise ValueError(f"a quote is not closed, or is inside a word, in {line!r:.80}")
         if plain in KEYS or REFERENCE.fullmatch(plain):
