@@ -49,6 +49,9 @@ def test_a_read_has_its_value_under_any_usual_name(check, name, value, validity)
         {"Succeeded": 0},
         {"Result": False},
         {"ok": False},
+        {"ok": False, "swapped": False},
+        {"ok": False, "applied": True},
+        {"ok": True, "result": False},
         {"status": "mismatch"},
         False,
         {"status": "ok", "success": False},
@@ -70,7 +73,7 @@ def test_a_cas_that_swapped_has_its_effect(check, output):
 
 
 @pytest.mark.parametrize(
-    "mark", [{"timeout": True}, {"TimedOut": 1}, {"Unknown": False, "Failed": True}, {"Err": {}}, {"Err": "ErrMaybe"}]
+    "mark", [{"timeout": True}, {"TimedOut": 1}, {"Unknown": False, "Failed": True}, {"Err": "ErrMaybe"}]
 )
 def test_a_marked_call_has_an_unknown_outcome(check, mark):
     history = after_put((PUT_2, mark), got(1), got(2), (GET, {"Value": 0, **mark}), (CAS, {"Swapped": False, **mark}))
@@ -94,8 +97,8 @@ def test_a_read_may_find_nothing(check, absent):
     [
         ([(CAS, {"Mystery": False}), got(2)], "swapped"),
         ([(CAS, {"Mystery": False}), got(1)], "swapped"),
+        ([(WRONG_CAS, {"ok": True, "Mystery": False}), got(1)], "swapped"),
         ([(GET, {"Mystery": 1})], "result"),
-        ([(GET | {"Key": "y"}, {"Mystery": 9})], "result"),
         ([got(1), (GET, {"Value": 0, "Mystery": True})], "timeout"),
         ([(PUT_2, {"Mystery": True}), got(1)], "timeout"),
         ([({"Op": "put", "Key": "x", "Mystery": 2}, {}), got(2)], "val"),
@@ -112,6 +115,9 @@ def test_a_verdict_that_depends_on_an_unknown_field_is_unknown(check, operations
     [
         ([(PUT_2, {"Mystery": True}), got(2)], "VALID"),
         ([got(1), (GET | {"Key": "y"}, {"Mystery": 3})], "VALID"),
+        ([(GET | {"Key": "y"}, {"Mystery": 9})], "VALID"),
+        ([({"Op": "put", "Key": "x", "Mystery": 5}, {}), got(None)], "VALID"),
+        ([(CAS, {"ok": True, "Mystery": False}), got(2)], "VALID"),
         ([(CAS, {"Swapped": True, "Mystery": 3}), got(2)], "VALID"),
         ([(GET, {"Value": 2, "Mystery": True})], "INVALID"),
         ([(CAS, {"Mystery": False}), got(9)], "INVALID"),
@@ -161,6 +167,68 @@ def test_a_stored_value_says_nothing_about_an_outcome(check, value):
 
     assert check(history(value))["validity"] == "VALID"
     assert check(history("old"))["validity"] == "INVALID"
+
+
+@pytest.mark.parametrize("value", ["pending", "failed", "timeout", "false", {"pending": True}], ids=str)
+def test_a_write_may_return_the_previous_value(check, value):
+    writes = [(PUT_1 | {"Value": value}, 1), (PUT_2, value)]
+    assert check(after_put(*writes, got(2)))["validity"] == "VALID"
+    assert check(after_put(*writes, got(value)))["validity"] == "INVALID"
+
+
+def test_the_value_of_another_key_does_not_hide_an_outcome(check):
+    elsewhere = {"Op": "put", "Key": "y", "Value": "failed"}, {}
+    assert check(after_put(elsewhere, (PUT_2, "failed"), got(1)))["validity"] == "VALID"
+
+
+@pytest.mark.parametrize(("old", "new"), [(False, True), ("no", "yes"), ("failed", "done")])
+def test_a_cas_may_return_the_previous_value(check, old, new):
+    swap = [(PUT_1 | {"Value": old}, {}), (CAS | {"Expect": old, "Desired": new}, {"ok": True, "result": old})]
+    swap_as_events = [{"f": "write", "value": old}, {"f": "cas", "value": [old, new], "result": old}]
+    for read, validity in ((new, "VALID"), (old, "INVALID")):
+        assert check(after_put(*swap, got(read)))["validity"] == validity
+        assert check(events(*swap_as_events, {"f": "read", "value": read}))["validity"] == validity
+
+
+@pytest.mark.parametrize("denial", [{"ok": False}, {"status": "fail"}, {"status": "mismatch"}], ids=str)
+@pytest.mark.parametrize("read", [1, 2])
+def test_a_cas_with_contradictory_results_decides_nothing(check, denial, read):
+    verdict = check(after_put((CAS, {"swapped": True, **denial}), got(read)))
+    assert verdict["validity"] == "UNKNOWN" and "another that it failed" in verdict["reason"]
+
+
+@pytest.mark.parametrize(("arguments", "read"), [([1, 2], 2), ([7, 2], 1)])
+def test_an_ok_cas_may_deny_its_swap_in_an_unknown_flag(check, arguments, read):
+    for history in (
+        after_put((CAS | {"Expect": arguments[0]}, {"status": "ok", "didSwap": False}), got(read)),
+        events({"f": "cas", "value": arguments, "didSwap": False}, {"f": "read", "value": read}),
+    ):
+        verdict = check(history)
+        assert verdict["validity"] == "UNKNOWN" and "'didSwap'" in verdict["reason"]
+
+
+def test_an_empty_error_counts_only_if_success_is_null(check):
+    empty = {"Err": {}}
+    assert check(after_put((CAS, empty), (GET, {"Value": 2, **empty})))["validity"] == "VALID"
+    assert check(after_put((PUT_2, empty), got(1)))["validity"] == "UNKNOWN"
+    assert check(after_put((PUT_1, {"Err": None}), (PUT_2, empty), got(1), got(2)))["validity"] == "VALID"
+
+
+@pytest.mark.parametrize("start", [NEVER - 12, 10**19])
+@pytest.mark.parametrize(("read", "validity"), [(1, "VALID"), (2, "INVALID")])
+def test_a_clock_may_pass_the_largest_integer(check, start, read, validity):
+    history = [one | {name: one[name] + start for name in ("Call", "Return")} for one in after_put(got(read))]
+    assert check(history)["validity"] == validity
+
+
+def test_a_history_whose_values_are_all_in_an_unknown_field_is_unknown(check):
+    history = after_put(({"Op": "put", "Key": "x", "Mystery": 1}, {}), (GET, {"Mystery": 2}))[1:]
+    assert check(history)["validity"] == "UNKNOWN"
+
+
+def test_empty_reads_with_an_unknown_field_get_a_warning(check):
+    verdict = check(events({"f": "read", "trace": "t"})[2:])
+    assert (verdict["validity"], verdict["warnings"]) == ("VALID", ["ignored the unknown field 'trace'"])
 
 
 def test_a_number_of_failed_attempts_does_not_excuse_a_stale_read(check):

@@ -405,7 +405,7 @@ def test_fields_that_may_be_keys_or_times_are_told_where_there_are_none(tmp_path
         ({"key": 1, "time": 1}, same_time),
         ({}, ["no record has a key or time; ignored fields: berth"]),
     ):
-        lines = [{"type": kind, "f": "read", "client": 1, "berth": 7, **known} for kind in ("invoke", "ok")]
+        lines = [{"type": kind, "f": "read", "value": 1, "client": 1, "berth": 7, **known} for kind in ("invoke", "ok")]
         path.write_text("".join(json.dumps(line) + "\n" for line in lines))
         assert load(path).warnings == warnings
         path.write_text(json.dumps(lines))

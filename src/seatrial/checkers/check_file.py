@@ -17,7 +17,7 @@ from seatrial.checkers.budget import OutOfBudget, paused_gc
 from seatrial.checkers.durability import Durability, with_lost_writes
 from seatrial.checkers.formats.loader import StoredHistory, load_suspects
 from seatrial.checkers.formats.records import StoredOp
-from seatrial.checkers.formats.spellings import READS
+from seatrial.checkers.formats.spellings import Doubt
 from seatrial.checkers.kafka.partition_log import PartitionLog
 from seatrial.checkers.kafka.read_cycles import with_read_cycles
 from seatrial.checkers.linear.checker import Linearizability
@@ -103,25 +103,24 @@ def judge(
 
 
 def _without_guessing(stored: StoredHistory, check: Callable[[StoredHistory], Verdict]) -> Verdict:
-    """Return a verdict that does not depend on the meaning of an unknown field.
-
-    Such a field cannot be ignored in a `cas`, nor if no read has a value. Elsewhere, it matters only to a violation.
-    """
+    """Return a verdict that does not depend on a guess about the meaning of a field."""
     if not stored.guesses:
         return check(stored)
-    has_values = any(op.f in READS and op.type is OpType.OK and op.value is not None for op in stored.ops)
-    decisive = [(op, one) for op, one in stored.guesses if one.f == "cas" or (one.f in READS and not has_values)]
+    decisive = [(op, one) for op, one in stored.guesses if one.is_decisive]
+    valueless = [(op, one) for op, one in stored.guesses if one.doubt is Doubt.VALUE]
     if not decisive:
         verdict = check(stored)
-        if verdict.validity is not Validity.INVALID:
+        if verdict.validity is Validity.VALID or (verdict.validity is Validity.UNKNOWN and not valueless):
             return verdict
         lines = {line for anomaly in verdict.anomalies for line in anomaly.detail["lines"]}
         decisive = [(op, one) for op, one in stored.guesses if op.line in lines]
     verdict = check(stored.without_guesses())
-    if verdict.validity is Validity.INVALID:
+    # A write of an unknown value could explain any read.
+    if verdict.validity is Validity.INVALID and not valueless:
         return verdict
-    op, guess = (decisive or stored.guesses)[0]
-    return replace(verdict, validity=Validity.UNKNOWN, not_checked="", reason=f"{op.place}: {guess.describe()}")
+    op, guess = (valueless or decisive or stored.guesses)[0]
+    reason = f"{op.place}: {guess.describe()}"
+    return replace(verdict, validity=Validity.UNKNOWN, anomalies=(), not_checked="", reason=reason)
 
 
 def judge_suspects(

@@ -10,6 +10,7 @@ from collections.abc import Collection, Mapping
 from typing import Final, NamedTuple
 
 from seatrial.checkers.formats import spellings
+from seatrial.checkers.formats.spellings import Doubt, Guess
 from seatrial.history import Json
 
 _REPLIES: Final = ("result", "res", "output", "response")
@@ -22,12 +23,14 @@ class Extras(NamedTuple):
     Attributes:
         has_not_swapped: Whether it is an answered `cas` that did not take effect.
         value: A value under another name, if the event lacks one.
-        unknown: The fields that may hold that value.
+        guess: The unknown fields that may hold that value, or the result of a `cas`.
+        reply: The result of a `cas`, if only that says that it has not swapped. It may be a stored value instead.
     """
 
     has_not_swapped: bool = False
     value: Json = None
-    unknown: tuple[str, ...] = ()
+    guess: Guess | None = None
+    reply: Json = None
 
 
 def extras_of(event: Mapping[str, Json], own_names: Collection[str]) -> Extras | None:
@@ -42,12 +45,24 @@ def extras_of(event: Mapping[str, Json], own_names: Collection[str]) -> Extras |
         fields = {spellings.plain(name): value for name, value in reply.items()}
         further = {name: value for name, value in reply.items() if value is not None}
     if is_answered_cas:
-        swapped = spellings.flag(fields, (*spellings.SWAPPED, *spellings.SUCCEEDED))
-        has_not_swapped = swapped is False or (swapped is None and spellings.as_flag(reply) is False)
-        return Extras(has_not_swapped=True) if has_not_swapped else None
+        return _of_cas(fields, further, reply)
     if spellings.flag(fields, spellings.FOUND) is False or spellings.flag(fields, spellings.NOT_FOUND):
         return None
     if (value := spellings.first(fields, *(spellings.RETURNED if kind == "ok" else spellings.WRITTEN))) is not None:
         return Extras(value=value)
     unknown = tuple(name for name in further if not spellings.is_metadata(name))
-    return Extras(unknown=unknown) if unknown else None
+    return Extras(guess=Guess(f, unknown, Doubt.RESULT if kind == "ok" else Doubt.VALUE)) if unknown else None
+
+
+def _of_cas(fields: Mapping[str, Json], further: Mapping[str, Json], reply: Json) -> Extras | None:
+    if (swapped := spellings.flag(fields, spellings.SWAPPED)) is not None:
+        return None if swapped else Extras(has_not_swapped=True)
+    if (succeeded := spellings.flag(fields, spellings.SUCCEEDED)) is False:
+        return Extras(has_not_swapped=True)
+    if succeeded is None and (swapped := spellings.as_flag(reply)) is not None:
+        return None if swapped else Extras(has_not_swapped=True, reply=reply)
+    known = (*spellings.SUCCEEDED, *spellings.FOUND, *spellings.NOT_FOUND, *spellings.UNANSWERED, *spellings.RETURNED)
+    guess = spellings.guess_about_flags(
+        {name: one for name, one in further.items() if spellings.plain(name) not in known}
+    )
+    return Extras(guess=guess) if guess else None

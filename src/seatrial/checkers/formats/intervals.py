@@ -10,14 +10,14 @@ Invariant: an operation counts as failed only if its record says so. After any o
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import lru_cache
 from itertools import product
 from typing import Final, NamedTuple
 
 from seatrial.checkers.formats import spellings
 from seatrial.checkers.formats.decoding import UnreadableHistory
-from seatrial.checkers.formats.spellings import READS, RETURNED, WRITTEN, Guess, first, flag
+from seatrial.checkers.formats.spellings import READS, RETURNED, WRITTEN, Doubt, Guess, first, flag
 from seatrial.checkers.formats.transaction_values import is_transaction
 from seatrial.history import Json
 
@@ -49,14 +49,22 @@ _KNOWN: Final = _OF_REQUEST | {"input", *RETURNED, *_OF_OUTCOME, *spellings.FOUN
 
 
 class Interval(NamedTuple):
-    """The events of one record, the fields that were ignored, and the guess that its completion needed, if any.
+    """The meaning of one record.
 
-    `is_respelled` says that a read has its value from a field such as `data`, which may also hold something else.
+    Attributes:
+        events: Its invocation, and its completion if the outcome is known.
+        ignored: Its unknown fields.
+        guesses: What had to be assumed about it.
+        results: What a write returned, if that was read as a failure. It may be the previous value instead.
+        has_null_error: Whether it has a field for an error, and null in it.
+        is_respelled: Whether a read has its value from a field such as `data`, which may also hold something else.
     """
 
     events: list[dict[str, Json]]
     ignored: list[str]
-    guess: Guess | None = None
+    guesses: Sequence[Guess]
+    results: Sequence[Json]
+    has_null_error: bool
     is_respelled: bool = False
 
 
@@ -66,6 +74,7 @@ class _Outcome(NamedTuple):
     kind: str
     error: Json = None
     is_stated: bool = True
+    is_contradictory: bool = False
 
 
 @lru_cache(maxsize=1024)
@@ -102,46 +111,85 @@ def _word(value: Json) -> str:
     return spellings.plain(str(value).replace(" ", "")) if type(value) in (str, bool) else ""
 
 
-def read(record: dict[str, Json], line: int) -> Interval:
-    """Return the invocation of an operation, and its completion if it returned. Raises UnreadableHistory."""
+def read(record: dict[str, Json], line: int, is_stored: Callable[[Json, Json], bool]) -> Interval:
+    """Return the invocation of an operation, and its completion if it returned. Raises UnreadableHistory.
+
+    `is_stored(key, result)` says whether a result is a value of that key, and so says nothing about an outcome.
+    """
     flat = _fields(record)
     given, output = flat.get("input"), first(flat, *_OUTPUT)
     request = flat | _fields(given)
     value = first(request, *WRITTEN) if given is None or type(given) is dict else given
-    f = _operation(request, value, line)
+    f, key = _operation(request, value, line), request.get("key")
     if f == "cas":
         value = _arguments_of_cas(request) or value
     returned, remark = _returned(f, value, flat, output)
-    envelope = None if returned == output else output  # The fields of a stored value say nothing about an outcome.
+    if f in READS and remark is output and not value and is_stored(key, output):
+        returned, remark = output, None
+    envelope = None if returned == output or is_stored(key, output) else output
     of_record, of_input, of_output = _unknown(record), _unknown(given), _unknown(envelope)
-    if value is None and f in spellings.WRITES and request.keys().isdisjoint(WRITTEN) and of_input:
-        raise spellings.write_without_value(f, of_input, line)
     ignored = [*of_record, *of_input, *of_output]
-    common = {"f": f, "client": first(flat, *_CLIENT) or 0, "key": request.get("key"), "node": flat.get("node")}
+    lacks_value = value is None and f in spellings.WRITES and request.keys().isdisjoint(WRITTEN)
+    guesses = [Guess(f, tuple(of_input), Doubt.VALUE)] if lacks_value and of_input else []
+    common = {"f": f, "client": first(flat, *_CLIENT) or 0, "key": key, "node": flat.get("node")}
     call, end = first(flat, *_CALL), first(flat, *_RETURN)
     if call is None:
         raise UnreadableHistory("the operation has no time of its call", line)
     invocation = {**common, "type": "invoke", "time": call, "value": None if f in READS else value}
     response = flat | _fields(envelope)
-    outcome = _outcome(f, response, remark, line)
-    never_returned = (end in (0, -1) and end != call) or (type(end) in (int, float) and end >= _NEVER)
-    if end is None or never_returned or outcome.kind == "info":
-        return Interval([invocation], ignored)
+    # A cas of booleans may return one as the previous value.
+    is_boolean = type(remark) is bool and type(output) is dict and bool in map(type, spellings.values_in(f, value))
+    is_value = f not in READS and (is_boolean or is_stored(key, remark))
+    outcome = _outcome(f, response, None if is_value else remark, line)
+    results = [one for one in (output, remark) if one and type(one) in (str, dict) and _may_be_value(f, value, outcome)]
+    has_null_error = any(name in response and response[name] is None for name in _ERROR)
+    if _never_returned(call, end) or outcome.kind == "info":
+        return Interval([invocation], ignored, guesses, results, has_null_error)
     is_absent = f in READS and _says_absent(response)
     completion = {**common, "type": outcome.kind, "time": end, "error": outcome.error}
     events = [invocation, {**completion, "value": None if is_absent else returned}]
+    if outcome.is_contradictory:
+        guesses.append(Guess(f, doubt=Doubt.CONTRADICTION, is_decisive=True))
+    is_confirmed = first(response, *_STATUS) is not None or flag(response, spellings.SUCCEEDED)
+    if first(response, *_ERROR) == {} and not is_confirmed:
+        guesses.append(Guess(f, doubt=Doubt.EMPTY_ERROR))
+    if outcome.kind != "ok" or is_absent:
+        return Interval(events, ignored, guesses, results, has_null_error)
     # Beside an output, only a flag can be a part of the result.
     beside = {name: one for name, one in of_record.items() if type(output) is not dict or type(one) is bool}
     suspects = of_output | {name: one for name, one in beside.items() if not spellings.is_metadata(name)}
-    if outcome.kind != "ok" or is_absent:
-        return Interval(events, ignored)
-    if f == "cas" and remark is None:
-        remark = first(_fields(output), *RETURNED)
-    if remark is False or (f == "cas" and not _is_echo(remark, value)):  # A write may return false on success.
-        suspects[f"result = {json.dumps(remark, default=str):.40}"] = remark
-    unclear = _unclear(f, suspects, returned, is_stated=outcome.is_stated)
+    if f != "cas":
+        if remark is False:  # A write may return false on success.
+            suspects["result = false"] = remark
+        unclear = _unclear(f, suspects, returned, is_stated=outcome.is_stated)
+        guesses += [Guess(f, unclear)] if unclear else []
+    elif flag(response, spellings.SWAPPED) is None and remark is not True:
+        result = first(_fields(output), *RETURNED) if remark is None else remark
+        guesses += filter(None, [_guess_about_cas(suspects, result, value, is_stated=outcome.is_stated)])
     is_respelled = f in READS and returned not in (None, output, value) and first(response, *_USUAL_VALUE) is None
-    return Interval(events, ignored, Guess(f, unclear) if unclear else None, is_respelled)
+    return Interval(events, ignored, guesses, results, has_null_error, is_respelled)
+
+
+def _never_returned(call: Json, end: Json) -> bool:
+    if end is None or (end in (0, -1) and end != call):
+        return True
+    # A clock may itself be beyond the largest integer, and the time of the call is then close to that of the return.
+    return {type(call), type(end)} <= {int, float} and end >= max(_NEVER, 2 * call)
+
+
+def _may_be_value(f: str, value: Json, outcome: _Outcome) -> bool:
+    """Return whether it matters that a result may be a stored value. A read may have a zero in its column `value`."""
+    return not value if f in READS and outcome.kind != "ok" else outcome.kind != "ok" or outcome.is_contradictory
+
+
+def _guess_about_cas(unknown: Mapping[str, Json], result: Json, arguments: Json, *, is_stated: bool) -> Guess | None:
+    """Return the guess that a `cas` needs if no field says whether it swapped."""
+    if is_stated:
+        return spellings.guess_about_flags(unknown)
+    names = list(unknown)
+    if not _is_echo(result, arguments):
+        names.append(f"result = {json.dumps(result, default=str):.40}")
+    return Guess("cas", tuple(names), is_decisive=True) if names else None
 
 
 def _arguments_of_cas(request: Mapping[str, Json]) -> list[Json] | None:
@@ -160,8 +208,6 @@ def _unclear(f: str, unknown: Mapping[str, Json], returned: Json, *, is_stated: 
         return tuple(unknown)
     if is_stated or (f in READS and returned):
         return ()
-    if f == "cas":
-        return tuple(unknown)
     # A read that failed often has the zero value of its type, and a flag that says so.
     return tuple(name for name, one in unknown.items() if not spellings.is_metadata(name) and (one or f not in READS))
 
@@ -208,8 +254,7 @@ def _outcome(f: str, response: Mapping[str, Json], remark: Json, line: int) -> _
     if f in READS and (_word(error) in _NO_KEY or _word(status) in _NO_KEY):
         return _Outcome("ok")
     is_stated = error is not None or flag(response, spellings.UNANSWERED) is not None
-    # Go writes an error as {} if it has no exported fields.
-    error = "error" if error == {} else None if not error or _word(error) in _NO_ERROR else error
+    error = None if not error or _word(error) in _NO_ERROR else error
     succeeded = flag(response, spellings.SUCCEEDED)
     stated = (status, first(response, *spellings.SUCCEEDED) if succeeded is None else succeeded)
     names_outcome = _word(remark) in _OUTCOMES and (f == "cas" or remark is not False)
@@ -226,15 +271,19 @@ def _outcome(f: str, response: Mapping[str, Json], remark: Json, line: int) -> _
 
 def _outcome_of_cas(request: _Outcome, word: Json, response: Mapping[str, Json], remark: Json) -> _Outcome:
     """Return the outcome of a `cas`, given that of its request. An answered request need not have swapped."""
-    if request.error:
+    is_refused = _word(word) in ("false", "mismatch")
+    if request.error or (request.kind == "info" and not is_refused):
         return request
+    is_refused |= request.kind == "ok" and flag(response, spellings.SUCCEEDED) is False
     swapped = flag(response, spellings.SWAPPED)
     if swapped is None:
         swapped = spellings.as_flag(remark)
-    if swapped is not None:
-        return request if request.kind != "ok" and word is not remark else _swapped(swapped)
-    is_refused = flag(response, spellings.SUCCEEDED) is False and request.kind == "ok"
-    return _swapped(False) if is_refused or _word(word) in ("false", "mismatch") else request
+    if not is_refused and request.kind == "ok":
+        return request if swapped is None else _swapped(swapped)
+    # A server also applies a command whose comparison fails.
+    if swapped and (remark is True or flag(response, (name for name in spellings.SWAPPED if name != "applied"))):
+        return _Outcome("ok", is_contradictory=True)
+    return _swapped(False) if is_refused else request
 
 
 def _swapped(has_swapped: bool) -> _Outcome:

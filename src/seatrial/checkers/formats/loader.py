@@ -42,10 +42,19 @@ with neither invocations nor times supports no claim about real time or lost wri
 If any read has a `value`, a read without one found nothing, whatever its `data` or `v`. A number does not count as true
 or false under a name that may be an amount, such as `failed` or `applied`.
 
+The result of a write may be a word such as `failed` or `pending`. It names the outcome, unless the history also writes
+or reads it as a value of that key. An `error` of `{}` counts as one if another such operation has null there.
+
 **Unknown fields.** An operation may have an unknown field, and no known field for its result. The verdict is then
-UNKNOWN if it is a `cas`, if no read has a known value, or if a violation depends on that result. The message names the
-field. Other unknown fields only cause a warning. An event with a `type` may also use the names above for its value, or
-to say that a `cas` did not swap.
+UNKNOWN if it is a `cas`, or if a violation depends on that result. The message names the field. The verdict is also
+UNKNOWN in these cases:
+
+- The fields of a `cas` contradict each other, or an unknown flag such as `didSwap` is false although the `cas` is ok.
+- A violation depends on any other unknown flag of a `cas` that is only marked as ok, or on an unclear `error` of `{}`.
+- A write has an unknown field and no value, and there is a violation or no write has a value.
+
+Other unknown fields only cause a warning. An event with a `type` may also use the names above for its value, or to say
+that a `cas` did not swap.
 
 **Pairing.** A response belongs to its client's request. If a client has several requests in flight, `f`, `key` and
 `value` identify the right one. If these fields are ambiguous, the verdict is UNKNOWN and names the line. The verdict is
@@ -185,12 +194,12 @@ class StoredHistory:
     faults: Sequence[StoredOp] = ()  # the events of Jepsen's nemesis, as the file has them
     edn_strings: Collection[str] | None = None  # None unless the file is EDN, in which any other text was a keyword
     whole: Whole | None = None  # None if every event was loaded
-    guesses: Sequence[tuple[StoredOp, Guess]] = ()  # the completions whose result may be in an unknown field
+    guesses: Sequence[tuple[StoredOp, Guess]] = ()  # the events that may have been misread
     requests: Sequence[int] = ()  # if there are guesses: for each event, the position of its invocation, or -1
 
     def without_guesses(self) -> StoredHistory:
         """Return the history in which the operations of `guesses` have an unknown outcome."""
-        guessed = {id(op) for op, _ in self.guesses}
+        guessed = {id(op) for op, _ in self.guesses if op.type is not OpType.INVOKE}
         ops = [replace(op, type=OpType.INFO) if id(op) in guessed else op for op in self.ops]
         history = History.paired(cast(list[Op], ops), self.requests)
         return dataclasses.replace(self, history=history, ops=ops, guesses=())

@@ -19,7 +19,7 @@ import msgspec
 from seatrial.checkers.formats import csv_table, edn, intervals, jepsen_log, spellings
 from seatrial.checkers.formats.decoding import DEPTH_MAX, TOO_DEEP, TOO_LONG, StoredText, UnreadableHistory, whole_lines
 from seatrial.checkers.formats.extra_fields import Extras, extras_of
-from seatrial.checkers.formats.spellings import Guess
+from seatrial.checkers.formats.spellings import Doubt, Guess
 from seatrial.checkers.formats.transaction_values import TransactionValues, is_transaction
 from seatrial.history import Json, OpType
 from seatrial.text.wording import plural
@@ -77,9 +77,12 @@ class StoredRecords:
     faults: list[StoredOp] = field(default_factory=list)  # the events of Jepsen's nemesis
     has_intervals: bool = False  # each record was a whole operation, so its two events have the same line
     edn_strings: set[str] | None = None  # None unless the file is EDN, in which any other text was a keyword
-    guesses: list[tuple[StoredOp, Guess]] = field(default_factory=list)  # completions that may have been misread
-    ignored: dict[str, None] = field(default_factory=dict)  # the unknown fields of whole operations
+    guesses: list[tuple[StoredOp, Guess]] = field(default_factory=list)  # events that may have been misread
+    ignored: dict[str, None] = field(default_factory=dict)  # the unknown fields that get a warning
     extras: list[tuple[StoredOp, Extras]] = field(default_factory=list)  # the events whose further fields may matter
+    stored: frozenset[tuple[Json, str]] = frozenset()  # the results of writes that are values, as (key, repr)
+    _results: set[tuple[Json, str]] = field(default_factory=set)  # the results of writes that were read as failures
+    _with_null_error: set[str] = field(default_factory=set)  # the operations that write null for no error
     _names: dict[str, str] = field(default_factory=dict)
     _keys: dict[str, str] = field(default_factory=dict)
     _transactions: TransactionValues = field(default_factory=TransactionValues)
@@ -105,26 +108,62 @@ class StoredRecords:
         if isinstance(event, dict) and (extras := extras_of(event, OWN_FIELDS)):
             self.extras.append((op, extras))
 
-    def apply_extras(self) -> None:
-        """Use the further fields of events. A value counts only if its operation never has one under the usual name.
+    def add_interval(self, record: dict[str, Json], line: int, place: int | str) -> None:
+        """Append the events of a whole operation. Raises UnreadableHistory."""
+        interval = intervals.read(record, line, lambda key, result: (key_text(key), repr(result)) in self.stored)
+        ops = [_event(one, line) for one in interval.events]
+        self.ignored |= dict.fromkeys(interval.ignored)
+        self.guesses += [(ops[0 if one.doubt is Doubt.VALUE else -1], one) for one in interval.guesses]
+        self._results.update((key_text(ops[0].key), repr(result)) for result in interval.results)
+        if interval.has_null_error:
+            self._with_null_error.add(ops[0].f)
+        if interval.is_respelled:
+            self.extras.append((ops[-1], Extras(value=ops[-1].value)))
+            ops[-1].value = None
+        self.add(ops, [place] * len(ops))
 
-        Raises UnreadableHistory.
-        """
+    def misread_results(self) -> frozenset[tuple[Json, str]]:
+        """Return the results that were read as failures, although their key also has them as values."""
+        return self._among_values(self._results)
+
+    def _among_values(self, results: set[tuple[Json, str]]) -> frozenset[tuple[Json, str]]:
+        keys = {key for key, _ in results}
+        ops = [op for op in self.ops if key_text(op.key) in keys] if keys else []
+        values = ((key_text(op.key), repr(one)) for op in ops for one in spellings.values_in(op.f, op.value))
+        return frozenset(results.intersection(values))
+
+    def apply_extras(self) -> None:
+        """Use the further fields of events. A value counts only if its operation never has one under the usual name."""
         with_value = {(op.type, op.f) for op in self.ops if op.value is not None} if self.extras else set()
         respelled = {(op.type, op.f) for op, extras in self.extras if extras.value is not None}
+        replies = {(key_text(op.key), repr(extras.reply)) for op, extras in self.extras if extras.reply is not None}
+        stored = self._among_values(replies)
         for op, extras in self.extras:
             if extras.has_not_swapped:
-                op.type, op.error = OpType.FAIL, "mismatch"
-            elif (op.type, op.f) in with_value:
+                if (key_text(op.key), repr(extras.reply)) not in stored:
+                    op.type, op.error = OpType.FAIL, "mismatch"
+            elif op.f != "cas" and (op.type, op.f) in with_value:
                 continue
             elif (op.type, op.f) in respelled:
                 op.value = extras.value
                 if op.f == "txn" and type(op.value) is list:
                     self._transactions.normalize(op.value)
-            elif op.type is OpType.INVOKE:
-                raise spellings.write_without_value(op.f, extras.unknown, op.line)
+            elif extras.guess:
+                self.guesses.append((op, extras.guess))
+                self.ignored |= dict.fromkeys(extras.guess.fields)
+
+    def settle_guesses(self) -> None:
+        """Remove the guesses that the rest of the file answers. Raises UnreadableHistory if no write has a value."""
+        has_values = any(op.type is OpType.INVOKE and op.value is not None for op in self.ops)
+        remaining = []
+        for op, guess in self.guesses:
+            if guess.doubt is Doubt.VALUE and not has_values:
+                raise UnreadableHistory(guess.describe(), op.line)
+            if guess.doubt is Doubt.EMPTY_ERROR and op.f in self._with_null_error:
+                op.type, op.error = OpType.INFO, "error"
             else:
-                self.guesses.append((op, Guess(op.f, extras.unknown)))
+                remaining.append((op, guess))
+        self.guesses = [(op, guess) for op, guess in remaining if op.type is not OpType.INFO]
 
     def drop_repeats(self) -> None:
         """Remove duplicated records, which occur if exports overlap or a log is shipped twice.
@@ -169,8 +208,12 @@ def read_records(path: Path, only_lines: Sequence[int] | None = None) -> StoredR
     for numbers, block in blocks:
         if not block.isspace() and not _add_json_lines(block, numbers, records):
             # An array, multi-line objects or damage. Use the slower parser, which reports exact lines.
-            _scan(b"".join((block, *(later for _, later in blocks))), numbers.start, records)
+            rest = b"".join((block, *(later for _, later in blocks)))
+            _scan(rest, numbers.start, records)
+            if stored := records.misread_results():
+                _scan(rest, numbers.start, records := StoredRecords(stored=stored))
     records.apply_extras()
+    records.settle_guesses()
     records.drop_repeats()
     if records.ops and (unknown := _unknown_fields(records)):
         records.warnings.append(unknown)
@@ -231,17 +274,17 @@ def _require_shallow(values: Iterable[Json], line: int) -> None:
 def _unknown_fields(records: StoredRecords) -> str:
     """Return a warning that lists the file's unknown fields, or an empty string.
 
-    Events often have further fields, so they get a warning only if none has a key or none has a time. One of the
-    unknown fields may then be the missing one under another name.
+    Events often have further fields, so they get a warning only for those that may hold a result, or if none has a key
+    or none has a time. One of the unknown fields may then be the missing one under another name.
     """
-    if records.ignored:
-        return f"ignored {spellings.unknown_fields(records.ignored)}"
     unknown = [name for name in records.fields if name and name not in OWN_FIELDS]
-    if not unknown or records.has_intervals:
-        return ""
-    has_time = any(time is not None for op in records.ops for time in (op.time_ns, op.time, op.timestamp))
-    lacking = ["key"] * all(op.key is None for op in records.ops) + ["time"] * (not has_time)
-    return f"no record has a {' or '.join(lacking)}; ignored fields: {', '.join(unknown)}" if lacking else ""
+    if unknown and not records.has_intervals:
+        has_time = any(time is not None for op in records.ops for time in (op.time_ns, op.time, op.timestamp))
+        lacking = ["key"] * all(op.key is None for op in records.ops) + ["time"] * (not has_time)
+        if lacking:
+            names = dict.fromkeys(unknown) | records.ignored
+            return f"no record has a {' or '.join(lacking)}; ignored fields: {', '.join(names)}"
+    return f"ignored {spellings.unknown_fields(records.ignored)}" if records.ignored else ""
 
 
 def _scan(text: bytes, line: int, records: StoredRecords) -> None:
@@ -257,19 +300,13 @@ def _scan(text: bytes, line: int, records: StoredRecords) -> None:
                 _require_shallow(value.values(), number)
             if count == 1 and not records.ops:
                 records.has_intervals = intervals.has_interval(value) and value.get("type") != "invoke"
-        if records.has_intervals and isinstance(value, dict):
-            events, ignored, guess, is_respelled = intervals.read(value, number)
-            ops = [_event(one, number) for one in events]
-            records.ignored |= dict.fromkeys(ignored)
-            records.guesses += [(ops[-1], guess)] if guess else []
-            if is_respelled:
-                records.extras.append((ops[-1], Extras(value=ops[-1].value)))
-                ops[-1].value = None
-        else:
-            ops = [_event(value, number)]
-            records.note_extras(ops[0], value)
         place = number if number != before else f"{number}, record {count}"
-        records.add(ops, [place] * len(ops))
+        if records.has_intervals and isinstance(value, dict):
+            records.add_interval(value, number, place)
+        else:
+            op = _event(value, number)
+            records.note_extras(op, value)
+            records.add([op], [place])
         before = number
 
 

@@ -8,10 +8,10 @@ Invariant: no verdict depends on a field that was not understood without saying 
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
+from enum import Enum, auto
 from functools import lru_cache
 from typing import Final, NamedTuple
 
-from seatrial.checkers.formats.decoding import UnreadableHistory
 from seatrial.history import Json
 
 READS: Final = frozenset({"read", "get", "dequeue", "generate"})
@@ -20,7 +20,7 @@ WRITTEN: Final = ("value", "val", "arg", "v", "data", "newvalue")
 RETURNED: Final = ("value", "val", "readvalue", "returnvalue", "v", "data", "result", "res", "output", "response")
 FOUND: Final = ("exists", "found", "present")
 NOT_FOUND: Final = ("notfound", "missing", "absent")
-SWAPPED: Final = ("swapped", "succeeded", "applied", "matched", "casok", "cassuccess")
+SWAPPED: Final = ("swapped", "matched", "casok", "cassuccess", "succeeded", "applied")
 SUCCEEDED: Final = ("ok", "success")
 UNANSWERED: Final = ("unknown", "timeout", "timedout", "indeterminate", "ambiguous", "uncertain", "pending", "failed")
 # These describe a request or its server, and so do not say whether it took effect.
@@ -32,16 +32,38 @@ METADATA: Final = frozenset({
 _AMOUNTS: Final = frozenset({"timeout", "failed", "pending", "missing", "absent", "present", "applied", "matched"})
 _UNITS: Final = ("ns", "us", "ms")
 _FLAGS: Final = {"true": True, "yes": True, "false": False, "no": False}
+_OF_SWAP: Final = ("swap", "exchang")
 _NAMED_MAX: Final = 5
 
 
+class Doubt(Enum):
+    """The reason why an operation may have been misread."""
+
+    RESULT = auto()  # An unknown field may hold its result.
+    VALUE = auto()  # It is a write of nothing, unless an unknown field holds its value.
+    EMPTY_ERROR = auto()  # Go writes an error without exported fields as {}, and others write that for no error.
+    CONTRADICTION = auto()  # It is a `cas` that both swapped and failed.
+
+
 class Guess(NamedTuple):
-    """The unknown fields of a completion that has no known result, and so was read as a plain success."""
+    """The fields of an operation whose meaning is unclear, and that were therefore ignored.
+
+    A guess matters only to a violation, unless it `is_decisive`: then it also rules out a VALID verdict.
+    """
 
     f: str
-    fields: tuple[str, ...]
+    fields: tuple[str, ...] = ()
+    doubt: Doubt = Doubt.RESULT
+    is_decisive: bool = False
 
     def describe(self) -> str:
+        if self.doubt is Doubt.VALUE:
+            fields = unknown_fields(self.fields)
+            return f"the {self.f} has {fields} but no value, whose name must be one of {', '.join(WRITTEN)}"
+        if self.doubt is Doubt.EMPTY_ERROR:
+            return f"the {self.f} has the error {{}}, which may mean none; write null for none, or else a message"
+        if self.doubt is Doubt.CONTRADICTION:
+            return "one field of the cas says that it swapped, and another that it failed; remove the wrong one"
         names: tuple[str, ...]
         if self.f == "cas":
             question, names = "whether it swapped", (*SWAPPED, *SUCCEEDED)
@@ -100,6 +122,16 @@ def unknown_fields(names: Iterable[str]) -> str:
     return f"the unknown field{'s' * (len(listed) > 1)} {', '.join(listed[:_NAMED_MAX])}{more}"
 
 
-def write_without_value(f: str, names: Iterable[str], line: Json) -> UnreadableHistory:
-    why = f"the {f} has {unknown_fields(names)} but no value, whose name must be one of {', '.join(WRITTEN)}"
-    return UnreadableHistory(why, line)
+def guess_about_flags(unknown: Mapping[str, Json]) -> Guess | None:
+    """Return the guess that a `cas` needs if it is only marked as ok, because an unknown flag may hold its result."""
+    flags = {name: meaning for name, one in unknown.items() if (meaning := as_flag(one)) is not None}
+    denies = any(part in plain(name) for name, meaning in flags.items() if not meaning for part in _OF_SWAP)
+    return Guess("cas", tuple(flags), is_decisive=denies) if flags else None
+
+
+def values_in(f: str, value: Json) -> list[Json]:
+    """Return what an operation may store: its value, the elements of lists, and the arguments of a `cas`."""
+    found = list(value.values()) if f == "cas" and type(value) is dict else [value]
+    for one in found:
+        found.extend(one if type(one) is list else ())
+    return found
