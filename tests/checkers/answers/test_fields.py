@@ -84,3 +84,17 @@ def test_the_work_grows_with_the_number_of_fields_and_no_faster():
     one, other = ({f"row-{number}": {"size": number, "at": time} for number in range(1500)} for time in (1, 2))
     assert not paths(one, other, ignored)
     assert 1500 <= ignored.lookups <= 3000
+
+
+@given(st.permutations([0.1, 0.7, 1.3]))
+def test_rounding_hides_neither_the_order_of_floats_nor_their_rows(numbers):
+    def rows(numbers):
+        return [{"id": at, "sum": number} for at, number in enumerate(numbers)]
+
+    ordered, rounded = sorted(numbers), [number * (1 + 4e-16) for number in numbers]
+    assert paths(ordered, rounded) == ([] if numbers == ordered else [ORDER])
+    assert paths(rows(ordered), rows(rounded)) == ([] if numbers == ordered else ["[]"])
+
+
+def test_floats_that_differ_only_by_rounding_may_trade_places():
+    assert not paths([0.3, 0.1 + 0.2, 0.7], [0.1 + 0.2, 0.3, 0.7000000000000001])

@@ -1,6 +1,12 @@
+import pytest
+
+from seatrial.checkers.answers.comparison import Comparison
 from seatrial.checkers.answers.fields import Answer
-from seatrial.checkers.answers.log import Change, Question
+from seatrial.checkers.answers.log import Change, Policy, Question
 from seatrial.checkers.answers.written import Written
+from seatrial.harness.drivers.toml_operations import operations_client
+from seatrial.harness.drivers.toml_schema import OperationTable, SystemFile
+from seatrial.harness.workloads.operations import operations_of
 
 
 def test_a_float_in_a_recorded_body_counts_as_written():
@@ -9,3 +15,13 @@ def test_a_float_in_a_recorded_body_counts_as_written():
     written.add_answer(Question("object", "n1"), Answer({"price": 0.1, "total": 0.2}, "n1"))
     assert written.is_likely("object", "price")
     assert not written.is_likely("object", "total")
+
+
+@pytest.mark.parametrize("request_", [{"json": {"row": {"price": 0.3}}}, {"body": '{"price": 0.3}'}])
+@pytest.mark.parametrize(("policy", "paths"), [(Policy.DECLARED, ["rows.*.price"]), (Policy.LEARNED, [])])
+def test_a_float_that_a_system_file_fixes_must_be_exact(request_, policy, paths):
+    operations = {"add": OperationTable(path="/{key}", **request_), "get": OperationTable(path="/{key}")}
+    system = SystemFile(name="store", endpoints={"http": "{port}"}, operations=operations)
+    declared = [one.declaration for one in operations_of(operations_client(system, None, []))]
+    one, other = (Answer({"rows": [{"price": number}], "mean": number}, "n1") for number in (0.3, 0.1 + 0.2))
+    assert list(Comparison(declared, policy=policy).habits["get"].compare(one, other)) == paths

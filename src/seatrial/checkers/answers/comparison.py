@@ -8,9 +8,8 @@ disappears in a later reading, or stays `undecided`.
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass, field, replace
+from dataclasses import replace
 from typing import Final, NamedTuple
 
 from seatrial.checkers.answers import learning, rules
@@ -44,6 +43,7 @@ from seatrial.checkers.answers.log import (
     TwinsRead,
 )
 from seatrial.checkers.answers.objects import Objects
+from seatrial.checkers.answers.open_survey import OpenSurvey
 from seatrial.checkers.answers.rules import (
     ANSWER_CHANGED,
     UNREADABLE,
@@ -69,35 +69,6 @@ class _Suspect(NamedTuple):
 
     finding: Finding
     is_repeated: bool
-
-
-@dataclass(slots=True)
-class _OpenSurvey:
-    """The readings of the current survey.
-
-    Attributes:
-        since_ns: For each question, the time from which each of its mismatches has been seen without a break.
-        changes: How often each path has changed, by question and node.
-        served_ns: The time of each node's last answer to any question.
-        served_reads: The nodes that have answered each read for any key.
-        cleared_ns: For each question, when each of its mismatches disappeared.
-        refusals: How often in a row each question has been refused, if it may be worth another attempt.
-    """
-
-    entry: Survey
-    position: int
-    latest: dict[Question, Replies] = field(default_factory=dict)
-    since_ns: dict[Question, dict[Signature, int]] = field(default_factory=dict)
-    changes: Counter[tuple[Question, int | None, str]] = field(default_factory=Counter)
-    served_ns: dict[int | None, int] = field(default_factory=dict)
-    served_reads: dict[str, set[int | None]] = field(default_factory=dict)
-    cleared_ns: dict[Question, dict[Signature, int]] = field(default_factory=dict)
-    refusals: Counter[Question] = field(default_factory=Counter)
-    has_met_change: bool = False
-
-    def lasted_ns(self, question: Question, signature: Signature) -> int:
-        now_ns = self.latest[question].time_ns
-        return now_ns - self.since_ns[question].get(signature, now_ns)
 
 
 class Comparison:
@@ -129,7 +100,7 @@ class Comparison:
         self.is_alone = is_alone
         self.policy = policy
         self.table = HabitTable()
-        self._written = Written()
+        self._written = Written(self.declared.values() if policy is Policy.DECLARED else ())
         reads = (one for one in self.declared.values() if one.reads)
         self.habits = {one.name: Habits(one, policy, self.table, self._written) for one in reads}
         self.objects = Objects()
@@ -144,7 +115,7 @@ class Comparison:
         self.relapses: dict[Signature, Mismatch] = {}
         self._position = 0
         self._decided: set[Signature] = set()  # Further mismatches with these are not worth any time.
-        self._survey = _OpenSurvey(Survey(Purpose.BASELINE, 0), 0)
+        self._survey = OpenSurvey(Survey(Purpose.BASELINE, 0), 0)
         self._remembered: dict[Question, Replies] = {}
         self._keyless_answers: dict[Question, Replies] = {}
         self._suspects: dict[Question, dict[Signature, _Suspect]] = {}
@@ -170,7 +141,7 @@ class Comparison:
                 self.objects.add_peak(entry, self._position)
             case Survey():
                 self._unconfirmed |= self._cut_short()
-                self._survey = _OpenSurvey(entry, self._position)
+                self._survey = OpenSurvey(entry, self._position)
             case Reading():
                 self._read(entry)
             case Surveyed():
@@ -353,6 +324,8 @@ class Comparison:
         survey.refusals[question] = survey.refusals[question] + 1 if self._may_be_busy(replies, habits) else 0
         if habits.is_strict and not self.objects.has_met_fault(question.key):
             learning.from_order_on_nodes(replies, habits)
+        if question in survey.latest:
+            learning.from_retry(survey.latest[question], replies, habits)
         moving = self._count_changes(survey.latest[question], replies) if question in survey.latest else set()
         survey.latest[question] = replies
         before = survey.since_ns.get(question, {})
@@ -604,13 +577,23 @@ class Comparison:
             return earlier
         before = self._before(question)
         if before is None and question.key in self.listings.unlisted:
-            self.expiries.undecided.add(question)
+            self._suspect_unlisted(replies, habits)
         existed = before and habits.exists(before.answers[0]) and self.objects.has_fault_followed(before.position)
         if before is None or replies.late or not existed:
             return None
         if mismatches := self.expiries.mismatches(replies, before):
             self.expiries.suspect(before, [self._finding(one) for one in mismatches])
         return before if habits.is_strict and not mismatches else None
+
+    def _suspect_unlisted(self, replies: Replies, habits: Habits) -> None:
+        """Note an object whose last answer is outdated. A list has named it since then, so it did still exist."""
+        last = self._remembered.get(replies.question)
+        self.expiries.undecided.add(replies.question)
+        if not habits.must_declare or "*" in habits.declared.volatile or replies.late:
+            return
+        is_gone = last and habits.exists(last.answers[0]) and not any(map(habits.exists, replies.answers))
+        if last and is_gone and (mismatches := self.expiries.mismatches(replies, last)):
+            self.expiries.suspect(last, [self._finding(one) for one in mismatches])
 
     def _conclude_expiries(self) -> None:
         conclusion = self.expiries.conclude()
@@ -620,6 +603,8 @@ class Comparison:
             return
         for finding in conclusion.findings:
             self._add_finding(finding)
+        for mismatch in conclusion.unconfirmed if self.policy is Policy.DECLARED else ():
+            self._unconfirmed.setdefault(mismatch.question, []).append(mismatch)
         for before, replies in conclusion.compared:
             self.tally.add_span(before, replies, self.habits[before.question.read])
 

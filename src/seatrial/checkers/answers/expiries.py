@@ -27,28 +27,45 @@ AGE_NS_MAX: Final = 120_000_000_000
 class _Suspicion:
     """The answer before a fault, the differences after it, and the time from the first deadline's start until then.
 
-    It `has_late_changes` if the object was changed long after that start.
+    It `has_late_changes` if the object was changed long after that start. `changes` is the number that it had got.
     """
 
     before: Replies
     findings: list[Finding]
     age_ns: int
     has_late_changes: bool
+    changes: int
 
 
 @dataclass(slots=True)
 class _Watched:
-    """The first and the last replies about a twin, or about its original since the twins were made."""
+    """The first and the last replies about a twin, or about its original since the twins were made.
+
+    `risen` has the paths at which a number has grown between any two of its answers.
+    """
 
     first: Replies
     last: Replies
+    risen: set[str] = field(default_factory=set)
+
+    def add(self, replies: Replies) -> None:
+        for older, newer in zip(self.last.answers[:1], replies.answers, strict=False):
+            self.risen.update(path for path in newer.fields if _has_risen(path, older, newer))
+        self.last = replies
+
+    def counts_down(self, path: str) -> bool:
+        return path not in self.risen and _has_risen(path, self.last.answers[0], self.first.answers[0])
 
 
 @dataclass(slots=True)
 class Conclusion:
-    """The losses that the twins do not explain, and the pairs of answers that have been compared."""
+    """The losses that the twins do not explain, and the pairs of answers that have been compared.
+
+    A loss is `unconfirmed` if its object has since expired, or has met a change without a key.
+    """
 
     findings: list[Finding] = field(default_factory=list)
+    unconfirmed: list[Mismatch] = field(default_factory=list)
     compared: list[tuple[Replies, Replies]] = field(default_factory=list)
 
 
@@ -86,9 +103,10 @@ class Expiries:
         since_ns = self._objects.expiring_since_ns(question.key)
         age_ns = findings[0].mismatch.replies.time_ns - since_ns
         self.undecided.add(question)
-        late = [one for one in self._objects.changes(question.key) if one.time_ns > since_ns + SENDING_NS_MAX]
+        changes = self._objects.changes(question.key)
+        late = [one for one in changes if one.time_ns > since_ns + SENDING_NS_MAX]
         if age_ns <= AGE_NS_MAX and not any(map(self._depends_on_deadlines, late)):
-            self._suspicions.setdefault(question, _Suspicion(before, findings, age_ns, bool(late)))
+            self._suspicions.setdefault(question, _Suspicion(before, findings, age_ns, bool(late), len(changes)))
 
     def _depends_on_deadlines(self, change: Change) -> bool:
         """Return whether a change sets a deadline, or picks its target from what has not expired."""
@@ -104,7 +122,7 @@ class Expiries:
     def add_replies(self, replies: Replies) -> None:
         key = replies.question.key
         if key in self._twin_keys or key in self._twins:
-            self._watched.setdefault(replies.question, _Watched(replies, replies)).last = replies
+            self._watched.setdefault(replies.question, _Watched(replies, replies)).add(replies)
 
     def unexplained(self) -> dict[str, int]:
         """Return the twins that have not lost what their original has, each with the time at which it is old enough."""
@@ -129,7 +147,7 @@ class Expiries:
                 for finding in suspicion.findings
                 if finding.mismatch.signature in lasting and (mismatch := self._beyond(finding.mismatch, twins))
             ]
-            if findings and any(one.last.time_ns < self._due_ns(one.last.question.key, suspicion) for one in twins):
+            if findings and not self._are_old_enough(twins, suspicion):
                 continue
             still_exists = any(map(self._habits[question.read].exists, original.last.answers))
             if not (findings or still_exists) and any(self._beyond(one.mismatch, twins) for one in suspicion.findings):
@@ -138,8 +156,25 @@ class Expiries:
             conclusion.findings += findings
             if findings or still_exists:
                 conclusion.compared.append((suspicion.before, suspicion.findings[0].mismatch.replies))
+        for question, suspicion in self._suspicions.items():
+            if question in self.undecided:
+                conclusion.unconfirmed += self._unconfirmed(question, suspicion)
         self._suspicions, self._twins = {}, {}
         return conclusion
+
+    def _unconfirmed(self, question: Question, suspicion: _Suspicion) -> list[Mismatch]:
+        """Return the differences that the twins contradict, unless the original may merely have been loading."""
+        twins, original = self._faithful_twins(question), self._watched.get(question)
+        has_further_changes = len(self._objects.changes(question.key)) > suspicion.changes  # The twins got them too.
+        if not (twins and original and self._are_old_enough(twins, suspicion)) or has_further_changes:
+            return []
+        lasting = {one.signature for one in self.mismatches(original.last, suspicion.before)}
+        is_gone = not any(map(self._habits[question.read].exists, original.last.answers))
+        beyond = filter(None, (self._beyond(one.mismatch, twins) for one in suspicion.findings))
+        return [one for one in beyond if one.signature in lasting or (is_gone and one.actual is not None)]
+
+    def _are_old_enough(self, twins: list[_Watched], suspicion: _Suspicion) -> bool:
+        return all(one.last.time_ns >= self._due_ns(one.last.question.key, suspicion) for one in twins)
 
     def _due_ns(self, twin: str, suspicion: _Suspicion) -> int:
         settling_ns = self._habits[suspicion.before.question.read].settling_ns
@@ -174,15 +209,16 @@ class Expiries:
         if mismatch.actual is not None and EXISTENCE not in paths:
             unpredictable = self._objects.unpredictable(mismatch.question.key)
             for twin in twins:
-                explained = set(_explained_by(twin.first.answers[0], twin.last.answers[0], mismatch, habits))
+                explained = set(_explained_by(twin, mismatch, habits))
                 paths = {path: text for path, text in paths.items() if path not in explained}
             if all(is_among(path, unpredictable) for path in paths):
                 return None
         return replace(mismatch, differences=paths, is_beyond_expiry=True)
 
 
-def _explained_by(young: Answer, old: Answer, mismatch: Mismatch, habits: Habits) -> Iterator[str]:
+def _explained_by(twin: _Watched, mismatch: Mismatch, habits: Habits) -> Iterator[str]:
     """Yield the paths at which the original has changed no more than a twin has with age."""
+    young, old = twin.first.answers[0], twin.last.answers[0]
     before, after = mismatch.expected, mismatch.actual
     assert after is not None
     changed = habits.compare(young, old)
@@ -193,9 +229,16 @@ def _explained_by(young: Answer, old: Answer, mismatch: Mismatch, habits: Habits
             has_other_paths = not all(map(is_of_whole_list, mismatch.differences))
             is_explained = has_other_paths or field_of(path) in map(field_of, changed)
         elif path in changed:
-            is_explained = not (has_less and loss > max(0, loss_of_twin))
+            has_gained_time = habits.must_declare and _has_risen(path, before, after) and twin.counts_down(path)
+            is_explained = not (has_gained_time or (has_less and loss > max(0, loss_of_twin)))
         else:  # The twin may have lost it before it was first read.
             has_fewer = old.count(path) <= after.count(path) < before.count(path)
             is_explained = has_fewer or old.without_key(path) == after.without_key(path)
         if is_explained:
             yield path
+
+
+def _has_risen(path: str, earlier: Answer, later: Answer) -> bool:
+    """Return whether the highest number at a path has grown."""
+    before, after = earlier.numbers(path), later.numbers(path)
+    return bool(before and after) and max(after) > max(before)

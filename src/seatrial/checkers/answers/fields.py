@@ -71,8 +71,14 @@ class Answer:
         texts = (text.strip('"') for text in self.fields.get(path, ()))
         return max((int(text) for text in texts if text.removeprefix("-").isdecimal()), default=None)
 
-    def elements(self, is_ignored: Callable[[str], bool]) -> Fields:
-        """Return the text of each element of each list, and of their order, without the fields that are ignored."""
+    def numbers(self, path: str) -> list[float]:
+        return [float(text) for text in self.fields.get(path, ()) if _JSON_NUMBER.fullmatch(text)]
+
+    def elements(self, is_ignored: Callable[[str], bool], stand_ins: Mapping[str, Mapping[str, str]]) -> Fields:
+        """Return the text of each element of each list, and of their order, without the fields that are ignored.
+
+        For some paths, `stand_ins` has the text that takes the place of each value.
+        """
         elements: dict[str, list[str]] = {}
 
         def text_of(value: Json, path: str) -> str:
@@ -91,7 +97,7 @@ class Answer:
                 items.sort()
                 elements.setdefault(path + ELEMENTS, []).extend(items)
                 return f"[{', '.join(items)}]" if items else ""
-            return _text_of(value)
+            return stand_ins[path][_text_of(value)] if path in stand_ins else _text_of(value)
 
         text_of(self.value, "")
         return elements
@@ -164,9 +170,11 @@ def differences(
         return found
 
     def is_accounted_for(path: str) -> bool:
-        return path in unequal or is_ignored(path)
+        return path in found or is_ignored(path)
 
-    found |= _differences(one.elements(is_accounted_for), other.elements(is_accounted_for), is_ignored)
+    stand_ins = {path: _stand_ins([*one.fields[path], *other.fields[path]]) for path in unequal if path not in found}
+    ours, theirs = (side.elements(is_accounted_for, stand_ins) for side in (one, other))
+    found |= _differences(ours, theirs, is_ignored)
     altered = {field_of(path) for path in found if not path.endswith(ORDER)}
     return {path: text for path, text in found.items() if not (path.endswith(ORDER) and field_of(path) in altered)}
 
@@ -176,6 +184,16 @@ def are_rounded(ours: Sequence[str], theirs: Sequence[str]) -> bool:
     if len(ours) != len(theirs) or not all(map(_JSON_NUMBER.fullmatch, (*ours, *theirs))):
         return False
     return all(map(_is_close, sorted(ours, key=float), sorted(theirs, key=float)))
+
+
+def _stand_ins(numbers: Collection[str]) -> dict[str, str]:
+    """Map each number to the smallest of those from which only rounding separates it."""
+    ordered = sorted(numbers, key=float)
+    stand_ins = {ordered[0]: ordered[0]}
+    for lower, higher in pairwise(ordered):
+        is_close = math.isclose(float(lower), float(higher), rel_tol=FLOAT_TOLERANCE, abs_tol=FLOAT_TOLERANCE)
+        stand_ins[higher] = stand_ins[lower] if is_close else higher
+    return stand_ins
 
 
 def _is_close(one: str, other: str) -> bool:

@@ -37,8 +37,10 @@ class Habits:
     """The habits of one read.
 
     Attributes:
+        must_declare: Whether an undeclared habit makes the run UNKNOWN.
         missing: Its answer about an object that was never created, or None if it fails for such an object.
         error_if_missing: Its first error about such an object.
+        passing_errors: The errors after which a further attempt was answered, without their keys and ids.
         is_served_by_all: False once some nodes have refused it for good without being at fault, as followers may.
         divergent: The paths at which the nodes differed after a change, before any fault.
         restless: The paths on which nodes had agreed, and which then kept changing during a check.
@@ -47,8 +49,10 @@ class Habits:
     def __init__(self, declared: Declaration, policy: Policy, table: HabitTable, written: Written) -> None:
         self.declared = declared
         self.is_strict = policy is not Policy.LEARNED
+        self.must_declare = policy is Policy.DECLARED
         self.missing: Answer | None = None
         self.error_if_missing = ""
+        self.passing_errors: set[str] = set()
         self.is_served_by_all = True
         self.divergent: set[str] = set()
         self.restless: set[str] = set()
@@ -150,7 +154,11 @@ class Habits:
         if one.equals(other):
             return {}
         is_ignored = is_ignored or self.is_ignored
-        found = differences(one, other, is_ignored, self.may_be_written)
+
+        def is_exact(path: str) -> bool:
+            return self.may_be_written(path) or self._written.differ_in_fixed_float(path, one, other)
+
+        found = differences(one, other, is_ignored, is_exact)
         if self._differ_in_existence(one, other):
             return {EXISTENCE: "present and absent" if self.exists(one) else "absent and present", **found}
         if not (found or self.is_strict):

@@ -11,7 +11,7 @@ from seatrial.checkers.answers import rules
 from seatrial.checkers.answers.fields import ELEMENTS, ORDER, Answer, describe_differences, field_of
 from seatrial.checkers.answers.habit_table import Reason
 from seatrial.checkers.answers.habits import EXISTENCE, Habits
-from seatrial.checkers.answers.lives import is_same_error
+from seatrial.checkers.answers.lives import general_error, is_same_error
 from seatrial.checkers.answers.log import UNUSED_KEY, Declaration, Failure, Question
 from seatrial.checkers.answers.objects import Objects
 from seatrial.checkers.answers.rules import Mismatch, Replies
@@ -56,12 +56,22 @@ def from_order_on_nodes(replies: Replies, habits: Habits) -> None:
         habits.learn(Reason.VARIES, orders, "between nodes without a fault")
 
 
+def from_retry(older: Replies, newer: Replies, habits: Habits) -> None:
+    """Learn the errors of a busy system, from two attempts at one question."""
+    if newer.answers:
+        habits.passing_errors.update(general_error(reply.error) for reply in older.errors.values())
+
+
 def is_refused_as_missing(replies: Replies, habits: Habits, survey: Mapping[Question, Replies]) -> bool:
     """Return whether all nodes refuse this object in particular. A busy system also refuses the unused key."""
     if replies.answers or any(reply.failure is not Failure.REFUSED for reply in replies.failures.values()):
         return False
-    if habits.is_strict:  # Only the error about an object that was never created can mean that one has expired.
-        return _is_error_if_missing(replies, habits)
+    if habits.is_strict and _is_error_if_missing(replies, habits):
+        return True
+    # An error of its own may mean that the object has expired. That is safe to assume only if the run is then UNKNOWN.
+    may_pass = any(general_error(reply.error) in habits.passing_errors for reply in replies.errors.values())
+    if habits.is_strict and (may_pass or not habits.must_declare):
+        return False
     unused = survey.get(Question(replies.question.read, UNUSED_KEY))
     return unused is None or bool(unused.answers) or _is_error_if_missing(unused, habits)
 

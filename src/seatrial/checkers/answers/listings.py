@@ -1,7 +1,7 @@
 """Compares the answers to a read without a key, which may concern every object.
 
 The whole answer is compared if every object is *steady*: it cannot have changed in between. Otherwise, only the names
-of the steady objects are.
+of the steady objects are. An object of which only some fields are volatile must at least still be named.
 """
 
 from __future__ import annotations
@@ -30,10 +30,17 @@ class Listings:
         self.unlisted: dict[str, None] = {}
 
     def _steady(self, position: int) -> dict[str, bool]:
-        def may_expire(key: str) -> bool:
-            return any(one.may_expire(self._objects.operations(key)) for one in self._habits.values())
+        steady = self._objects.steady_since(position)
+        return {key: is_so and not self._has_expiring_habit(key) for key, is_so in steady.items()}
 
-        return {key: is_so and not may_expire(key) for key, is_so in self._objects.steady_since(position).items()}
+    def _has_expiring_habit(self, key: str) -> bool:
+        return any(one.may_expire(self._objects.operations(key)) for one in self._habits.values())
+
+    def _partly_volatile(self, position: int) -> dict[str, frozenset[str]]:
+        """Return the volatile fields of each object that is otherwise steady."""
+        objects = self._objects
+        kept = (key for key in objects.keys if objects.volatile(key) and objects.is_kept_since(key, position))
+        return {key: objects.volatile(key) for key in kept if not self._has_expiring_habit(key)}
 
     def is_whole(self, earlier: Replies) -> bool:
         """Return whether the whole answer must be as it was."""
@@ -47,7 +54,9 @@ class Listings:
         if self._objects.last_at > earlier.position and not self._objects.has_fault_followed(earlier.position):
             return []
         unexpired = self._unexpired(earlier, survey)
-        found = list(rules.of_named_objects(replies, earlier, habits, steady | dict.fromkeys(unexpired, True)))
+        steady |= dict.fromkeys(unexpired, True)
+        volatile = self._partly_volatile(earlier.position) if habits.must_declare else {}
+        found = list(rules.of_named_objects(replies, earlier, habits, steady, volatile))
         gone = self.no_longer_named(replies, earlier) if found else ()
         return [replace(one, named=tuple(key for key in gone if key in unexpired)) for one in found]
 

@@ -22,7 +22,11 @@ UNREADABLE: Final = Answer("an error", ANY_KEY)
 
 def is_same_error(one: str, other: str) -> bool:
     """Return whether two errors differ at most in their words with digits, such as keys and ids."""
-    return _ID.sub("*", one) == _ID.sub("*", other)
+    return general_error(one) == general_error(other)
+
+
+def general_error(error: str) -> str:
+    return _ID.sub("*", error)
 
 
 def without_key(value: Json, key: str) -> Answer:

@@ -43,6 +43,7 @@ class Declaration(Struct, frozen=True, kw_only=True, omit_defaults=True):
     volatile: tuple[str, ...] = ()
     settles_within: float = 0
     adds_read: bool = False  # A recorded read is a step of a sequence, after which its object's read includes it.
+    floats: tuple[tuple[str, float], ...] = ()  # The path and the value of each float that its request always has.
 
     @property
     def f(self) -> str:

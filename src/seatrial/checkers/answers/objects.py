@@ -176,12 +176,12 @@ class Objects:
 
     def steady_since(self, position: int) -> dict[str, bool]:
         """Return for each object whether it must be as it was at this position."""
-        return {
-            key: self.is_settled(key)
-            and self.is_unchanged_since(key, position)
-            and not (self.may_be_undone_since(key, position) or self.volatile(key))
-            for key in self._by_key
-        }
+        return {key: self.is_kept_since(key, position) and not self.volatile(key) for key in self._by_key}
+
+    def is_kept_since(self, key: str, position: int) -> bool:
+        """Return whether an object must be as it was at this position, apart from its volatile fields."""
+        is_unchanged = self.is_settled(key) and self.is_unchanged_since(key, position)
+        return is_unchanged and not self.may_be_undone_since(key, position)
 
     def is_unchanged_since(self, key: str, position: int) -> bool:
         return max(self._of(key).last_at, self._keyless.last_at) < position

@@ -213,11 +213,16 @@ def over_time(replies: Replies, earlier: Replies, habits: Habits, volatile: Coll
 
 
 def of_named_objects(
-    replies: Replies, earlier: Replies, habits: Habits, steady: Mapping[str, bool]
+    replies: Replies,
+    earlier: Replies,
+    habits: Habits,
+    steady: Mapping[str, bool],
+    volatile: Mapping[str, Collection[str]],
 ) -> Iterator[Mismatch]:
     """Yield the differences in the objects that a read without a key names, although some objects are not steady.
 
     The answer may be one page of a list, so each of those objects can push another one out of it, or pull one in.
+    `volatile` has the fields that a restart may discard, for the objects that are steady apart from those.
     """
     if not replies.answers:
         return
@@ -233,6 +238,10 @@ def of_named_objects(
         return own if len(own) > sum(count for (_, key), count in opposite.items() if not steady[key]) else []
 
     lost_names, gained_names = unexplained(lost, gained), unexplained(gained, lost)
+    unnamed = volatile.keys() - {key for _, key in after[0]}
+    dropped = [(path, key) for path, key in lost if key in unnamed and not is_among(path, volatile[key])]
+    if len(dropped) > gained.total():
+        lost_names += dropped
     found = {}
     for path in dict.fromkeys(path for path, _ in (*lost_names, *gained_names)):
         sides = (listed([key for at, key in some if at == path]) or "absent" for some in (lost_names, gained_names))

@@ -6,13 +6,14 @@ Generated text identifies itself. A small number may equal a counter by chance, 
 from __future__ import annotations
 
 import json
+import math
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from typing import Final, NamedTuple, TypeAlias
 
-from seatrial.checkers.answers.fields import Answer
-from seatrial.checkers.answers.log import TEXT_PREFIX, Change, Question
+from seatrial.checkers.answers.fields import Answer, Fields
+from seatrial.checkers.answers.log import TEXT_PREFIX, Change, Declaration, Question
 from seatrial.history import Json
 
 DISTINCT_MIN: Final = 4  # values that a field must have returned, to rule out chance
@@ -30,7 +31,10 @@ class _Observation(NamedTuple):
 class Written:
     """The values that the clients wrote, and the paths at which the reads returned them."""
 
-    def __init__(self) -> None:
+    def __init__(self, declared: Iterable[Declaration] = ()) -> None:
+        self._fixed: defaultdict[str, set[float]] = defaultdict(set)  # by the name of their field
+        for path, number in (pair for one in declared if not one.reads for pair in one.floats):
+            self._fixed[_last_name(path)].add(number)
         self._values: defaultdict[str, set[str]] = defaultdict(set)  # by key
         self._last: dict[str, Change] = {}
         self._texts: set[str] = set()
@@ -82,10 +86,29 @@ class Written:
             if observed < (3 if matches >= MANY_MATCHES else 2) * matches:
                 yield +values
 
+    def differ_in_fixed_float(self, path: str, one: Answer, other: Answer) -> bool:
+        """Return whether only one answer has a float that a request always writes to a field of this name.
+
+        A constant often equals a sum or a mean, so the value alone does not show that the client wrote it.
+        """
+        ours, theirs = one.numbers(path), other.numbers(path)
+        return any(ours.count(number) != theirs.count(number) for number in self._fixed.get(_last_name(path), ()))
+
     def has_any(self, key: str, values: Iterable[str]) -> bool:
         """Return whether the client wrote one of these values to an object."""
         written = self._values.get(key, ())
         return any(value in written or _start_of(value) in written for value in values)
+
+
+def fixed_floats(body: str) -> tuple[tuple[str, float], ...]:
+    """Return the floats in a request's body with their paths, if it is JSON."""
+    fields = _fields_of(body).items()
+    numbers = ((path, json.loads(text)) for path, texts in fields for text in dict.fromkeys(texts))
+    return tuple((path, number) for path, number in numbers if isinstance(number, float) and math.isfinite(number))
+
+
+def _last_name(path: str) -> str:
+    return path.rstrip(".*").rpartition(".")[2]
 
 
 def _start_of(value: str) -> str:
@@ -102,8 +125,14 @@ def _arguments_of(change: Change) -> dict[str, str]:
 
 def _floats_in(value: Json) -> Iterator[tuple[str, str]]:
     """Yield the floats of an argument that is JSON text, such as a recorded body, with their paths."""
+    for path, (*_, text) in _fields_of(value).items():
+        if isinstance(json.loads(text), float):
+            yield path, text
+
+
+def _fields_of(value: Json) -> Fields:
+    """Return the fields of a value that is JSON text."""
     if isinstance(value, str) and value.startswith(("{", "[")):
         with suppress(ValueError, RecursionError):
-            for path, (*_, text) in Answer(json.loads(value), "{key}").fields.items():
-                if isinstance(json.loads(text), float):
-                    yield path, text
+            return Answer(json.loads(value), "{key}").fields
+    return {}

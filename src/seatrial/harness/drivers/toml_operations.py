@@ -108,6 +108,7 @@ def _operation(name: str, entry: OperationTable, system: SystemFile, base: type[
         unordered=entry.unordered,
         volatile=entry.volatile,
         settles_within=entry.settles_within,
+        body=(entry.body or json.dumps(entry.json)) if entry.path else "",
     )
 
 

@@ -10,6 +10,7 @@ from functools import cached_property, wraps
 from typing import Any, Final, TypeVar
 
 from seatrial.checkers.answers.log import Declaration
+from seatrial.checkers.answers.written import fixed_floats
 from seatrial.env import Rng
 from seatrial.harness.workloads.argument_domains import Field, Integers, Reference
 from seatrial.harness.workloads.arguments import Arguments
@@ -30,6 +31,7 @@ class Operation:
         send: The client's method. After the key, it takes a dict of the arguments, or else a change's number.
         has_key: False if the request names no key, and so may concern all of them.
         adds_read: True for a recorded read. It is a step like a change, after which its object's read includes it.
+        body: The body of its HTTP request, with the placeholders.
     """
 
     name: str
@@ -49,6 +51,7 @@ class Operation:
     unordered: Sequence[str] = ()
     volatile: Sequence[str] = ()
     settles_within: float = 0
+    body: str = ""
 
     def __post_init__(self) -> None:
         if not isinstance(self.weight, int | float) or not 0 < self.weight < math.inf:
@@ -120,6 +123,7 @@ class Operation:
             unordered=tuple(self.unordered),
             volatile=tuple(self.volatile),
             settles_within=self.settles_within,
+            floats=fixed_floats(self.body),
         )
 
 

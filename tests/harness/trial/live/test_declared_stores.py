@@ -39,20 +39,21 @@ def sound_verdict(habits, nodes):
 
 
 def is_undecided_expiry(result):
-    """Return whether the run lists objects that no twin can imitate. In a tiny cohort, those may have all damage."""
+    """Return whether the run lists objects that may have expired. In a tiny cohort, those may have all damage."""
     return any(omission.subject == "expiry of describe" for omission in result.not_tested)
 
 
 def complaints_about(case):
     result, store = result_of(case)
-    if store.served and verdict_of(result) == "VALID" and not is_undecided_expiry(result):
+    if store.served and verdict_of(result) == "VALID":
         yield f"damage in {store.served} is VALID without exceptions: {case}"
     lines = lines_for(case.habits, case.nodes)
     if (verdict := sound_verdict(case.habits, case.nodes)) != "VALID":
         yield f"the sound store is {verdict} with {lines}: {case}"
     if lines:
         result, store = result_of(case, lines)
-    if (damage := store.damage_outside_lines()) and verdict_of(result) != "INVALID" and not is_undecided_expiry(result):
+    allowed = {"INVALID", "UNKNOWN"} if is_undecided_expiry(result) else {"INVALID"}
+    if (damage := store.damage_outside_lines()) and verdict_of(result) not in allowed:
         yield f"damage in {damage} is {verdict_of(result)} with {lines}: {case}"
 
 

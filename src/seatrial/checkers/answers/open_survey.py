@@ -1,0 +1,39 @@
+"""Holds the readings of a survey until it ends."""
+
+from __future__ import annotations
+
+from collections import Counter
+from dataclasses import dataclass, field
+
+from seatrial.checkers.answers.log import Question, Survey
+from seatrial.checkers.answers.rules import Replies
+from seatrial.checkers.problems import Signature
+
+
+@dataclass(slots=True)
+class OpenSurvey:
+    """The readings of the current survey.
+
+    Attributes:
+        since_ns: For each question, the time from which each of its mismatches has been seen without a break.
+        changes: How often each path has changed, by question and node.
+        served_ns: The time of each node's last answer to any question.
+        served_reads: The nodes that have answered each read for any key.
+        cleared_ns: For each question, when each of its mismatches disappeared.
+        refusals: How often in a row each question has been refused, if it may be worth another attempt.
+    """
+
+    entry: Survey
+    position: int
+    latest: dict[Question, Replies] = field(default_factory=dict)
+    since_ns: dict[Question, dict[Signature, int]] = field(default_factory=dict)
+    changes: Counter[tuple[Question, int | None, str]] = field(default_factory=Counter)
+    served_ns: dict[int | None, int] = field(default_factory=dict)
+    served_reads: dict[str, set[int | None]] = field(default_factory=dict)
+    cleared_ns: dict[Question, dict[Signature, int]] = field(default_factory=dict)
+    refusals: Counter[Question] = field(default_factory=Counter)
+    has_met_change: bool = False
+
+    def lasted_ns(self, question: Question, signature: Signature) -> int:
+        now_ns = self.latest[question].time_ns
+        return now_ns - self.since_ns[question].get(signature, now_ns)
