@@ -167,6 +167,8 @@ def test_a_written_field_that_varies_without_a_fault_is_a_finding():
             answer = super()._answer(node, key, shelf)
             return answer | {"colour": self._rng.random()} if self._rng.random() < 0.3 else answer
 
-    result = judge(record_of(Garbling(case_of(objects=20))), Checks())
+    # Among few objects, a garbled answer that precedes the right one looks like a write that arrives late.
+    assert verdict_of(judge(record_of(Garbling(case_of(objects=20))), Checks())) != "VALID"
+    result = judge(record_of(Garbling(case_of(objects=80))), Checks())
     assert "describe: colour" in [signature.error for signature in result.problems]
     assert "ignore" not in "".join([*doubts_in(result), *(one.message for one in result.problems.values())])
