@@ -473,13 +473,21 @@ class Comparison:
     def _learn_from_repetition(self, replies: Replies, habits: Habits) -> None:
         question = replies.question
         earlier = self._since_last_change(question)
-        if earlier is None or not self.objects.is_settled(question.key):
+        is_expiring = habits.must_declare and self.objects.is_expiring(question.key)
+        if earlier is None or not (is_expiring or self.objects.is_settled(question.key)):
             return
         if not (habits.declared.has_key or self.listings.is_whole(earlier)):
             return
         for before, after in _of_same_nodes(earlier, replies):
             ageing = Ageing(before, after, habits.varying(before, after), self._age_s(replies, earlier))
             self.learner.from_repetition(ageing, habits)
+        if is_expiring and question in self.learner.moved:  # A further repetition is compared with this one.
+            self._remember(replies)
+
+    def keys_to_repeat(self) -> list[str]:
+        """Return the objects whose answer changed in the repetition, either by a habit or because of a deadline."""
+        moved = self.learner.moved.items()
+        return [one.key for one, paths in moved if not all(self.habits[one.read].is_ignored(at) for _, at in paths)]
 
     def _take_baseline(self, replies: Replies, habits: Habits) -> None:
         if self.earlier(replies.question) is None:

@@ -11,7 +11,7 @@ from typing import Final
 
 from seatrial.checkers.answers import rules
 from seatrial.checkers.answers.drawn import has_reference
-from seatrial.checkers.answers.fields import Answer, field_of, is_of_whole_list
+from seatrial.checkers.answers.fields import field_of, has_risen, is_of_whole_list
 from seatrial.checkers.answers.habits import EXISTENCE, Habits, is_among
 from seatrial.checkers.answers.log import Change, Declaration, Question
 from seatrial.checkers.answers.objects import Objects
@@ -50,11 +50,11 @@ class _Watched:
 
     def add(self, replies: Replies) -> None:
         for older, newer in zip(self.last.answers[:1], replies.answers, strict=False):
-            self.risen.update(path for path in newer.fields if _has_risen(path, older, newer))
+            self.risen.update(path for path in newer.fields if has_risen(path, older, newer))
         self.last = replies
 
     def counts_down(self, path: str) -> bool:
-        return path not in self.risen and _has_risen(path, self.last.answers[0], self.first.answers[0])
+        return path not in self.risen and has_risen(path, self.last.answers[0], self.first.answers[0])
 
 
 @dataclass(slots=True)
@@ -229,16 +229,10 @@ def _explained_by(twin: _Watched, mismatch: Mismatch, habits: Habits) -> Iterato
             has_other_paths = not all(map(is_of_whole_list, mismatch.differences))
             is_explained = has_other_paths or field_of(path) in map(field_of, changed)
         elif path in changed:
-            has_gained_time = habits.must_declare and _has_risen(path, before, after) and twin.counts_down(path)
+            has_gained_time = habits.must_declare and has_risen(path, before, after) and twin.counts_down(path)
             is_explained = not (has_gained_time or (has_less and loss > max(0, loss_of_twin)))
         else:  # The twin may have lost it before it was first read.
             has_fewer = old.count(path) <= after.count(path) < before.count(path)
             is_explained = has_fewer or old.without_key(path) == after.without_key(path)
         if is_explained:
             yield path
-
-
-def _has_risen(path: str, earlier: Answer, later: Answer) -> bool:
-    """Return whether the highest number at a path has grown."""
-    before, after = earlier.numbers(path), later.numbers(path)
-    return bool(before and after) and max(after) > max(before)

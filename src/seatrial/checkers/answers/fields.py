@@ -179,6 +179,12 @@ def differences(
     return {path: text for path, text in found.items() if not (path.endswith(ORDER) and field_of(path) in altered)}
 
 
+def has_risen(path: str, earlier: Answer, later: Answer) -> bool:
+    """Return whether the highest number at a path has grown."""
+    before, after = earlier.numbers(path), later.numbers(path)
+    return bool(before and after) and max(after) > max(before)
+
+
 def are_rounded(ours: Sequence[str], theirs: Sequence[str]) -> bool:
     """Return whether the values differ only as two computations of the same floats can."""
     if len(ours) != len(theirs) or not all(map(_JSON_NUMBER.fullmatch, (*ours, *theirs))):

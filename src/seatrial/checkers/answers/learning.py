@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from seatrial.checkers.answers import rules
-from seatrial.checkers.answers.fields import ELEMENTS, ORDER, Answer, describe_differences, field_of
+from seatrial.checkers.answers.fields import ELEMENTS, ORDER, Answer, describe_differences, field_of, has_risen
 from seatrial.checkers.answers.habit_table import Reason
 from seatrial.checkers.answers.habits import EXISTENCE, Habits
 from seatrial.checkers.answers.lives import general_error, is_same_error
@@ -86,6 +86,7 @@ class Learner:
 
     Attributes:
         watched: For each object that was watched without a fault, whether it expired.
+        moved: For the objects that may expire, each node and path that changed in a repetition, and whether it fell.
     """
 
     def __init__(self, declared: Mapping[str, Declaration], objects: Objects, written: Written) -> None:
@@ -93,11 +94,26 @@ class Learner:
         self._objects = objects
         self._written = written
         self.watched: dict[str, bool] = {}
+        self.moved: dict[Question, dict[tuple[int | None, str], bool]] = {}
 
     def from_repetition(self, ageing: Ageing, habits: Habits) -> None:
         """Learn from a request that was repeated at once."""
-        if not (habits.is_strict and self._learn_arrival(ageing, habits)):
+        if self._objects.is_expiring(ageing.after.key):
+            habits.learn(Reason.VARIES, dict(self._beyond_deadlines(ageing, habits)), "between two requests")
+        elif not (habits.is_strict and self._learn_arrival(ageing, habits)):
             habits.learn(Reason.VARIES, ageing.differences, "between two requests")
+
+    def _beyond_deadlines(self, ageing: Ageing, habits: Habits) -> Iterator[tuple[str, str]]:
+        """Yield the differences that no deadline explains. That changes a field once, or makes it count down."""
+        before, after = ageing.before, ageing.after
+        if any(after.count(path) < before.count(path) for path in ageing.differences):  # This explains the others.
+            return
+        for path, text in ageing.differences.items():
+            moved = self.moved.setdefault(Question(habits.declared.name, after.key), {})
+            place, has_fallen = (after.node, path), has_risen(path, after, before)
+            if place in moved and not (moved[place] and has_fallen):
+                yield path, text
+            moved[place] = has_fallen
 
     def from_ageing(self, ageing: Ageing, habits: Habits) -> None:
         """Learn from an answer that may have changed, although its object has neither appeared nor disappeared."""

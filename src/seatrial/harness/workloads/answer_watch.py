@@ -92,6 +92,8 @@ class AnswerWatch:
             await self._sender.send([self.changes_of(*pair) for pair in zip(disputed, twins, strict=True)])
             await self._survey(Purpose.CALIBRATION, [*disputed, *twins], CALIBRATION_S)
         await self._survey(Purpose.REPETITION, keys)
+        if changed := self._comparison.keys_to_repeat():
+            await self._survey(Purpose.REPETITION, changed)
         if self._may_show_changes_late() and not sequences:
             await self.watch(keys, REFRESH_S, CALIBRATION_S)
         await self.discard_old_keys(scripted)

@@ -9,7 +9,7 @@ from functools import cache
 
 import pytest
 from tests.harness.trial.live.declared_store import DAMAGES, HABITS, DeclaredStore, drawn, lines_for, result_of
-from tests.harness.trial.live.generated_store import Case, record_of
+from tests.harness.trial.live.generated_store import Case, now, record_of
 
 from seatrial.assumptions import Edition
 from seatrial.checkers.counts import CountKind, total
@@ -90,6 +90,32 @@ def test_an_undeclared_habit_is_unknown_and_the_other_fields_are_still_checked()
     assert verdict_of(result) == "UNKNOWN"
     assert 'add [operations.describe] ignore = ["hits"]' in doubts_in(result)[0]
     assert "describe: next" in [one.error for one in result_of(case_of("resets-counter", "hits"))[0].problems]
+
+
+@pytest.mark.parametrize("number", [643, 648, 649])
+def test_a_field_that_varies_is_a_habit_even_if_every_object_may_expire(number):
+    case, line = drawn(number), '[operations.describe] ignore = ["items.*.read_at"]'
+    assert case.habits == ("optional-ttl", "timestamps")
+    result, store = result_of(case)
+    assert store.served
+    assert verdict_of(result) == verdict_of(result_of(case, [line])[0]) == "INVALID"
+    sound = replace(case, damage="")
+    assert f"add {line}" in doubts_in(result_of(sound)[0])[0]
+    assert verdict_of(result_of(sound, [line])[0]) == "VALID"
+
+
+@pytest.mark.parametrize(
+    "field",
+    [lambda shelf: shelf.get("until", 1e3) - now(), lambda shelf: min(shelf["reads"], 2)],
+    ids=["counts down", "changes once"],
+)
+def test_what_a_deadline_can_do_between_two_requests_is_no_habit(field):
+    class Leasing(DeclaredStore):
+        def _answer(self, node, key, shelf):
+            shelf["reads"] = shelf.get("reads", 0) + 1
+            return super()._answer(node, key, shelf) | {"lease": field(shelf)}
+
+    assert verdict_of(judge(record_of(Leasing(case_of("", "optional-ttl"))), Checks())) == "VALID"
 
 
 def test_before_the_edition_a_habit_is_a_warning_with_the_same_line():
