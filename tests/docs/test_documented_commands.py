@@ -43,6 +43,7 @@ COMMAND_S_MAX = 1200  # It ends a hang. The longest search needs over 400 CPU se
 Page = Path | zipfile.Path
 # The exit statuses that each comment allows. The last two occur in earlier releases, whose pages cannot change.
 STATED = {"VALID": (0,), "INVALID": (1,), "INVALID in most runs": (0, 1), "VALID, unless it hits etcd's bug": (0, 1)}
+STATED["exits with 1"] = (1,)  # in a released README
 # The optional modules and programs that a command needs, by a pattern in it.
 MODULES = {
     "grpc_tools": "grpc_tools",
