@@ -15,7 +15,7 @@ typedef struct Rule {
     Selector selector;
     int node;
     u64 id, seen, hits;
-    char *held; /* The call at which the hold began. All later file operations of the node wait too. */
+    char *held;                 /* The call at which the hold began. All later file operations of the node wait too. */
     char full_file[PATH_BYTES]; /* The file whose next write fails, after a short write. */
 } Rule;
 
