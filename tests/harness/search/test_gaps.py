@@ -1,4 +1,4 @@
-"""What a search says that it did not test, and the setting that it recommends."""
+"""A search lists its gaps in testing, and recommends one setting."""
 
 import pytest
 from msgspec import structs

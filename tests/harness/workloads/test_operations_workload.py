@@ -1,4 +1,4 @@
-"""A run expects declared habits only from whoever can declare them."""
+"""A run expects declared habits only from a system whose description the user can edit."""
 
 import pytest
 

@@ -73,7 +73,8 @@ class FollowUp:
     def _due(self, *, only_worst: bool, only_objects: bool) -> Iterator[Inquiry]:
         leading = [first for first, *_ in self._findings.grouped(if_minimal=True)]
         findings = leading[:1] if only_worst else [*dict.fromkeys([*leading, *self._findings.reported()])]
-        has_objects = self._has_objects() and (not only_worst or any(finding.cohorts for finding in findings))
+        wants_objects = not only_worst or any(finding.cohorts for finding in findings)
+        has_objects = self._has_objects() and wants_objects
         undecided = self._findings.undecided()
         turns: list[tuple[bool, float, Callable[[], Inquiry]]] = []
         for finding in [] if only_objects else findings:
