@@ -23,7 +23,7 @@ from collections.abc import Iterator
 from dataclasses import asdict, dataclass
 from pathlib import Path
 
-from seatrial.harness.search.journal import Ran, journals_in
+from seatrial.harness.search.record.journal import Ran, journals_in
 
 ROOT = Path(__file__).resolve().parents[1]
 CORPUS = ROOT / "tests/released/corpus"

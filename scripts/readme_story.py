@@ -18,8 +18,8 @@ from pathlib import Path
 import msgspec
 
 from seatrial.harness.environments.registry import EXACT, LOCAL
-from seatrial.harness.search.directory import RESULT, Listing
-from seatrial.harness.search.result import SearchResult
+from seatrial.harness.search.record.directory import RESULT, Listing
+from seatrial.harness.search.record.result import SearchResult
 
 ROOT = Path(__file__).resolve().parents[1]
 STORIES = {"README": [ROOT / "README.md"], "tutorial": [ROOT / "docs/start/tutorial.md"]}

@@ -9,7 +9,7 @@ from seatrial.checkers.problems import Signature
 from seatrial.cli.verify_command import _Subject, _verify_all
 from seatrial.harness.drivers import registry
 from seatrial.harness.output.rundir import RunDirectory
-from seatrial.harness.search.directory import ListedFinding, Listing
+from seatrial.harness.search.record.directory import ListedFinding, Listing
 from seatrial.harness.trial.runners.benches import Benches
 from seatrial.harness.trial.settings.model import BadTrial, Trial
 from seatrial.harness.trial.settings.planned import with_stored_plan

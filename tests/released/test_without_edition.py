@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from tests import warm
 
-from seatrial.harness.search.trials import Space
+from seatrial.harness.search.draw.trials import Space
 from seatrial.harness.trial.settings.sizing import omitted_minorities
 
 REQUESTS = {

@@ -112,6 +112,8 @@ MAY_IMPORT = {
     "harness.workloads": "harness.cluster.node harness.workloads.program checkers",
     "harness.workloads.program": "harness.cluster.node",
 }
+# The packages of harness.search. Each imports only those before it, and the modules beside them may import all.
+SEARCH_ORDER = ("draw", "findings", "checklist", "work", "record", "present")
 # These packages only group others.
 GROUPS = ("harness", "harness.environments", "harness.output")
 # These packages are pure state machines, so `marks` is the only shared module that they may use.
@@ -271,6 +273,21 @@ def test_code_asks_for_the_traits_of_an_environment_and_not_for_its_name():
                     yield f"{path}:{number}: use a trait from harness/environments/registry.py, as in `trial.runs_in`"
 
     nowhere(offences())
+
+
+def test_each_package_of_the_search_imports_only_those_before_it():
+    def rank(module):
+        places = [is_within(module, f"harness.search.{package}") for package in SEARCH_ORDER]
+        return places.index(True) if any(places) else len(SEARCH_ORDER)
+
+    assert {path.parent.name for path in (SOURCE / "harness/search").glob("*/*.py")} == set(SEARCH_ORDER)
+    assert rank("harness.search.draw.trials") < rank("harness.search.record.journal") < rank("harness.search.agenda")
+    nowhere(
+        f"{path}:{line}: {module} comes later in the order {', '.join(SEARCH_ORDER)}, and then the loop"
+        for path in MODULES
+        for module, line in imports_of(path)
+        if is_within(module, "seatrial.harness.search") and rank(module.removeprefix("seatrial.")) > rank(name_of(path))
+    )
 
 
 def test_the_judge_and_the_settings_do_not_import_the_live_run():

@@ -26,7 +26,7 @@ from seatrial.checkers.weak_registers import REGISTER_LEVELS, Convergence
 from seatrial.cli.check_progress import progress_bar
 from seatrial.exit_status import EXIT_STATUS, UNKNOWN, error_object, print_error
 from seatrial.harness.output.rundir import RunDirectory
-from seatrial.harness.search.directory import Listing, only_run_in
+from seatrial.harness.search.record.directory import Listing, only_run_in
 from seatrial.harness.trial.settings.model import BadTrial
 from seatrial.history import Json
 from seatrial.inputs.plugins import BadExtension

@@ -32,7 +32,7 @@ from seatrial.harness.output.report.console import Console
 from seatrial.harness.output.report.life import Life
 from seatrial.harness.output.report.summary import RunSummary, load_summary
 from seatrial.harness.output.rundir import RunDirectory
-from seatrial.harness.search.directory import DEPTH_MAX, Listing, only_run_in
+from seatrial.harness.search.record.directory import DEPTH_MAX, Listing, only_run_in
 from seatrial.harness.trial.live.phases import CouldNotRun
 from seatrial.harness.trial.runners.dispatch import trace_run
 from seatrial.harness.trial.settings.model import RECORDING, BadTrial, Trial, parse_duration

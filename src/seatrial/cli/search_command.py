@@ -20,15 +20,15 @@ from seatrial.exit_status import EXIT_STATUS, INTERRUPTED, error_object, explain
 from seatrial.harness.cluster.errors import CannotRunHere
 from seatrial.harness.drivers import registry as systems
 from seatrial.harness.search.coordinator import CannotSearch, Coordinator
-from seatrial.harness.search.journal import Ended
+from seatrial.harness.search.draw.trials import Space
 from seatrial.harness.search.merging import journals_to_merge, merge
-from seatrial.harness.search.progress import Progress
-from seatrial.harness.search.reports import Reports
-from seatrial.harness.search.result import SearchResult
+from seatrial.harness.search.present.progress import Progress
+from seatrial.harness.search.present.reports import Reports
+from seatrial.harness.search.present.summary import format_junit, format_summary
+from seatrial.harness.search.record.journal import Ended
+from seatrial.harness.search.record.result import SearchResult
 from seatrial.harness.search.resuming import Earlier, with_accepted_operations
-from seatrial.harness.search.summary import format_junit, format_summary
-from seatrial.harness.search.time_limit import OutOfTime, TimeLimit
-from seatrial.harness.search.trials import Space
+from seatrial.harness.search.work.time_limit import OutOfTime, TimeLimit
 from seatrial.harness.trial.judge.verdict import amended
 from seatrial.harness.trial.runners.coverage_command import (
     RUN_CODE_BYTES_MAX,

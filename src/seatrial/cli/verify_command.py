@@ -25,8 +25,8 @@ from seatrial.harness.environments.exact.template import templates
 from seatrial.harness.environments.exact.trial.replay import bench_of_bundle
 from seatrial.harness.output.report.summary import MalformedVerdict, RunSummary, load_summary
 from seatrial.harness.output.rundir import RunDirectory
-from seatrial.harness.search.directory import ListedFinding, Listing
-from seatrial.harness.search.trials import similar_trials
+from seatrial.harness.search.draw.trials import similar_trials
+from seatrial.harness.search.record.directory import ListedFinding, Listing
 from seatrial.harness.trial.judge.stored_run import check_run
 from seatrial.harness.trial.runners.benches import Benches, Budget
 from seatrial.harness.trial.runners.repeat import Repeats

@@ -6,7 +6,7 @@ from seatrial.assumptions import Edition
 from seatrial.harness.cluster.driver import options_lack
 from seatrial.harness.cluster.driver_edition import edition_of
 from seatrial.harness.drivers.registry import by_name
-from seatrial.harness.search.trials import Space
+from seatrial.harness.search.draw.trials import Space
 from seatrial.harness.trial.settings.prepared import Prepared
 
 HOOK = "async def after_start(self, node): ..."

@@ -12,7 +12,7 @@ from seatrial.checkers.problems import Signature
 from seatrial.harness.cluster.errors import NodeExited
 from seatrial.harness.environments.local.process import crash_log_of
 from seatrial.harness.output.rundir import RunDirectory
-from seatrial.harness.search.stored_findings import StoredCause, StoredFinding
+from seatrial.harness.search.findings.stored_findings import StoredCause, StoredFinding
 from seatrial.harness.trial.judge.checking import verdict_of_exits
 from seatrial.harness.trial.judge.dead_threads import dead_threads
 from seatrial.harness.trial.judge.result import problem_of

@@ -12,8 +12,8 @@ from seatrial.harness.faults.episodes import Scope, Setting, episodes_of, plan_o
 from seatrial.harness.faults.generators.obligations import draw_obligation, obligations_of
 from seatrial.harness.faults.plan import FaultPlan, Load, parse_kinds
 from seatrial.harness.faults.planner import generate_episodes
-from seatrial.harness.search.episodes import LARGE, Turn, draw_episodes
-from seatrial.harness.search.trials import Space
+from seatrial.harness.search.draw.episodes import LARGE, Turn, draw_episodes
+from seatrial.harness.search.draw.trials import Space
 from seatrial.harness.trial.settings.model import BadTrial
 
 SETTING = Setting(nodes=3, duration_range_us=(200_000, 3_000_000))

@@ -9,8 +9,8 @@ from tests.harness.planted.table import HERE, OUTAGES, ROWS
 
 from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.output.rundir import RunDirectory
-from seatrial.harness.search.campaign import Campaign
-from seatrial.harness.search.findings import examine
+from seatrial.harness.search.findings.examination import examine
+from seatrial.harness.search.record.campaign import Campaign
 from seatrial.harness.trial.runners.finished import Finished
 from seatrial.harness.trial.settings.model import Trial
 

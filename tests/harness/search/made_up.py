@@ -5,11 +5,11 @@ from msgspec import structs
 from seatrial.checkers.problems import Doubt, DoubtKind, Omission, Problem, Signature
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.output.report.summary import FaultCounts, RunSummary
-from seatrial.harness.search.campaign import Campaign
-from seatrial.harness.search.finding_set import FindingSet
-from seatrial.harness.search.findings import Examination, failure_of
-from seatrial.harness.search.log_lines import LogLine
-from seatrial.harness.search.summary import format_summary
+from seatrial.harness.search.findings.examination import Examination, failure_of
+from seatrial.harness.search.findings.finding_set import FindingSet
+from seatrial.harness.search.findings.log_lines import LogLine
+from seatrial.harness.search.present.summary import format_summary
+from seatrial.harness.search.record.campaign import Campaign
 from seatrial.harness.trial.runners.finished import Finished
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.trial.shrinking.verification import Verification

@@ -12,12 +12,12 @@ from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.output.report.summary import FaultCounts
 from seatrial.harness.search.coordinator import Coordinator
-from seatrial.harness.search.findings import Examination, failure_of
-from seatrial.harness.search.journal import JOURNAL, Journal, Ran
-from seatrial.harness.search.progress import Progress
+from seatrial.harness.search.draw.trials import Space
+from seatrial.harness.search.findings.examination import Examination, failure_of
+from seatrial.harness.search.present.progress import Progress
+from seatrial.harness.search.record.journal import JOURNAL, Journal, Ran
 from seatrial.harness.search.resuming import Earlier
-from seatrial.harness.search.time_limit import TimeLimit
-from seatrial.harness.search.trials import Space
+from seatrial.harness.search.work.time_limit import TimeLimit
 from seatrial.harness.trial.runners.finished import Finished
 from seatrial.harness.trial.runners.repeat import Repeats
 from seatrial.harness.trial.settings.model import Trial

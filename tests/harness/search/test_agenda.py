@@ -14,7 +14,7 @@ from tests.harness.search.simulated import (
 from tests.harness.trial.shrinking.pretend import LOST
 
 from seatrial.checkers.problems import Signature
-from seatrial.harness.search.purposes import Drawn, Item, Study
+from seatrial.harness.search.work.purposes import Drawn, Item, Study
 
 
 class WithStatus(WithEdition):

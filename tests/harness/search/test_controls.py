@@ -6,9 +6,9 @@ from tests.harness.search.simulated import SimulatedPool, accepted_loss, search_
 from tests.harness.trial.shrinking.pretend import LOST, planned, storming
 
 from seatrial.checkers.problems import Signature
-from seatrial.harness.search.journal import journals_in
+from seatrial.harness.search.findings.stored_findings import load_findings
 from seatrial.harness.search.merging import merge
-from seatrial.harness.search.stored_findings import load_findings
+from seatrial.harness.search.record.journal import journals_in
 
 POWER = "power-failure"
 

@@ -9,7 +9,7 @@ from tests.harness.trial.shrinking.pretend import injections_of
 
 from seatrial.checkers.problems import Signature
 from seatrial.harness.output.rundir import RunDirectory
-from seatrial.harness.search.purposes import Control
+from seatrial.harness.search.work.purposes import Control
 from seatrial.history import Op, OpType
 from seatrial.text.surrogates import encode_json
 

@@ -8,8 +8,8 @@ from tests.harness.trial.shrinking.pretend import LOST
 
 from seatrial.checkers.problems import Signature
 from seatrial.harness.output.rundir import RunDirectory
-from seatrial.harness.search.purposes import Study
-from seatrial.harness.search.stored_findings import encode_findings, load_findings
+from seatrial.harness.search.findings.stored_findings import encode_findings, load_findings
+from seatrial.harness.search.work.purposes import Study
 from seatrial.harness.trial.shrinking.reproduction import load_reproductions
 
 pytestmark = pytest.mark.slow

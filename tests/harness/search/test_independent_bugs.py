@@ -14,10 +14,10 @@ from msgspec import structs
 from tests.harness.search.simulated import BASE, SimulatedPool, ran_in, search_in
 
 from seatrial.checkers.problems import Signature
-from seatrial.harness.search.checklist import Outcome, State
-from seatrial.harness.search.findings import examine
-from seatrial.harness.search.purposes import Item, NewTrial
-from seatrial.harness.search.stored_findings import encode_findings, load_findings
+from seatrial.harness.search.findings.examination import examine
+from seatrial.harness.search.findings.item_outcome import ItemOutcome, ItemState
+from seatrial.harness.search.findings.stored_findings import encode_findings, load_findings
+from seatrial.harness.search.work.purposes import Item, NewTrial
 
 pytestmark = [pytest.mark.slow, pytest.mark.full]
 SYSTEMS = int(os.environ.get("SEATRIAL_TEST_SYSTEMS", 8))
@@ -67,7 +67,7 @@ def search(root, bugs, plans, **options):
         return [*dict.fromkeys(signature for bug in triggered(bugs, kinds) for signature in bug.signatures)]
 
     def with_evidence(job, run):
-        item = None if job.examine is examine else Outcome(State.PASSED, "seen")
+        item = None if job.examine is examine else ItemOutcome(ItemState.PASSED, "seen")
         return replace(run, examination=structs.replace(run.examination, item=item))
 
     pool = SimulatedPool(rule, spoils=with_evidence)

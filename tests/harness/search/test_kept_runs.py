@@ -9,11 +9,11 @@ import pytest
 from tests.harness.environments.exact.test_broken_rules import RAFT, fault
 
 from seatrial.harness.output.report.summary import load_summary
-from seatrial.harness.search.accounts import Accounts
-from seatrial.harness.search.campaign import Campaign
-from seatrial.harness.search.findings import examine
+from seatrial.harness.search.findings.examination import examine
 from seatrial.harness.search.kept_runs import KeptRuns
-from seatrial.harness.search.time_limit import TimeLimit
+from seatrial.harness.search.record.campaign import Campaign
+from seatrial.harness.search.work.accounts import Accounts
+from seatrial.harness.search.work.time_limit import TimeLimit
 from seatrial.harness.trial.runners.repeat import Job, Repeats, run_jobs
 from seatrial.harness.trial.settings.resolver import resolve
 

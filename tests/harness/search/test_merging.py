@@ -7,7 +7,7 @@ import pytest
 from tests.harness.search.simulated import SimulatedPool, accepted_loss, begun, loses_after_kill, search_in
 
 from seatrial.cli.parser import run_arguments
-from seatrial.harness.search.directory import Listing
+from seatrial.harness.search.record.directory import Listing
 
 
 @pytest.fixture

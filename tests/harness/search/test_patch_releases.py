@@ -13,7 +13,7 @@ import pytest
 RAFT = Path(__file__).resolve().parents[3] / "examples/raft"
 DRAW = """
 import pathlib
-from seatrial.harness.search.trials import Space
+from seatrial.harness.search.draw.trials import Space
 Space.of({"system": "raftkv.toml", "seed": 1}).trial(1).save(pathlib.Path("drawn.toml"))
 """
 

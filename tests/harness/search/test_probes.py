@@ -6,7 +6,7 @@ from tests.harness.search.simulated import SimulatedPool, ran_in, search_in
 
 from seatrial.checkers.problems import Signature
 from seatrial.harness.output.report.summary import RunSummary
-from seatrial.harness.search.purposes import Item, Probe
+from seatrial.harness.search.work.purposes import Item, Probe
 from seatrial.harness.trial.runners.finished import Finished
 
 pytestmark = pytest.mark.slow

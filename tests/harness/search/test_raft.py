@@ -12,10 +12,10 @@ import tomli_w
 from seatrial.cli.doctor.checklist import run_checklist
 from seatrial.harness.faults.catalogue import CHECKLIST
 from seatrial.harness.output.rundir import RunDirectory
-from seatrial.harness.search.checklist import Checklist
-from seatrial.harness.search.checklist_trials import planned_items
-from seatrial.harness.search.facts import Facts
-from seatrial.harness.search.trials import Space
+from seatrial.harness.search.checklist.items import Checklist
+from seatrial.harness.search.checklist.opening import planned_items
+from seatrial.harness.search.draw.facts import Facts
+from seatrial.harness.search.draw.trials import Space
 from seatrial.history import OpType
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]

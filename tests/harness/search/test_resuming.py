@@ -7,7 +7,7 @@ from tests.harness.search.simulated import SimulatedPool, accepted_loss, begun, 
 
 from seatrial.checkers.problems import Signature
 from seatrial.env import Rng
-from seatrial.harness.search.journal import JOURNAL, Ran
+from seatrial.harness.search.record.journal import JOURNAL, Ran
 
 
 class Killed(BaseException):

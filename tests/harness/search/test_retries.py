@@ -7,8 +7,8 @@ from msgspec import structs
 from tests.harness.search.simulated import BASE, SimulatedPool, loses_after_kill, ran_in, search_in, sound
 
 from seatrial.checkers.problems import Signature
-from seatrial.harness.search.purposes import Retry
-from seatrial.harness.search.stored_findings import encode_findings, load_findings
+from seatrial.harness.search.findings.stored_findings import encode_findings, load_findings
+from seatrial.harness.search.work.purposes import Retry
 from seatrial.harness.trial.shrinking.reproduction import Reproduction
 
 pytestmark = pytest.mark.slow

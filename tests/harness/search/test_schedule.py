@@ -6,9 +6,9 @@ from tests.harness.search.made_up import failure, finished, searched
 
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.output.report.summary import RunSummary
-from seatrial.harness.search.memory import Memory
+from seatrial.harness.search.draw.trials import Space
+from seatrial.harness.search.record.memory import Memory
 from seatrial.harness.search.schedule import next_trial
-from seatrial.harness.search.trials import Space
 from seatrial.harness.trial.runners.finished import Finished
 from seatrial.harness.trial.settings.model import Trial
 

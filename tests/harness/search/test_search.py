@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from seatrial.cli.parser import run_arguments
-from seatrial.harness.search.trials import Space
+from seatrial.harness.search.draw.trials import Space
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.trial.settings.prepared import Prepared
 from seatrial.harness.trial.settings.resolver import resolve

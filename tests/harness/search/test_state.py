@@ -9,7 +9,7 @@ from seatrial.checkers.problems import Doubt, DoubtKind
 from seatrial.harness.environments.exact.departures import ENGINE
 from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.search.coordinator import CannotSearch
-from seatrial.harness.search.trials import Space
+from seatrial.harness.search.draw.trials import Space
 from seatrial.harness.trial.runners.finished import Finished
 from seatrial.harness.trial.settings.fallback import on_real_processes, without_engine_faults
 from seatrial.harness.trial.settings.prepared import Prepared

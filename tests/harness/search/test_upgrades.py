@@ -10,7 +10,7 @@ import pytest
 
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.faults.upgrade_plans import with_upgrades
-from seatrial.harness.search.trials import Space
+from seatrial.harness.search.draw.trials import Space
 from seatrial.harness.trial.settings.model import BadTrial
 from seatrial.harness.trial.settings.prepared import Prepared
 from seatrial.harness.trial.settings.resolver import resolve

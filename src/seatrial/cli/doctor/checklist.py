@@ -14,13 +14,13 @@ from seatrial.assumptions import Edition
 from seatrial.harness.cluster.driver_edition import edition_of
 from seatrial.harness.faults.catalogue import ItemName
 from seatrial.harness.faults.plan import FaultPlan
-from seatrial.harness.search.campaign import examination_of
-from seatrial.harness.search.checklist import Checklist, ShownItem
-from seatrial.harness.search.checklist_trials import Opening, with_evidence
-from seatrial.harness.search.facts import Facts
-from seatrial.harness.search.item_runs import item_run
+from seatrial.harness.search.checklist.item_runs import item_run
+from seatrial.harness.search.checklist.items import Checklist, ShownItem
+from seatrial.harness.search.checklist.opening import Opening, with_evidence
+from seatrial.harness.search.draw.facts import Facts
+from seatrial.harness.search.draw.trials import Space
 from seatrial.harness.search.probes import PROBES, first_facts
-from seatrial.harness.search.trials import Space
+from seatrial.harness.search.record.campaign import examination_of
 from seatrial.harness.trial.runners.benches import take_unrecorded
 from seatrial.harness.trial.runners.repeat import Job, Repeats, Runner
 from seatrial.harness.trial.settings.model import Trial

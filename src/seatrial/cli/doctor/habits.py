@@ -25,7 +25,7 @@ from seatrial.harness.faults.plan import Load, PlannedFault
 from seatrial.harness.faults.targets import Target
 from seatrial.harness.output.report.console import Console
 from seatrial.harness.output.rundir import RunDirectory
-from seatrial.harness.search.cohorts import COHORTS
+from seatrial.harness.search.draw.cohorts import COHORTS
 from seatrial.harness.trial.runners.dispatch import run_in_environment
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.trial.settings.planned import with_plan

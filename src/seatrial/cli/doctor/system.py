@@ -60,10 +60,11 @@ from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.output.report.console import Console
 from seatrial.harness.output.report.summary import CheckerSummary, RunSummary
 from seatrial.harness.output.rundir import RunDirectory
-from seatrial.harness.search.checklist import Checklist, State
-from seatrial.harness.search.checklist_trials import planned_items
-from seatrial.harness.search.summary import item_lines
-from seatrial.harness.search.trials import Space
+from seatrial.harness.search.checklist.items import Checklist
+from seatrial.harness.search.checklist.opening import planned_items
+from seatrial.harness.search.draw.trials import Space
+from seatrial.harness.search.findings.item_outcome import ItemState
+from seatrial.harness.search.present.summary import item_lines
 from seatrial.harness.trial.judge.participation import HOW_TO_JOIN
 from seatrial.harness.trial.live.phases import LEADER_TIMEOUT_S, CouldNotRun, endpoints_of
 from seatrial.harness.trial.live.probes import Probes
@@ -193,7 +194,7 @@ def _report_checklist(options: Mapping[str, Any], trial: Trial, root: Path, repo
     space = dataclasses.replace(space, base=replace(space.base, deletions="never"))
     for item in run_checklist(checklist, facts, space, root):
         report.add("check", "\n".join(item_lines(item, margin=LABEL_WIDTH)))
-        if item.state is State.FAILED:
+        if item.state is ItemState.FAILED:
             report.add("bug", advice_on(item))
     for fact in facts.shown():
         report.add("fact", fact.describe())

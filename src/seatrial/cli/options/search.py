@@ -83,11 +83,11 @@ def search(
     """
     changes = parse_options(locals()) | {"options": dict(map(key_and_value, option or ()))}
     from seatrial.env import RealClock
-    from seatrial.harness.search.time_limit import TimeLimit
+    from seatrial.harness.search.work.time_limit import TimeLimit
 
     limit = TimeLimit(RealClock(), _seconds_of(time_limit))  # It includes the time of the imports below.
     from seatrial.cli.search_command import search_command
-    from seatrial.harness.search.trials import Space
+    from seatrial.harness.search.draw.trials import Space
     from seatrial.harness.trial.runners.repeat import Repeats
 
     if budget is None and repeat is None:

@@ -8,17 +8,17 @@ from typing import Final
 from msgspec import structs
 
 from seatrial.harness.faults.catalogue import ItemName
-from seatrial.harness.search.accounts import HALF
-from seatrial.harness.search.checklist_trials import ItemTrial, Opening
+from seatrial.harness.search.checklist.opening import ItemTrial, Opening
 from seatrial.harness.search.controls import Controls
 from seatrial.harness.search.follow_up import FollowUp
-from seatrial.harness.search.memory import Memory
 from seatrial.harness.search.probes import Probes
-from seatrial.harness.search.purposes import Cohort, Drawn, Item, Retry, Study
+from seatrial.harness.search.record.memory import Memory
 from seatrial.harness.search.retries import Retries
 from seatrial.harness.search.schedule import is_cohort_due, next_cohort, next_trial
 from seatrial.harness.search.state import SearchState
-from seatrial.harness.search.tasks import Phase, Task
+from seatrial.harness.search.work.accounts import HALF
+from seatrial.harness.search.work.purposes import Cohort, Drawn, Item, Retry, Study
+from seatrial.harness.search.work.tasks import Phase, Task
 from seatrial.harness.trial.runners.repeat import Repeats
 from seatrial.harness.trial.settings.facts import Topic
 

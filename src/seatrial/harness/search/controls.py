@@ -17,14 +17,14 @@ from seatrial.harness.faults.plan import FaultPlan, PlannedFault
 from seatrial.harness.faults.process import KillAll
 from seatrial.harness.faults.targets import Target
 from seatrial.harness.output.report.summary import RunSummary
-from seatrial.harness.search.campaign import attempt_of, counts_as_trial, examination_of
-from seatrial.harness.search.finding_set import Finding
-from seatrial.harness.search.findings import Failure, doubts_of
-from seatrial.harness.search.identity import milder_faults_for
-from seatrial.harness.search.purposes import Comparison, Control, Probe
+from seatrial.harness.search.findings.examination import Failure, doubts_of
+from seatrial.harness.search.findings.finding_set import Finding
+from seatrial.harness.search.findings.identity import milder_faults_for
+from seatrial.harness.search.findings.stored_findings import StoredFinding
+from seatrial.harness.search.record.campaign import attempt_of, counts_as_trial, examination_of
 from seatrial.harness.search.state import SearchState
-from seatrial.harness.search.stored_findings import StoredFinding
-from seatrial.harness.search.tasks import Inquiry, Phase, StandIn, Task
+from seatrial.harness.search.work.purposes import Comparison, Control, Probe
+from seatrial.harness.search.work.tasks import Inquiry, Phase, StandIn, Task
 from seatrial.harness.trial.judge.checking import HOST, PROCESSES
 from seatrial.harness.trial.runners.finished import Finished
 from seatrial.harness.trial.runners.pace import why_unsuited

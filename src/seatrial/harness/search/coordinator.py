@@ -16,27 +16,27 @@ from seatrial.assumptions import Edition
 from seatrial.harness.cluster.driver_edition import edition_of
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.search import cut_runs
-from seatrial.harness.search.accounts import Accounts
 from seatrial.harness.search.agenda import Agenda
-from seatrial.harness.search.campaign import Campaign, attempt_of
-from seatrial.harness.search.checklist_trials import planned_items, why_no_checklist, with_evidence
-from seatrial.harness.search.cohorts import may_have_cohorts
+from seatrial.harness.search.checklist.opening import planned_items, why_no_checklist, with_evidence
 from seatrial.harness.search.controls import reason_to_leave_engine
-from seatrial.harness.search.directory import remove_run
-from seatrial.harness.search.findings import examine, is_worth_keeping
-from seatrial.harness.search.journal import JOURNAL, Began, Ended, JournalWriter, Saved, Spent, place_of_copy
+from seatrial.harness.search.draw.cohorts import may_have_cohorts
+from seatrial.harness.search.draw.trials import Space
+from seatrial.harness.search.findings.examination import examine, is_worth_keeping
 from seatrial.harness.search.kept_runs import KeptRuns
-from seatrial.harness.search.memory import MEMORY
+from seatrial.harness.search.present.progress import Progress, Status
+from seatrial.harness.search.present.reports import Reports
 from seatrial.harness.search.probes import first_facts
-from seatrial.harness.search.progress import Progress, Status
-from seatrial.harness.search.purposes import Cohort, Comparison, Control, Drawn, Item, Probe, Retry, Study
-from seatrial.harness.search.reports import Reports
-from seatrial.harness.search.result import SearchResult
+from seatrial.harness.search.record.campaign import Campaign, attempt_of
+from seatrial.harness.search.record.directory import remove_run
+from seatrial.harness.search.record.journal import JOURNAL, Began, Ended, JournalWriter, Saved, Spent, place_of_copy
+from seatrial.harness.search.record.memory import MEMORY
+from seatrial.harness.search.record.result import SearchResult
 from seatrial.harness.search.resuming import Earlier, copy_journals
 from seatrial.harness.search.state import SearchState
-from seatrial.harness.search.tasks import Phase, Task
-from seatrial.harness.search.time_limit import OutOfTime, TimeLimit
-from seatrial.harness.search.trials import Space
+from seatrial.harness.search.work.accounts import Accounts
+from seatrial.harness.search.work.purposes import Cohort, Comparison, Control, Drawn, Item, Probe, Retry, Study
+from seatrial.harness.search.work.tasks import Phase, Task
+from seatrial.harness.search.work.time_limit import OutOfTime, TimeLimit
 from seatrial.harness.trial.runners.finished import Finished
 from seatrial.harness.trial.runners.repeat import TRIES, Job, Pool, Repeats, abandoned
 

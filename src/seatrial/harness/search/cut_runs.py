@@ -14,12 +14,12 @@ from seatrial.harness.faults.generators.plain import has_many_writes
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.output.rundir import RunDirectory
-from seatrial.harness.search.findings import counted_problems
-from seatrial.harness.search.identity import Cause, Fit, explains
-from seatrial.harness.search.purposes import Comparison, Control, NewTrial
-from seatrial.harness.search.stored_findings import StoredFinding
-from seatrial.harness.search.tasks import Task
-from seatrial.harness.search.time_limit import OutOfTime, TimeLimit
+from seatrial.harness.search.findings.examination import counted_problems
+from seatrial.harness.search.findings.identity import Cause, Fit, explains
+from seatrial.harness.search.findings.stored_findings import StoredFinding
+from seatrial.harness.search.work.purposes import Comparison, Control, NewTrial
+from seatrial.harness.search.work.tasks import Task
+from seatrial.harness.search.work.time_limit import OutOfTime, TimeLimit
 from seatrial.harness.trial.judge.seen_damage import seen_damage
 from seatrial.harness.trial.judge.stored_run import check_run
 from seatrial.harness.trial.settings.model import Trial

@@ -15,12 +15,12 @@ from seatrial.checkers.problems import Signature
 from seatrial.harness.faults.generators.plain import has_many_writes
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.output.rundir import RunDirectory
-from seatrial.harness.search.failed_objects import FailedObjects
-from seatrial.harness.search.finding_set import Finding
-from seatrial.harness.search.purposes import Study
+from seatrial.harness.search.findings.failed_objects import FailedObjects
+from seatrial.harness.search.findings.finding_set import Finding
 from seatrial.harness.search.retries import recurs_as
 from seatrial.harness.search.state import SearchState
-from seatrial.harness.search.tasks import Effort, Inquiry, Phase, Task
+from seatrial.harness.search.work.purposes import Study
+from seatrial.harness.search.work.tasks import Effort, Inquiry, Phase, Task
 from seatrial.harness.trial.shrinking.attempts import Attempt, Limits, Steps
 from seatrial.harness.trial.shrinking.reproduction import RUNS_MIN, Reproduction, measuring, store_reproductions
 from seatrial.harness.trial.shrinking.sequences import shrinking_sequences

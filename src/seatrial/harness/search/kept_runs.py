@@ -16,11 +16,11 @@ from seatrial.harness.environments.exact.template import templates
 from seatrial.harness.environments.exact.trial.run import has_postponed, lacks_tracing
 from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.output.rundir import RunDirectory
-from seatrial.harness.search.accounts import Accounts
-from seatrial.harness.search.campaign import Campaign
-from seatrial.harness.search.finding_set import Finding
-from seatrial.harness.search.tasks import Phase
-from seatrial.harness.search.time_limit import OutOfTime, TimeLimit
+from seatrial.harness.search.findings.finding_set import Finding
+from seatrial.harness.search.record.campaign import Campaign
+from seatrial.harness.search.work.accounts import Accounts
+from seatrial.harness.search.work.tasks import Phase
+from seatrial.harness.search.work.time_limit import OutOfTime, TimeLimit
 from seatrial.harness.trial.judge.verdict import write_with_report
 from seatrial.harness.trial.runners.dispatch import complete_run
 

@@ -11,17 +11,17 @@ import msgspec
 from msgspec import structs
 
 from seatrial.harness.output.rundir import RunDirectory
-from seatrial.harness.search.campaign import Campaign
-from seatrial.harness.search.checklist import Checklist
-from seatrial.harness.search.directory import run_in
-from seatrial.harness.search.facts import Facts
-from seatrial.harness.search.finding_set import FindingSet
-from seatrial.harness.search.journal import JOURNAL, Decided, Ended, Journal, Ran, Record, Studied, journals_in
-from seatrial.harness.search.memory import MEMORY, Memory
-from seatrial.harness.search.purposes import Cohort, Drawn
-from seatrial.harness.search.reports import UNFINISHED, Reports
+from seatrial.harness.search.checklist.items import Checklist
+from seatrial.harness.search.draw.facts import Facts
+from seatrial.harness.search.findings.finding_set import FindingSet
+from seatrial.harness.search.findings.stored_findings import joined
+from seatrial.harness.search.present.reports import UNFINISHED, Reports
+from seatrial.harness.search.record.campaign import Campaign
+from seatrial.harness.search.record.directory import run_in
+from seatrial.harness.search.record.journal import JOURNAL, Decided, Ended, Journal, Ran, Record, Studied, journals_in
+from seatrial.harness.search.record.memory import MEMORY, Memory
 from seatrial.harness.search.resuming import copy_journals, counted_once, latest_of, replayed, totals_of
-from seatrial.harness.search.stored_findings import joined
+from seatrial.harness.search.work.purposes import Cohort, Drawn
 from seatrial.harness.trial.judge.verdict import relocate
 from seatrial.harness.trial.settings.model import BadTrial
 from seatrial.inputs.system_names import shown_name

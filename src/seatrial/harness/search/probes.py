@@ -7,10 +7,10 @@ from typing import Final
 
 from msgspec import structs
 
-from seatrial.harness.search.purposes import Probe
+from seatrial.harness.search.draw.trials import RATE, Space
 from seatrial.harness.search.state import SearchState
-from seatrial.harness.search.tasks import Inquiry, Phase, Task
-from seatrial.harness.search.trials import RATE, Space
+from seatrial.harness.search.work.purposes import Probe
+from seatrial.harness.search.work.tasks import Inquiry, Phase, Task
 from seatrial.harness.trial.runners.deletion_trial import probing_deletions
 from seatrial.harness.trial.runners.register_trial import fact_of_client, probing_keys
 from seatrial.harness.trial.settings.facts import Fact, Topic, declared_facts

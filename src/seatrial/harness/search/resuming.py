@@ -11,14 +11,20 @@ import msgspec
 from msgspec import structs
 
 from seatrial.harness.output.rundir import write_whole
-from seatrial.harness.search.campaign import Campaign
-from seatrial.harness.search.directory import FINDINGS, Listing
-from seatrial.harness.search.findings import doubts_of
-from seatrial.harness.search.journal import OTHERS, Journal, Ran, Saved, Spent, journals_in, place_of_copy
-from seatrial.harness.search.memory import MEMORY, Memory, load_memory
-from seatrial.harness.search.stored_findings import StoredFinding, appended, encode_findings, joined, load_findings
-from seatrial.harness.search.totals import Totals
-from seatrial.harness.search.trials import Space
+from seatrial.harness.search.draw.trials import Space
+from seatrial.harness.search.findings.examination import doubts_of
+from seatrial.harness.search.findings.stored_findings import (
+    StoredFinding,
+    appended,
+    encode_findings,
+    joined,
+    load_findings,
+)
+from seatrial.harness.search.record.campaign import Campaign
+from seatrial.harness.search.record.directory import FINDINGS, Listing
+from seatrial.harness.search.record.journal import OTHERS, Journal, Ran, Saved, Spent, journals_in, place_of_copy
+from seatrial.harness.search.record.memory import MEMORY, Memory, load_memory
+from seatrial.harness.search.record.totals import Totals
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.inputs.files import text_of
 from seatrial.text.surrogates import encode_json

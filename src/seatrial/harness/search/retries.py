@@ -9,12 +9,12 @@ from typing import Final
 from msgspec import structs
 
 from seatrial.checkers.problems import Problem, Signature
-from seatrial.harness.search.accounts import RETRY_S
-from seatrial.harness.search.purposes import Retry
+from seatrial.harness.search.draw.trials import similar_trials
+from seatrial.harness.search.findings.stored_findings import StoredFinding
 from seatrial.harness.search.state import SearchState
-from seatrial.harness.search.stored_findings import StoredFinding
-from seatrial.harness.search.tasks import Effort, Inquiry, Phase, Task
-from seatrial.harness.search.trials import similar_trials
+from seatrial.harness.search.work.accounts import RETRY_S
+from seatrial.harness.search.work.purposes import Retry
+from seatrial.harness.search.work.tasks import Effort, Inquiry, Phase, Task
 from seatrial.harness.trial.runners.benches import Budget
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.trial.shrinking.attempts import Limits, Steps

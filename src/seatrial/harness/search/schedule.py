@@ -9,11 +9,11 @@ from msgspec.structs import replace
 
 from seatrial.checkers.answers.sequences import ChangeSequence
 from seatrial.env import Rng
-from seatrial.harness.search.campaign import Campaign
-from seatrial.harness.search.cohorts import cohort_trial
-from seatrial.harness.search.finding_set import Finding
-from seatrial.harness.search.memory import Memory
-from seatrial.harness.search.trials import Space
+from seatrial.harness.search.draw.cohorts import cohort_trial
+from seatrial.harness.search.draw.trials import Space
+from seatrial.harness.search.findings.finding_set import Finding
+from seatrial.harness.search.record.campaign import Campaign
+from seatrial.harness.search.record.memory import Memory
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.trial.shrinking.sequences import changes_of
 

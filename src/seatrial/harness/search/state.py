@@ -7,11 +7,11 @@ from dataclasses import dataclass, field, replace
 
 from msgspec import structs
 
-from seatrial.harness.search.accounts import Accounts
-from seatrial.harness.search.campaign import Campaign
-from seatrial.harness.search.journal import Moved
-from seatrial.harness.search.tasks import Task
-from seatrial.harness.search.trials import Space
+from seatrial.harness.search.draw.trials import Space
+from seatrial.harness.search.record.campaign import Campaign
+from seatrial.harness.search.record.journal import Moved
+from seatrial.harness.search.work.accounts import Accounts
+from seatrial.harness.search.work.tasks import Task
 from seatrial.harness.trial.runners.register_trial import without_registers
 
 

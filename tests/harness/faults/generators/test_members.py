@@ -7,7 +7,7 @@ from seatrial.fault_traits import Trait
 from seatrial.harness.faults.episodes import Scope, Setting
 from seatrial.harness.faults.generators.members import draw_lost_member
 from seatrial.harness.faults.plan import parse_kinds
-from seatrial.harness.search.trials import Space
+from seatrial.harness.search.draw.trials import Space
 
 
 def episodes(kinds, nodes=3):

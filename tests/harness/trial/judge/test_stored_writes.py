@@ -4,12 +4,12 @@ import base64
 import gzip
 
 import pytest
-from tests.harness.search.test_checklist_evidence import NODES, history_of
+from tests.harness.search.checklist.test_evidence import NODES, history_of
 
 from seatrial.checkers.base import Evidence
 from seatrial.harness.faults.episodes import plan_of
-from seatrial.harness.search.checklist import State
-from seatrial.harness.search.checklist_evidence import Records, shown_by
+from seatrial.harness.search.checklist.evidence import Records, shown_by
+from seatrial.harness.search.findings.item_outcome import ItemState
 from seatrial.harness.trial.judge.stored_writes import WrittenKeys, holds_all, storage_in
 from seatrial.history import Op, OpType
 
@@ -24,7 +24,7 @@ def test_files_show_replication_to_a_node_that_answers_no_read(tmp_path, encode,
     (tmp_path / "wal").write_bytes(b"\n".join(encode(line.format(value).encode()) for value in values[:kept]))
     evidence = Evidence(history=history_of([(value, 1, True) for value in values], [1]), nodes=NODES)
     records = Records(plan_of([]), evidence, str, has_stored=lambda node, writes: holds_all(tmp_path, writes))
-    assert (shown_by("replication", records).state is State.PASSED) == is_shown
+    assert (shown_by("replication", records).state is ItemState.PASSED) == is_shown
 
 
 @pytest.mark.parametrize(
@@ -37,7 +37,7 @@ def test_a_log_of_refused_replication_requests_shows_nothing(tmp_path, line):
     (tmp_path / "out").write_text("\n".join(map(line.format, values)))
     evidence = Evidence(history=history_of([(value, 1, True) for value in values], [1]), nodes=NODES)
     records = Records(plan_of([]), evidence, str, has_stored=lambda node, writes: holds_all(tmp_path, writes))
-    assert shown_by("replication", records).state is State.NOT_TESTED
+    assert shown_by("replication", records).state is ItemState.NOT_TESTED
     assert storage_in(tmp_path, ["kv.11"], 0) == "nothing"
 
 

@@ -5,7 +5,7 @@ import sys
 
 import pytest
 
-from seatrial.harness.search.trials import Space
+from seatrial.harness.search.draw.trials import Space
 from seatrial.harness.trial.runners.register_trial import served_workloads
 
 STORE = """

@@ -8,7 +8,7 @@ from tests.harness.trial.live.in_memory import in_virtual_time, now
 
 from seatrial.env import Rng
 from seatrial.harness.faults.plan import FaultPlan
-from seatrial.harness.search.trials import Space
+from seatrial.harness.search.draw.trials import Space
 from seatrial.harness.trial.settings.episode_load import load_shape_of
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.trial.settings.prepared import Prepared

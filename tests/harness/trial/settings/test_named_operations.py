@@ -6,10 +6,10 @@ import pytest
 from msgspec.structs import replace
 
 from seatrial.checkers.problems import Harm
-from seatrial.harness.search.cohorts import cohort_trial
+from seatrial.harness.search.draw.cohorts import cohort_trial
+from seatrial.harness.search.draw.trials import Space
+from seatrial.harness.search.findings.stored_findings import StoredCause, StoredFinding
 from seatrial.harness.search.resuming import with_accepted_operations
-from seatrial.harness.search.stored_findings import StoredCause, StoredFinding
-from seatrial.harness.search.trials import Space
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.trial.settings.named_operations import driver_of
 from seatrial.harness.trial.settings.resolver import resolve

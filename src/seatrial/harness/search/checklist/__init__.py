@@ -1,0 +1,1 @@
+"""The standard tests with which a search opens: their trials, their evidence and their state."""

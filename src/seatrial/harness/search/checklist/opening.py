@@ -1,0 +1,192 @@
+"""Makes the trials of the checklist, and decides which of them is next."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable
+from dataclasses import replace
+from functools import partial
+from typing import Final, NamedTuple
+
+from msgspec import structs
+
+from seatrial.assumptions import Edition
+from seatrial.harness.cluster.driver_edition import edition_of
+from seatrial.harness.faults.catalogue import CHECKLIST, ItemName
+from seatrial.harness.faults.episodes import Episode, Scope, plan_of
+from seatrial.harness.faults.generators.plain import (
+    FEW_WRITES,
+    MANY_WRITES,
+    MORE_WRITES,
+    PATIENCE_US,
+    TIMER_US,
+    Effort,
+    Impossible,
+    has_many_writes,
+    leader_killed_after_election,
+    snapshot_used,
+)
+from seatrial.harness.faults.plan import CHECKLIST_PURPOSE, SECOND_US, FaultPlan
+from seatrial.harness.faults.upgrade_plans import UPGRADE
+from seatrial.harness.search.checklist.evidence import examine_item
+from seatrial.harness.search.checklist.items import Checklist, PlannedItem
+from seatrial.harness.search.draw.facts import Facts
+from seatrial.harness.search.draw.trials import Space
+from seatrial.harness.search.findings.item_outcome import Lack
+from seatrial.harness.trial.runners.repeat import Job, Repeats
+from seatrial.harness.trial.settings.model import Trial
+from seatrial.harness.trial.settings.planned import with_plan
+from seatrial.harness.trial.settings.sizing import setting_of
+
+RATE: Final = 20.0
+SEED_STEP: Final = 1_000_000  # The drawn trials keep the seeds that they have without a checklist.
+BUDGET_S_MIN: Final = 10.0
+
+Scenario = Callable[[Scope], list[Episode]]
+
+
+class ItemTrial(NamedTuple):
+    """A trial, and the name of the item that it tests."""
+
+    name: str
+    trial: Trial
+
+    @property
+    def has_many_writes(self) -> bool:
+        return has_many_writes(FaultPlan.from_data(self.trial.plan))
+
+
+def planned_items(space: Space, first_seed: int, obstacle: str = "") -> list[PlannedItem]:
+    """Return the items for this space. With an `obstacle`, none of them runs."""
+    scope = _scope_of(space)
+    if UPGRADE in space.choices:
+        obstacle = "the checklist tests one build; omit --upgrade-from"
+    return [
+        PlannedItem(
+            name=name,
+            title=item.title_for(scope.setting),
+            seed=first_seed + number * SEED_STEP,
+            obstacle=obstacle or _obstacle_to(name, scope),
+        )
+        for number, (name, item) in enumerate(CHECKLIST.items(), start=1)
+    ]
+
+
+def why_no_checklist(repeats: Repeats) -> str:
+    """Return why a search has only drawn trials, each of which tests more than an item does, or ""."""
+    if repeats.runs is not None or (repeats.budget_s or 0) < BUDGET_S_MIN:
+        return f"the checklist requires a --budget of at least {BUDGET_S_MIN:.0f}s, and no --repeat"
+    return ""
+
+
+def trial_of(
+    item: PlannedItem, space: Space, scenario: Scenario | None = None, *, has_sole_writer: bool = False
+) -> Trial:
+    """Return the trial of an item, with the system's default options. Only snapshots need its smallest limits."""
+    scope = _scope_of(space)
+    scope = replace(scope, setting=replace(scope.setting, has_sole_writer=has_sole_writer))
+    is_snapshot = item.name == ItemName.SNAPSHOT
+    episodes = (scenario or CHECKLIST[ItemName(item.name)].generate)(scope)
+    plan = plan_of(
+        [replace(episode, name=episode.name or item.name, purpose=CHECKLIST_PURPOSE) for episode in episodes]
+    )
+    tunables = space.smallest_limits(plan) if is_snapshot else {}
+    trial = _plain_trial(space, "set" if item.name == ItemName.MINORITY else "kv")
+    return with_plan(structs.replace(trial, seed=item.seed, tunables=tunables), plan)
+
+
+def with_evidence(job: Job, name: str, space: Space) -> Job:
+    """Return a job whose worker also looks for the item's evidence."""
+    installed = space.driver.log_events.get("snapshot-installed", "")
+    return replace(job, examine=partial(examine_item, ItemName(name), installed))
+
+
+class Opening:
+    """The trials that a checklist has yet to start. Only a search that `is_long` sends thousands of writes."""
+
+    def __init__(self, checklist: Checklist, facts: Facts, budget_s: float = 0, *, is_long: bool = False) -> None:
+        self._checklist = checklist
+        self._facts = facts
+        self._budget_s = budget_s
+        self._is_long = is_long
+        self._waiting = [item for item in checklist.items if not item.obstacle]
+        self._waiting.sort(key=lambda item: item.name == ItemName.SNAPSHOT)  # It is the costliest.
+        self._started: Counter[str] = Counter()
+        self._efforts: list[Effort] = []  # of the long trials
+        self._can_follower_be_away = True
+
+    @property
+    def has_quick_trials(self) -> bool:
+        return bool(self._waiting)
+
+    def next_quick_trial(self, space: Space) -> ItemTrial | None:
+        while self._waiting:
+            name = self._waiting.pop(0).name
+            effort = Effort(has_absence=self._has_absence(space))
+            scenario = partial(snapshot_used, effort=effort) if name == ItemName.SNAPSHOT else None
+            if started := self._start(name, space, scenario):
+                return started
+        return None
+
+    def further_trial(self, space: Space) -> ItemTrial | None:
+        """Return another trial for an item that lacks evidence, if one is due. The earlier trials must have ended."""
+        return self._election(space) or self._long_trial(space)
+
+    def _start(self, name: str, space: Space, scenario: Scenario | None) -> ItemTrial | None:
+        item = next(item for item in self._checklist.items if item.name == name)
+        self._started[name] += 1
+        try:
+            return ItemTrial(name, trial_of(item, space, scenario, has_sole_writer=self._facts.has_known_leader))
+        except Impossible:  # For example, the search has moved to an environment without its fault.
+            return None
+
+    def _election(self, space: Space) -> ItemTrial | None:
+        """A stall without the leader is a bug in a system that holds elections, so try once to provoke one."""
+        name = ItemName.LEADER_KILLED
+        is_due = self._checklist.outcome_of(name).has_stalled and self._started[name] == 1
+        return self._start(name, space, leader_killed_after_election) if is_due else None
+
+    def _long_trial(self, space: Space) -> ItemTrial | None:
+        """Return a trial with thousands of writes, if the item of snapshots needs one."""
+        lack = self._checklist.outcome_of(ItemName.SNAPSHOT).lack
+        if lack is None or not self._is_long or not edition_of(space.driver).includes(Edition.V0_7):
+            return None
+        has_absence = self._has_absence(space)
+        earlier_writes = [effort.writes_max for effort in self._efforts if effort.has_absence == has_absence]
+        if MANY_WRITES in earlier_writes:
+            return None
+        if space.base.runs_in.has_engine:
+            writes_max, wait_us = MANY_WRITES, TIMER_US
+        elif not earlier_writes:
+            writes_max, wait_us = MORE_WRITES, 0
+        else:  # Minutes of real time are spent only if fewer writes have shown nothing.
+            waits_for_timer = lack is Lack.SNAPSHOT and self._budget_s * SECOND_US >= 2 * TIMER_US
+            writes_max, wait_us = MANY_WRITES, TIMER_US if waits_for_timer else PATIENCE_US
+        writes = writes_max if lack is Lack.TRANSFER else FEW_WRITES
+        self._efforts.append(Effort(writes=writes, writes_max=writes_max, wait_us=wait_us, has_absence=has_absence))
+        return self._start(ItemName.SNAPSHOT, space, partial(snapshot_used, effort=self._efforts[-1]))
+
+    def _has_absence(self, space: Space) -> bool:
+        """Once a follower's absence or return has stopped a trial, snapshots are tested by a restart alone."""
+        lacks = {self._checklist.outcome_of(name).lack for name in (ItemName.FOLLOWER_DOWN, ItemName.SNAPSHOT)}
+        self._can_follower_be_away &= lacks.isdisjoint((Lack.WRITES, Lack.RESTART))
+        return self._can_follower_be_away and space.base.nodes >= 3
+
+
+def _obstacle_to(name: ItemName, scope: Scope) -> str:
+    try:
+        CHECKLIST[name].generate(scope)
+    except Impossible as reason:
+        return str(reason)
+    return ""
+
+
+def _plain_trial(space: Space, preferred: str = "kv") -> Trial:
+    workloads = space.base.workloads
+    if "workloads" not in space.fixed:
+        workloads = (preferred,) if preferred in workloads else workloads[:1]
+    return space.paced(structs.replace(space.base, workloads=workloads, faults=(), load_shape="bursts", rate=RATE))
+
+
+def _scope_of(space: Space) -> Scope:
+    return Scope(space.choices, setting_of(_plain_trial(space), space.driver))

@@ -1,0 +1,1 @@
+"""Draws the trials of a search from its options and the facts about its system."""

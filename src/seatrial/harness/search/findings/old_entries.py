@@ -1,0 +1,57 @@
+"""The causes of the entries that releases 0.5.0 and 0.6.0 wrote. Those releases stored less of a signature."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Final
+
+from seatrial.checkers.problems import HARMS, LOSSES, NO_RECOVERY, OF_STATUSES, PROCESS_CRASHED, Harm, Signature
+from seatrial.harness.cluster.logs import COMPLAINT
+from seatrial.harness.search.findings.identity import Cause
+from seatrial.harness.search.findings.log_lines import template_of
+
+USUAL_ANOMALY: Final = {Harm.DATA: "nonlinearizable", Harm.CRASH: PROCESS_CRASHED, Harm.OUTAGE: NO_RECOVERY}
+_KNOWN_ANOMALIES: Final = frozenset({*USUAL_ANOMALY.values(), *HARMS, *LOSSES, *OF_STATUSES})
+_GENERATED_TITLE: Final = re.compile(r"(?:[a-z]|G[-\d])[\w-]*(?: after (?P<fault>[\w-]+)|$)")
+
+
+def anomaly_in(title: str, faults: Sequence[str]) -> str:
+    """Return the anomaly that a title of release 0.5.0 names, or "" if the user has replaced the title."""
+    name = re.split(r" after |[:,(]", title)[0].strip()
+    generated = _GENERATED_TITLE.match(title)
+    is_generated = generated is not None and (generated["fault"] in faults if faults else not generated["fault"])
+    return name if is_generated or name in _KNOWN_ANOMALIES else ""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class OldCause(Cause):
+    """The cause of an entry that did not follow an error to its root cause.
+
+    Attributes:
+        is_abridged: Whether it has no place, and only the first words of the error, as in release 0.5.0.
+        has_anomaly: False if only its harm is known. Its signature then has the usual anomaly of that harm.
+    """
+
+    is_abridged: bool = False
+    has_anomaly: bool = True
+
+    def signature_for(self, signature: Signature, former: Signature | None) -> Signature | None:
+        for candidate in filter(None, (signature, former)):
+            if candidate in self.also:
+                return candidate
+            if self._is_own(candidate):
+                return self.signature
+        return None
+
+    def _is_own(self, signature: Signature) -> bool:
+        stored = self.signature
+        if not self.is_abridged:
+            return signature == stored
+        if stored.harm is not signature.harm or (self.has_anomaly and stored.anomaly != signature.anomaly):
+            return False
+        if stored.error:
+            return stored.error == template_of(signature.error)
+        # An entry without an error is not about a crash that logs one.
+        return signature.harm is not Harm.CRASH or not COMPLAINT.search(signature.error)

@@ -1,0 +1,243 @@
+"""The file of findings that a project keeps. Each is a regression test, and can be accepted.
+
+Invariant: a search writes every entry that it has read, so its file can replace the one that it was given.
+"""
+
+from __future__ import annotations
+
+import re
+import sys
+from collections.abc import Collection, Hashable, Sequence
+from functools import cached_property, partial
+from pathlib import Path
+from typing import Any, Final
+
+import msgspec
+from msgspec import structs
+
+from seatrial.assumptions import Edition
+from seatrial.checkers.answers.sequences import ChangeSequence, Severity, only_one_of
+from seatrial.checkers.problems import Harm, Problem, Signature
+from seatrial.harness.cluster.logs import pattern_of
+from seatrial.harness.faults.registry import by_name
+from seatrial.harness.search.findings.examination import Failure
+from seatrial.harness.search.findings.identity import Cause
+from seatrial.harness.search.findings.old_entries import USUAL_ANOMALY, OldCause, anomaly_in
+from seatrial.harness.trial.settings.model import BadTrial, Trial
+from seatrial.harness.trial.settings.prepared import Prepared
+from seatrial.harness.trial.shrinking.reproduction import Reproduction
+from seatrial.harness.trial.shrinking.sequences import Case
+from seatrial.inputs.files import toml_of
+from seatrial.inputs.structs import parse_struct
+from seatrial.text.surrogates import with_encodable_texts
+from seatrial.text.terminal import printable
+from seatrial.text.toml_layout import toml_text
+
+FORMAT: Final = 1
+LOG_LINES_MAX: Final = 4
+ALWAYS_STORED: Final = ("nodes", "workloads", "seed", "operations_edition")
+HEADER: Final = "# For `seatrial search --findings`. To accept a finding, write the reason after `accepted`.\n\n"
+# A value of `accepted` that denies the acceptance. "no fix is planned" is a reason.
+_DENIAL: Final = re.compile(
+    r"""
+    \s+$
+    | \W* (?: n | not | off | 0 | none | null | nil ) \W*$
+    | \W* (?: no | nope | false | never | rejected | unaccepted | not (?:.yet|.accepted)+ )
+      (?: \W*$ | \s*[,;:(!.] | \s+- )
+    """,
+    re.IGNORECASE | re.VERBOSE,
+)
+# A value that accepts a finding, although it only stands in for a reason.
+_PLACEHOLDER: Final = re.compile(r"\W+|\W*(?:to.?do|tb[acd]|fixme|xxx|wip|pending|maybe|n/a)\W*", re.IGNORECASE)
+
+
+class StoredCause(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """The signature of a finding, and the circumstances of its smallest run.
+
+    Attributes:
+        anomaly: Release 0.5.0 stored neither this nor `place`, and only the first words of `error`.
+        faults: The kinds of fault.
+        held: The patterns of the calls at which threads were held.
+        log: The templates of the first log lines that passing runs lack.
+        is_minimal: Whether the failure was seen to need each fault.
+        in_storm: Whether a storm showed it.
+        has_deposed_leader: Whether a leader lost its office while it kept running.
+        has_stopped_majority: Whether one fault stopped most of the nodes.
+        is_root_cause: Whether `error` and `place` follow an error to its root cause, which release 0.6 did not.
+        has_lost: Whether the object of its sequence has lost data. Without it, an entry covers losses and other damage.
+    """
+
+    harm: Harm
+    anomaly: str = ""
+    error: str = ""
+    place: str = ""
+    faults: tuple[str, ...] = ()
+    held: tuple[str, ...] = ()
+    log: tuple[str, ...] = ()
+    is_minimal: bool = False
+    in_storm: bool = False
+    has_deposed_leader: bool = False
+    has_stopped_majority: bool = False
+    is_root_cause: bool = False
+    has_lost: bool | msgspec.UnsetType = msgspec.UNSET
+
+    @classmethod
+    def of(
+        cls, failure: Failure, routine: Collection[str], *, is_minimal: bool, has_lost: bool | None = None
+    ) -> StoredCause:
+        """Describe a failure. `routine` holds the templates of the log lines of passing runs."""
+        signature = failure.problem.signature
+        return cls(
+            harm=signature.harm,
+            anomaly=signature.anomaly,
+            error=signature.error,
+            place=signature.place,
+            faults=failure.kinds,
+            held=tuple(sorted({pattern_of(event.held_call) for event in failure.faults if event.held_call})),
+            log=tuple(template for template in failure.lines if template not in routine)[:LOG_LINES_MAX],
+            is_minimal=is_minimal,
+            in_storm=any(event.struck for event in failure.faults),
+            has_deposed_leader=failure.has_deposed_leader,
+            has_stopped_majority=bool(failure.majority_stops),
+            is_root_cause=True,
+            has_lost=msgspec.UNSET if has_lost is None else has_lost,
+        )
+
+
+class StoredFinding(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, dict=True):
+    """One entry.
+
+    Attributes:
+        also: The other problems that its script produces. Accepting the entry accepts each of them.
+        measured_in: The environment in which `reproduction` holds. Releases before 0.7.0 did not store it.
+        trial: The settings of its smallest trial that the options of a search do not give.
+    """
+
+    title: str
+    accepted: str = ""
+    also: tuple[Signature, ...] = ()
+    reproduction: Reproduction = Reproduction()
+    measured_in: str = ""
+    cause: StoredCause
+    trial: dict[str, Any]
+
+    @classmethod
+    def of(cls, title: str, cause: StoredCause, trial: Trial, base: Trial, reproduction: Reproduction) -> StoredFinding:
+        """Describe a finding for storage. Only the settings in which its trial differs from `base` are kept."""
+        base_settings = msgspec.to_builtins(base)
+        settings = {name: value for name, value in msgspec.to_builtins(trial).items() if value is not None}
+        differing = {
+            name: value for name, value in settings.items() if value != base_settings[name] or name in ALWAYS_STORED
+        }
+        return cls(title=title, cause=cause, trial=differing, reproduction=reproduction, measured_in=trial.environment)
+
+    @cached_property
+    def known(self) -> Cause:
+        """Its cause, as `explains` compares it with a failure, whichever release has written it."""
+        stored = self.cause
+        anomaly = stored.anomaly or anomaly_in(self.title, stored.faults)
+        signature = Signature(anomaly or USUAL_ANOMALY[stored.harm], stored.error, stored.place)
+        of_old_release = partial(OldCause, is_abridged=not stored.anomaly, has_anomaly=bool(anomaly))
+        return (Cause if stored.anomaly and stored.is_root_cause else of_old_release)(
+            signature=signature,
+            also=self.also,
+            faults=stored.faults,
+            nodes=self.trial.get("nodes", 3),
+            is_minimal=stored.is_minimal,
+            has_deposed_leader=stored.has_deposed_leader,
+            majority_stops=stored.faults if stored.has_stopped_majority else (),
+            sequences=self._sequence_with((signature, *self.also)),
+        )
+
+    def _sequence_with(self, signatures: Sequence[Signature]) -> list[Case]:
+        """Return its sequence of changes with each signature, if it has been shrunk to one."""
+        sequence = only_one_of(msgspec.convert(self.trial.get("sequences", ()), list[ChangeSequence]))
+        if sequence is None:
+            return []
+        severities = (Severity.of(by_name(fault["kind"]).traits) for fault in self.trial.get("plan", ()))
+        severity = max(severities, default=Severity.MILD)
+        has_lost = None if self.cause.has_lost is msgspec.UNSET else self.cause.has_lost
+        return [Case(signature, sequence, has_lost, severity) for signature in signatures]
+
+    @property
+    def signature(self) -> Signature:
+        return self.known.signature
+
+    @property
+    def operations_edition(self) -> str | None:
+        """The edition of the declared operations that its trial sends, if its system is a named one."""
+        has_operations = "operations" in self.trial.get("workloads", ())
+        return self.trial.get("operations_edition", Edition.BASE.value) if has_operations else None
+
+    @property
+    def identity(self) -> Hashable:
+        """The fields that two files' entries for one finding share, however their users have edited them."""
+        return self.signature, self.also, self.cause.faults, self.cause.has_lost
+
+    def describes(self, problem: Problem) -> bool:
+        """Return whether a problem has one of its signatures, whatever the faults."""
+        return self.known.signature_for(problem.signature, problem.former) is not None
+
+    def trial_for(self, base: Trial) -> Trial:
+        """Return the finding's trial for a search with these settings. Raises ValueError."""
+        parsed = Trial.of_table(self.trial, Path())
+        if base.operations_edition and self.operations_edition == Edition.BASE.value:
+            base = structs.replace(base, operations_edition="0.6")
+        return structs.replace(base, **{name: getattr(parsed, name) for name in self.trial})
+
+
+class _File(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
+    format: int = FORMAT
+    finding: list[StoredFinding] = []
+
+
+def load_findings(path: Path, base: Trial) -> list[StoredFinding]:
+    """Read a file of findings for a search with these settings, and warn of each acceptance without a reason.
+
+    Raises BadTrial, which names the file.
+    """
+    try:
+        file = parse_struct(toml_of(path.read_bytes()), _File)
+    except OSError as error:
+        raise BadTrial(f"cannot read {path}: {error.strerror}") from error
+    except ValueError as error:
+        raise BadTrial(f"{path}: {error}") from error
+    if file.format > FORMAT:
+        raise BadTrial(f"{path} has format {file.format}; upgrade Seatrial to read it")
+    for finding in file.finding:
+        if _DENIAL.match(finding.accepted):
+            raise BadTrial(
+                f"{path}: the finding '{finding.title}' has accepted = {finding.accepted!r}, but any text accepts it; "
+                'write the reason to accept it, or "" to let it fail the search'
+            )
+        if _PLACEHOLDER.fullmatch(finding.accepted):
+            warning = (
+                f"warning: {path}: accepted = {finding.accepted!r} accepts the finding '{finding.title}'; "
+                'write the reason, or "" to let it fail the search'
+            )
+            print(printable(warning), file=sys.stderr, flush=True)
+        try:
+            Prepared.of(finding.trial_for(base))
+        except ValueError as error:
+            raise BadTrial(f"{path}: the finding '{finding.title}' cannot be tried: {error}") from error
+    return file.finding
+
+
+def joined(*files: Sequence[StoredFinding]) -> list[StoredFinding]:
+    """Return the entries of the first file, and those of each later one that the files before it lack."""
+    entries: list[StoredFinding] = []
+    for file in files:
+        known = {entry.identity for entry in entries}
+        entries += [entry for entry in file if entry.identity not in known]
+    return entries
+
+
+def encode_findings(findings: Sequence[StoredFinding]) -> str:
+    data = with_encodable_texts(msgspec.to_builtins(_File(finding=list(findings))))
+    return HEADER + toml_text(data)
+
+
+def appended(text: str, findings: Sequence[StoredFinding]) -> str:
+    """Return the text of a file with further entries. Its comments stay."""
+    _, start, entries = encode_findings(findings).partition("\n[[finding]]")
+    return text + start + entries

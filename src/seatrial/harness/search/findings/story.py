@@ -1,0 +1,80 @@
+"""Words the story of a failure: its steps, its unusual log lines and its problem."""
+
+from __future__ import annotations
+
+import math
+import textwrap
+from collections.abc import Collection, Sequence
+from typing import Final
+
+from seatrial.checkers.problems import Harm
+from seatrial.harness.cluster.logs import COMPLAINT
+from seatrial.harness.output.report.life import Life
+from seatrial.harness.search.findings.examination import Failure
+from seatrial.harness.search.findings.log_lines import LogLine
+
+STORY_WIDTH: Final = 91
+STORY_LOG_LINES: Final = 2
+
+
+def story_of(failure: Failure, routine: Collection[str]) -> list[str]:
+    """Describe a failure by its broken rule, its steps in order, its unusual log lines and the anomaly.
+
+    `routine` holds the templates of the log lines of passing runs.
+    """
+    story, problem = failure.story, failure.problem
+    lines = _unusual_lines(failure, routine)
+    logged = [_shortened(f"node {line.node} logs: {line.text}") for line in lines[:STORY_LOG_LINES]]
+    if story is None:
+        return [*logged, problem.describe(), *problem.threads]
+    life = story.life or Life()
+    explanation = [failure.explanation] if failure.explanation and not life.breach else []
+    events = [*story.describe_steps(), *logged, *story.describe_end(problem)]
+    return [*life.describe_breach(), *events, *explanation, *life.limits]
+
+
+def _unusual_lines(failure: Failure, routine: Collection[str]) -> list[LogLine]:
+    """Return the lines that passing runs lack and that the anomaly does not quote, the errors first."""
+    lines = [line for template, line in failure.lines.items() if template not in routine]
+    if failure.story is not None and failure.story.seen_ns is not None:
+        lines = [line for line in lines if line.time_ns <= failure.story.seen_ns]
+    if failure.problem.signature.harm is Harm.CRASH:
+        lines = _without_trace(lines, failure.problem.message)
+    lines = [line for line in lines if line.text not in failure.problem.message]
+    errors = [line for line in lines if COMPLAINT.search(line.text)]
+    others = [line for line in lines if not COMPLAINT.search(line.text)]
+    return errors + others
+
+
+def _without_trace(lines: Sequence[LogLine], crash_message: str) -> list[LogLine]:
+    """Omit the lines that a node logged after the error that `crash_message` quotes. They are its stack trace."""
+    crashed_nodes: set[str] = set()
+    kept = []
+    for line in lines:
+        if line.node not in crashed_nodes:
+            kept.append(line)
+        if crash_message.endswith(line.text):
+            crashed_nodes.add(line.node)
+    return kept
+
+
+def _shortened(text: str) -> str:
+    text = " ".join(text.split())
+    return text if len(text) <= STORY_WIDTH else f"{text[: STORY_WIDTH - 1]}…"
+
+
+def story_lines(story: Sequence[str], width: int = STORY_WIDTH) -> list[str]:
+    """Return a story as the console shows it."""
+    return [line for step in story for line in _wrapped(step, width)]
+
+
+def _wrapped(text: str, width: int) -> list[str]:
+    words = " ".join(text.split())
+    return textwrap.wrap(
+        words,
+        width,
+        max_lines=math.ceil(3 * STORY_WIDTH / width),
+        placeholder=" …",
+        subsequent_indent="  ",
+        break_on_hyphens=False,
+    )

@@ -1,0 +1,1 @@
+"""Shows a search: its progress, its last screen and its reports."""

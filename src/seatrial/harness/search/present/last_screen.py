@@ -1,0 +1,219 @@
+"""The last screen of a search: its findings, its counts, what to do next, and the verdict.
+
+Invariant: the verdict, the next command and the causes of UNKNOWN are never shortened. Warnings, and entries that were
+accepted or not seen, stay at least as counts.
+"""
+
+from __future__ import annotations
+
+import shlex
+from collections import Counter
+from collections.abc import Hashable, Iterator, Sequence
+from textwrap import shorten
+from typing import Final
+
+from seatrial.checkers.counts import describe_counts
+from seatrial.checkers.problems import Harm
+from seatrial.harness.search.findings.item_outcome import ItemState
+from seatrial.harness.search.present.gaps import best_setting, count_of_not_tested, has_run, not_tested, warnings_of
+from seatrial.harness.search.record.result import SearchResult, ShownFinding
+from seatrial.text.ending import GAP, ROWS_MAX, Step, next_steps, row, rows
+from seatrial.text.names import registry
+from seatrial.text.screen import Paragraph, as_text, rows_of, terminal_columns
+from seatrial.text.wording import plural
+
+NUMBER_WIDTH: Final = 4
+CAUSES_MAX: Final = 2
+MESSAGE_CHARACTERS: Final = 400  # A node's error or a traceback can have any length.
+IN_REPORT: Final = "see the report"
+# On a full screen, the parts of the highest rank are shortened first.
+FIRST_FINDING, WARNINGS, ENTRIES, FURTHER_FINDINGS, EXTRAS = range(5)
+
+Heading = Sequence[ShownFinding]  # findings that damage the same field after the same faults
+
+
+def last_screen(system: str, result: SearchResult) -> str:
+    """Return the screen with as many headings as fit."""
+    headings = _headings(result.findings)
+    end = [*_causes(result), *_counts(result), *next_steps(_steps(result), EXTRAS), verdict_of(system, result)]
+    if not headings:
+        return as_text(end, ROWS_MAX)
+    for shown in range(min(len(headings), ROWS_MAX), 0, -1):
+        text = as_text([*_findings(headings[:shown], headings[shown:]), GAP, *end], ROWS_MAX)
+        if rows_of([text], terminal_columns()) <= ROWS_MAX:
+            break
+    return text
+
+
+def verdict_of(system: str, result: SearchResult) -> Paragraph:
+    found = plural(len(result.findings), "finding")
+    time = f"{result.wall_s:,.0f} s" if result.wall_s else f"{result.cpu_s:,.0f} CPU s"
+    return row(result.validity, f"{system}: {found} in {plural(result.trials, 'trial')}, {time}")
+
+
+def _headings(findings: Sequence[ShownFinding]) -> list[Heading]:
+    """Group the findings by their damage, since one bug can have many sequences of changes.
+
+    The most harmful finding stays first. The other headings follow by their harm, and then by their number.
+    """
+    groups: dict[Hashable, list[ShownFinding]] = {}
+    for place, one in enumerate(findings):
+        is_of_sequence = one.harm == Harm.DATA and one.error and one.place
+        groups.setdefault((one.anomaly, one.error, *one.after) if is_of_sequence else place, []).append(one)
+    headings = list(groups.values())
+    harms = [str(harm) for harm in Harm]
+    return [*headings[:1], *sorted(headings[1:], key=lambda group: (harms.index(group[0].harm), group[0].number))]
+
+
+def _findings(shown: Sequence[Heading], omitted: Sequence[Heading]) -> Iterator[Paragraph]:
+    for place, heading in enumerate(shown):
+        first, rank = heading[0], FURTHER_FINDINGS if place else FIRST_FINDING
+        yield _line(_title_of(heading), str(first.number or place + 1), keep=1 if place else 2, rank=FIRST_FINDING)
+        if len(heading) > 1:
+            sequences = ", ".join(f"{one.place} ({one.number})" for one in heading)
+            yield _line(f"sequences: {sequences}", keep=0 if place else 2, rank=rank)
+        if not place:
+            yield from _explanation(first)
+        elif len(heading) == 1:
+            breach = first.life and first.life.breach
+            text = shorten(
+                breach.text if breach else first.message, terminal_columns() - NUMBER_WIDTH, placeholder=" …"
+            )
+            yield _line(text, keep=0, rank=rank)
+    if omitted:
+        yield _line(f"and {plural(sum(map(len, omitted)), 'more finding')}; {IN_REPORT}")
+
+
+def _line(text: str, number: str = " ", *, keep: int | None = None, rank: int = 0) -> Paragraph:
+    return Paragraph(number, " ".join(text.split()), keep=keep, rank=rank, label_columns=NUMBER_WIDTH)
+
+
+def _title_of(heading: Heading) -> str:
+    first = heading[0]
+    if len(heading) == 1:
+        return first.title + ("" if first.is_new else ", as in an earlier search")
+    after = f" after {' and '.join(first.after)}" if first.after else ""
+    return f"{first.anomaly} of {first.error}{after} ({plural(len(heading), 'finding')})"
+
+
+def _explanation(finding: ShownFinding) -> Iterator[Paragraph]:
+    """Yield the broken rule with its place, or else the end of the story: the problem and what explains it."""
+    if breach := finding.life and finding.life.breach:
+        yield _line(f"{breach.text}, which breaks the rule {breach.rule}")
+        yield from [_line(breach.describe_place(), keep=2)] if breach.stack else ()
+    else:
+        start = next((place for place, line in enumerate(finding.story) if finding.message in line), None)
+        problem, *further = [finding.message] if start is None else finding.story[start:]
+        yield _line(_abridged(problem), keep=3)
+        yield from (_line(_abridged(text), keep=0, rank=FURTHER_FINDINGS) for text in further[:1])
+    others = [name for name in dict.fromkeys(finding.also) if name != finding.anomaly]
+    if others:
+        yield _line(f"also seen as {', '.join(others)}", keep=0, rank=EXTRAS)
+
+
+def _abridged(text: str) -> str:
+    """Omit the middle of a long message. Its start says what happened, and its end what to do."""
+    words = " ".join(text.split())
+    if len(words) <= MESSAGE_CHARACTERS:
+        return words
+    start, end = words[: MESSAGE_CHARACTERS // 2], words[-MESSAGE_CHARACTERS // 2 :]
+    return f"{start.rpartition(' ')[0] or start} … {end.partition(' ')[2] or end}"
+
+
+def _causes(result: SearchResult) -> Iterator[Paragraph]:
+    """Yield why a search is UNKNOWN. Beside a finding, that is only a note."""
+    if result.validity != "UNKNOWN":
+        if result.reason:
+            yield row("note", result.reason, keep=1, rank=ENTRIES)
+        return
+    yield row("cause", _abridged(result.reason))
+    yield from [row("remedy", result.remedy)] if result.remedy else ()
+    groups = sorted(result.unknown, key=lambda group: -len(group.seeds))
+    for group in groups[:CAUSES_MAX]:
+        yield row("", f"in {plural(len(group.seeds), 'trial')}, {_abridged(group.message)}", keep=3)
+        yield from [row("remedy", group.remedy)] if group.remedy else ()
+    if omitted := groups[CAUSES_MAX:]:
+        yield row("", f"and {plural(len(omitted), 'more cause')}; {IN_REPORT}")
+    yield GAP
+
+
+def _counts(result: SearchResult) -> Iterator[Paragraph]:
+    if has_run(result.checklist):
+        yield row("checklist", _tally_of_checklist(result), keep=1, rank=ENTRIES)
+    if result.validity == "VALID":
+        yield from _established(result)
+    accepted = list(dict.fromkeys(f"{one.title}: {one.accepted}" for one in result.accepted))
+    fixed = [entry.title for entry in result.verified if not entry.doubt]
+    unseen = [f"{entry.title}: {entry.doubt}" for entry in result.verified if entry.doubt]
+    logged = [_abridged(group.message) for group in result.exceptions]
+    for label, texts, noun, rank in (
+        ("accepted", accepted, "known finding", ENTRIES),
+        ("fixed", fixed, "stored finding", ENTRIES),
+        ("not seen", unseen, "stored finding", ENTRIES),
+        ("logged", logged, "caught error", EXTRAS),
+        ("warning", list(map(_abridged, warnings_of(result))), "warning", WARNINGS),
+    ):
+        yield from rows(label, texts, rank=rank, brief=f"{plural(len(texts), noun)}; {IN_REPORT}")
+    if result.unknown and result.validity != "UNKNOWN":
+        trials = sum(len(group.seeds) for group in result.unknown)
+        yield row("unknown", f"{plural(trials, 'trial')} had no verdict; {IN_REPORT}")
+    if omissions := not_tested(result):
+        count = f"{count_of_not_tested(result)}; {IN_REPORT}"
+        is_short = len(omissions) == 1 and len(omissions[0]) <= 2 * terminal_columns()
+        yield row("not tested", omissions[0] if is_short else count, rank=EXTRAS, brief=count)
+    if result.validity == "VALID" and (setting := best_setting(result)):
+        yield row("test more", setting, keep=2, rank=EXTRAS)
+
+
+def _tally_of_checklist(result: SearchResult) -> str:
+    """Return text such as "6 passed, 2 failed (finding 1), 1 not tested"."""
+    states = Counter("accepted" if item.is_accepted else str(item.state) for item in result.checklist)
+    replays = {item.replay for item in result.checklist if item.state is ItemState.FAILED}
+    numbers = sorted(
+        first.number or place
+        for place, first in enumerate(result.findings, 1)
+        if any(one.replay in replays for one in (first, *first.related))
+    )
+    which = f" (finding{'s' * (len(numbers) > 1)} {', '.join(map(str, numbers))})" if numbers else ""
+    order = (ItemState.PASSED, ItemState.FAILED, "accepted", ItemState.NOT_TESTED, ItemState.PENDING)
+    return ", ".join(f"{states[one]} {one}{which if one is ItemState.FAILED else ''}" for one in order if states[one])
+
+
+def _established(result: SearchResult) -> Iterator[Paragraph]:
+    yield row("tried", describe_effort(result), keep=1, rank=EXTRAS)
+    if checked := describe_counts(result.established):
+        yield row("checked", checked, keep=2, rank=EXTRAS)
+
+
+def describe_effort(result: SearchResult) -> str:
+    tried = [plural(sum(result.faults.values()), "fault")]
+    tried += [plural(result.elections, "election")] if result.elections else []
+    tried += [plural(result.operations, "acknowledged operation")]
+    return f"{', '.join(tried)}; nodes: {', '.join(map(str, result.nodes))}"
+
+
+def commands_for(finding: ShownFinding) -> tuple[str, str, str]:
+    """Return the commands that replay, debug and verify a finding, with its short name if it has one."""
+    if not finding.short_name:
+        return finding.replay, finding.debug, finding.verify
+    name = shlex.quote(finding.short_name)
+    return f"seatrial run {name}", finding.debug and f"seatrial debug {name}", f"seatrial verify {name}"
+
+
+def _steps(result: SearchResult) -> list[Step]:
+    report = Step(result.report, "the full result")
+    if result.findings:
+        first = result.findings[0]
+        replay, debug, verify = commands_for(first)
+        has_entry = first.anomaly in registry.by_name(registry.anomalies())
+        return [
+            Step(debug, "open it in gdb") if debug else Step(replay, "run it again"),
+            Step(verify, "check a fix"),
+            Step(f"seatrial docs {first.anomaly}" if has_entry else "", "its usual causes", may_go=True),
+            report,
+            Step(result.findings_file, "keep it for --findings", may_go=True),
+        ]
+    if result.validity == "UNKNOWN" and result.unknown:
+        commonest = max(result.unknown, key=lambda group: len(group.seeds))
+        return [Step(commonest.replay, "run it again"), report]
+    return [report]

@@ -1,0 +1,1 @@
+"""The journal of a search, and the results that follow from it."""

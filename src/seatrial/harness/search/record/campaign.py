@@ -1,0 +1,573 @@
+"""Collects the results of a search's trials: its findings, its doubts, its omissions and its coverage.
+
+Invariants:
+1. The result follows from the records that `apply` has seen, so a journal gives the same result again.
+2. The directory of the smallest run with each signature or doubt is kept, and all others are deleted.
+"""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections import Counter
+from collections.abc import Callable, Collection, Hashable, Iterator, Sequence
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any, Final
+
+from msgspec import structs
+
+from seatrial.checkers.counts import CountKind
+from seatrial.checkers.problems import UNDECLARED_HABIT, Doubt, Omission, OmissionKind, Signature
+from seatrial.checkers.stops import StopKind
+from seatrial.env import Rng
+from seatrial.harness.faults.generators.chains import STEP_WEIGHTS
+from seatrial.harness.faults.process import Preempt
+from seatrial.harness.output.report.summary import RunSummary
+from seatrial.harness.output.rundir import RunDirectory
+from seatrial.harness.search.checklist.item_runs import item_run
+from seatrial.harness.search.checklist.items import Checklist, ShownItem
+from seatrial.harness.search.draw.facts import Facts
+from seatrial.harness.search.findings.effects import like
+from seatrial.harness.search.findings.examination import Examination, doubts_of
+from seatrial.harness.search.findings.finding_set import Finding, FindingSet, Tunable, tunables_of
+from seatrial.harness.search.findings.identity import Cause
+from seatrial.harness.search.findings.log_lines import template_of
+from seatrial.harness.search.findings.stored_findings import StoredCause, StoredFinding
+from seatrial.harness.search.findings.story import story_of
+from seatrial.harness.search.record.directory import remove_run
+from seatrial.harness.search.record.journal import Began, Decided, Ended, EntryTried, Moved, Ran, Record, Spent, Studied
+from seatrial.harness.search.record.result import SearchResult, ShownFinding, ShownGroup, Verified
+from seatrial.harness.search.record.totals import Totals
+from seatrial.harness.search.work.purposes import Comparison, Control, Drawn, Item, NewTrial, Probe, Purpose
+from seatrial.harness.trial.judge.participation import Attendance
+from seatrial.harness.trial.runners.finished import Finished
+from seatrial.harness.trial.runners.pace import why_unsuited
+from seatrial.harness.trial.runners.register_trial import WITHOUT_REGISTERS
+from seatrial.harness.trial.runners.repeat import TIME_LIMIT
+from seatrial.harness.trial.settings.facts import Fact
+from seatrial.harness.trial.settings.model import Trial
+from seatrial.harness.trial.shrinking.attempts import Attempt, is_unfinished
+from seatrial.harness.trial.shrinking.reproduction import Reproduction
+from seatrial.harness.trial.shrinking.verification import Answer, Verification
+from seatrial.text.wording import plural
+
+FIRST_TRIAL: Final = Drawn(0)
+KNOWN_SHARE_MAX: Final = 0.25  # While a finding has occurred in more of the trials, the next ones avoid its cause.
+AVOIDANCE_MAX: Final = 0.9  # Other bugs may need the same value of a tunable.
+# A search does not list a trial's omission if another trial has this count for the same subject.
+MADE_UP_BY: Final = {
+    OmissionKind.OPERATION: CountKind.ACKNOWLEDGED,
+    OmissionKind.RESTART: CountKind.ANSWERS_RECALLED,
+    OmissionKind.READ: CountKind.READS_COMPARED,
+    OmissionKind.NODE: CountKind.PARTICIPANTS,
+    OmissionKind.SPARE: CountKind.PARTICIPANTS,
+    OmissionKind.WITNESS: CountKind.MEMBERS,
+    OmissionKind.MEMBER: CountKind.MEMBERS,
+    OmissionKind.REPLICA: CountKind.MEMBERS,
+}
+FAILED_FAST: Final = "--fail-fast stops at the first finding"
+WITHIN_BLOCKS: Final = (
+    "races between adjacent instructions, because threads switch only between basic blocks "
+    "(a build with -fsanitize=thread or Go's -race shows them)"
+)
+
+
+@dataclass(slots=True, kw_only=True)
+class Group:
+    """The trials that had one doubt or one logged error, and the shortest of them."""
+
+    name: str
+    message: str
+    example: Attempt
+    first_cpu_s: float  # the CPU time of the search until the end of the first
+    seeds: set[int] = field(default_factory=set)
+
+    def shown(self) -> ShownGroup:
+        return ShownGroup(
+            anomaly=self.name,
+            message=self.message,
+            seeds=sorted(self.seeds),
+            first_cpu_s=round(self.first_cpu_s, 1),
+            faults=self.example.faults,
+            run_directory=str(self.example.directory),
+            replay=self.example.summary.replay,
+        )
+
+
+def examination_of(run: Finished) -> Examination:
+    """Return the examination that the worker has added to a run. One that died has none."""
+    return run.examination or Examination()
+
+
+def attempt_of(trial: Trial, run: Finished) -> Attempt:
+    trial = structs.replace(trial, deletions=trial.deletions or run.summary.deletions)
+    return Attempt(trial, run.summary, examination_of(run).events)
+
+
+def counts_as_trial(purpose: Purpose, run: RunSummary) -> bool:
+    """Return whether a run's doubts count. A comparison without a verdict has not cleared its failure."""
+    return isinstance(purpose, NewTrial) or (isinstance(purpose, Comparison) and is_unfinished(run))
+
+
+@dataclass(slots=True, kw_only=True)
+class Campaign:
+    """The state of a search. `kinds` are its faults, and those in `required` must take effect for VALID."""
+
+    kinds: Collection[str]
+    required: Collection[str] = ()
+    findings: FindingSet = field(default_factory=FindingSet)
+    checklist: Checklist = field(default_factory=Checklist)
+    facts: Facts = field(default_factory=Facts)
+    journal: Callable[[Record], None] = lambda _: None
+    totals: Totals = field(default_factory=Totals)  # The other counts omit the searches that this one continues.
+    retried: list[EntryTried] = field(default_factory=list)
+    trials: int = 0
+    spoiled: list[str] = field(default_factory=list)  # the reasons of the trials that had to run again
+    cut_by_limit: int = 0
+    cut_repeats: int = 0
+    passed: int = 0
+    cut_short: int = 0  # the trials that a problem ended before their last check
+    routine: set[str] = field(default_factory=set)  # the templates of the log lines of passing episodes
+    effective: Counter[str] = field(default_factory=Counter)
+    effective_until_end: set[str] = field(default_factory=set)  # the kinds of fault in trials that were not cut short
+    tunables: Counter[Tunable] = field(default_factory=Counter)  # the number of trials with each value
+    documented: Counter[str] = field(default_factory=Counter)
+    omissions: dict[Hashable, tuple[Omission, int]] = field(default_factory=dict)  # with its trials, by its identity
+    edition_warnings: dict[str, str] = field(default_factory=dict)  # the first message of each anomaly or habit
+    exceptions: dict[str, Group] = field(default_factory=dict)
+    _doubts: dict[tuple[int | None, Hashable], Group] = field(default_factory=dict)  # with any unusual size
+    _has_drawn_trial: bool = False
+    _established: set[tuple[CountKind, str]] = field(default_factory=set)
+    _attendance: Attendance = field(default_factory=Attendance)  # in the trials of the usual size
+    _unvouched: list[Attempt] = field(default_factory=list)  # the failures after a call that the engine refused
+    _set_aside: list[str] = field(default_factory=list)  # Each names a run that failed only beside other clusters.
+    _failures_of_items: list[tuple[str, Cause]] = field(default_factory=list)  # with the names of the items
+    has_failed_fast: bool = False
+    moved: Moved | None = None
+    directories: set[Path] = field(default_factory=set)
+
+    @classmethod
+    def of(cls, began: Began, totals: Totals | None = None) -> Campaign:
+        """Return the state before a search's first run. `totals` are those of the searches that it continues."""
+        return cls(
+            kinds=began.kinds,
+            required=began.required,
+            findings=FindingSet(began.stored),
+            checklist=Checklist(began.checklist),
+            facts=Facts(began.facts),
+            totals=totals or Totals(),
+        )
+
+    def add(
+        self,
+        trial: Trial,
+        run: Finished,
+        purpose: Purpose = FIRST_TRIAL,
+        *,
+        is_usual_size: bool = True,
+        replaced_by: Control | None = None,
+        facts: Sequence[Fact] = (),
+    ) -> Attempt:
+        """Record the result of a run. `is_usual_size` is false if the search chose another number of nodes for it."""
+        attempt, examination = attempt_of(trial, run), examination_of(run)
+        is_no_evidence = isinstance(purpose, Probe) or replaced_by is Control.ALONE
+        if is_no_evidence:
+            examination = Examination()
+        ran = Ran(
+            trial=trial,
+            summary=run.summary,
+            examination=examination,
+            cpu_s=run.cpu_s,
+            purpose=purpose,
+            replaced_by=replaced_by,
+            facts=(*facts, *self.facts.new_in(run)),
+            is_attempt=replaced_by is not None or not counts_as_trial(purpose, run.summary),
+            is_usual_size=is_usual_size,
+            is_spoiled=replaced_by is not None and not is_no_evidence and bool(doubts_of(run.summary)),
+        )
+        self.record(ran)
+        if replaced_by is not Control.ALONE:  # The shared host keeps that directory until the failure has recurred.
+            self._prune(attempt.directory)
+        return attempt
+
+    def add_verification(self, entry: StoredFinding, verification: Verification) -> None:
+        """Record the retry of an entry. One of release 0.6.0 or earlier gets its baseline if its script has failed."""
+        failure = None if verification.is_failure_a_variation else verification.failure
+        if failure and not entry.reproduction.has_baseline:
+            entry = structs.replace(entry, reproduction=entry.reproduction.including(failure.summary))
+        verified = Verified(entry.title, verification.answer, verification.describe())
+        obstacle = verification.reason if verification.unfinished > verification.passes + verification.weak else ""
+        self.record(EntryTried(entry=entry, verified=verified, obstacle=obstacle))
+
+    def amend(self, finding: Finding, **facts: Any) -> None:
+        """Record what has been learned about a finding's kept run. `facts` are fields of `Studied`."""
+        known = Studied(
+            signature=finding.signature,
+            run_directory=finding.example.summary.run_directory,
+            is_minimal=finding.is_minimal,
+            reproduction=finding.reproduction,
+            companions=finding.companions,
+            story=finding.failure.story,
+        )
+        if (studied := structs.replace(known, **facts)) != known:
+            self.record(studied)
+
+    def decide(self, finding: Finding, *, has_recurred: bool) -> None:
+        """Record whether an undecided failure has recurred with the faults of its entry."""
+        directory = finding.example.summary.run_directory
+        self.record(Decided(signature=finding.signature, run_directory=directory, has_recurred=has_recurred))
+        self._prune(finding.example.directory)
+
+    def record(self, record: Record) -> None:
+        self.journal(record)
+        self.apply(record)
+
+    def apply(self, record: Record) -> None:
+        """Update the state. This touches no file."""
+        match record:
+            case Ran():
+                self._apply_run(record)
+            case Studied():
+                self._apply_study(record)
+            case Decided():
+                self.findings.decide(record.signature, record.run_directory, has_recurred=record.has_recurred)
+            case EntryTried():
+                self.retried.append(record)
+            case Moved():
+                self.moved = record
+                self.facts.leave_engine(record.reason)
+            case Spent():
+                self.totals.cpu_s += record.cpu_s
+            case Ended():
+                self.cut_by_limit += record.cut
+                self.cut_repeats += record.cut_repeats
+                self.has_failed_fast |= record.has_failed_fast
+                self.checklist.end(record.problem or (FAILED_FAST if record.has_failed_fast else ""))
+
+    def _apply_study(self, study: Studied) -> None:
+        for finding in list(self.findings):
+            if (finding.signature, finding.example.summary.run_directory) == (study.signature, study.run_directory):
+                self.findings.study(
+                    finding,
+                    is_minimal=study.is_minimal,
+                    reproduction=study.reproduction,
+                    companions=study.companions,
+                    story=study.story,
+                )
+
+    def _apply_run(self, ran: Ran) -> None:
+        run = Finished(ran.summary, ran.cpu_s, ran.examination)
+        example, failures = attempt_of(ran.trial, run), ran.examination.failures
+        self.totals.add(ran)
+        self.routine.update(ran.examination.routine)
+        for fact in ran.facts:
+            self.facts.learn(fact)
+        if ran.is_spoiled:
+            self.spoiled.append(ran.summary.reason)
+            if ran.summary.was_checked and why_unsuited(ran.summary):
+                self._unvouched = [*self._unconfirmed, example]
+        has_failed_item = bool(failures and ran.examination.item)
+        if isinstance(ran.purpose, Item) and (has_failed_item or not ran.is_attempt):
+            of_item = item_run(ran.summary, ran.examination, ran.trial.nodes)
+            self.checklist.add(ran.purpose.name, of_item, ran.cpu_s)
+            self.facts.add_failover(of_item.failover_s)
+            self._failures_of_items += [(ran.purpose.name, Cause.of(failure, ran.trial.nodes)) for failure in failures]
+        if not example.faults:
+            self.checklist.add_faultless(failure.problem.signature for failure in failures)
+        if ran.is_attempt:
+            self._set_aside += [one.text for one in ran.summary.not_tested if one.kind is OmissionKind.UNCONFIRMED]
+        else:
+            self._count(example, ran.examination)
+            self.facts.add_trial(ran.trial, ran.summary, is_usual_size=ran.is_usual_size)
+            if ran.is_usual_size:
+                self._attendance.add(ran.summary.not_tested, ran.summary.established)
+            self._record_outcome(example, ran)
+        for failure in failures:
+            was_new = self.findings.is_new(failure.problem.signature)
+            finding = self.findings.add(failure, example, self.totals.cpu_s)
+            has_seed = bool(finding.seeds) or (was_new and finding in self.findings.undecided())
+            if not (ran.is_attempt and has_seed):
+                finding.seeds.add(example.trial.seed)
+
+    def _count(self, example: Attempt, examination: Examination) -> None:
+        trial, summary = example.trial, example.summary
+        self.trials += 1
+        self._established.update(count.identity for count in summary.established)
+        self.tunables.update(tunables_of(trial))
+        self.effective += Counter(summary.faults.bit)
+        for identity, omission in {omission.identity: omission for omission in summary.not_tested}.items():
+            first, trials = self.omissions.get(identity, (omission, 0))
+            self.omissions[identity] = first, trials + 1
+        for warning in summary.edition_warnings:
+            anomaly, habit = warning.signature.anomaly, warning.signature.error
+            self.edition_warnings.setdefault(habit if anomaly == UNDECLARED_HABIT else anomaly, warning.describe())
+        for error in examination.exceptions:
+            group = self._group(error.name, f"{error.text} ({error.place})", example)
+            _add_to(self.exceptions.setdefault(template_of(error.text), group), group)
+
+    def _record_outcome(self, example: Attempt, run: Ran) -> None:
+        """Count a trial as passed, or record why it has not passed. A problem excuses only the doubts it caused."""
+        trial, doubts = example.trial, doubts_of(run.summary)
+        documented = [problem for problem in run.summary.problems if problem.documented]
+        self.documented.update({problem.documented for problem in documented})
+        failed = {failure.problem.signature for failure in run.examination.failures}
+        if any(doubt.caused_by in failed for doubt in doubts):
+            self.cut_short += 1
+        else:
+            self.effective_until_end.update(kind for kind, count in run.summary.faults.bit.items() if count)
+        if not isinstance(run.purpose, Item):  # An item tests too little to make up for the other trials.
+            self._has_drawn_trial = True
+            self.passed += not (doubts or documented)
+        causes = failed | {problem.signature for problem in documented}
+        unexplained = [doubt for doubt in doubts if doubt.caused_by not in causes]
+        if not unexplained or run.summary.has_stopped_for(StopKind.LARGE_VALUES_REFUSED):
+            return
+        reason = "; ".join(doubt.text for doubt in unexplained)
+        size_that_may_not_start = None if run.is_usual_size or run.summary.was_checked else trial.nodes
+        key = size_that_may_not_start, frozenset(map(_identity_of, unexplained))
+        group = self._group("unknown", reason, example)
+        _add_to(self._doubts.setdefault(key, group), group)
+
+    @property
+    def doubts(self) -> list[Group]:
+        unusable = self.facts.unusable_nodes
+        return [group for (nodes, _), group in self._doubts.items() if nodes not in unusable]
+
+    def avoided(self) -> set[str]:
+        """Return the kinds of fault that the next trial should omit, so that frequent findings hide no other bugs."""
+        frequent = (finding for finding in self.findings if len(finding.seeds) > KNOWN_SHARE_MAX * self.trials)
+        return {kind for finding in frequent for kind in self._faults_to_avoid(finding)}
+
+    def _faults_to_avoid(self, finding: Finding) -> set[str]:
+        """Return the fault of a finding that trials use least, and those with its effect. Omitting one is enough."""
+        weights = {fault.name: weight for fault, weight in STEP_WEIGHTS.items()}
+        kinds = finding.entry.cause.faults if finding.entry else finding.failure.kinds
+        rarest = sorted(kinds, key=lambda kind: weights.get(kind, 0))[:1]
+        return {*rarest, *like(rarest, self.kinds, finding.example.trial.nodes)}
+
+    def _avoided_for_accepted(self) -> set[str]:
+        """Return the kinds of fault that need not take effect, because trials avoid them for an accepted finding."""
+        return {kind for finding in self.findings.accepted() for kind in self._faults_to_avoid(finding)}
+
+    def avoided_tunables(self, rng: Rng) -> set[Tunable]:
+        """Return the option values that the next trial should avoid, so that known findings do not hide other bugs.
+
+        Each finding has one suspect: of the values that all its trials shared, the one that the search has tried least.
+        The more often the finding has occurred, the likelier its suspect is avoided.
+        """
+        avoided = set()
+        for finding in self.findings:
+            occurrences = len(finding.seeds)
+            chance_to_avoid = min(AVOIDANCE_MAX, occurrences / (occurrences + 1))
+            if finding.tunables and rng.chance(chance_to_avoid):
+                avoided.add(min(sorted(finding.tunables), key=lambda value: self.tunables[value]))
+        return avoided
+
+    def _group(self, name: str, message: str, example: Attempt) -> Group:
+        return Group(
+            name=name, message=message, example=example, first_cpu_s=self.totals.cpu_s, seeds={example.trial.seed}
+        )
+
+    @property
+    def examples(self) -> list[Attempt]:
+        set_aside = (run for finding in self.findings for run in finding.set_aside)
+        keepers: list[Finding | Group] = [*self.findings, *set_aside, *self._doubts.values(), *self.exceptions.values()]
+        return [*(keeper.example for keeper in keepers), *self._unconfirmed]
+
+    @property
+    def _unconfirmed(self) -> list[Attempt]:
+        """The failures under the engine that have not recurred on real processes. Each may still be a rare bug."""
+        failed = {seed for finding in self.findings for seed in finding.seeds}
+        return [run for run in self._unvouched if run.trial.seed not in failed]
+
+    def _prune(self, newest: Path) -> None:
+        """Delete this run directory and the earlier ones, unless they are examples."""
+        kept = {example.directory for example in self.examples}
+        for directory in {*self.directories, newest} - kept:
+            remove_run(directory)
+        self.directories = kept
+
+    def _retry_of(self, entry: StoredFinding) -> EntryTried | None:
+        """Return the most telling retry of an entry. Merged searches have one each."""
+        retries = [one for one in self.retried if one.entry.identity == entry.identity]
+        return min(retries, key=lambda one: (bool(one.obstacle), one.verified.answer is not Answer.FIXED), default=None)
+
+    def _unseen(self) -> list[StoredFinding]:
+        return [entry for entry in self.findings.stored if not self.findings.has_seen(entry)]
+
+    def shortcoming(self) -> str:
+        """Return why a search without a finding is not VALID, or ""."""
+        if self.has_failed_fast and self.findings.reported():
+            return ""  # It has left out the trials on purpose.
+        if absence := self._attendance.shortcoming():
+            return absence
+        if self.doubts:
+            return f"{sum(len(group.seeds) for group in self.doubts)} of {self.trials} trials had no verdict"
+        if self.cut_by_limit and not self._has_drawn_trial:
+            return "no random trial ended in time: use a longer --time-limit"
+        avoided = self._avoided_for_accepted()
+        required = [kind for kind in self.required if kind not in avoided]
+        if missing := [kind for kind in required if not self.effective[kind]]:
+            return f"no {' or '.join(missing)} took effect: use a longer --budget"
+        if self.findings.reported():
+            return ""
+        for entry in self._unseen():
+            retry = self._retry_of(entry)
+            if obstacle := (retry.obstacle if retry else "the search ended first; use a longer --time-limit"):
+                return f"the stored finding '{entry.title}' could not be tried: {obstacle}"
+        unfinished = [kind for kind in required if kind not in self.effective_until_end]
+        if self.cut_short and (unfinished or not (self.passed and self.effective_until_end)):
+            trials = f"every trial with {' or '.join(unfinished)}" if unfinished else "every trial with a fault"
+            return f"an accepted problem ended {trials} early, which can hide others: fix it, or choose other --faults"
+        if self.documented and not self.passed:
+            return "every trial had anomalies that the system documents, which can hide others: choose other --faults"
+        if self.facts.large_values_refused and not self.passed:
+            return "the system refused large values, and no other trial ran: use a longer --budget"
+        if reads := self._uncompared_reads():
+            remedy = 'use a longer --budget, or set volatile = ["*"] in a read whose answer need not survive'
+            return f"no answer to {' or '.join(reads)} was compared across a fault: {remedy}"
+        return "" if self.effective else "no fault took effect: use a longer --budget, or choose other --faults"
+
+    def _uncompared_reads(self) -> list[str]:
+        reads = (one.subject for one, _ in self.omissions.values() if one.kind is OmissionKind.READ)
+        return [read for read in reads if (CountKind.READS_COMPARED, read) not in self._established]
+
+    def _omitted(self) -> Iterator[str]:
+        """Yield a sentence for each thing that a trial, or the whole search, did not test."""
+        if self.facts.lacks_keys:
+            yield WITHOUT_REGISTERS
+        for omission, trials in self.omissions.values():
+            if (MADE_UP_BY.get(omission.kind), omission.subject) in self._established:
+                continue
+            if omission.subject == "failover" and (CountKind.FAILOVERS, "") in self._established:
+                continue
+            yield omission.text if trials == self.trials else f"in {trials} of {self.trials} trials, {omission.text}"
+        if self.cut_short and not self.findings.reported():
+            yield f"the rest of {plural(self.cut_short, 'trial')} that an accepted problem ended early"
+            if only_there := [kind for kind in self.kinds if kind in self.effective.keys() - self.effective_until_end]:
+                yield f"{', '.join(only_there)} took effect only in such trials"
+        if self.has_failed_fast:
+            yield f"the remaining trials, because {FAILED_FAST}"
+        if avoided := sorted(self._avoided_for_accepted().intersection(self.kinds) - self.effective.keys()):
+            yield f"{', '.join(avoided)}, which the trials avoided because of an accepted finding"
+        if self.cut_by_limit:
+            yield f"{plural(self.cut_by_limit, 'run')} that --time-limit ended"
+        if self.cut_repeats:
+            yield f"{self.cut_repeats} of them would have shown whether a failure needs the faults of a known finding"
+        for title in dict.fromkeys(finding.title for finding in self.findings.undecided()):
+            yield f"{title} may be an accepted finding: the search ended before it was tried with the accepted faults"
+        if self.spoiled:
+            yield f"the first run of {plural(len(self.spoiled), 'trial')} that had to run again: {self.spoiled[0]:.200}"
+        yield from self._set_aside
+        for run in self._unconfirmed:
+            yield f"a failure that only the engine showed, which may still be a rare bug: {run.summary.replay}"
+        if self.effective[Preempt.name] and self.totals.coverage.programs:
+            yield WITHIN_BLOCKS
+
+    def to_store(self, base: Trial) -> list[StoredFinding]:
+        """Return the entries of earlier searches, and one for each new finding."""
+        entries = [self._with_baseline(entry) for entry in self.findings.stored]
+        for finding, others in self.findings.new_entries():
+            cause = StoredCause.of(
+                finding.failure, self.routine, is_minimal=finding.is_minimal, has_lost=finding.has_lost
+            )
+            reproduction = (finding.reproduction or Reproduction()).including(finding.example.summary)
+            entry = StoredFinding.of(finding.title, cause, finding.example.trial, base, reproduction)
+            also = dict.fromkeys(other.signature for other in others if other.signature != finding.signature)
+            entries.append(structs.replace(entry, also=tuple(also)))
+        return entries
+
+    def _with_baseline(self, entry: StoredFinding) -> StoredFinding:
+        retry = self._retry_of(entry)
+        return structs.replace(entry, reproduction=retry.entry.reproduction) if retry else entry
+
+    def _described(self, finding: Finding, related: Sequence[Finding] = (), accepted: str = "") -> ShownFinding:
+        """Return a finding as search.json lists it, with the findings that the page shows under it."""
+        example, failure, signature = finding.example, finding.failure, finding.signature
+        group = self._group(signature.anomaly, failure.problem.message, example)
+        group.seeds, group.first_cpu_s = finding.seeds, finding.first_cpu_s
+        can_debug = example.trial.runs_in.has_engine
+        can_shrink = example.summary.is_invalid and not (finding.is_short or finding.is_minimal)
+        trial_file = str(RunDirectory(example.directory).trial)
+        shown = structs.replace(group.shown(), after=list(failure.kinds))
+        return ShownFinding(
+            **structs.asdict(shown),
+            title=finding.title,
+            harm=str(signature.harm),
+            error=signature.error,
+            place=signature.place,
+            is_minimal=finding.is_minimal,
+            is_new=not accepted and self.findings.entry_of(finding) is None,
+            accepted=accepted,
+            also=[other.signature.anomaly for other in related],
+            related=[self._described(other) for other in related],
+            story=story_of(failure, self.routine),
+            life=failure.story.life if failure.story else None,
+            suspects=failure.story.suspects if failure.story else (),
+            debug=shlex.join(["seatrial", "debug", str(example.directory)]) if can_debug else "",
+            shrink=shlex.join(["seatrial", "run", trial_file, "--shrink"]) if can_shrink else "",
+            reproduction=finding.reproduction and finding.reproduction.rate,
+            verify=shlex.join(["seatrial", "verify", str(example.directory)]),
+        )
+
+    def shown_checklist(self) -> list[ShownItem]:
+        replays: dict[str, dict[Signature, str]] = {}
+        for name, seen in self._failures_of_items:
+            if finding := self.findings.reported_for(seen):
+                replays.setdefault(name, {})[seen.signature] = finding.example.summary.replay
+        return self.checklist.shown(replays)
+
+    def to_data(self, problem: str = "") -> dict[str, Any]:
+        return self.result(problem).to_data()
+
+    def result(self, problem: str = "") -> SearchResult:
+        """Return the result so far. `problem` is the reason why the search ended early, if it did."""
+        reason = problem or self.shortcoming()
+        without_finding = "UNKNOWN" if reason else "VALID"
+        findings = [self._described(first, related) for first, *related in self.findings.grouped()]
+        accepted = [self._described(one, accepted=one.entry.accepted) for one in self.findings.accepted() if one.entry]
+        verified = [retry.verified for retry in map(self._retry_of, self._unseen()) if retry]
+        return SearchResult(
+            validity="INVALID" if findings else without_finding,
+            reason=reason,
+            findings=findings,
+            checklist=self.shown_checklist(),
+            accepted=accepted,
+            no_longer_seen=[one.title for one in verified],
+            verified=verified,
+            unknown=[structs.replace(group.shown(), remedy=group.example.summary.remedy) for group in self.doubts],
+            exceptions=[group.shown() for group in self.exceptions.values()],
+            edition_warnings=list(self.edition_warnings.values()),
+            documented=dict(self.documented),
+            not_tested=list(self._omitted()),
+            established=list(self.totals.established),
+            trials=self.totals.trials,
+            earlier_trials=self.totals.trials - self.trials,
+            rounds=self.totals.episodes,
+            operations=self.totals.operations,
+            elections=self.totals.elections,
+            cpu_s=round(self.totals.cpu_s, 1),
+            cpu_s_since_new_situation=round(self.totals.cpu_s - self.totals.novel_cpu_s, 1),
+            is_still_gaining=self.totals.is_still_gaining,
+            situations=self.totals.situations,
+            progress=self.totals.progress,
+            nodes=sorted(self.facts.checked),
+            large_values_refused=self.facts.large_values_refused,
+            unusable_nodes={str(nodes): why for nodes, why in self.facts.unusable_nodes.items()},
+            facts=self.facts.shown(),
+            faults={kind: self.totals.effective[kind] for kind in self.kinds},
+        )
+
+
+def _identity_of(doubt: Doubt) -> Hashable:
+    """Return the key that groups a doubt. Unless its subject names a cause, that is its text without numbers."""
+    names_cause = doubt.subject not in ("", TIME_LIMIT)
+    return doubt.identity if names_cause else (doubt.kind, re.sub(r"\d+", "", doubt.text))
+
+
+def _add_to(group: Group, of_one_run: Group) -> None:
+    """Add a run to its group. The run with the fewest faults is the group's example."""
+    group.seeds |= of_one_run.seeds
+    if of_one_run.example.faults < group.example.faults:
+        group.message, group.example = of_one_run.message, of_one_run.example

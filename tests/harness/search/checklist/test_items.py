@@ -1,0 +1,179 @@
+"""The checklist in whole searches on simulated workers."""
+
+from dataclasses import replace
+from xml.etree import ElementTree
+
+import pytest
+from msgspec import structs
+from tests.harness.search.simulated import (
+    SimulatedPool,
+    WithEdition,
+    accepted_loss,
+    loses_after_kill,
+    ran_in,
+    search_in,
+    sound,
+)
+
+from seatrial.checkers.problems import Signature
+from seatrial.harness.cluster.driver import Driver
+from seatrial.harness.faults.generators.plain import has_many_writes
+from seatrial.harness.faults.plan import FaultPlan
+from seatrial.harness.search.checklist.items import Checklist, PlannedItem
+from seatrial.harness.search.findings.examination import examine
+from seatrial.harness.search.findings.item_outcome import ItemOutcome, ItemState, Lack
+from seatrial.harness.search.merging import journals_to_merge, merge
+from seatrial.harness.search.present.summary import format_junit, format_summary
+from seatrial.harness.search.record.journal import journals_in
+from seatrial.harness.search.resuming import replayed
+from seatrial.harness.search.work.purposes import Item
+
+pytestmark = pytest.mark.slow
+SEEN = ItemOutcome(ItemState.PASSED, "<b>seen</b>")
+
+
+def pool_of(rule=sound, shown=SEEN, cpu_s=2.0, **options):
+    def with_evidence(job, run):
+        run = replace(run, cpu_s=cpu_s, summary=structs.replace(run.summary, replay="seatrial run trial.toml"))
+        is_item = job.examine is not examine
+        return replace(run, examination=structs.replace(run.examination, item=shown)) if is_item else run
+
+    return SimulatedPool(rule, spoils=with_evidence, **options)
+
+
+def names_in(result, state):
+    return [item.name for item in result.checklist if item.state is state]
+
+
+@pytest.mark.parametrize("width", [1, 3])
+def test_the_list_is_complete_before_its_one_bug_is_shrunk(tmp_path, width):
+    pool = pool_of(loses_after_kill, width=width)
+    result = search_in(tmp_path / "a", pool, budget_s=10)
+    assert names_in(result, ItemState.FAILED) == ["follower-down", "leader-killed", "restart", "snapshot"]
+    assert len(result.findings) == 1
+    assert [job.seed // 1_000_000 for job in pool.started[:5]] == [1, 2, 3, 6, 8]
+    assert replayed(journals_in(tmp_path / "a")[0]).shown_checklist() == result.checklist
+    assert "FAILED      all nodes restart" in format_summary("s", result, verbose=True)
+    assert "&lt;b&gt;seen" in (tmp_path / "a" / result.report).read_text()
+    cases = [case for case in ElementTree.fromstring(format_junit(result)) if case.get("name").startswith("checklist")]
+    assert sorted(case[0].tag for case in cases) == ["failure"] * 4 + ["skipped"] * 12 + ["system-out"]
+
+
+def test_the_list_takes_nothing_from_the_drawn_trials(tmp_path):
+    with_list, without = pool_of(), pool_of()
+    search_in(tmp_path / "a", with_list, budget_s=10)
+    result = search_in(tmp_path / "b", without, budget_s=10, runs=99)
+    assert [job.trial for job in with_list.started[5:]] == [job.trial for job in without.started]
+    assert "not tested  the checklist requires" in format_summary("s", result, verbose=True)
+
+
+def test_items_alone_do_not_make_a_search_valid(tmp_path):
+    result = search_in(tmp_path / "a", pool_of(hangs=lambda job: not job.place), budget_s=25, limit_s=25)
+    assert names_in(result, ItemState.PASSED) and not names_in(result, ItemState.PENDING)
+    assert result.validity == "UNKNOWN"
+
+
+def test_an_accepted_finding_fails_no_case(tmp_path):
+    accepted = accepted_loss(tmp_path / "a")
+    result = search_in(tmp_path / "b", pool_of(loses_after_kill), budget_s=10, findings=accepted)
+    assert "accepted    all nodes restart" in format_summary("s", result, verbose=True)
+    assert ElementTree.fromstring(format_junit(result)).get("failures") == "0"
+
+
+def test_a_merged_item_has_failed_if_any_of_its_runs_has(tmp_path):
+    search_in(tmp_path / "a", pool_of(), budget_s=10)
+    failed = search_in(tmp_path / "b", pool_of(loses_after_kill), budget_s=10, seed=500)
+    (tmp_path / "c").mkdir()
+    reports, _ = merge(journals_to_merge([tmp_path / "b", tmp_path / "a"]), tmp_path / "c")
+    assert [item.state for item in reports.result("").checklist] == [item.state for item in failed.checklist]
+
+
+@pytest.mark.parametrize(
+    ("budget_s", "environment", "driver", "writes"),
+    [
+        (10, "exact", WithEdition(), [200]),
+        (60, "exact", WithEdition(), [200, 12_000]),
+        (70, "local", WithEdition(), [200, 5_500, 12_000]),
+        (600, "local", Driver(), [200]),
+    ],
+)
+def test_a_long_search_with_an_edition_writes_more_if_it_saw_no_snapshot(
+    tmp_path, budget_s, environment, driver, writes
+):
+    pool = pool_of(shown=ItemOutcome(ItemState.NOT_TESTED, "none", lack=Lack.SNAPSHOT))
+    pool.base, pool.driver = structs.replace(pool.base, environment=environment), driver
+    pool.seconds_of = lambda job: budget_s / 20
+    search_in(tmp_path / "a", pool, budget_s=budget_s)
+    waits = [job.trial.plan[0]["until"]["snapshot"] for job in pool.started if job.seed == 8_000_000]
+    assert [wait["writes_max"] for wait in waits] == writes
+
+
+def test_a_follower_that_ends_the_trial_does_not_hide_the_restart(tmp_path):
+    pool = pool_of(shown=ItemOutcome(ItemState.NOT_TESTED, "ended", lack=Lack.RESTART))
+    search_in(tmp_path / "a", pool, budget_s=70)
+    _, (restart,) = (job.trial.plan for job in pool.started if job.seed == 8_000_000)
+    assert (restart["target"], restart["when"]["snapshot"]["writes_max"]) == ("all", 12_000)
+
+
+def test_another_bug_in_the_short_trial_does_not_prevent_the_long_one(tmp_path):
+    def sticks(trial, kinds):
+        return [Signature("replica-stuck")] * (trial.seed == 8_000_000 and len(kinds) > 1)
+
+    pool = pool_of(sticks, ItemOutcome(ItemState.NOT_TESTED, "none", lack=Lack.SNAPSHOT))
+    search_in(tmp_path / "a", pool, budget_s=60)
+    _, long = (ran for ran in ran_in(tmp_path / "a") if ran.purpose == Item("snapshot"))
+    (job,) = (job for job in pool.started if f"{job.place}/" in long.summary.run_directory and job.place)
+    assert job.trial.plan[0]["when"]["snapshot"]["writes_max"] == 12_000
+
+
+def test_a_finding_of_many_writes_is_measured_well_enough_to_verify_its_fix(tmp_path):
+    def loses_snapshot(trial, kinds):
+        return [Signature("lost-write")] * has_many_writes(FaultPlan.from_data(trial.plan))
+
+    pool = pool_of(loses_snapshot, ItemOutcome(ItemState.NOT_TESTED, "none", lack=Lack.SNAPSHOT), cpu_s=9)
+    pool.base = structs.replace(pool.base, environment="local")
+    (finding,) = search_in(tmp_path / "a", pool, budget_s=60).findings
+    assert not finding.reproduction.is_too_vague
+    first, *measured = (job.trial.plan for job in pool.started if loses_snapshot(job.trial, ()))
+    assert measured == [first] * 4
+
+
+@pytest.mark.parametrize("problem", ["", "interrupted"])
+def test_more_time_is_advised_only_if_it_ran_out(problem):
+    checklist = Checklist([PlannedItem(name="restart", title="", seed=1)])
+    checklist.end(problem)
+    assert ("--budget" in checklist.outcome_of("restart").detail) == (not problem)
+
+
+STALE, TERM, CRASH = (Signature(name) for name in ("nonlinearizable", "term-went-back", "process-crashed"))
+OF_KILLS = ["follower-down", "leader-killed", "restart", "snapshot"]
+
+
+def test_a_problem_that_needs_no_fault_fails_only_the_first_item(tmp_path):
+    result = search_in(tmp_path / "a", pool_of(lambda trial, kinds: [STALE]), budget_s=10)
+    assert result.validity == "INVALID"
+    assert (names_in(result, ItemState.FAILED), names_in(result, ItemState.PASSED)) == (["replication"], OF_KILLS)
+    (restart,) = (item for item in result.checklist if item.name == "restart")
+    assert restart.detail.startswith("<b>seen</b>; the trial also showed nonlinearizable")
+    assert ElementTree.fromstring(format_junit(result)).get("failures") == "2"  # the finding and its item
+
+
+def test_an_item_whose_evidence_is_prevented_by_such_a_problem_is_not_tested(tmp_path):
+    result = search_in(tmp_path / "a", pool_of(lambda trial, kinds: [Signature("lost-write")]), budget_s=10)
+    assert (names_in(result, ItemState.FAILED), names_in(result, ItemState.PASSED)) == (["replication"], [])
+    assert [item.name for item in result.checklist if "because of lost-write" in item.detail] == OF_KILLS
+
+
+def test_an_item_still_fails_by_a_problem_of_its_own_fault(tmp_path):
+    result = search_in(tmp_path / "a", pool_of(lambda _, kinds: [STALE] + [TERM] * ("kill" in kinds)), budget_s=10)
+    failed = {item.name: item.detail.split(":")[0] for item in result.checklist if item.state is ItemState.FAILED}
+    assert failed == {"replication": "nonlinearizable"} | dict.fromkeys(OF_KILLS, "term-went-back")
+    assert [finding.title for finding in result.findings] == ["nonlinearizable", "term-went-back after kill"]
+
+
+def test_a_problem_that_only_shrinking_shows_without_a_fault_fails_the_item_that_first_showed_it(tmp_path):
+    def rule(trial, kinds):
+        return [STALE] * (trial.seed != 1_000_000)
+
+    result = search_in(tmp_path / "a", pool_of(rule), budget_s=10)
+    assert names_in(result, ItemState.FAILED) == ["follower-down"]

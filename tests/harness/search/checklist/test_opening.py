@@ -1,0 +1,79 @@
+"""The checklist respects the options of its search and the claims of its system."""
+
+import asyncio
+
+import pytest
+
+from seatrial.env import Rng
+from seatrial.harness.search.checklist.opening import planned_items, trial_of
+from seatrial.harness.search.draw.trials import Space
+from seatrial.harness.search.record.campaign import Campaign
+from seatrial.harness.search.record.memory import Memory
+from seatrial.harness.search.schedule import next_trial
+from seatrial.harness.trial.settings.episode_load import load_shape_of
+from seatrial.harness.trial.settings.prepared import Prepared
+from seatrial.history import FaultEvent
+
+STATUS = 'status = { url = "http://{peer_address}/", leader = "leader" }'
+
+
+def space_of(tmp_path, faults, nodes=3, line=""):
+    (file := tmp_path / "s.toml").write_text(f'name = "s"\ncommand = ["true"]\nports.peer = 7000\n{line}')
+    return Space.of({"system": str(file), "faults": (faults,), "nodes": nodes, "environment": "local", "seed": 1})
+
+
+@pytest.mark.parametrize(
+    ("faults", "nodes", "line", "names"),
+    [
+        ("kill", 3, "", "follower-down leader-killed restart snapshot"),
+        ("kill", 1, "", "restart snapshot"),
+        ("terminate", 3, STATUS, "follower-down restart snapshot"),
+        ("kill:leader", 3, STATUS, "leader-killed"),
+        ("isolate", 5, STATUS, "leader-partitioned minority snapshot"),
+        ("latency", 3, "", ""),
+        ("kill", 3, "majority_serves = false", "restart snapshot"),
+        ("kill", 3, "survives_on_all_nodes = []", "follower-down leader-killed snapshot"),
+    ],
+)
+def test_only_what_is_requested_and_claimed_is_tried(tmp_path, faults, nodes, line, names):
+    space = space_of(tmp_path, faults, nodes, line)
+    items = [item for item in planned_items(space, 1) if not item.obstacle]
+    assert [item.name for item in items] == ["replication", *names.split()]
+    planned = [fault for item in items for fault in Prepared.of(trial_of(item, space)).plan.faults]
+    assert {fault.kind for fault in planned} <= {faults.partition(":")[0]}
+    assert any(fault.target == "all" for fault in planned) == ("restart" in names)
+
+
+@pytest.mark.parametrize(("observed_s", "storm_ms"), [(0.3, 1000), (1.6, 1000), (5.2, 6000)])
+def test_storms_slow_down_to_the_observed_failover(tmp_path, observed_s, storm_ms):
+    space, campaign = space_of(tmp_path, "kill"), Campaign(kinds=["kill"])
+    campaign.facts.add_failover(observed_s)
+    plan = next_trial(space, campaign, Memory(system="s")).plan
+    assert {fault["settings"]["failover_ms"] for fault in plan if fault["kind"] == "storm"} == {storm_ms}
+
+
+def test_the_clients_send_during_the_restart_that_follows_a_snapshot(tmp_path):
+    """Otherwise the trial has no verdict."""
+    space = space_of(tmp_path, "kill", nodes=1)
+    trial = trial_of(next(item for item in planned_items(space, 1) if item.name == "snapshot"), space)
+
+    async def restart():
+        shape = load_shape_of(trial, Prepared.of(trial).plan, 1, Rng(1))
+        assert shape.is_quiet(0)
+        shape.on_fault(FaultEvent(time_ns=0, type="inject", id=0, fault="kill", description="", targets=(1,)))
+        assert not shape.is_quiet(0)
+
+    asyncio.run(restart())
+
+
+def test_only_edition_0_8_adds_items_and_the_short_write(tmp_path):
+    def tried(line):
+        (file := tmp_path / f"{len(line)}.toml").write_text(
+            f'name = "s"\ncommand = ["true"]\nports.peer = 7000\n{line}'
+        )
+        space = Space.of({"system": str(file), "environment": "local", "seed": 1})
+        return {item.name: item.seed for item in planned_items(space, 1) if not item.obstacle}, space.kinds
+
+    (old, old_kinds), (new, new_kinds) = tried(""), tried('edition = "0.8"')
+    assert old.items() < new.items() and max(old.values()) < 10_000_000 < min(new[name] for name in new.keys() - old)
+    assert ("short-write" in old_kinds, "short-write" in new_kinds) == (False, "fail-call" in new_kinds)

@@ -1,0 +1,109 @@
+"""Each item of edition 0.8 passes on the example store, with or without its status, and fails with its own mistake."""
+
+import re
+import shutil
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from seatrial.cli.doctor.checklist import run_checklist
+from seatrial.harness.faults.catalogue import CHECKLIST
+from seatrial.harness.search.checklist.items import Checklist
+from seatrial.harness.search.checklist.opening import planned_items
+from seatrial.harness.search.draw.facts import Facts
+from seatrial.harness.search.draw.trials import Space
+from seatrial.harness.search.probes import first_facts
+
+pytestmark = [pytest.mark.slow, pytest.mark.full, pytest.mark.timeout(900)]
+RAFT = Path(__file__).parents[4] / "examples" / "raft"
+SILENT_PEERS = "now - MAX(peers[1].heard, MAX(peers[2].heard, peers[3].heard)) > 200"
+# The leader appends an entry again if a follower has not confirmed it in time.
+PROPOSE_AGAIN = """
+    static long awaited, since;
+    if (role == LEADER && now - since > 300) {
+        EACH_PEER(p) if (awaited > peers[p].match) { Entry again = *entry(awaited); store(last() + 1, &again); }
+        awaited = 0, since = now;
+    }
+    EACH_CONN(c) if (!awaited && c->index && !entry(c->index)->client) awaited = c->index, since = now;
+"""
+# For each item: a part of the source, its replacement, and the start of the anomaly that this causes.
+MISTAKES = {
+    "quorum-lost": ("own_term && majority(copies)", f"own_term && (majority(copies) || {SILENT_PEERS})", "lost-write"),
+    "uncommitted": ("    load();\n", "load(), commit = last(), apply();", ""),
+    "leader-and-follower": (
+        "term++, vote = me,",
+        "if (role == CANDIDATE) abort(); term++, vote = me,",
+        "process-crashed",
+    ),
+    "three-leaders": ("now >= election_at) campaign", "now >= election_at && !restarted) campaign", "no-recovery"),
+    "write-failed": ('must(write(fd, data, size) == (ssize_t)size, "write");', "write(fd, data, size);", "lost-write"),
+    "write-cut-short": (
+        "    save_term();\n    rewrite();",
+        'save_term(); if (f) wal = open("wal", O_WRONLY | O_APPEND); else rewrite();',
+        "lost-write",
+    ),
+    "late-replies": ("        round_now++;\n", f"round_now++; {PROPOSE_AGAIN}", "nonlinearizable"),
+    "large-value": ('respond(c, 413, "", "too large");', "abort();", "process-crashed"),
+}
+
+
+def run_items(directory, names, old="", new="", *, has_status=True, **options):
+    """Build the store with one change to its source, and return these items of its checklist by name."""
+    source, system = (RAFT / "raftkv.c").read_text(), (RAFT / "raftkv.toml").read_text()
+    assert not old or source.count(old) == 1
+    source = source.replace(old, new).replace("    unsigned seed;", 'int restarted = !access("wal", 0); unsigned seed;')
+    (directory / "raftkv.c").write_text(source)
+    subprocess.run([shutil.which("cc") or "gcc", "-w", "-o", "raftkv", "raftkv.c"], cwd=directory, check=True)
+    (file := directory / "raftkv.toml").write_text(system if has_status else re.sub(r"\[status\][^[]*", "", system))
+    options |= {"system": str(file), "environment": "exact", "seed": 1, "bundle": False, "deletions": "never"}
+    space = Space.of(options)
+    checklist = Checklist(item for item in planned_items(space, 1) if item.name in names)
+    facts = Facts(first_facts(space))
+    return {item.name: item for item in run_checklist(checklist, facts, space, directory / "runs")}
+
+
+@pytest.mark.parametrize("has_status", [True, False])
+def test_the_sound_store_passes_every_item_that_it_has_the_operations_for(engine, tmp_path, has_status):
+    items = run_items(tmp_path, CHECKLIST, has_status=has_status)
+    assert {name: item.detail for name, item in items.items() if item.state != "passed"}.keys() == {"member-replaced"}
+    assert not [item.detail for item in items.values() if "each node in turn" in item.detail]
+
+
+@pytest.mark.parametrize(("relays", "state"), [(False, "passed"), (True, "not tested")])
+def test_an_item_is_not_charged_with_the_loss_of_the_leader(engine, tmp_path, monkeypatch, relays, state):
+    """Node 1 always leads first, and every other leader has forgotten the keys. `relays` hides who leads."""
+    monkeypatch.setattr(Facts, "has_known_leader", False if relays else Facts.has_known_leader)
+    old = "now + ELECTION_MS + random() % ELECTION_MS; }"
+    new = """now + ELECTION_MS + (me == 1 && !term ? -250 : random() % ELECTION_MS);
+        if (role == CANDIDATE && me != 1) items.size = 0, memset(slots, 0, sizeof slots); }"""
+    items = run_items(tmp_path, ["replication", "follower-down", "leader-killed"], old, new, has_status=False)
+    assert (items["follower-down"].state, items["leader-killed"].state) == (state, "failed")
+
+
+@pytest.mark.parametrize("name", MISTAKES)
+def test_an_item_fails_with_its_mistake(engine, tmp_path, name):
+    old, new, anomaly = MISTAKES[name]
+    item = run_items(tmp_path, [name], old, new)[name]
+    assert item.state == "failed" and item.detail.startswith(anomaly), item.detail
+
+
+def test_a_weakly_consistent_store_gets_no_large_value_that_would_leave_its_run_undecided(engine, tmp_path):
+    item = run_items(tmp_path, ["large-value"], consistency="eventual")["large-value"]
+    assert item.state == "not tested" and "requires --consistency linearizable" in item.detail
+
+
+def test_a_store_that_keeps_only_the_number_has_not_shown_a_large_value(engine, tmp_path):
+    item = run_items(tmp_path, ["large-value"], "size > REQUEST_BYTES_MAX", "0")["large-value"]
+    assert item.state == "not tested" and "only the number" in item.detail
+
+
+@pytest.mark.parametrize("has_status", [True, False])
+@pytest.mark.parametrize(
+    ("vote", "state", "text"),
+    [("return 0;", "not tested", "never accepted a write"), ("abort();", "failed", "process-crashed")],
+)
+def test_a_cluster_without_a_leader_says_so_and_its_panic_is_a_finding(engine, tmp_path, has_status, vote, state, text):
+    old = "static int on_vote(Message *m) {"
+    item = run_items(tmp_path, ["replication"], old, f"{old} {vote}", has_status=has_status)["replication"]
+    assert item.state == state and text in item.detail[:80], item.detail

@@ -1,0 +1,225 @@
+"""A search reports every signature that it has seen, unless the user has accepted that very signature."""
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+from tests.harness.search.made_up import BASE, accepting, failure, finished, searched
+
+from seatrial.checkers.problems import Signature
+from seatrial.harness.search.present.summary import format_junit, format_summary
+from seatrial.harness.search.work.purposes import Drawn, Study
+
+SIGNATURES = [
+    *(Signature(name) for name in ("lost-write", "nonlinearizable", "term-went-back", "no-recovery")),
+    *(Signature("thread-died", "AssertionError", place) for place in ("compact", "export")),
+    *(Signature("process-crashed", error) for error in ("SIGSEGV", "panic the log has a gap")),
+]
+kinds = st.lists(st.sampled_from(["kill", "pause", "cut"]), min_size=1, max_size=3).map(" ".join)
+
+
+def failure_with(signature, faults):
+    return failure(faults, name=signature.anomaly, error=signature.error, place=signature.place)
+
+
+@pytest.fixture(autouse=True)
+def elsewhere(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+
+
+def listed(findings):
+    shown = [one for first in findings for one in (first, *first["related"])]
+    smallest_last = sorted(shown, key=lambda one: -one["faults"])
+    return {Signature(one["anomaly"], one["error"], one["place"]): one["faults"] for one in smallest_last}
+
+
+@pytest.mark.slow
+@settings(max_examples=60)
+@given(
+    st.lists(
+        st.tuples(st.lists(st.sampled_from(SIGNATURES), max_size=3, unique=True), kinds, st.booleans()), max_size=6
+    ),
+    st.lists(st.tuples(st.sampled_from(SIGNATURES), kinds), max_size=3),
+    st.booleans(),
+    st.randoms(use_true_random=False),
+)
+@pytest.mark.full
+def test_each_signature_is_reported_or_accepted_by_name_in_any_order(runs, accepted, is_minimal, random):
+    stored = [entry for one in accepted for entry in accepting(failure_with(*one), is_minimal=is_minimal)]
+
+    def result_of(ordered):
+        campaign = searched(stored=stored)
+        for signatures, faults, is_attempt in ordered:
+            run = finished(*(failure_with(signature, faults) for signature in signatures))
+            campaign.add(BASE, run, Study() if is_attempt else Drawn(0))
+        return campaign.result()
+
+    whole = result_of(runs)
+    result = whole.to_data()
+    reported, passed = listed(result["findings"]), listed(result["accepted"])
+    assert {signature for signatures, _, _ in runs for signature in signatures} == {*reported, *passed}
+    assert set(passed) <= {signature for signature, _ in accepted}
+    assert (result["validity"] == "INVALID") == bool(reported)
+    text, junit = format_summary("store", whole, verbose=True), format_junit(whole).decode()
+    assert all(signature.describe() in text and signature.describe() in junit for signature in reported)
+    shuffled = result_of(random.sample(runs, len(runs))).to_data()
+    assert (shuffled["validity"], listed(shuffled["findings"])) == (result["validity"], reported)
+
+
+def test_the_worst_harm_leads_and_the_smallest_run_of_each_signature_is_kept(tmp_path):
+    stale, lost = ({"name": name} for name in ("nonlinearizable", "lost-write"))
+    runs = [
+        finished(failure("kill kill kill", **stale), failure("kill kill kill", **lost), directory=tmp_path / "both"),
+        finished(failure("kill kill", **stale), directory=tmp_path / "larger"),
+        finished(failure("kill", **stale), directory=tmp_path / "smallest"),
+    ]
+    for name in ("both", "larger", "smallest"):
+        (tmp_path / name).mkdir()
+    campaign = searched(*runs)
+    campaign.amend(campaign.findings.reported()[0], is_minimal=True)
+    (finding,) = campaign.to_data()["findings"]
+    assert (finding["title"], finding["also"]) == ("lost-write after kill", ["nonlinearizable"])
+    assert sorted(path.name for path in tmp_path.iterdir()) == ["both", "smallest"]
+    assert [(entry.title, *entry.also) for entry in campaign.to_store(BASE)] == [
+        ("lost-write after kill", Signature("nonlinearizable"))
+    ]
+
+
+LOST = {"name": "lost-write"}
+DIED = {"name": "thread-died", "error": "AssertionError"}
+
+
+@pytest.mark.parametrize(
+    ("accepted", "seen", "reported"),
+    [
+        (failure("kill", **LOST), [failure("kill kill", **LOST)], []),
+        (failure("kill", name="term-went-back"), [failure("kill", **LOST)], ["lost-write after kill"]),
+        (failure("kill", **LOST), [failure("pause", **LOST)], ["lost-write after pause"]),
+        (failure("kill pause", **LOST), [failure("pause", **LOST)], ["lost-write after pause"]),
+        # With further faults, it is the accepted bug only if that still exists.
+        (failure("kill", **LOST), [failure("cut kill", **LOST), failure("kill", **LOST)], []),
+        (failure("kill", **LOST), [failure("cut kill", **LOST)], ["lost-write after cut and kill"]),
+        (failure("kill", **DIED, place="export"), [failure("pause", **DIED, place="export")], []),
+        (
+            failure("kill", **DIED, place="export"),
+            [failure("kill", **DIED, place="a")],
+            ["thread-died in a after kill"],
+        ),
+    ],
+)
+def test_accepting_covers_only_what_the_user_saw(accepted, seen, reported):
+    result = searched(*map(finished, seen), stored=accepting(accepted)).to_data()
+    assert [finding["title"] for finding in result["findings"]] == reported
+    assert result["validity"] == ("INVALID" if reported else "VALID")
+
+
+@pytest.mark.parametrize(("faults", "validity"), [("kill", "VALID"), ("pause", "INVALID"), ("kill pause", "INVALID")])
+def test_an_entry_that_was_not_shrunk_covers_the_subsets_of_its_faults(faults, validity):
+    stored = accepting(failure("kill cut", **LOST), is_minimal=False)
+    assert searched(finished(failure(faults, **LOST)), stored=stored).to_data()["validity"] == validity
+
+
+@pytest.mark.parametrize(("faults", "leading"), [(1, "nonlinearizable"), (9, "nonlinearizable"), (25, "lost-write")])
+def test_a_much_shorter_script_leads_its_group(faults, leading):
+    many, fewer = " ".join(["kill"] * 30), " ".join(["kill"] * faults)
+    both = finished(failure(many, name="lost-write"), failure(many, name="nonlinearizable"))
+    (first,) = searched(both, finished(failure(fewer, name="nonlinearizable"))).to_data()["findings"]
+    assert first["anomaly"] == leading
+
+
+def test_a_crash_that_names_its_function_comes_before_one_that_does_not():
+    campaign = searched()
+    for place in ("", "compact"):
+        campaign.add(BASE, finished(failure("kill", name="process-crashed", error="SIGSEGV", place=place)))
+    assert [finding["place"] for finding in campaign.to_data()["findings"]] == ["compact", ""]
+
+
+def titles_of(campaign):
+    return [[one.title for one in group] for group in campaign.findings.grouped()]
+
+
+def shrunk(campaign):
+    for finding in list(campaign.findings):
+        campaign.amend(finding, is_minimal=True)
+    return campaign
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "findings"),
+    [
+        (LOST, {"name": "nonlinearizable"}, 1),
+        ({"name": "term-went-back"}, {"name": "commit-index-went-back"}, 1),
+        ({"name": "process-crashed"}, {"name": "no-recovery"}, 1),
+        (LOST, {"name": "term-went-back"}, 2),
+        (LOST, DIED, 2),
+        (LOST, {"name": "no-recovery"}, 2),
+        (DIED | {"place": "compact"}, DIED | {"place": "export"}, 2),
+    ],
+)
+def test_the_problems_of_one_script_are_one_finding_and_one_entry_if_one_explains_the_other(first, second, findings):
+    campaign = shrunk(searched(finished(failure("kill", **first), failure("kill", **second))))
+    assert len(campaign.result().findings) == len(campaign.to_store(BASE)) == findings
+
+
+@pytest.mark.parametrize("less", [(), ("kill",)])
+@pytest.mark.parametrize("order", [1, -1])
+def test_a_problem_that_needs_less_absorbs_no_other(less, order):
+    both = finished(failure("cut kill", **LOST), failure("cut kill", name="nonlinearizable"))
+    alone = finished(failure(*less, name="nonlinearizable"), faults=dict.fromkeys(less, 1))
+    campaign = searched(*[both, alone][::order])
+    assert len(titles_of(campaign)) == len(titles_of(shrunk(campaign))) == 2
+
+
+@pytest.mark.parametrize(
+    ("runs", "after"),
+    [
+        (["kill", "cut"], ["kill", "cut"]),
+        (["kill", "cut kill", "power-failure"], ["kill"]),
+        (["kill pause", "cut pause", "pause"], ["pause"]),
+        (["kill pause", "cut latency", ""], [""]),
+        (["power-failure", "kill kill"], ["power-failure", "kill"]),
+        (["kill", "cut", "pause", "latency latency"], ["kill", "cut", "pause"]),
+    ],
+)
+def test_a_signature_has_a_finding_for_each_of_three_causes_even_before_shrinking(runs, after):
+    failures = [failure(*filter(None, [kinds]), **LOST) for kinds in runs]
+    campaign = searched(*(finished(one, faults=None if one.faults else {}) for one in failures))
+    assert [" ".join(finding.failure.kinds) for finding in campaign.findings.reported()] == after
+
+
+def test_a_run_that_lacks_the_faults_which_its_finding_turns_out_to_need_becomes_a_finding(tmp_path):
+    runs = {"first": "kill pause", "second": "cut pause pause", "third": "kill pause pause", "smallest": "kill"}
+    for name in runs:
+        (tmp_path / name).mkdir()
+    campaign = searched(*(finished(failure(kinds, **LOST), directory=tmp_path / name) for name, kinds in runs.items()))
+    assert titles_of(campaign) == [["lost-write after kill"]]
+    assert titles_of(shrunk(campaign)) == [["lost-write after kill"], ["lost-write after cut and pause"]]
+    assert sorted(path.name for path in tmp_path.iterdir()) == ["second", "smallest"]
+
+
+def test_a_loss_that_needs_a_power_failure_stays_beside_one_that_a_kill_causes():
+    campaign = shrunk(searched(finished(failure("pause power-failure", **LOST))))
+    campaign.add(BASE, finished(failure("kill", **LOST)))
+    assert len(titles_of(campaign)) == 2
+
+
+def test_queries_change_nothing():
+    runs = [finished(failure(kinds, **LOST), failure(kinds, **DIED)) for kinds in ("kill pause", "cut pause", "kill")]
+    campaign = searched(*runs, stored=accepting(failure("terminate", **LOST)))
+    before = repr(list(campaign.findings))
+    assert campaign.result() == campaign.result() and campaign.to_store(BASE) == campaign.to_store(BASE)
+    assert repr(list(campaign.findings)) == before
+
+
+@pytest.mark.parametrize(("deleted", "titles"), [("", ["kill", "cut"]), ("cut", ["kill"])])
+def test_a_failure_whose_run_an_earlier_release_has_deleted_is_merged_with_its_signature(deleted, titles):
+    other = searched(*(finished(failure(kind, **LOST), directory=kind) for kind in ("kill", "cut"))).findings
+    merged = searched().findings
+    merged.include(other, is_kept=lambda run: run.directory.name != deleted)
+    assert [finding.failure.kinds[0] for finding in merged.reported()] == titles
+    assert {seed for finding in merged for seed in finding.seeds} == {0, 1}
+
+
+def test_problems_after_several_faults_are_one_finding_only_once_they_are_seen_to_need_the_same():
+    campaign = searched(finished(failure("cut kill", **LOST), failure("cut kill", name="retry-applied-twice")))
+    assert len(titles_of(campaign)) == len(campaign.to_store(BASE)) == 2
+    assert len(titles_of(shrunk(campaign))) == len(campaign.to_store(BASE)) == 1

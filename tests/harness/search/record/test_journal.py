@@ -1,0 +1,49 @@
+"""A journal gives the result of its search again."""
+
+import pytest
+from tests.harness.search.made_up import finished, searched
+from tests.harness.search.simulated import BASE, SimulatedPool, accepted_loss, begun, loses_after_kill, search_in
+
+from seatrial.checkers.problems import Signature
+from seatrial.harness.environments.exact.coverage import Coverage, ProgramCoverage
+from seatrial.harness.search import resuming
+from seatrial.harness.search.findings.stored_findings import encode_findings
+from seatrial.harness.search.record.journal import JOURNAL, Began, Journal, JournalWriter
+from seatrial.harness.trial.settings.model import BadTrial
+
+
+def replayed(root):
+    return resuming.replayed(Journal.open(root / JOURNAL))
+
+
+@pytest.mark.slow
+def test_the_result_and_the_findings_are_functions_of_the_journal(tmp_path):
+    def rule(trial, kinds):
+        return loses_after_kill(trial, kinds) + [Signature("thread-died", "half \ud83d")] * (trial.seed % 7 == 3)
+
+    search = begun(tmp_path / "out", SimulatedPool(rule, 4), runs=8, findings=accepted_loss(tmp_path / "first"))
+    result = search.conclude(search.run())
+    assert result.findings and result.accepted
+    again = replayed(tmp_path / "out")
+    assert again.result() == search.campaign.result()
+    assert encode_findings(again.to_store(BASE)) == (tmp_path / "out/findings.toml").read_text()
+
+
+def test_each_block_is_stored_once(tmp_path):
+    campaign = searched()
+    campaign.journal = JournalWriter([tmp_path / JOURNAL], Began(id="a", driver="", base=BASE, kinds=["kill"])).append
+    for reached in ({7001: 0}, {7001: 5, 7002: 6}, {7002: 0}):
+        coverage = Coverage(programs=[ProgramCoverage(hash="a", path="store", blocks=9, reached=reached)])
+        campaign.add(BASE, finished(coverage=coverage, directory=tmp_path / "run"))
+    assert replayed(tmp_path).totals == campaign.totals and (tmp_path / JOURNAL).read_text().count('"700') == 2
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "message"), [('"ran"', "ran", "line 2"), ('"format":1', '"format":2', "upgrade")]
+)
+def test_a_damaged_or_newer_journal_is_rejected(old, new, message, tmp_path):
+    search_in(tmp_path / "out", SimulatedPool(), runs=1)
+    file = tmp_path / "out" / JOURNAL
+    file.write_text(file.read_text().replace(old, new, 1))
+    with pytest.raises(BadTrial, match=message):
+        replayed(tmp_path / "out")

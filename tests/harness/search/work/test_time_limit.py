@@ -1,0 +1,48 @@
+"""`--time-limit` ends trials, shrinking and any other step."""
+
+import time
+
+import pytest
+from tests.harness.search.simulated import SimulatedPool, accepted_loss, loses_after_kill, search_in
+
+from seatrial.harness.search.work.time_limit import OutOfTime, TimeLimit
+
+
+@pytest.mark.parametrize(
+    ("pool", "validity"),
+    [
+        ({}, "VALID"),
+        ({"hangs": lambda job: job.seed == 3}, "UNKNOWN"),
+        ({"hangs": lambda job: True}, "UNKNOWN"),
+        ({"rule": loses_after_kill, "hangs": lambda job: job.place}, "INVALID"),
+    ],
+)
+def test_the_limit_holds_and_leaves_only_the_runs_that_are_reported(pool, validity, tmp_path):
+    pool = SimulatedPool(width=2, **pool)
+    result = search_in(tmp_path / "out", pool, runs=999, budget_s=3600, limit_s=50)
+    assert result.validity == validity and pool.now_s == pytest.approx(45) and not pool.running
+    assert any("--time-limit" in text for text in result.not_tested)
+    assert {*map(str, tmp_path.rglob("seed-*"))} == {one.run_directory for one in (*result.findings, *result.unknown)}
+
+
+def test_a_stored_finding_that_was_never_tried_is_no_pass(tmp_path):
+    pool = SimulatedPool(width=4, hangs=lambda job: job.place)
+    result = search_in(tmp_path / "out", pool, runs=3, limit_s=20, findings=accepted_loss(tmp_path / "first"))
+    assert result.validity == "UNKNOWN" and "could not be tried" in result.reason
+
+
+def test_a_step_that_does_not_look_at_the_clock_is_interrupted():
+    clock = SimulatedPool()
+    limit = TimeLimit(clock, 10)
+    clock.now_s = 10 - 0.01
+    with pytest.raises(OutOfTime), limit.enforced():
+        time.sleep(60)
+
+
+def test_an_interrupt_leaves_only_a_moment():
+    clock = SimulatedPool()
+    limit = TimeLimit(clock)
+    limit.hurry()
+    clock.now_s = 3
+    with pytest.raises(OutOfTime), limit.enforced():
+        pytest.fail("the step has begun")
