@@ -14,10 +14,9 @@ from typing import Final, NamedTuple
 
 from seatrial.checkers.answers import learning, rules
 from seatrial.checkers.answers.expiries import Expiries
-from seatrial.checkers.answers.fields import Answer
 from seatrial.checkers.answers.habit_table import HabitTable, Reason
 from seatrial.checkers.answers.habits import EXISTENCE, HTTP_STATUS, Habits
-from seatrial.checkers.answers.learning import Ageing, Learner
+from seatrial.checkers.answers.learning import Learner
 from seatrial.checkers.answers.listings import Listings
 from seatrial.checkers.answers.log import (
     UNUSED_KEY,
@@ -42,6 +41,7 @@ from seatrial.checkers.answers.log import (
     TwinsEnded,
     TwinsRead,
 )
+from seatrial.checkers.answers.memory import Memory
 from seatrial.checkers.answers.objects import Objects
 from seatrial.checkers.answers.open_survey import OpenSurvey
 from seatrial.checkers.answers.rules import (
@@ -55,6 +55,7 @@ from seatrial.checkers.answers.rules import (
 )
 from seatrial.checkers.answers.tally import Tally
 from seatrial.checkers.answers.twins import Twins
+from seatrial.checkers.answers.unfaulted import Unfaulted
 from seatrial.checkers.answers.written import Written
 from seatrial.checkers.problems import Signature
 
@@ -78,7 +79,6 @@ class Comparison:
         expects_replication: Whether `unreplicated-change` fails the run. Only then is it worth waiting for.
         has_cohort: Whether the trial tests many objects. Each episode then decides again, because another object with a
             known signature may show another bug.
-        is_alone: Whether the log has every change that the system got. Only then are reads without a key compared.
         found: The findings by signature, at most one for each question.
         tolerated: The findings that only edition 0.8 rejects, if the system has an earlier one.
         vanished: The objects that disappeared while a change was in doubt, with the number of episodes by then.
@@ -97,7 +97,6 @@ class Comparison:
         self.declared = {one.name: one for one in declared}
         self.expects_replication = expects_replication
         self.has_cohort = has_cohort
-        self.is_alone = is_alone
         self.policy = policy
         self.table = HabitTable()
         self._written = Written(self.declared.values() if policy is Policy.DECLARED else ())
@@ -108,7 +107,10 @@ class Comparison:
         self.twins = Twins(self.declared, self.habits, self.objects, self.table)
         self.expiries = Expiries(self.declared, self.habits, self.objects)
         self.listings = Listings(self.habits, self.objects)
+        self.memory = Memory(self.declared, self.habits, self.objects, self.listings)
+        self.memory.is_alone = is_alone
         self.learner = Learner(self.declared, self.objects, self._written)
+        self.unfaulted = Unfaulted(self.habits, self.objects, self.listings, self.memory, self.learner)
         self.found: dict[Signature, dict[Question, Finding]] = {}
         self.tolerated: dict[Signature, Finding] = {}
         self.vanished: dict[Question, int] = {}
@@ -116,8 +118,6 @@ class Comparison:
         self._position = 0
         self._decided: set[Signature] = set()  # Further mismatches with these are not worth any time.
         self._survey = OpenSurvey(Survey(Purpose.BASELINE, 0), 0)
-        self._remembered: dict[Question, Replies] = {}
-        self._keyless_answers: dict[Question, Replies] = {}
         self._suspects: dict[Question, dict[Signature, _Suspect]] = {}
         self._unconfirmed: dict[Question, list[Mismatch]] = {}
 
@@ -172,6 +172,11 @@ class Comparison:
                 for mismatch in self.twins.conclude():
                     self._add_finding(self._finding(mismatch))
 
+    @property
+    def follows_lives(self) -> bool:
+        """Whether the log has the responses that a comparison with twins needs."""
+        return self.has_cohort or self.policy is not Policy.LEARNED
+
     # -- what remains to be done
 
     def pending(self) -> list[Question]:
@@ -208,39 +213,6 @@ class Comparison:
         """Whether the last check has ended, with its experiments."""
         return not (self._survey.latest or self.suspects())
 
-    def earlier(self, question: Question) -> Replies | None:
-        """Return the replies that the next ones must equal, if there are any."""
-        return self._before(question) if self.objects.is_settled(question.key) else None
-
-    def _before(self, question: Question) -> Replies | None:
-        """Return the replies that the next ones must equal, unless the object has expired or is in doubt."""
-        replies = self._since_last_change(question)
-        if replies is None or self.objects.may_be_undone_since(question.key, replies.position):
-            return None
-        is_exempt = "*" in self.declared[question.read].volatile
-        return None if is_exempt or self._is_too_soon(question, replies.time_ns, replies.position) else replies
-
-    def _is_too_soon(self, question: Question, time_ns: int, position: int) -> bool:
-        """Return whether a read at this time and position came before it had to show the last change."""
-        waiting_ns = self.habits[question.read].waiting_ns
-        return bool(waiting_ns) and time_ns - self._changed_ns(question, position) < waiting_ns
-
-    def _changed_ns(self, question: Question, position: int) -> int:
-        """Return the time of the last change before a position that concerns a question."""
-        if self.declared[question.read].has_key:
-            return self.objects.changed_ns(question.key, position)
-        return self.objects.changed_ns(None, position)
-
-    def settled_ns(self, questions: Iterable[Question]) -> int:
-        """Return the time from which the answers to these questions must show all changes so far."""
-        compared = (one for one in questions if self.is_alone or self.declared[one.read].has_key)
-        waiting = ((one, self.habits[one.read].waiting_ns) for one in compared)
-        return max((self._changed_ns(one, self._position + 1) + ns for one, ns in waiting if ns), default=0)
-
-    def is_unread(self, key: str) -> bool:
-        """Return whether no read has been answered since the object's last change."""
-        return not any(self._since_last_change(Question(read, key)) for read in self.habits)
-
     def failed_keys(self) -> set[str]:
         """Return the objects with a finding, unless most have it. A harmless counter must not retire them all."""
         keys: set[str] = set()
@@ -251,31 +223,6 @@ class Comparison:
 
     def may_expire(self, question: Question) -> bool:
         return self.habits[question.read].may_expire(self.objects.operations(question.key))
-
-    def remembers(self, key: str) -> bool:
-        """Return whether an object exists, and has an answer that the next one must equal."""
-        for read, habits in self.habits.items():
-            earlier = self.earlier(Question(read, key))
-            if earlier and habits.exists(earlier.answers[0]):
-                return True
-        return False
-
-    def _since_last_change(self, question: Question) -> Replies | None:
-        replies = self._remembered.get(question)
-        return replies if replies and self.objects.is_unchanged_since(question.key, replies.position) else None
-
-    def _is_unchanged_since(self, question: Question, position: int) -> bool:
-        """Return whether no change has been sent that could alter any part of the answer."""
-        if self.declared[question.read].has_key:
-            return self.objects.is_unchanged_since(question.key, position)
-        return self.objects.last_at < position
-
-    def _over_time(self, replies: Replies, earlier: Replies) -> list[Mismatch]:
-        question = replies.question
-        habits = self.habits[question.read]
-        if not habits.declared.has_key:
-            return self.listings.mismatches(replies, earlier, self._survey.latest)
-        return list(rules.over_time(replies, earlier, habits, self.objects.volatile(question.key)))
 
     def _is_open(self, mismatch: Mismatch) -> bool:
         return not (self._is_decided(mismatch.question, mismatch.signature) or self._is_explained(mismatch))
@@ -346,13 +293,13 @@ class Comparison:
             return False
         if replies.answers:
             return habits.is_strict and self._survey.entry.purpose is Purpose.CALIBRATION
-        return habits.missing is not None or self._since_last_change(replies.question) is not None
+        return habits.missing is not None or self.memory.since_last_change(replies.question) is not None
 
     def _count_changes(self, older: Replies, newer: Replies) -> set[str]:
         """Return the paths that have changed on any node, except those that do so all the time."""
         habits = self.habits[newer.question.read]
         changed: set[str] = set()
-        for before, after in _of_same_nodes(older, newer):
+        for before, after in older.by_node_with(newer):
             for path, text in habits.varying(before, after).items():
                 changed.add(path)
                 self._survey.changes[newer.question, after.node, path] += 1
@@ -367,12 +314,12 @@ class Comparison:
         habits = self.habits[question.read]
         found = list(rules.between_nodes(replies, habits))
         if self._survey.entry.purpose is Purpose.CHECK:
-            earlier = self.earlier(question)
+            earlier = self.memory.earlier(question)
             has_key = habits.declared.has_key
-            found += rules.failed_reads(replies, earlier if has_key else self._keyless_answers.get(question), habits)
+            found += rules.failed_reads(replies, earlier if has_key else self.memory.keyless.get(question), habits)
             found += rules.fallen_counters(replies, self._floors(question))
             if earlier is not None and over_time and (has_key or habits.is_strict):
-                found += self._over_time(replies, earlier)
+                found += self.memory.over_time(replies, earlier, self._survey.latest)
         if not self.expects_replication:
             found = [milder for mismatch in found for milder in rules.without_edition(mismatch, habits)]
         by_signature: dict[Signature, Mismatch] = {}
@@ -407,7 +354,7 @@ class Comparison:
         late, expected, actual = habits.paths(Reason.SETTLES), mismatch.expected, mismatch.actual
         if not (late and mismatch.may_be_expiry and actual) or mismatch.may_be_lag:
             return False
-        if self._is_too_soon(mismatch.question, expected.time_ns, mismatch.since):
+        if self.memory.is_too_soon(mismatch.question, expected.time_ns, mismatch.since):
             return True
         paths = mismatch.differences
         has_grown = any(path in late and actual.count(path) > expected.count(path) > 0 for path in paths)
@@ -424,7 +371,7 @@ class Comparison:
         conclude = {
             Purpose.UNTOUCHED: self._learn_from_untouched,
             Purpose.CALIBRATION: self._learn_from_calibration,
-            Purpose.REPETITION: self._learn_from_repetition,
+            Purpose.REPETITION: self.unfaulted.learn_from_repetition,
             Purpose.BASELINE: self._take_baseline,
             Purpose.CHECK: self._check,
             Purpose.CONTROL: self._learn_from_control,
@@ -435,7 +382,7 @@ class Comparison:
         for replies in survey.latest.values():
             self.expiries.add_replies(replies)
             conclude(replies, self.habits[replies.question.read])
-            if self.has_cohort:
+            if self.follows_lives:
                 self.twins.life(replies.question.key).add_replies(replies, self.objects.episodes)
         survey.latest = {}
 
@@ -447,87 +394,29 @@ class Comparison:
                 mismatches += rules.between_nodes(replies, habits)
         return {path for mismatch in mismatches for path in mismatch.differences}
 
-    def _remember(self, replies: Replies) -> None:
-        """Keep the replies. A read without a key must also keep working, if it did from the start."""
-        question = replies.question
-        if not replies.answers:
-            if self._survey.entry.purpose is Purpose.CALIBRATION:
-                self._keyless_answers.pop(question, None)
-            return
-        if self.declared[question.read].has_key or self.is_alone:
-            self._remembered[question] = replies
-        if question in self._keyless_answers:
-            self._keyless_answers[question] = replies
-
     def _learn_from_untouched(self, replies: Replies, habits: Habits) -> None:
         if replies.answers and not habits.declared.has_key:
-            self._keyless_answers[replies.question] = replies
+            self.memory.keyless[replies.question] = replies
         learning.from_untouched(replies, habits)
 
     def _learn_from_calibration(self, replies: Replies, habits: Habits) -> None:
         learning.from_calibration(replies, habits)
         if mismatches := self._mismatches(replies):  # A check has more patience, and so decides.
             self._unconfirmed[replies.question] = mismatches
-        self._remember(replies)
-
-    def _learn_from_repetition(self, replies: Replies, habits: Habits) -> None:
-        question = replies.question
-        earlier = self._since_last_change(question)
-        is_expiring = habits.must_declare and self.objects.is_expiring(question.key)
-        if earlier is None or not (is_expiring or self.objects.is_settled(question.key)):
-            return
-        if not (habits.declared.has_key or self.listings.is_whole(earlier)):
-            return
-        for before, after in _of_same_nodes(earlier, replies):
-            ageing = Ageing(before, after, habits.varying(before, after), self._age_s(replies, earlier))
-            self.learner.from_repetition(ageing, habits)
-        if is_expiring and question in self.learner.moved:  # A further repetition is compared with this one.
-            self._remember(replies)
-
-    def keys_to_repeat(self) -> list[str]:
-        """Return the objects whose answer changed in the repetition, either by a habit or because of a deadline."""
-        moved = self.learner.moved.items()
-        return [one.key for one, paths in moved if not all(self.habits[one.read].is_ignored(at) for _, at in paths)]
+        if not replies.answers:
+            self.memory.keyless.pop(replies.question, None)
+        self.memory.keep(replies)
 
     def _take_baseline(self, replies: Replies, habits: Habits) -> None:
-        if self.earlier(replies.question) is None:
-            self._remember(replies)
+        if self.memory.earlier(replies.question) is None:
+            self.memory.keep(replies)
 
     def _learn_from_control(self, replies: Replies, habits: Habits) -> None:
-        question = replies.question
-        if self.expiries.is_twin(question.key):
+        if self.expiries.is_twin(replies.question.key):
             return
-        earlier = self._since_last_change(question)
-        if not habits.declared.has_key and earlier and not self._is_unchanged_since(question, earlier.position):
-            earlier = None
-        if earlier and not self.objects.has_fault_followed(earlier.position):
-            self._learn_from_ageing(replies, earlier, habits)
-            for before, after in _of_same_nodes(earlier, replies):
-                found = habits.varying(before, after) if habits.restless else {}
-                restless = {path: text for path, text in found.items() if path in habits.restless}
-                habits.learn(Reason.VARIES, restless, "between two requests")
-            suspects = [one for one in self.suspects() if one.question.read == question.read]
-            learning.from_suspects(replies, suspects, habits, self.objects)
-        self._remember(replies)
-
-    def _learn_from_ageing(self, replies: Replies, earlier: Replies, habits: Habits) -> None:
-        question, drifts = replies.question, self._over_time(replies, earlier)
-        changed = {path: text for one in drifts for path, text in one.differences.items()}
-        after = (replies.answers or earlier.answers)[0]
-        ageing = Ageing(earlier.answers[0], after, changed, self._age_s(replies, earlier))
-        if not habits.declared.has_key:
-            self.learner.from_listing(ageing, habits, self.listings.no_longer_named(replies, earlier))
-        elif EXISTENCE in changed or learning.is_refused_as_missing(replies, habits, self._survey.latest):
-            has_fallen_counter = any(one.is_counter for one in self.suspects())
-            self.learner.from_existence(ageing, habits, has_fallen_counter=has_fallen_counter)
-        else:
-            self.learner.from_ageing(ageing, habits)
-        for drift in drifts if self.objects.is_settled(question.key) else ():
-            if all(map(habits.is_ignored_over_time, drift.differences)):
-                self._retract(drift)
-
-    def _age_s(self, replies: Replies, earlier: Replies) -> float:
-        return (replies.time_ns - (self._changed_ns(replies.question, replies.position) or earlier.time_ns)) / 1e9
+        for drift in self.unfaulted.learn_from_ageing(replies, self._survey.latest, self.suspects):
+            self._retract(drift)
+        self.memory.keep(replies)
 
     def _retract(self, drift: Mismatch) -> None:
         """Withdraw the findings in which a field changed exactly as it now has without a fault."""
@@ -564,26 +453,26 @@ class Comparison:
         if unconfirmed:
             self._unconfirmed[question] = list(unconfirmed.values())
         may_expire = self.may_expire(question)
-        earlier, floors = (None, []) if may_expire else (self.earlier(question), self._floors(question))
+        earlier, floors = (None, []) if may_expire else (self.memory.earlier(question), self._floors(question))
         if self.has_cohort and not may_expire and self._has_vanished_in_doubt(replies, habits):
             self.vanished[question] = self.objects.episodes
         compared = self._compared_with(replies, habits, earlier)
         self.tally.add(replies, habits, compared, floors)
         if earlier is None or not (suspects or unconfirmed):
-            self._remember(replies)
+            self.memory.keep(replies)
 
     def _compared_with(self, replies: Replies, habits: Habits, earlier: Replies | None) -> Replies | None:
         """Make the comparisons that edition 0.8 has added. Return the replies with which these count as compared."""
         question = replies.question
         if earlier and not habits.declared.has_key:
-            for mismatch in () if habits.is_strict else self._over_time(replies, earlier):
+            for mismatch in () if habits.is_strict else self.memory.over_time(replies, earlier, self._survey.latest):
                 self._tolerate(self._finding(mismatch))
             return (
                 earlier if habits.is_strict and self.listings.conclude(replies, earlier, self._survey.latest) else None
             )
         if not ((self.has_cohort or self.policy is Policy.DECLARED) and self.objects.is_expiring(question.key)):
             return earlier
-        before = self._before(question)
+        before = self.memory.before(question)
         if before is None and question.key in self.listings.unlisted:
             self._suspect_unlisted(replies, habits)
         existed = before and habits.exists(before.answers[0]) and self.objects.has_fault_followed(before.position)
@@ -595,7 +484,7 @@ class Comparison:
 
     def _suspect_unlisted(self, replies: Replies, habits: Habits) -> None:
         """Note an object whose last answer is outdated. A list has named it since then, so it did still exist."""
-        last = self._remembered.get(replies.question)
+        last = self.memory.replies.get(replies.question)
         self.expiries.undecided.add(replies.question)
         if not habits.must_declare or "*" in habits.declared.volatile or replies.late:
             return
@@ -625,7 +514,7 @@ class Comparison:
         return Finding(mismatch, lasted_ns, changes, objects.sequence(key), objects.episodes, objects.severity(key))
 
     def _has_vanished_in_doubt(self, replies: Replies, habits: Habits) -> bool:
-        key, before = replies.question.key, self._remembered.get(replies.question)
+        key, before = replies.question.key, self.memory.replies.get(replies.question)
         if before is None or (
             self.objects.is_settled(key) and not self.objects.may_be_undone_since(key, before.position)
         ):
@@ -653,10 +542,10 @@ class Comparison:
 
     def _can_refute(self, replies: Replies, mismatch: Mismatch) -> bool:
         """Return whether these replies would show an earlier mismatch, if it still existed."""
-        last = self._remembered.get(replies.question) if replies.question.key == UNUSED_KEY else None
+        last = self.memory.replies.get(replies.question) if replies.question.key == UNUSED_KEY else None
         if not replies.answers or replies.late or (last and 0 < mismatch.since < last.position):  # Twins replaced it.
             return False
-        is_unchanged = self._is_unchanged_since(replies.question, mismatch.replies.position)
+        is_unchanged = self.memory.is_unchanged_since(replies.question, mismatch.replies.position)
         return is_unchanged or not mismatch.may_be_expiry
 
     def _blamed(self, mismatches: Iterable[Mismatch], habits: Habits) -> Iterator[Mismatch]:
@@ -686,8 +575,3 @@ class Comparison:
                 finding, is_repeated = suspects.pop(signature)
                 if is_repeated and not self._is_explained(finding.mismatch):
                     self._add_finding(finding)
-
-
-def _of_same_nodes(older: Replies, newer: Replies) -> list[tuple[Answer, Answer]]:
-    before = {answer.node: answer for answer in older.answers}
-    return [(before[answer.node], answer) for answer in newer.answers if answer.node in before]

@@ -12,7 +12,7 @@ import re
 from collections import Counter
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
-from functools import cached_property
+from functools import cache, cached_property
 from itertools import pairwise
 from typing import Final, TypeAlias
 
@@ -169,6 +169,7 @@ def differences(
     if _lists_in(one.value) == _lists_in(other.value) and all(in_lists):  # Python takes true for 1.
         return found
 
+    @cache
     def is_accounted_for(path: str) -> bool:
         return path in found or is_ignored(path)
 

@@ -129,11 +129,15 @@ class Sent(_Entry, frozen=True):
 
 
 class Faulted(_Entry, frozen=True):
-    """The injection of a fault, when so many `episodes` had begun."""
+    """The injection of a fault, when so many `episodes` had begun.
+
+    A fault that `slows_links` keeps every node running and reachable, and has the cohort's changes sent through it.
+    """
 
     episodes: int
     is_graceful: bool = False
     severity: Severity = Severity.MILD
+    slows_links: bool = False
 
 
 class Peak(_Entry, frozen=True):

@@ -46,6 +46,7 @@ class Objects:
         self._crashed_at = NEVER
         self._faulted_at: dict[Severity, int] = {}
         self.episodes = 0
+        self.are_links_merely_slow = False  # in the last episode
         self.last_at = NEVER  # of any object's change
         self._times: list[tuple[int, int]] = []
 
@@ -78,7 +79,7 @@ class Objects:
         changes.last_at = self.last_at = position  # A system may count even the changes that it rejects.
 
     def add_fault(self, fault: Faulted, position: int) -> None:
-        self.episodes = fault.episodes
+        self.episodes, self.are_links_merely_slow = fault.episodes, fault.slows_links
         self._faulted_at[fault.severity] = position
         if not fault.is_graceful:
             self._crashed_at = position

@@ -25,6 +25,7 @@ class Original:
         state: Its state after all `responses`. For a witness, which shows what differs anyway, that is the baseline.
         uncertain: The indexes of the changes that may have had no effect, or may have been undone.
         is_atomic: Whether the twins can show every outcome of those.
+        was_delayed: Whether its only change since the baseline merely met slow links, which excuse no other result.
         ignore: The fields that its changes do not determine, as they declare.
         twins: Those that got all of its changes.
         partial_twins: Those that lack some of the uncertain changes, or the cause of a rejection.
@@ -35,6 +36,7 @@ class Original:
     state: State
     uncertain: tuple[int, ...] = ()
     is_atomic: bool = True
+    was_delayed: bool = False
     ignore: frozenset[str] = frozenset()
     twins: list[Life] = field(default_factory=list)
     partial_twins: list[Life] = field(default_factory=list)

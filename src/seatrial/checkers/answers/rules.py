@@ -58,6 +58,11 @@ class Replies:
     def failures(self) -> dict[int | None, Reply]:
         return self.late | self.errors
 
+    def by_node_with(self, newer: Replies) -> list[tuple[Answer, Answer]]:
+        """Return the older and the newer answer of each node that has given both."""
+        before = {answer.node: answer for answer in self.answers}
+        return [(before[answer.node], answer) for answer in newer.answers if answer.node in before]
+
 
 class TwinEvidence(NamedTuple):
     """The number of an object's twins, and that of its changes with an uncertain effect."""

@@ -123,11 +123,14 @@ def counts_extra_elements(of_response: Difference, of_read: Difference) -> bool:
     return False
 
 
-def is_possible(path: str, actual: Answer, outcomes: Sequence[Answer], *, is_atomic: bool) -> bool:
+def is_possible(
+    path: str, actual: Answer, outcomes: Sequence[Answer], *, is_atomic: bool, is_exact: bool = False
+) -> bool:
     """Return whether uncertain changes explain a field, given the answers after each of their outcomes.
 
     A field that they do not affect must keep its value, and any other must not be smaller than in all outcomes.
-    If they can also have outcomes in between, the field must merely not be wiped.
+    If they can also have outcomes in between, the field must merely not be wiped. If it `is_exact`, they cannot have
+    been reordered either, so the field must equal one of the outcomes.
     """
     if path == EXISTENCE:
         return _exists(actual) or not all(map(_exists, outcomes))
@@ -140,7 +143,7 @@ def is_possible(path: str, actual: Answer, outcomes: Sequence[Answer], *, is_ato
     if not is_atomic:
         return True
     is_affected = any(other != possible[0] for other in possible)
-    return is_affected and size_at(path, actual) >= min(size_at(path, one) for one in outcomes)
+    return is_affected and not is_exact and size_at(path, actual) >= min(size_at(path, one) for one in outcomes)
 
 
 def size_at(path: str, answer: Answer) -> int:

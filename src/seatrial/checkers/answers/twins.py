@@ -71,7 +71,10 @@ class Twins:
         is_lost = any(EXISTENCE in self._disputed.get(Question(read, key), ()) for read in self.reads)
         if is_lost or objects.keyless_changes(key) or not life.is_complete:
             return None
-        return original_of(life, baseline, state, self._declared, has_crashed=objects.has_met_crash(key))
+        original = original_of(life, baseline, state, self._declared, has_crashed=objects.has_met_crash(key))
+        if original and objects.are_links_merely_slow:
+            original.was_delayed = [one.step.timing for one in original.later_responses] == [Timing.DURING]
+        return original
 
     def as_witness(self, key: str) -> Original | None:
         """Return an object of an earlier episode as it was when it was first read, before it met any fault."""
@@ -182,7 +185,7 @@ class Twins:
 
     def differences(self, original: Original) -> list[Difference]:
         """Return the differences since the fault that nothing explains so far."""
-        if self._was_answered_otherwise_in_fault(original):
+        if not original.was_delayed and self._was_answered_otherwise_in_fault(original):
             return []
         if original.uncertain:
             return [one for one in self._impossible_answers(original) if one.paths]
@@ -214,7 +217,7 @@ class Twins:
                 return []
             if not difference.paths:
                 continue
-            if self._has_skipped_ids(original, twin, index, difference):
+            if not original.was_delayed and self._has_skipped_ids(original, twin, index, difference):
                 self._skipping.add(difference.operation)
                 return []
             return [difference]
@@ -243,6 +246,7 @@ class Twins:
                 actual=difference.actual,
                 outcomes=answers,
                 is_atomic=original.are_all_outcomes_known,
+                is_exact=original.was_delayed and len(original.uncertain) == 1,
             )
             yield difference.only([path for path in difference.paths if not is_possible(path)])
 

@@ -92,7 +92,7 @@ class AnswerWatch:
             await self._sender.send([self.changes_of(*pair) for pair in zip(disputed, twins, strict=True)])
             await self._survey(Purpose.CALIBRATION, [*disputed, *twins], CALIBRATION_S)
         await self._survey(Purpose.REPETITION, keys)
-        if changed := self._comparison.keys_to_repeat():
+        if changed := self._comparison.unfaulted.keys_to_repeat():
             await self._survey(Purpose.REPETITION, changed)
         if self._may_show_changes_late() and not sequences:
             await self.watch(keys, REFRESH_S, CALIBRATION_S)
@@ -123,7 +123,7 @@ class AnswerWatch:
         candidates = [change for change in lasting if not change.needs]
         keys = await self._new_objects([[change] for change in candidates])
         await self.take_baseline(keys)
-        exists = map(self._comparison.remembers, keys)
+        exists = map(self._comparison.memory.remembers, keys)
         return list(compress(candidates, exists))
 
     def _after_needs(self, changes: Iterable[Operation]) -> list[Operation]:
@@ -230,7 +230,7 @@ class AnswerWatch:
 
     async def _await_settling(self, questions: Sequence[Question]) -> None:
         """Wait until the answers must show the last changes."""
-        due_ns = self._comparison.settled_ns(questions)
+        due_ns = self._comparison.memory.settled_ns(questions)
         if self._is_strict:
             changed_ns = max((self._comparison.objects.changed_ns(one.key) for one in questions), default=0)
             due_ns = max(due_ns, changed_ns and changed_ns + round(SETTLE_S * 1e9))

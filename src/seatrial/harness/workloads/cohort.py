@@ -31,6 +31,7 @@ RACING_CHANCE: Final = 0.5  # for each episode
 RACING_OBJECTS: Final = 6
 MISSED_SHARE: Final = 0.7  # of the objects, which are changed while a node is away
 EPISODES_WITH_SUBSET: Final = 2  # of the changes. A crash in one of the others then ends only the rest of the run.
+DELAYED_OBJECTS: Final = 10  # that get one change each over slow links
 FINAL_OBJECTS: Final = 8  # that are changed after the last fault
 LATE_LENGTHS: Final = (1, 2, 3, 6)
 
@@ -89,18 +90,17 @@ class Cohort:
         """The keys of the living objects."""
         return [member.key for member in self.members if member.was_changed]
 
-    def grow(self) -> None:
+    def grow(self, *, slows_links: bool = False) -> None:
         """Add the objects of an episode, and decide how many changes each object gets before its fault."""
         for member in self._drawn():
             member.to_draw = Counter({Timing.BEFORE: member.rng.choice(LATER_LENGTHS)})
         if not self.is_small and self.episode == EPISODES_WITH_SUBSET:
             self._requests.enable(self._requests.changes)
-        long_objects = min(LONG_OBJECTS, self._objects // LONG_OBJECTS)
+        objects = DELAYED_OBJECTS if slows_links and self.is_small else self._objects
+        long_objects = min(LONG_OBJECTS, objects // LONG_OBJECTS)
         if self._requests.choice.enabled or self._requests.source:
-            self.size += self._objects
-            self.members += [
-                self._new_member(is_long=number >= self._objects - long_objects) for number in range(self._objects)
-            ]
+            self.size += objects
+            self.members += [self._new_member(is_long=number >= objects - long_objects) for number in range(objects)]
 
     def _new_member(self, *, is_long: bool) -> Member:
         key = self._requests.new_key()
@@ -137,6 +137,12 @@ class Cohort:
                 member.to_draw[Timing.RACING] = rng.choice(LATE_LENGTHS)
             elif spares_nodes and rng.chance(MISSED_SHARE):
                 member.to_draw[Timing.DURING] = rng.choice(LATE_LENGTHS)
+
+    def plan_delayed_changes(self) -> None:
+        """Choose the objects that are changed over slow links. A second change could overtake the first."""
+        members = self._drawn()
+        for member in self._rng.sample(members, min(len(members), DELAYED_OBJECTS)):
+            member.to_draw[Timing.DURING] = 1
 
     def keyless_changes(self) -> list[Member]:
         """Return a stand-in for an object, which sends one change without a key in every other episode."""

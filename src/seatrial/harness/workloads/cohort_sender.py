@@ -41,7 +41,7 @@ class CohortSender:
     """The sender of the changes with one timing in one episode. It learns which nodes accept changes by then.
 
     Attributes:
-        absent: The nodes that a fault has hit, and that get no requests.
+        absent: The nodes that get no requests, such as those that a fault has stopped.
         on_response: Is called after each change.
     """
 
@@ -63,7 +63,7 @@ class CohortSender:
 
     async def send(self, members: Sequence[Member]) -> None:
         remaining = iter(members)
-        width = 1 if self.cohort.is_small else WIDTH
+        width = 1 if self.cohort.is_small and self.timing is Timing.BEFORE else WIDTH
         workers = [asyncio.ensure_future(self._work(remaining)) for _ in members[:width]]
         try:
             await asyncio.gather(*workers)

@@ -121,8 +121,8 @@ class OperationLog:
             self._add_peaks(Answer(completion.value, key))
 
     def responded(self, key: str, step: Step, completion: Completion, *, is_concurrent: bool = False) -> None:
-        """Log the end of a change, if the trial has a cohort, so that a twin can repeat it."""
-        if not self.comparison.has_cohort:
+        """Log the end of a change, so that a twin can repeat it."""
+        if not self.comparison.follows_lives:
             return
         outcome, error = outcome_of(completion), completion.error or ""
         self.add(Responded(key, step, self.now_ns(), outcome, completion.value, error, completion.node, is_concurrent))

@@ -87,7 +87,7 @@ class OperationsWorkload:
         self._declare_sourced_changes()
         check_sequences(sequences, self.requests)
         self.requests.is_hasty = is_hasty
-        self.requests.is_silent = self.log.comparison.has_cohort = self.log.comparison.is_alone = True
+        self.requests.is_silent = self.log.comparison.has_cohort = self.log.comparison.memory.is_alone = True
 
     def look_for_habits(self, watch_s: float) -> None:
         """Watch the first objects of the cohort for this long, and compare them as edition 0.8 does."""

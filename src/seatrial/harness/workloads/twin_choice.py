@@ -41,11 +41,13 @@ class _Symptom(NamedTuple):
 
 
 def sample(twins: Twins, originals: Sequence[Original], rng: Rng) -> list[Original]:
-    """Return the most suspicious objects, and a few of the others."""
+    """Return the objects that were changed over slow links, the most suspicious ones, and a few of the others."""
+    delayed = [one for one in originals if one.was_delayed]
+    originals = [one for one in originals if not one.was_delayed]
     symptoms = {one: _symptom_of(twins, one) for one in rng.sample(originals, len(originals))}
     suspects = _suspects_among(symptoms)
     others = [one for one in symptoms if one not in suspects and _is_short(one)]
-    return [*suspects, *others[:SAMPLED]]
+    return [*delayed, *suspects, *others[:SAMPLED]]
 
 
 def _suspects_among(symptoms: Mapping[Original, _Symptom]) -> list[Original]:

@@ -193,7 +193,7 @@ class TwinExperiment:
 
     def _originals(self, keys: Sequence[str]) -> list[str]:
         """Return these objects. Some recent ones stand for all that a read without a key may concern."""
-        recent = filter(self._comparison.remembers, reversed(self._requests.keys)) if UNUSED_KEY in keys else ()
+        recent = filter(self._comparison.memory.remembers, reversed(self._requests.keys)) if UNUSED_KEY in keys else ()
         return [*(key for key in keys if key != UNUSED_KEY), *islice(recent, SUSPECTS_IN_COHORT)]
 
     async def _watch_keyless_changes(self, keys: Sequence[str]) -> None:

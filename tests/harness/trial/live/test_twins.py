@@ -12,7 +12,7 @@ from tests.harness.trial.live.carts import trial_of
 from tests.harness.trial.live.journals import DAMAGES, HABITS, Journals, JournalStore
 
 from seatrial.api import Failed, operation
-from seatrial.checkers.answers.log import Twinned
+from seatrial.checkers.answers.log import Policy, Twinned
 from seatrial.checkers.answers.sequences import ChangeSequence, Step, Timing
 from seatrial.harness.trial.shrinking.attempts import Bench
 from seatrial.harness.trial.shrinking.sequences import cases_of, is_explained, shrink_sequences
@@ -91,6 +91,26 @@ def test_a_refusal_that_a_restart_forgets_is_found():
     store, changes = JournalStore(), (CREATE, Step("seal", {}), Step("seal", {}, episode=1))
     store.client_class = lambda: Sealed
     assert errors_of(store, "kill", sequences=(ChangeSequence(changes),)) == {"a change is no longer refused"}
+
+
+@pytest.mark.parametrize("objects", [None, 8], ids=["beside a load", "in a cohort"])
+@pytest.mark.parametrize("outcome", ["acknowledged", "unknown"])
+@pytest.mark.parametrize("times", [1, 2])
+def test_a_change_over_slow_links_may_be_applied_only_once(times, outcome, objects):
+    class Relaying(Journals):
+        @operation(arguments={"token": "1..6", "text": "text 1..8"}, weight=4)
+        async def append(self, key, token, text):
+            if key not in self.store.journals:
+                raise Failed("no such journal")
+            shown, is_late = self.store.journals[key]["shown"], self.node.id in self.store.down
+            shown["flags"] += token * (times if is_late else 1)
+            if is_late and outcome == "unknown":
+                raise ConnectionResetError
+            return {"total": shown["flags"]}
+
+    store = JournalStore()
+    store.client_class, store.policy = lambda: Relaying, Policy.DECLARED
+    assert bool(errors_of(store, "latency", target=(2,), nodes=3, objects=objects)) == (times == 2)
 
 
 def test_a_twin_may_lack_the_change_that_every_read_needs():

@@ -48,23 +48,26 @@ class CohortCheck:
         self._episodes = 0  # that have begun
         self._is_unread = False  # since the last fault
         self._absence_s = 0.0
+        self._slows_links = False
         self._unlisted: set[str] = set()  # that have been read
         self._watch_s = workload.requests.watch_s
         self._racing: list[asyncio.Future[None]] = []
         self._missed: list[asyncio.Future[None]] = []
 
-    async def prepare_episode(self, absence_s: float) -> None:
-        """Change the objects and read them. `absence_s` is the time for which the first fault spares other nodes."""
+    async def prepare_episode(self, absence_s: float, *, slows_links: bool = False) -> None:
+        """Change the objects and read them. The first fault spares other nodes for `absence_s`, or `slows_links`."""
         await self._end_episode()
         if self._episodes and not self.cohort.is_small:
             await self.discard_retired()
         self._episodes += 1
-        self.cohort.grow()
+        self.cohort.grow(slows_links=slows_links)
         await self._change()
-        if self.cohort.is_small:
-            await self._take_baseline()
+        self._slows_links = slows_links
+        await (self._take_baseline() if self.cohort.is_small else self._read_changed())
+        if slows_links:
+            self.cohort.plan_delayed_changes()
+        if self.cohort.is_small or slows_links:
             return
-        await self._read_changed()
         self._absence_s = absence_s
         if absence_s or not self._needs_quiet_episode():
             self.cohort.plan_late_changes(spares_nodes=absence_s > 0)
@@ -87,11 +90,15 @@ class CohortCheck:
                 self._episodes,
                 is_graceful=event.has(Trait.GRACEFUL),
                 severity=Severity.of(set(filter(event.has, Trait))),
+                slows_links=self._slows_links,
             )
         )
         if self._absence_s:
             self._missed.append(asyncio.ensure_future(self._change_without(event.targets, self._absence_s / 2)))
-            self._absence_s = 0
+        elif self._slows_links:  # Only a slowed node may give up on a request that it has passed on, and repeat it.
+            others = [node for node in self._requests.nodes if node is not None and node not in event.targets]
+            self._missed.append(asyncio.ensure_future(self._change_without(others, 0)))
+        self._absence_s, self._slows_links = 0, False
 
     async def check(self, *, is_final: bool) -> None:
         """Read the objects after an episode. At the end, also make the changes that no fault follows."""
@@ -136,7 +143,7 @@ class CohortCheck:
     async def _read_changed(self) -> None:
         """Check the objects before the fault, which could repair a replica, or do damage that seems normal."""
         await self._watch.settle()
-        await self._check(list(filter(self._comparison.is_unread, self.cohort.keys)))
+        await self._check(list(filter(self._comparison.memory.is_unread, self.cohort.keys)))
         watch_s, self._watch_s = self._watch_s, 0
         await self._watch.watch(self.cohort.keys, watch_s, self._timeout)
         self._retire()
@@ -147,6 +154,9 @@ class CohortCheck:
         if unlisted := [key for key in self._comparison.listings.unlisted if key not in self._unlisted]:
             self._unlisted.update(unlisted)
             await self._twins.check(unlisted)
+        await self._compare_with_twins(keys)
+
+    async def _compare_with_twins(self, keys: Sequence[str]) -> None:
         sound = set(keys).difference(self._comparison.undecided_keys()) - self._comparison.failed_keys()
         members = [member for member in self.cohort.members if member.key in sound]
         scripted = [member.key for member in members if not member.is_drawn]
@@ -180,7 +190,10 @@ class CohortCheck:
         """Read the new objects. Every other episode also stops the load's changes that may alter any answer."""
         requests = self._requests
         requests.withholds_keyless = bool(requests.keyless and requests.reads) and self._episodes % 2 == 1
-        if requests.withholds_keyless:
+        if self._slows_links:
+            requests.withholds_keyless = True
+            await self._watch.take_baseline(self.cohort.keys)
+        elif requests.withholds_keyless:
             requests.retire_keys()
             await self._watch.take_baseline(requests.keys[-OLD_KEYS:])
         elif self._comparison.expects_replication:
@@ -192,7 +205,7 @@ class CohortCheck:
         requests.retire_keys()
         old, new = requests.keys[: self._checked_keys], requests.keys[self._checked_keys :]
         # Only a key that has been read before can show what a fault did to all of its replicas.
-        known = filter(self._comparison.remembers, reversed(requests.keys))
+        known = filter(self._comparison.memory.remembers, reversed(requests.keys))
         keys = [
             *reversed(list(islice(known, old_keys))),
             *self.cohort.keys,
@@ -200,5 +213,7 @@ class CohortCheck:
             *sample(old, min(len(old), old_keys)),
         ]
         await self._twins.check(keys)
+        if self._comparison.objects.are_links_merely_slow:
+            await self._compare_with_twins(self.cohort.keys)
         self._checked_keys = len(old) + len(new)
         requests.withholds_keyless = False

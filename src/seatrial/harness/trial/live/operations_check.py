@@ -14,15 +14,17 @@ from enum import Enum, auto
 from functools import partial
 from typing import Final
 
-from seatrial.checkers.answers.log import Repetition
+from seatrial.checkers.answers.log import Policy, Repetition
 from seatrial.checkers.operations import ENDLESS_S, REPLICATION, OperationsRecord
 from seatrial.env import Rng
 from seatrial.fault_traits import Trait
 from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.driver import NoAnswer
 from seatrial.harness.cluster.driver_edition import edition_of
+from seatrial.harness.faults.network import Latency
 from seatrial.harness.faults.operations import UNANSWERED, has_timed_out
-from seatrial.harness.faults.plan import SECOND_US, PlannedFault
+from seatrial.harness.faults.plan import SECOND_US, FaultPlan, PlannedFault
+from seatrial.harness.faults.registry import by_name
 from seatrial.harness.faults.targets import Target
 from seatrial.harness.trial.live.cohort_check import CohortCheck
 from seatrial.harness.trial.live.collected import Collected
@@ -76,7 +78,7 @@ class OperationsCheck:
         self._repetitions: list[Repetition] = []
         if self._workload is not None:
             self._workload.log.comparison.expects_replication = REPLICATION.applies_in(edition_of(cluster.driver))
-            self._workload.log.comparison.is_alone &= len(workloads) == 1
+            self._workload.log.comparison.memory.is_alone &= len(workloads) == 1
 
     def store_differences(self, sink: Callable[[OperationsRecord], None] | None) -> None:
         """Pass the record to `sink` before each long wait, once it shows a difference."""
@@ -98,7 +100,19 @@ class OperationsCheck:
         if self._cohort is None:
             return
         with self._recording():
-            await self._cohort.prepare_episode(self._absence_s(first) if first else 0)
+            absence_s = self._absence_s(first) if first else 0
+            await self._cohort.prepare_episode(absence_s, slows_links=first is not None and self._slows_links(first))
+
+    async def prepare_plan(self, plan: FaultPlan) -> None:
+        """Treat a plan without episodes as one episode, if it begins with slow links."""
+        first = min(plan.faults, key=lambda fault: fault.at_us, default=None)
+        if first and self._slows_links(first) and not plan.episodes():
+            await self.prepare_episode(first)
+
+    def _slows_links(self, fault: PlannedFault) -> bool:
+        """Return whether objects are changed through the targets of this fault, which needs edition 0.8."""
+        is_new = self._workload is not None and self._workload.policy is not Policy.LEARNED
+        return is_new and issubclass(by_name(fault.kind), Latency)
 
     def _absence_s(self, fault: PlannedFault) -> float:
         """Return for how long a fault keeps some nodes away while the others can serve."""
@@ -150,7 +164,7 @@ class OperationsCheck:
             origin_ns=self._collected.recorder.now_ns() - log.now_ns(),
             expects_replication=log.comparison.expects_replication,
             has_cohort=log.comparison.has_cohort,
-            is_alone=log.comparison.is_alone,
+            is_alone=log.comparison.memory.is_alone,
             policy=log.comparison.policy,
             script=self._workload.script,
         )

@@ -256,6 +256,8 @@ async def _nemesis(prepared: Prepared, live: LiveRun, sinks: Sinks) -> None:
     contending = live.contention.run(prepared.plan, run.workloads, run.endpoints, run.rng.child("volleys"))
     volleys = asyncio.ensure_future(contending)
     try:
+        with collected.stopping_at_bad_extension():
+            await live.checks.operations.prepare_plan(prepared.plan)
         with cluster.cues.listening(partial(follow_cue, collected.shape)):
             await run_plan(
                 prepared.plan,

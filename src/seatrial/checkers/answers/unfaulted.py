@@ -1,0 +1,79 @@
+"""Pairs the answers between which no fault lies, so that `learning` can name the habit behind each difference."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+
+from seatrial.checkers.answers import learning
+from seatrial.checkers.answers.habit_table import Reason
+from seatrial.checkers.answers.habits import EXISTENCE, Habits
+from seatrial.checkers.answers.learning import Ageing, Learner
+from seatrial.checkers.answers.listings import Listings
+from seatrial.checkers.answers.log import Question
+from seatrial.checkers.answers.memory import Memory
+from seatrial.checkers.answers.objects import Objects
+from seatrial.checkers.answers.rules import Mismatch, Replies
+
+
+class Unfaulted:
+    """The repeated requests and the watched objects of one run."""
+
+    def __init__(
+        self, habits: Mapping[str, Habits], objects: Objects, listings: Listings, memory: Memory, learner: Learner
+    ) -> None:
+        self._habits = habits
+        self._objects = objects
+        self._listings = listings
+        self._memory = memory
+        self._learner = learner
+
+    def learn_from_repetition(self, replies: Replies, habits: Habits) -> None:
+        question = replies.question
+        earlier = self._memory.since_last_change(question)
+        is_expiring = habits.must_declare and self._objects.is_expiring(question.key)
+        if earlier is None or not (is_expiring or self._objects.is_settled(question.key)):
+            return
+        if not (habits.declared.has_key or self._listings.is_whole(earlier)):
+            return
+        for before, after in earlier.by_node_with(replies):
+            ageing = Ageing(before, after, habits.varying(before, after), self._age_s(replies, earlier))
+            self._learner.from_repetition(ageing, habits)
+        if is_expiring and question in self._learner.moved:  # A further repetition is compared with this one.
+            self._memory.keep(replies)
+
+    def keys_to_repeat(self) -> list[str]:
+        """Return the objects whose answer changed in the repetition, either by a habit or because of a deadline."""
+        moved = self._learner.moved.items()
+        return [one.key for one, paths in moved if not all(self._habits[one.read].is_ignored(at) for _, at in paths)]
+
+    def learn_from_ageing(
+        self, replies: Replies, survey: Mapping[Question, Replies], suspects: Callable[[], list[Mismatch]]
+    ) -> list[Mismatch]:
+        """Learn from the replies about a watched object. Return the ways in which time alone has changed it."""
+        question, habits = replies.question, self._habits[replies.question.read]
+        earlier = self._memory.since_last_change(question)
+        if earlier is None or self._objects.has_fault_followed(earlier.position):
+            return []
+        if not (habits.declared.has_key or self._memory.is_unchanged_since(question, earlier.position)):
+            return []
+        drifts = self._memory.over_time(replies, earlier, survey)
+        changed = {path: text for one in drifts for path, text in one.differences.items()}
+        after = (replies.answers or earlier.answers)[0]
+        ageing = Ageing(earlier.answers[0], after, changed, self._age_s(replies, earlier))
+        if not habits.declared.has_key:
+            self._learner.from_listing(ageing, habits, self._listings.no_longer_named(replies, earlier))
+        elif EXISTENCE in changed or learning.is_refused_as_missing(replies, habits, survey):
+            self._learner.from_existence(ageing, habits, has_fallen_counter=any(one.is_counter for one in suspects()))
+        else:
+            self._learner.from_ageing(ageing, habits)
+        drifts = [one for one in drifts if all(map(habits.is_ignored_over_time, one.differences))]
+        for before, after in earlier.by_node_with(replies) if habits.restless else ():
+            restless = {path: text for path, text in habits.varying(before, after).items() if path in habits.restless}
+            habits.learn(Reason.VARIES, restless, "between two requests")
+        of_read = [one for one in suspects() if one.question.read == question.read]
+        learning.from_suspects(replies, of_read, habits, self._objects)
+        return drifts if self._objects.is_settled(question.key) else []
+
+    def _age_s(self, replies: Replies, earlier: Replies) -> float:
+        changed_ns = self._memory.changed_ns(replies.question, replies.position)
+        return (replies.time_ns - (changed_ns or earlier.time_ns)) / 1e9
