@@ -3,6 +3,7 @@
 import json
 import os
 import shlex
+from pathlib import Path
 
 import pytest
 
@@ -10,6 +11,7 @@ from seatrial.cli.tested_build import build_of
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.environments.exact.recording import Launch, Recording
 from seatrial.harness.output.rundir import RunDirectory
+from seatrial.harness.trial.settings.checkout import store_places
 from seatrial.harness.trial.settings.model import Trial
 
 
@@ -33,6 +35,18 @@ def test_a_script_is_named_with_its_changes(age_s, version, options, text, tmp_p
     Trial().save(run.trial)
     os.utime(run.trial, (0, script.stat().st_ctime + age_s))
     assert build_of(Trial(options=options), driver, run).describe() == text
+
+
+def test_a_script_of_the_checkout_is_found_from_a_relative_directory(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    run, script = RunDirectory(Path("found/run")), tmp_path / "server.py"
+    run.node(1).mkdir(parents=True)
+    run.command_line(1).write_text(shlex.join(["python3", str(script)]))
+    Trial(system=str(tmp_path / "store.toml")).save(run.trial)
+    store_places(run.root)
+    os.utime(run.trial, (0, 0))
+    script.touch()
+    assert build_of(Trial(), Driver(), run).describe() == "server.py (changed since the failure: server.py)"
 
 
 def test_an_upgrade_of_seatrial_is_no_change_and_a_long_list_is_cut(tmp_path):

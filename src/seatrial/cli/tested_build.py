@@ -83,8 +83,9 @@ def _files_in_command(run: RunDirectory) -> list[str]:
     """Return the files outside the run that the first node's command named, such as an interpreter's script."""
     if not run.command_line(1).is_file():
         return []
-    words = map(relocation(run.root), shlex.split(run.command_line(1).read_text(errors="replace")))
-    files = [word for word in words if word.startswith("/") and os.path.isfile(word)]  # noqa: PTH113 (never raises)
+    words = shlex.split(run.command_line(1).read_text(errors="replace"))
+    paths = map(relocation(run.root.absolute()), (word for word in words if word.startswith("/")))
+    files = [path for path in paths if os.path.isfile(path)]  # noqa: PTH113 (never raises)
     return [file for file in files if not run.holds(Path(file))]
 
 
