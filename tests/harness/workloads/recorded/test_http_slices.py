@@ -72,6 +72,29 @@ def test_an_id_is_traced_from_a_response_to_a_path_a_query_a_header_and_a_body(s
     ]
 
 
+@pytest.mark.parametrize("customer", ["c7f3a", 1])
+def test_an_object_gets_its_own_copy_of_what_it_refers_to(sliced, customer):
+    rows = [
+        row("POST /coupons", {"value": 5}, {"id": 1}),
+        row("POST /customers", {"name": "ada"}, {"id": customer}),
+        row("POST /orders", {"customer_id": customer, "name": "first", "buyer": "ada", "size": 1}, {"id": 1}),
+        row("PUT /orders/1", {"customerId": customer, "order_id": 1}),
+    ]
+    (steps,) = calls(sliced(rows, "/orders/{key}"))
+    other = '"{@other}"' if isinstance(customer, str) else "{@other}"
+    order = f'{{"customer_id": {other}, "name": "{{key}}", "buyer": "{{key}}x1", "size": 1}}'
+    assert steps == [
+        ("POST /customers", {"json": '{"name": "{key}x1"}', "returns": {"other": "id"}}),
+        ("POST /orders", {"json": order, "returns": {"id": "id"}}),
+        ("PUT /orders/{key}", {"path": "/orders/{@id}", "json": f'{{"customerId": {other}, "order_id": {{@id}}}}'}),
+    ]
+
+
+def test_an_id_that_the_client_chose_adds_no_step(sliced):
+    rows = [row("POST /tags", {"id": "t1"}, {"id": "t1"}), row("PUT /orders/a", {"tag_id": "t1"})]
+    assert calls(sliced(rows, "/orders/{key}")) == [[("PUT /orders/{key}", {"json": '{"tag_id": "t1"}'})]]
+
+
 NUMBERED = [
     row("POST /v1/users", {"age": 1}, {"id": 1}),
     row("POST /v1/orders", {"name": "first", "size": 1}, None, 201, response_headers={"location": "/v1/orders/1"}),

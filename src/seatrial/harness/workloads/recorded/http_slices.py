@@ -8,6 +8,7 @@ A step's operation is its kind, such as "PUT /tables/{key}/rows/{id}". Its argum
     returns   the place in the response of each id that later steps use: a path in its JSON, or "header:NAME"
 
 In these, {key} stands for the object's fresh name, and {@NAME} for an id. An object that the server names is {@id}.
+If a request has the id of something outside its object, the request that created that becomes an earlier step.
 """
 
 from __future__ import annotations
@@ -48,6 +49,7 @@ METHOD: Final = re.compile(r"[A-Z][A-Z-]*")
 READ_METHODS: Final = ("GET", "HEAD", "OPTIONS")
 SLOW_MS: Final = 2000
 LITERALS_MAX: Final = 30  # If more words share a place in the paths, those of a single object are its data.
+PREREQUISITES_MAX: Final = 4  # of one object
 NOT_ABOUT_STATE: Final = frozenset({101, 401, 403, 408, 429, *range(300, 400), *range(500, 1000)})
 OTHER_HOST: Final = "name a host"
 SLOW: Final = f"took over {SLOW_MS // 1000} s"
@@ -56,6 +58,7 @@ _HOST: Final = re.compile(r"[a-z]:\\?/\\?/|(?:localhost|\d\.\d{1,3}\.\d{1,3}\.\d
 _ID_FIELD: Final = re.compile(r"(?:.*[_-])?(?i:ids?)|.*[a-z]I[dD]s?")
 _ID_TEXT: Final = re.compile(r"(?=.*\d)[!-~]{2,200}|[!-~]{12,200}")
 _NAME_FIELD: Final = re.compile(r"(?:user)?name|slug", re.IGNORECASE)
+_ID_SUFFIX: Final = re.compile(r"[_-]?ids?$")
 _NOT_A_WORD: Final = re.compile(r"[^A-Za-z_-]")
 
 
@@ -87,6 +90,27 @@ class _Creation(NamedTuple):
 
     row: HttpExchange
     place: str = ""
+
+
+class _Origins:
+    """The requests outside any object that have returned an id."""
+
+    def __init__(self) -> None:
+        self._by_id: dict[tuple[str, str], _Creation] = {}
+
+    def add(self, row: HttpExchange, names: Mapping[str, _Creation]) -> None:
+        """Only the outermost id of a response counts, and only if the server chose it."""
+        value = next((value for _, value in _returned(row) if _is_id_field(value.name)), None) if names else None
+        if value and (creation := names.get(value.text)) and creation.place:
+            self._by_id.setdefault(self._key("".join(segments_of(row.path)[-1:]), value.text), creation)
+
+    def of(self, value: Value) -> _Creation | None:
+        return self._by_id.get(self._key(_ID_SUFFIX.sub("", value.name.lower()), value.text)) if self._by_id else None
+
+    @staticmethod
+    def _key(noun: str, text: str) -> tuple[str, str]:
+        """Many things have the same number, so its field must also name their type, as `user_id` does for /users."""
+        return noun.lower().removesuffix("s") if text.isdecimal() else "", text
 
 
 @dataclass(slots=True)
@@ -121,8 +145,8 @@ def http_slices_of(path: Path, rules: Rules) -> Understanding:
 
 @lru_cache(maxsize=1)
 def _slices_of(path: Path, rules: Rules, _modified: int) -> Understanding:
-    understanding = Understanding()
-    lives = [_Translation(life).steps() for life in _lives(path, rules, understanding)]
+    understanding, origins = Understanding(), _Origins()
+    lives = [_Translation(life, origins).steps() for life in _lives(path, rules, understanding, origins)]
     _merge_rare_words(lives)
     slices: list[Slice] = []
     for steps in lives:
@@ -132,7 +156,7 @@ def _slices_of(path: Path, rules: Rules, _modified: int) -> Understanding:
     return understanding
 
 
-def _lives(path: Path, rules: Rules, understanding: Understanding) -> Iterator[_Life]:
+def _lives(path: Path, rules: Rules, understanding: Understanding, origins: _Origins) -> Iterator[_Life]:
     """Yield the requests of each object, from its creation until its deletion."""
     prefixes = sorted((tuple(segments_of(one)[:-1]) for one in rules.objects), key=len, reverse=True)
     lives: dict[_Object, _Life] = {}
@@ -145,7 +169,8 @@ def _lives(path: Path, rules: Rules, understanding: Understanding) -> Iterator[_
         segments = tuple(segments_of(row.path))
         if (named := _object_in(segments, prefixes)) is None:
             understanding.omitted[NO_OBJECT] += 1
-            for name, creation in creations_by(row):
+            origins.add(row, names := dict(creations_by(row)))
+            for name, creation in names.items():
                 mentions[name] = mentions[_Object(segments, name)] = creation
             continue
         is_root = len(segments) == len(named.prefix) + 1
@@ -232,26 +257,28 @@ class _Offer:
 class _Translation:
     """The replacement of one object's name and ids."""
 
-    def __init__(self, life: _Life) -> None:
+    def __init__(self, life: _Life, origins: _Origins) -> None:
         self._life = life
+        self._origins = origins
         self._is_named_by_server = bool(life.creation and life.creation.place)
-        self._name = None if self._is_named_by_server else life.object.name
-        self._is_creating = False
+        self._names = {} if self._is_named_by_server else {life.object.name: KEY}
+        self._free_name = ""  # for the request that is being translated, if it creates something
+        self._steps: list[_Step] = []
+        self._prerequisites: dict[int, _Offer | None] = {}  # by the identity of their rows
         self._sent: set[str] = set()
         self._data: set[str] = set()  # the strings in bodies, which are variable parts if a path has them too
         self._offers: dict[str, _Offer] = {}
         self._ids = Counter([OWN_ID] if self._is_named_by_server else [])
 
     def steps(self) -> list[_Step]:
-        life, steps = self._life, []
+        life, steps = self._life, self._steps
         if life.creation:
-            self._is_creating = True
-            steps.append(step := self._step(life.creation.row, is_of_object=False))
-            self._is_creating = False
+            step = self._add_creation(life.creation.row, KEY if self._is_named_by_server else "")
             if self._is_named_by_server:
                 step.returns[OWN_ID] = life.creation.place
                 self._offers[life.object.name] = _Offer(step, life.creation.place, OWN_ID, OWN_ID)
-        steps += map(self._step, [*life.rows, *filter(None, [life.deletion])])
+        for row in (*life.rows, *filter(None, [life.deletion])):
+            self._add(row)
         for step in steps:
             step.shape = [VARIABLE if self._is_variable(part) else part for part in step.shape]
         return steps
@@ -259,7 +286,13 @@ class _Translation:
     def _is_variable(self, segment: str) -> bool:
         return segment in self._data or bool(_NOT_A_WORD.search(segment))
 
-    def _step(self, row: HttpExchange, *, is_of_object: bool = True) -> _Step:
+    def _add_creation(self, row: HttpExchange, free_name: str) -> _Step:
+        outer_name, self._free_name = self._free_name, free_name
+        step = self._add(row, is_of_object=False)
+        self._free_name = outer_name
+        return step
+
+    def _add(self, row: HttpExchange, *, is_of_object: bool = True) -> _Step:
         resource, mark, query = row.path.partition("?")
         segments, prefix = segments_of(resource), self._life.object.prefix
         if is_of_object:
@@ -271,7 +304,8 @@ class _Translation:
         path = resource + mark + http_values.in_query(query, self._replacement)
         headers = http_values.in_headers(row.headers, self._replacement)
         step = _Step(row, fixed, rest, path, headers, http_values.in_body(row.body, self._in_body))
-        if row.status < 300:
+        self._steps.append(step)
+        if row.status < 300 and id(row) not in self._prerequisites:
             self._note_response(step, unquote(segments[-1]) if segments else "")
         return step
 
@@ -279,14 +313,15 @@ class _Translation:
         if value.name != MEMBER:
             self._data.add(value.text.rpartition("/")[2])
         # A server that numbers its objects often also wants their names to be unique.
-        if self._is_creating and self._name is None and not value.is_number and _NAME_FIELD.fullmatch(value.name):
-            self._name = value.text
+        is_name = self._free_name and not value.is_number and _NAME_FIELD.fullmatch(value.name)
+        if is_name and value.text not in self._names:
+            self._names[value.text], self._free_name = self._free_name, ""
         return self._replacement(value)
 
     def _replacement(self, value: Value) -> str | None:
-        if value.text == self._name and value.name != MEMBER and not value.is_number:
-            return KEY
-        offer = self._offers.get(value.text)
+        if value.text in self._names and value.name != MEMBER and not value.is_number:
+            return self._names[value.text]
+        offer = self._prerequisite(value) or self._offers.get(value.text)
         if offer is None or ((value.is_number or value.text.isdecimal()) and not _is_id_field(value.name)):
             self._sent.add(value.text)
             return None
@@ -296,6 +331,18 @@ class _Translation:
             offer.id = name if self._ids[name] == 1 else f"{name}{self._ids[name]}"
             offer.step.returns[offer.id] = offer.place
         return f"{{@{offer.id}}}"
+
+    def _prerequisite(self, value: Value) -> _Offer | None:
+        """If a value is the id of something outside the object, give the object its own copy of that."""
+        origin, own = self._origins.of(value), self._life.creation
+        if origin is None or (own and origin.row is own.row):
+            return None
+        known, identity = self._prerequisites, id(origin.row)
+        if identity not in known and len(known) < PREREQUISITES_MAX:
+            known[identity] = None  # Two requests may refer to each other's ids.
+            step = self._add_creation(origin.row, f"{KEY}x{len(known)}")
+            known[identity] = _Offer(step, origin.place, "other")
+        return known.get(identity)
 
     def _note_response(self, step: _Step, addressed: str) -> None:
         """Objects of different types can have the same number, so the one that was created last counts."""
