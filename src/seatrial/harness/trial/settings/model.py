@@ -151,11 +151,6 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         return self.operations_edition == Edition.BASE.value
 
     @property
-    def newest_operations_edition(self) -> Literal["0.7", "0.8"]:
-        """The last edition that has changed the operations of its named system."""
-        return "0.8" if self.system == "redis" else "0.7"
-
-    @property
     def has_search_requests(self) -> bool:
         return self.load_shape == "bursts" if self.is_searched is None else self.is_searched
 
@@ -285,15 +280,15 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
             line = error.object.split("\n")[error.object.count("\n", 0, error.start)]
             raise BadTrial(f"{path.name} cannot store a setting that is not valid UTF-8: {line.strip()}") from error
 
-    def command(self, stored: Path) -> str:
+    def command(self, stored: Path, newest_operations: str | None = None) -> str:
         """Return the shell command that repeats this trial.
 
         A handwritten or stored plan cannot be expressed as options, so for such a trial the command names the
-        trial file `stored`.
+        trial file `stored`. `newest_operations` is the last edition that has changed its system's operations.
         """
         has_script = self.plan or self.stored_plan or self.has_cohort or self.is_searched
         # The engine's recording is beside the file, and no option chooses the edition of the operations.
-        has_earlier_operations = self.operations_edition not in (None, self.newest_operations_edition)
+        has_earlier_operations = self.operations_edition not in (None, newest_operations, Edition.newest().value)
         if has_script or self.runs_in.has_engine or has_earlier_operations:
             return shlex.join(["seatrial", "run", str(stored)])
         # A value is omitted if the resolver would give it anyway.
