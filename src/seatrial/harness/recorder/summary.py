@@ -4,11 +4,9 @@ from __future__ import annotations
 
 import json
 import os
-from collections import Counter
 from collections.abc import Collection, Iterator
 from dataclasses import replace
 from pathlib import Path
-from textwrap import wrap
 from typing import Final
 
 from seatrial.harness.drivers.toml_recording import omitted_in, rules_of
@@ -17,11 +15,9 @@ from seatrial.harness.recorder.objects import object_paths
 from seatrial.harness.workloads.recorded.file import HttpExchange, rows_of
 from seatrial.harness.workloads.recorded.http_slices import http_slices_of
 from seatrial.harness.workloads.recorded.resp_slices import resp_slices_of
-from seatrial.text.wording import plural
+from seatrial.harness.workloads.recorded.summary import summary_rows
 
 LABEL_WIDTH: Final = 10
-LINE_WIDTH: Final = 120
-NO_OBJECTS: Final = 'none was found; under [recording], set `object` to the path of one, such as "/tables/{key}"'
 
 
 def summary_of(path: Path, system: SystemFile, file: Path, credentials: Collection[str] = ()) -> Iterator[str]:
@@ -33,13 +29,8 @@ def summary_of(path: Path, system: SystemFile, file: Path, credentials: Collecti
         rules = rules_of(system)
         objects = rules.objects or tuple(object_paths([row for _, row in rows_of(path, HttpExchange)]))
         found = http_slices_of(path, replace(rules, objects=objects))
-    yield _labelled("recorded", f"{plural(found.requests, 'request')} in {path}")
-    place = f" at {', '.join(objects)}" if objects else ""
-    yield _labelled("objects", f"{found.objects:,}{place}" if found.objects or system.speaks_resp else NO_OBJECTS)
-    yield from _kinds("changes", found.changes, is_compact=system.speaks_resp)
-    yield from _kinds("reads", found.reads, is_compact=system.speaks_resp)
-    for number, (reason, count) in enumerate(found.omitted.most_common()):
-        yield _labelled("" if number else "omitted", f"{count:,} that {reason}")
+    for label, text in summary_rows(path, found, None if system.speaks_resp else objects):
+        yield _labelled(label, text)
     if found.objects and not (found.reads or system.speaks_resp):
         yield _labelled("problem", "no request reads an object; if a change only reads, set `reads = true` for it")
     lines = list(_lines_to_add(path, system, file, objects, credentials))
@@ -48,18 +39,7 @@ def summary_of(path: Path, system: SystemFile, file: Path, credentials: Collecti
 
 
 def _labelled(label: str, text: str) -> str:
-    return f"{label:{LABEL_WIDTH}}{text}"
-
-
-def _kinds(label: str, counts: Counter[str], *, is_compact: bool) -> Iterator[str]:
-    if is_compact:
-        names = ", ".join(name.replace(" ", "\0") for name in sorted(counts))
-        rows = [row.replace("\0", " ") for row in wrap(names, LINE_WIDTH - LABEL_WIDTH, break_on_hyphens=False)]
-    else:
-        width = max(map(len, counts), default=0)
-        rows = [f"{kind:{width}}  {count:6,}" for kind, count in counts.most_common()]
-    for number, row in enumerate(rows):
-        yield _labelled("" if number else label, row)
+    return label.ljust(LABEL_WIDTH) + text.replace("\n", "\n" + " " * LABEL_WIDTH)
 
 
 def _lines_to_add(

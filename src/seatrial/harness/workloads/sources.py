@@ -27,6 +27,13 @@ class Call(NamedTuple):
     arguments: Json
 
 
+class Row(NamedTuple):
+    """A part of a summary. Its text may have several lines."""
+
+    label: str
+    text: str
+
+
 class Supply(NamedTuple):
     """The endless changes of one object. The first `length` of them precede its first fault."""
 
@@ -86,6 +93,10 @@ class Source(ABC):
 
     async def connect(self, client: Any) -> None:  # noqa: B027
         """Learn what only the running system knows."""
+
+    @abstractmethod
+    def summary(self) -> list[Row]:
+        """Return what it has understood of its recording, after `load`."""
 
     @abstractmethod
     def changes(self) -> list[str]:

@@ -1,8 +1,13 @@
 """A failed object shrinks to the changes and the episodes that it needs."""
 
-import pytest
-from tests.harness.trial.live.carts import Store, counts_loads, trial_of
+import asyncio
 
+import pytest
+from msgspec.structs import replace
+from tests.harness.trial.live.carts import Carts, Store, counts_loads, trial_of
+
+from seatrial.api import operation
+from seatrial.checkers.answers.log import Policy
 from seatrial.checkers.answers.sequences import ChangeSequence, Severity, Step
 from seatrial.checkers.problems import Signature
 from seatrial.harness.trial.shrinking.attempts import Bench
@@ -24,6 +29,35 @@ def test_a_bug_of_the_second_restart_keeps_both_although_one_shows_another_probl
     (run,) = shrink_sequences(TRIAL, [CASE], Bench(run=Store(counts_loads, forgets_at_second_load).attempts), "local")
     assert [fault["kind"] for fault in run.trial.plan] == ["terminate", "kill"]
     assert run.trial.only_sequence.changes == (Step("create", {}), Step("add", {"price": 1}, 1))
+
+
+class Reservations(Carts):
+    @operation(arguments={}, expires=True)
+    async def reserve_and_renew(self, key):
+        await self.copies(key)
+        self.store.first_deadlines[key] = asyncio.get_running_loop().time() + 1
+
+
+class ForgetsRenewals(Store):
+    policy = Policy.DECLARED
+
+    def client_class(self):
+        self.first_deadlines = {}
+        return Reservations
+
+    def _recover(self, kind):
+        for key, deadline_s in self.first_deadlines.items():
+            if asyncio.get_running_loop().time() > deadline_s:
+                self.replicas[1].pop(key, None)
+        self.down = ()
+
+
+def test_a_bug_that_needs_a_deadline_to_pass_gets_a_longer_outage():
+    trial = replace(TRIAL, client=f"{__file__}:Reservations", plan=(TRIAL.plan[0] | {"duration_us": 5000},))
+    sequence = ChangeSequence((Step("create", {}), Step("reserve-and-renew", {})), 1)
+    case = Case(Signature("answer-changed", "describe is gone"), sequence, has_lost=None)
+    (run,) = shrink_sequences(trial, [case], Bench(run=ForgetsRenewals().attempts), "local")
+    assert run.trial.plan[0]["duration_us"] > 1_000_000
 
 
 def test_an_object_that_does_not_fail_again_gives_no_script():

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from itertools import chain
 from typing import Final, NamedTuple
 
@@ -17,7 +17,7 @@ from seatrial.checkers.answers.rules import ANSWER_CHANGED, DIFFERENT_ANSWERS
 from seatrial.checkers.answers.sequences import ChangeSequence, Severity
 from seatrial.checkers.problems import Problem, Signature
 from seatrial.fault_traits import Trait
-from seatrial.harness.faults.episodes import FAILOVERS, Episode, episodes_of, plan_of
+from seatrial.harness.faults.episodes import FAILOVERS, Episode, episodes_of, is_crash, plan_of
 from seatrial.harness.faults.operations import Maintenance
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.faults.targets import Target
@@ -36,6 +36,7 @@ ROUNDS_FOR_VALUES: Final = 2  # So many rounds in a row may pass without a short
 CANDIDATES: Final = (10, 22)
 CHANGES_MAX: Final = 600
 HASTY_S_MIN: Final = 3.0  # for the nodes to agree in a round. Only the run of the result waits for the usual time.
+PAST_DEADLINE_US: Final = 1_200_000  # The shortest deadline of many systems is one second.
 COPIES: Final = 12  # of a sequence that did not fail alone, because it may need luck
 
 
@@ -137,7 +138,7 @@ def shrinking_sequences(
         candidates = {lineage: drafts for lineage in lineages if (drafts := lineage.candidates(operations))}
         if not (candidates and limits.has_time()):
             break
-        yield from _run_round(trial, candidates)
+        yield from _run_round(trial, candidates, operations)
         lineages = _distinct(lineages)
     runs, known = [], list(known)
     for lineage in lineages:
@@ -166,10 +167,12 @@ def _has_same_direction(known: Case, case: Case) -> bool:
     return case.signature.anomaly == DIFFERENT_ANSWERS or {known.has_lost, case.has_lost} != {True, False}
 
 
-def _run_round(trial: Trial, candidates: Mapping[_Lineage, Sequence[Draft]]) -> Steps[None]:
+def _run_round(
+    trial: Trial, candidates: Mapping[_Lineage, Sequence[Draft]], operations: Mapping[str, Operation]
+) -> Steps[None]:
     failover_s = trial.fault_duration_s[1] / FAILOVERS if trial.fault_duration_s and trial.nodes > 1 else 0
     trial = structs.replace(trial, is_hasty=True, convergence_timeout_s=max(HASTY_S_MIN, failover_s))
-    (run,) = yield [trial_with(trial, [*chain(*candidates.values())])]
+    (run,) = yield [_past_deadlines(trial_with(trial, [*chain(*candidates.values())]), operations)]
     lost_keys = {key for problem in run.problems for key in problem.lost_keys}
     first = 0
     for lineage, drafts in candidates.items():
@@ -212,10 +215,23 @@ def _run_alone(
     if lineage.case.severity > Severity.MILD and (gentler := _at_graceful_restart(drafts[0], trial)):
         trials.insert(0, structs.replace(trial_with(trial, [gentler]), environment=environment))
     for one in (*trials, trial_with(trial, [best] * COPIES)):
-        (run,) = yield [one]
+        (run,) = yield [_past_deadlines(one, operations)]
         if _failed_keys(run, lineage.case.signature):
             return run
     return None
+
+
+def _past_deadlines(trial: Trial, operations: Mapping[str, Operation]) -> Trial:
+    """Keep the nodes down until short deadlines have passed. In a cohort, the other objects took that long."""
+    if not any(operations[step.operation].expires for one in trial.sequences or () for step in one.changes):
+        return trial
+    episodes = []
+    for episode in episodes_of(FaultPlan.from_data(trial.plan)):
+        *earlier, last = episode.faults
+        if is_crash(last):
+            last = replace(last, duration_us=max(last.duration_us, PAST_DEADLINE_US))
+        episodes.append(replace(episode, faults=[*earlier, last]))
+    return with_plan(trial, plan_of(episodes))
 
 
 def _at_graceful_restart(draft: Draft, trial: Trial) -> Draft | None:

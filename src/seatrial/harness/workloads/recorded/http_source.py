@@ -30,7 +30,8 @@ from seatrial.harness.workloads.recorded.http_slices import (
 )
 from seatrial.harness.workloads.recorded.http_values import HEADER, MEMBER, Value, header_value, in_body, json_or_none
 from seatrial.harness.workloads.recorded.library import Understanding
-from seatrial.harness.workloads.sources import READ, Call, Settings, Source, Supply
+from seatrial.harness.workloads.recorded.summary import summary_rows
+from seatrial.harness.workloads.sources import READ, Call, Row, Settings, Source, Supply
 from seatrial.harness.workloads.user_client import Client, Failed
 from seatrial.history import Json
 from seatrial.inputs.json_paths import value_at
@@ -112,6 +113,9 @@ class HttpSource(Source):
             raise ValueError(f"{self._recording} has no accepted change of an object at {paths}; correct `object`")
         if not found.reads:
             raise ValueError(f"{self._recording} has no read of an object, so nothing could be compared")
+
+    def summary(self) -> list[Row]:
+        return list(summary_rows(self._recording, self._understanding, self._rules.objects))
 
     def changes(self) -> list[str]:
         return [*self._understanding.library.kinds, *self._understanding.deletions]

@@ -30,7 +30,7 @@ _UNMARKED: Final = {
 # These reads return the remaining time or the representation in memory, which are not part of the state.
 _NOT_OF_STATE: Final = re.compile(r".*TTL|(?:MEMORY|OBJECT)\b.*")
 _NO_DEADLINES: Final = (b"BLOCK", b"TIME")  # a timeout, and the time of a delivery
-_SETS_DEADLINE: Final = re.compile(r".*EXPIRE(?:AT)?|.*EX|SET")  # for a server without COMMAND DOCS
+SETS_DEADLINE: Final = re.compile(r".*EXPIRE(?:AT)?|.*EX|SET")  # for a server without COMMAND DOCS
 
 
 @dataclass(frozen=True)
@@ -46,6 +46,10 @@ class Argument:
     @property
     def is_duration(self) -> bool:
         return self.type == "integer" and self.name.endswith("seconds")
+
+    @property
+    def has_time_to_live(self) -> bool:
+        return any(one.is_duration and one.token not in _NO_DEADLINES for one in _all_of([self]))
 
 
 @dataclass(frozen=True, eq=False)
@@ -94,7 +98,7 @@ class Description:
     @property
     def sets_deadline(self) -> bool:
         if not self.grammar:
-            return bool(_SETS_DEADLINE.fullmatch(self.name))
+            return bool(SETS_DEADLINE.fullmatch(self.name))
         times = (one for one in _all_of(self.grammar) if one.is_duration or one.type == "unix-time")
         return any(one.token not in _NO_DEADLINES for one in times)
 

@@ -10,13 +10,22 @@ from typing import Any, Final
 from seatrial.env import Rng
 from seatrial.harness.workloads.recorded.library import Library
 from seatrial.harness.workloads.recorded.resp_slices import resp_slices_of
+from seatrial.harness.workloads.recorded.summary import summary_rows
 from seatrial.harness.workloads.resp.client import RespClient
-from seatrial.harness.workloads.resp.commands import BLOCKING, NAME, RANDOM, REGISTER_COMMANDS, Description, describe
+from seatrial.harness.workloads.resp.commands import (
+    BLOCKING,
+    NAME,
+    RANDOM,
+    REGISTER_COMMANDS,
+    SETS_DEADLINE,
+    Description,
+    describe,
+)
 from seatrial.harness.workloads.resp.connection import UNAVAILABLE, is_error
 from seatrial.harness.workloads.resp.grammar import Grammar
 from seatrial.harness.workloads.resp.values import TYPE, Read, ValueReader, answer_of, json_of, results_of
 from seatrial.harness.workloads.resp.words import KEYS, REFERENCE, Word, line_of, words_of
-from seatrial.harness.workloads.sources import Call, Settings, Source, Supply
+from seatrial.harness.workloads.sources import Call, Row, Settings, Source, Supply
 from seatrial.harness.workloads.user_client import Failed
 from seatrial.history import Json
 from seatrial.inputs.plugins import PlainError
@@ -44,8 +53,10 @@ class RespSource(Source):
         return bool(NAME.fullmatch(name))
 
     def traits(self, name: str) -> dict[str, Any]:
-        if (command := self._commands.get(name)) is None or not command.is_change:
-            return {"adds_read": bool(command and command.is_read)}
+        if (command := self._commands.get(name)) is None:  # The shrinker has no server to ask.
+            return {"expires": bool(SETS_DEADLINE.fullmatch(name))}
+        if not command.is_change:
+            return {"adds_read": command.is_read}
         return {"expires": command.sets_deadline, "ignore": ("*",) if command.has(RANDOM) else ()}
 
     def load(self) -> None:
@@ -61,6 +72,13 @@ class RespSource(Source):
         self._grammar = Grammar(one for one in described if one.is_change and self._is_drawing)
         self._values = ValueReader((one for one in described if one.is_read), has_types=TYPE in self._commands)
         self._has_described_reads = any(one.is_read for one in described)
+
+    def summary(self) -> list[Row]:
+        return (
+            list(summary_rows(self._recording, resp_slices_of(self._recording, self._omitted)))
+            if self._recording
+            else []
+        )
 
     def changes(self) -> list[str]:
         return list(dict.fromkeys([*self._library.kinds, *self._grammar.changes]))
