@@ -90,6 +90,12 @@ def test_an_object_gets_its_own_copy_of_what_it_refers_to(sliced, customer):
     ]
 
 
+def test_a_name_that_is_created_again_after_a_reset_is_a_new_object(sliced):
+    test = [row("POST /tables", {"name": "a"}), row("POST /tables/a/rows"), row("POST /reset")]
+    found = sliced(test * 2, "/tables/{key}")
+    assert found.objects == 2 and found.changes == {"POST /tables": 2, "POST /tables/{key}/rows": 2}
+
+
 def test_an_id_that_the_client_chose_adds_no_step(sliced):
     rows = [row("POST /tags", {"id": "t1"}, {"id": "t1"}), row("PUT /orders/a", {"tag_id": "t1"})]
     assert calls(sliced(rows, "/orders/{key}")) == [[("PUT /orders/{key}", {"json": '{"tag_id": "t1"}'})]]

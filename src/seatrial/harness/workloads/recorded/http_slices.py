@@ -174,6 +174,8 @@ def _lives(path: Path, rules: Rules, understanding: Understanding, origins: _Ori
                 mentions[name] = mentions[_Object(segments, name)] = creation
             continue
         is_root = len(segments) == len(named.prefix) + 1
+        if named in lives and named in mentions:  # It was created again, perhaps after a reset of the whole server.
+            yield lives.pop(named)
         if named not in lives:
             found = mentions.pop(named, None) or mentions.get(named.name)
             if not (found or is_accepted_change(row)):
