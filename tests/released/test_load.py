@@ -11,10 +11,10 @@ from tests import warm
 
 from seatrial.assumptions import Edition
 from seatrial.harness.environments.registry import EXACT
-from seatrial.harness.faults.catalogue import ItemName
 from seatrial.harness.faults.plan import FaultPlan, Load
 from seatrial.harness.search.checklist.items import Checklist, ItemRun
 from seatrial.harness.search.checklist.opening import Opening, planned_items
+from seatrial.harness.search.checklist.table import ItemName
 from seatrial.harness.search.draw.cohorts import cohort_trial
 from seatrial.harness.search.draw.facts import Facts
 from seatrial.harness.search.draw.quotas import RECORD_BYTES, written_bytes

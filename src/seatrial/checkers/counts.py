@@ -35,6 +35,29 @@ class CountKind(StrEnum):
     OBJECTS_RECALLED = "objects-recalled"  # changed objects that were compared across any fault
     OBJECTS_ACROSS = "objects-across"  # those objects, by the kind of the fault
     READS_COMPARED = "reads-compared"  # objects that were compared across any fault under edition 0.8, by declared read
+    # The following kinds are the evidence of the checklist. An outage stops a minority of the nodes, or cuts it off.
+    WRITES = "writes"  # acknowledged writes and declared changes
+    WRITES_AFTER_FAULTS = "writes-after-faults"  # those that began after the last fault had ended
+    WRITES_MISSED = "writes-missed"  # those during a node's outages, if each outage had one, by node
+    WRITES_WITHOUT = "writes-without"  # the same, if they continued into the second half of each outage, by node
+    WRITES_AT_HIT_NODES = "writes-at-hit-nodes"  # all writes that a running node got during a fault of it, by node
+    WRITES_IN_DOUBT = "writes-in-doubt"  # such writes without a response, whose keys were read later
+    MINORITIES_SAFE = "minorities-safe"  # cuts after which every write that the node had acknowledged was read, by node
+    RESTARTS = "restarts"  # faults that stopped all nodes
+    ANSWERS_AFTER_STOP = "answers-after-stop"  # operations that succeeded after the last stop, if writes preceded it
+    STATES_REACHED = "states-reached"  # runs in which a node reached the position or digest of the others, by node
+    DIGESTS_AGREED = "digests-agreed"  # runs that a node ended with the digest of the others, by node
+    READS_ANSWERED = "reads-answered"  # reads after the first write, if no status shows replication, by node
+    WRITES_RETURNED = "writes-returned"  # writes that those reads returned, by node
+    WRITES_STORED = "writes-stored"  # writes in the files of a node that has all of them, by node
+    MISSED_RETURNED = "missed-returned"  # writes from a node's last outage that it later returned, by node
+    MAJORITIES_COMPLETED = "majorities-completed"  # later outages in which writes needed a node of three, by node
+    SERVED_ALONE = "served-alone"  # outages in which a node of three served as the only current replica, by node
+    MISSED_RETURNED_ALONE = "missed-returned-alone"  # writes that it had missed, and that were read since, by node
+    SNAPSHOTS = "snapshots"  # faults that waited for a snapshot, and saw one
+    SNAPSHOTS_RECEIVED = "snapshots-received"  # log lines that report one after a node's outage, by node
+    LARGE_VALUES_READ = "large-values-read"  # reads that returned a large value whole
+    LARGE_VALUES_REFUSED = "large-values-refused"  # runs in which no node accepted or returned a large value
 
 
 class Count(msgspec.Struct, frozen=True, order=True):

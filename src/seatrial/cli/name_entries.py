@@ -8,7 +8,7 @@ from seatrial import checkers
 from seatrial.cli.schema_command import described_keys, keys_of_other_files
 from seatrial.harness.environments.registry import ENVIRONMENTS
 from seatrial.harness.faults import registry as faults
-from seatrial.harness.faults.catalogue import CHECKLIST
+from seatrial.harness.search.checklist.table import CHECKLIST
 from seatrial.harness.workloads import registry as workloads
 from seatrial.text.names import registry
 from seatrial.text.names.registry import Entry, LabelEntry

@@ -10,10 +10,10 @@ import pytest
 import tomli_w
 
 from seatrial.cli.doctor.checklist import run_checklist
-from seatrial.harness.faults.catalogue import CHECKLIST
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.search.checklist.items import Checklist
 from seatrial.harness.search.checklist.opening import planned_items
+from seatrial.harness.search.checklist.table import CHECKLIST
 from seatrial.harness.search.draw.facts import Facts
 from seatrial.harness.search.draw.trials import Space
 from seatrial.history import OpType

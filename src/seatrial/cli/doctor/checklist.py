@@ -12,11 +12,11 @@ from msgspec import structs
 
 from seatrial.assumptions import Edition
 from seatrial.harness.cluster.driver_edition import edition_of
-from seatrial.harness.faults.catalogue import ItemName
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.search.checklist.item_runs import item_run
 from seatrial.harness.search.checklist.items import Checklist, ShownItem
 from seatrial.harness.search.checklist.opening import Opening, with_evidence
+from seatrial.harness.search.checklist.table import ItemName
 from seatrial.harness.search.draw.facts import Facts
 from seatrial.harness.search.draw.trials import Space
 from seatrial.harness.search.probes import PROBES, first_facts

@@ -9,12 +9,10 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass, replace
-from enum import StrEnum
 from typing import Final
 
 from seatrial.env import Rng
-from seatrial.harness.faults.episodes import Composer, Episode, Scope, Setting, name_of
-from seatrial.harness.faults.generators import plain
+from seatrial.harness.faults.episodes import Composer, Episode, Scope, name_of
 from seatrial.harness.faults.generators.absences import draw_absence, draw_lapse
 from seatrial.harness.faults.generators.background import draw_background
 from seatrial.harness.faults.generators.chains import draw_chain
@@ -71,84 +69,6 @@ GENERATORS: Final = (
     Generator("tail", draw_tail, run=0, search=3, cost=2),
     Generator("absence", draw_absence, run=0, search=3, cost=5),
 )
-
-
-class ItemName(StrEnum):
-    """The items of the checklist, as search.json and their plans name them."""
-
-    REPLICATION = "replication"
-    FOLLOWER_DOWN = "follower-down"
-    LEADER_KILLED = "leader-killed"
-    LEADER_PARTITIONED = "leader-partitioned"
-    MINORITY = "minority"
-    RESTART = "restart"
-    POWER_FAILURE = "power-failure"
-    SNAPSHOT = "snapshot"
-    MEMBER_REPLACED = "member-replaced"
-    QUORUM_LOST = "quorum-lost"
-    UNCOMMITTED = "uncommitted"
-    LEADER_AND_FOLLOWER = "leader-and-follower"
-    THREE_LEADERS = "three-leaders"
-    WRITE_FAILED = "write-failed"
-    WRITE_CUT_SHORT = "write-cut-short"
-    LATE_REPLIES = "late-replies"
-    LARGE_VALUE = "large-value"
-
-
-@dataclass(frozen=True, slots=True)
-class Item:
-    """A kind of episode that is not drawn, but gets a trial of its own when a search begins.
-
-    Attributes:
-        without_state: Its title if the nodes report neither a position nor a digest, so that it can show less.
-        without_spare_node: Its title for fewer than three nodes.
-    """
-
-    generate: Callable[[Scope], list[Episode]]
-    title: str
-    without_state: str = ""
-    without_spare_node: str = ""
-
-    def title_for(self, setting: Setting) -> str:
-        if self.without_state and setting.tells_state is False:
-            return self.without_state
-        return self.without_spare_node if self.without_spare_node and setting.nodes < 3 else self.title
-
-
-# An item's seed follows from its position, so new items come last.
-CHECKLIST: Final = {
-    ItemName.REPLICATION: Item(
-        plain.no_fault,
-        "writes reach every node, without a fault",
-        without_state="every node stores or returns the writes, without a fault",
-    ),
-    ItemName.FOLLOWER_DOWN: Item(plain.follower_down, "writes continue while a follower is down, and it catches up"),
-    ItemName.LEADER_KILLED: Item(plain.leader_killed, "the leader is killed under load"),
-    ItemName.LEADER_PARTITIONED: Item(
-        plain.leader_partitioned, "the leader is partitioned, the majority serves, and the leader rejoins"
-    ),
-    ItemName.MINORITY: Item(plain.minority_written, "a minority acknowledges nothing that it cannot keep"),
-    ItemName.RESTART: Item(plain.all_restarted, "all nodes restart"),
-    ItemName.POWER_FAILURE: Item(plain.all_without_power, "all nodes lose power"),
-    ItemName.SNAPSHOT: Item(
-        plain.snapshot_used,
-        "a snapshot is taken, sent to a follower that was away, and loaded at a restart",
-        without_spare_node="a snapshot is taken, and its writes survive a restart",
-    ),
-    ItemName.MEMBER_REPLACED: Item(plain.member_replaced, "a member is replaced"),
-    ItemName.QUORUM_LOST: Item(plain.quorum_lost, "the quorum is lost and regained"),
-    ItemName.UNCOMMITTED: Item(plain.leader_killed_with_tail, "the leader dies with uncommitted entries"),
-    ItemName.LEADER_AND_FOLLOWER: Item(plain.leader_and_follower_killed, "the leader and a follower fail together"),
-    ItemName.THREE_LEADERS: Item(plain.leaders_killed, "three leaders fail in quick succession"),
-    ItemName.WRITE_FAILED: Item(plain.writes_failed, "a write to the log fails, and the node restarts"),
-    ItemName.WRITE_CUT_SHORT: Item(
-        plain.writes_cut_short, "a write to the log is cut short, writes continue, and the node restarts twice"
-    ),
-    ItemName.LATE_REPLIES: Item(
-        plain.replies_late, "replies between nodes are late, while clients write through a follower"
-    ),
-    ItemName.LARGE_VALUE: Item(plain.large_value_replicated, "a value of 2 MiB is replicated or refused"),
-}
 
 
 def episode_named(name: str, scope: Scope, seed: int) -> Episode:

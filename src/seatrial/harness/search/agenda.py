@@ -7,8 +7,8 @@ from typing import Final
 
 from msgspec import structs
 
-from seatrial.harness.faults.catalogue import ItemName
 from seatrial.harness.search.checklist.opening import ItemTrial, Opening
+from seatrial.harness.search.checklist.table import ItemName
 from seatrial.harness.search.controls import Controls
 from seatrial.harness.search.follow_up import FollowUp
 from seatrial.harness.search.probes import Probes

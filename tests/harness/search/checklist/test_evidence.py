@@ -7,17 +7,20 @@ import pytest
 from msgspec import structs
 
 from seatrial.checkers.base import Evidence
+from seatrial.checkers.counts import Count, CountKind
 from seatrial.checkers.problems import Doubt, DoubtKind
-from seatrial.harness.faults.catalogue import CHECKLIST, ItemName
+from seatrial.harness.cluster.survival import NOT_TESTED
 from seatrial.harness.faults.episodes import Scope, Setting, plan_of
 from seatrial.harness.faults.plan import parse_kinds
 from seatrial.harness.output.report.summary import RunSummary
-from seatrial.harness.search.checklist.evidence import outcome_of, shown_by
-from seatrial.harness.search.checklist.item_records import Records
+from seatrial.harness.search.checklist.evidence import Records, admissible, receipts_in, shown_by
+from seatrial.harness.search.checklist.item_runs import outcome_of
+from seatrial.harness.search.checklist.table import CHECKLIST
 from seatrial.harness.search.findings.examination import Examination
 from seatrial.harness.search.findings.item_outcome import ItemState, Lack
+from seatrial.harness.search.findings.log_lines import LogLine
 from seatrial.harness.trial.judge.established import established_by
-from seatrial.harness.workloads.generators import LARGE_KEY
+from seatrial.harness.trial.judge.timeline import Timeline
 from seatrial.history import FaultEvent, History, Op, OpType, StatusSample
 
 S = 10**9
@@ -27,9 +30,11 @@ FIRST_ITEMS = list(CHECKLIST)[:9]  # The later ones need edition 0.8.
 BEFORE, DURING, REFUSED, LATER = (1, 1, True), (13, 1, True), (12, 3, False), (23, 2, True)
 
 
-def history_of(writes, readers):
+def history_of(writes, readers, forgets):
     exchanges = [(at, node, is_ok, "write", at) for at, node, is_ok in sorted(writes)]
-    exchanges += [(40, node, True, "read", at) for at, _, is_ok in writes if is_ok for node in readers]
+    exchanges += [
+        (40, node, True, "read", -at if forgets else at) for at, _, is_ok in writes if is_ok for node in readers
+    ]
     history = History()
     for at, node, is_ok, f, value in exchanges:
         request = Op(index=len(history), time_ns=int(at * S), client=0, type=OpType.INVOKE, f=f, key=f"kv.{value}")
@@ -45,10 +50,15 @@ def outcome(
     readers=NODES,
     last=9,
     bit=True,
-    receipt="got it",
+    receipts=1,
     sign="",
     tells_leader=True,
-    **fields_of_records,
+    has_registers=True,
+    is_weak=False,
+    witnesses=(),
+    stored=(),
+    forgets=False,
+    change_faults=list,
 ):
     """`last` is the final index of node 3, or None if the nodes report none."""
     setting = Setting(
@@ -66,10 +76,13 @@ def outcome(
     statuses = [StatusSample(time_ns=at * S, node=node, group="", last_applied=index) for at, node, index in indexes]
     statuses = [replace(sample, digest=str(sample.last_applied)) for sample in statuses]
     statuses = [replace(sample, role="leader" if sample.node == 1 else "follower") for sample in statuses]
-    evidence = Evidence(history=history_of(writes, readers), faults=faults, statuses=statuses, nodes=NODES)
-    return shown_by(
-        name, Records(plan, evidence, lambda node: receipt, counts=[*established_by(evidence)], **fields_of_records)
+    evidence = Evidence(
+        history=history_of(writes, readers, forgets), faults=change_faults(faults), statuses=statuses, nodes=NODES
     )
+    counts = [*established_by(evidence), Count(CountKind.SNAPSHOTS_RECEIVED, "3", receipts)]
+    counts += [Count(CountKind.WRITES_STORED, str(node), 1) for node in stored]
+    counts = admissible(counts, is_weak=is_weak, has_registers=has_registers)
+    return shown_by(name, Records(plan, Timeline(evidence), counts, witnesses))
 
 
 @pytest.mark.parametrize(
@@ -84,17 +97,18 @@ def test_a_sound_run_passes_but_not_without_writes(name, last):
     ("name", "change", "reason"),
     [
         *((name, {"bit": False}, "had no effect") for name in FIRST_ITEMS[1:]),
-        ("replication", {"last": 5}, "none was seen on node 3"),
-        ("replication", {"last": None, "readers": [1]}, "none was seen on nodes 2 and 3"),
+        ("replication", {"last": 5}, "not seen on node 3"),
+        ("replication", {"last": None, "readers": [1]}, "not seen on nodes 2 and 3"),
         ("follower-down", {"writes": [BEFORE, LATER]}, "writes stalled"),
         ("follower-down", {"writes": [BEFORE, (10.1, 1, True)]}, "writes stalled"),
         ("follower-down", {"last": 8}, "nothing showed that node 3 caught up"),
         ("follower-down", {"last": None, "writes": [BEFORE, DURING]}, "nothing showed that node 3 caught up"),
+        ("follower-down", {"last": None, "is_weak": True, "readers": [1, 2]}, "nothing showed that node 3 caught up"),
         ("leader-partitioned", {"writes": [BEFORE, (13, 3, True)]}, "writes stalled"),
         ("leader-killed", {"readers": []}, "no write from before"),
         ("minority", {"writes": [BEFORE, DURING]}, "no write went to node 3"),
-        ("minority", {"writes": [BEFORE, (12, 3, True)], "readers": []}, "only 0 were read later"),
-        ("minority", {"writes": [(12, 3, True)], "readers": [], "has_registers": False}, "this workload does not show"),
+        ("minority", {"writes": [BEFORE, (12, 3, True)], "readers": []}, "not all read back"),
+        ("minority", {"writes": [(12, 3, True)], "readers": [], "has_registers": False}, "not all read back"),
         ("leader-killed", {"writes": [BEFORE, LATER]}, "or false if it is intended"),
         ("restart", {"writes": [LATER]}, "no write from before"),
         ("snapshot", {"readers": []}, "no write from before"),
@@ -108,21 +122,21 @@ def test_an_item_without_its_evidence_is_not_tested(name, change, reason):
 
 
 def test_a_witness_needs_no_writes_but_its_absence_shows_no_catching_up():
-    assert "every node except node 3 reached" in outcome("replication", last=1, witnesses=[3]).detail
+    assert "nodes 1 and 2 reached" in outcome("replication", last=1, witnesses=[3]).detail
     assert outcome("replication", last=1, witnesses=[2]).state is ItemState.NOT_TESTED
     assert outcome("replication", witnesses=[2, 3]).state is ItemState.NOT_TESTED
     for name in ("follower-down", "snapshot", "member-replaced"):
-        assert "nothing to catch up on" in outcome(name, witnesses=[3]).detail
+        assert "a follower that gets the writes" in outcome(name, witnesses=[3]).detail
 
 
 def test_only_the_nodes_without_any_sign_of_the_writes_are_named():
-    shown = outcome("replication", last=None, readers=[1], has_stored=lambda node, writes: node == 2)
-    assert "none was seen on node 3;" in shown.detail
+    shown = outcome("replication", last=None, readers=[1], stored=[2])
+    assert "not seen on node 3;" in shown.detail
 
 
 def test_the_item_of_snapshots_says_what_it_lacks():
-    assert outcome("snapshot", receipt="").lack is Lack.SNAPSHOT
-    assert outcome("snapshot", receipt="", sign="node 1 wrote 1.snap").lack is Lack.TRANSFER
+    assert outcome("snapshot", receipts=0).lack is Lack.SNAPSHOT
+    assert outcome("snapshot", receipts=0, sign="node 1 wrote 1.snap").lack is Lack.TRANSFER
     assert outcome("snapshot", writes=[BEFORE]).lack is Lack.WRITES
 
 
@@ -153,19 +167,36 @@ def test_a_trial_without_a_verdict_neither_passes_nor_shows_a_stall():
     assert doubted(DoubtKind.CONDITION, stalled).lack is not Lack.WRITES
 
 
-@pytest.mark.parametrize(
-    ("value", "state", "detail"),
-    [
-        (7, ItemState.PASSED, "read back whole"),
-        ("7... (9 of 2,097,152 bytes)", ItemState.NOT_TESTED, "came back damaged"),
-    ],
-)
-def test_a_damaged_large_value_is_no_evidence_even_if_another_finding_has_its_anomaly(value, state, detail):
-    history = History()
-    for f, sent, returned in [("write", 7, 7), ("read", None, 7), ("read", None, value)]:
-        request = Op(index=len(history), time_ns=len(history), client=0, type=OpType.INVOKE, f=f, key=f"kv.{LARGE_KEY}")
-        history.append(replace(request, value=sent))
-        history.append(replace(request, index=len(history), type=OpType.OK, value=returned, node=1))
-    records = Records(plan_of([]), Evidence(history=history, nodes=NODES), lambda node: "")
-    shown = shown_by(ItemName.LARGE_VALUE, records)
-    assert shown.state is state and detail in shown.detail
+def test_a_weak_system_catches_up_by_its_own_reads():
+    assert "node 3 returned 1 missed write" in outcome("follower-down", last=None, is_weak=True).detail
+
+
+@pytest.mark.parametrize("name", ["restart", "replication"])
+def test_a_response_without_a_written_value_is_evidence_only_without_registers(name):
+    def state(has_registers):
+        return outcome(name, last=None, has_registers=has_registers, forgets=True).state
+
+    assert (state(True), state(False)) == (ItemState.NOT_TESTED, ItemState.PASSED)
+
+
+@pytest.mark.parametrize(("facts", "state"), [({"halted_until_ns": 25 * S}, "passed"), ({}, "not tested")])
+def test_the_second_node_need_not_have_served_clients_but_must_have_been_down(facts, state):
+    def without_clients(events):
+        return [*events[:-1], replace(events[-1], bit=False, evidence=facts)]
+
+    assert outcome("follower-down", last=None, change_faults=without_clients).state == state
+
+
+def test_a_snapshot_that_no_restart_followed_asks_for_another_trial_unless_the_restart_was_spared():
+    def lack(*ending):
+        return outcome("snapshot", receipts=0, change_faults=lambda events: [*events[:2], *ending]).lack
+
+    spared = FaultEvent(time_ns=20 * S, type="skip", id=1, fault="kill", description="", evidence={NOT_TESTED: "why"})
+    assert (lack(), lack(spared)) == (Lack.RESTART, Lack.SNAPSHOT)
+
+
+def test_a_line_of_every_start_shows_no_snapshot():
+    starts = [LogLine(at, "3", "", "serving InstallSnapshot") for at in (0, 20)]
+    assert not receipts_in(starts, "", node=3, since_ns=10)
+    assert receipts_in(starts[1:], "", node=3, since_ns=10)
+    assert not receipts_in(starts[:1], "serving", node=3, since_ns=10)

@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 
 from seatrial.cli.doctor.checklist import run_checklist
-from seatrial.harness.faults.catalogue import CHECKLIST
-from seatrial.harness.search.checklist.items import Checklist
+from seatrial.harness.search.checklist.items import NO_WRITE, Checklist
 from seatrial.harness.search.checklist.opening import planned_items
+from seatrial.harness.search.checklist.table import CHECKLIST
 from seatrial.harness.search.draw.facts import Facts
 from seatrial.harness.search.draw.trials import Space
 from seatrial.harness.search.probes import first_facts
@@ -48,12 +48,12 @@ MISTAKES = {
 }
 
 
-def run_items(directory, names, old="", new="", *, has_status=True, **options):
+def run_items(directory, names, old="", new="", *, has_status=True, limit="size > REQUEST_BYTES_MAX", **options):
     """Build the store with one change to its source, and return these items of its checklist by name."""
     source, system = (RAFT / "raftkv.c").read_text(), (RAFT / "raftkv.toml").read_text()
     assert not old or source.count(old) == 1
     source = source.replace(old, new).replace("    unsigned seed;", 'int restarted = !access("wal", 0); unsigned seed;')
-    (directory / "raftkv.c").write_text(source)
+    (directory / "raftkv.c").write_text(source.replace("size > REQUEST_BYTES_MAX", limit))
     subprocess.run([shutil.which("cc") or "gcc", "-w", "-o", "raftkv", "raftkv.c"], cwd=directory, check=True)
     (file := directory / "raftkv.toml").write_text(system if has_status else re.sub(r"\[status\][^[]*", "", system))
     options |= {"system": str(file), "environment": "exact", "seed": 1, "bundle": False, "deletions": "never"}
@@ -67,7 +67,8 @@ def run_items(directory, names, old="", new="", *, has_status=True, **options):
 def test_the_sound_store_passes_every_item_that_it_has_the_operations_for(engine, tmp_path, has_status):
     items = run_items(tmp_path, CHECKLIST, has_status=has_status)
     assert {name: item.detail for name, item in items.items() if item.state != "passed"}.keys() == {"member-replaced"}
-    assert not [item.detail for item in items.values() if "each node in turn" in item.detail]
+    assert not [item.detail for item in items.values() if "without nodes" in item.detail]
+    assert items["leader-killed"].detail.count("without node") == 1
 
 
 @pytest.mark.parametrize(("relays", "state"), [(False, "passed"), (True, "not tested")])
@@ -93,9 +94,27 @@ def test_a_weakly_consistent_store_gets_no_large_value_that_would_leave_its_run_
     assert item.state == "not tested" and "requires --consistency linearizable" in item.detail
 
 
+@pytest.mark.parametrize(("kept", "state"), [(2 << 20, "passed"), (1 << 20, "failed")])
+def test_a_truncated_large_value_fails_its_item_even_beside_stale_reads(engine, tmp_path, kept, state):
+    """The store pads the large value again. It also has stale reads at first, without any fault."""
+    old = "    Item *item = find(c->key, 0);\n    char body[32];\n"
+    new = f"""{old}
+        if (item && strstr(c->key, "999999999")) {{
+            static char text[3 << 20];
+            add(&c->out, text, sprintf(text, "HTTP/1.1 200 -\\r\\nContent-Length: {kept}\\r\\n\\r\\n"));
+            add(&c->out, text, sprintf(text, "%-{kept}ld", item->value));
+            c->busy = c->round = 0;
+            return;
+        }}
+        if (item && applied < 12) item = NULL;"""
+    items = run_items(tmp_path, ["replication", "large-value"], old, new, limit="0")
+    assert (items["replication"].state, items["large-value"].state) == ("failed", state), items
+    assert items["large-value"].detail.startswith("damaged-value") == (state == "failed")
+
+
 def test_a_store_that_keeps_only_the_number_has_not_shown_a_large_value(engine, tmp_path):
-    item = run_items(tmp_path, ["large-value"], "size > REQUEST_BYTES_MAX", "0")["large-value"]
-    assert item.state == "not tested" and "only the number" in item.detail
+    item = run_items(tmp_path, ["large-value"], limit="0")["large-value"]
+    assert item.state == "not tested" and "returns the whole text" in item.detail
 
 
 @pytest.mark.parametrize("has_status", [True, False])
@@ -107,3 +126,11 @@ def test_a_cluster_without_a_leader_says_so_and_its_panic_is_a_finding(engine, t
     old = "static int on_vote(Message *m) {"
     item = run_items(tmp_path, ["replication"], old, f"{old} {vote}", has_status=has_status)["replication"]
     assert item.state == state and text in item.detail[:80], item.detail
+
+
+@pytest.mark.parametrize(("refuses_until_ms", "is_skipped"), [(10**9, True), (8000, False)])
+def test_the_other_items_do_not_run_on_a_cluster_that_accepts_no_write(engine, tmp_path, refuses_until_ms, is_skipped):
+    old = '    if (strcmp(method, "PUT"))'
+    refusal = f'if (now - (began = began ?: now) < {refuses_until_ms}) return respond(c, 503, "", "read-only");'
+    items = run_items(tmp_path, ["replication", "leader-partitioned"], old, f"static long began; {refusal} {old}")
+    assert (items["leader-partitioned"].detail == NO_WRITE) is is_skipped

@@ -39,6 +39,21 @@ def fault(kind, number, begin=2, end=4, *, bit=True, **evidence):
     return [event, replace(event, time_ns=end * SECOND, type="heal", bit=bit, evidence=evidence)]
 
 
+def on_nodes(*operations, faults=(), statuses=()):
+    """Build the records of three nodes from (second, node, f, value, outcome). Each value has its own key."""
+    ops = history(*((at, f, f"kv.{value}", value, "ok", value) for at, _, f, value, _ in operations))
+    changes = [{"node": node, "type": OpType(outcome)} for _, node, _, _, outcome in sorted(operations)]
+    events = []
+    for request, response, change in zip(list(ops)[::2], list(ops)[1::2], changes, strict=True):
+        events += [replace(request, node=change["node"]), replace(response, **change)]
+    hits = [
+        replace(event, targets=nodes)
+        for number, (kind, nodes, *times) in enumerate(faults)
+        for event in fault(kind, number, *times)
+    ]
+    return Evidence(history=History(events), faults=hits, statuses=statuses, nodes=(1, 2, 3))
+
+
 BOTH = [*fault("kill", 0), *fault("pause", 1, 6, 12)]
 
 

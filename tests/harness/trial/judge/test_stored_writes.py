@@ -4,14 +4,15 @@ import base64
 import gzip
 
 import pytest
-from tests.harness.search.checklist.test_evidence import NODES, history_of
 
-from seatrial.checkers.base import Evidence
-from seatrial.harness.faults.episodes import plan_of
-from seatrial.harness.search.checklist.evidence import Records, shown_by
-from seatrial.harness.search.findings.item_outcome import ItemState
 from seatrial.harness.trial.judge.stored_writes import WrittenKeys, holds_all, storage_in
 from seatrial.history import Op, OpType
+
+
+def writes_of(values):
+    return [
+        Op(index=at, time_ns=at, client=0, type=OpType.INVOKE, f="write", key=f"kv.{at}", value=at) for at in values
+    ]
 
 
 @pytest.mark.parametrize("encode", [bytes, base64.b64encode])
@@ -22,9 +23,7 @@ from seatrial.history import Op, OpType
 def test_files_show_replication_to_a_node_that_answers_no_read(tmp_path, encode, kept, line, is_shown):
     values = range(11, 20)
     (tmp_path / "wal").write_bytes(b"\n".join(encode(line.format(value).encode()) for value in values[:kept]))
-    evidence = Evidence(history=history_of([(value, 1, True) for value in values], [1]), nodes=NODES)
-    records = Records(plan_of([]), evidence, str, has_stored=lambda node, writes: holds_all(tmp_path, writes))
-    assert (shown_by("replication", records).state is ItemState.PASSED) == is_shown
+    assert holds_all(tmp_path, writes_of(values)) == is_shown
 
 
 @pytest.mark.parametrize(
@@ -35,9 +34,7 @@ def test_files_show_replication_to_a_node_that_answers_no_read(tmp_path, encode,
 def test_a_log_of_refused_replication_requests_shows_nothing(tmp_path, line):
     values = range(11, 20)
     (tmp_path / "out").write_text("\n".join(map(line.format, values)))
-    evidence = Evidence(history=history_of([(value, 1, True) for value in values], [1]), nodes=NODES)
-    records = Records(plan_of([]), evidence, str, has_stored=lambda node, writes: holds_all(tmp_path, writes))
-    assert shown_by("replication", records).state is ItemState.NOT_TESTED
+    assert not holds_all(tmp_path, writes_of(values))
     assert storage_in(tmp_path, ["kv.11"], 0) == "nothing"
 
 

@@ -23,11 +23,11 @@ def test_a_whole_value_is_its_number(form):
 @pytest.mark.parametrize(
     "damaged", [WHOLE[:65_536], WHOLE[:-1], WHOLE + " ", WHOLE[:-1] + "\0", ""], ids=lambda value: len(value)
 )
-def test_a_damaged_value_is_one_that_nobody_wrote(damaged):
+def test_a_damaged_value_is_a_failed_read_that_describes_it(damaged):
     kind, value = read(damaged)
-    assert kind is OpType.OK and f"({len(damaged):,} of 2,097,152 bytes)" in value
+    assert kind is OpType.FAIL and f"({len(damaged):,} of 2,097,152 bytes)" in value
 
 
-@pytest.mark.parametrize("number", [42, "42"])
+@pytest.mark.parametrize("number", [42, "42", 42.0, "42 "])
 def test_a_bare_number_shows_nothing(number):
     assert read(number) == (OpType.FAIL, None)

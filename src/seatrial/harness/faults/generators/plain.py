@@ -145,7 +145,9 @@ def member_replaced(scope: Scope) -> list[Episode]:
     _require_three_nodes(scope)
     kind = _kind(scope, lambda choice: choice.is_a(ReplaceNode), Target.FOLLOWER)
     if kind is None:
-        raise Impossible("it requires the operations add_member and remove_member, and the fault replace-node")
+        raise Impossible(
+            "it requires a status, the operations add_member and remove_member, and the fault replace-node"
+        )
     replacement = _outage(scope, kind, _follower(scope), _patience_us(scope))
     episode = Episode(faults=[_after_writes(scope, replacement)], load=Load.STEADY)
     return [episode, *(_promotion(scope) or _witness(scope))]
@@ -298,6 +300,11 @@ def _one_after_another(faults: Sequence[PlannedFault]) -> list[PlannedFault]:
 
 def _requiring_snapshot(episode: Episode) -> Episode:
     return replace(episode, faults=[replace(fault, requires_snapshot=True) for fault in episode.faults])
+
+
+def is_auxiliary(fault: PlannedFault) -> bool:
+    """Return whether a fault only helps to provoke or to show something, so that its item can do without it."""
+    return fault.episode_name in (WITNESS, PROMOTION) or fault.kind in (Maintenance.name, SlowDisk.name)
 
 
 def has_many_writes(plan: FaultPlan) -> bool:

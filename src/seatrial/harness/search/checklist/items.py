@@ -15,12 +15,12 @@ from msgspec import structs
 
 from seatrial.checkers.answers.rules import ANSWER_CHANGED
 from seatrial.checkers.problems import LOSSES, OF_STATUSES, Harm, Signature
-from seatrial.harness.faults.catalogue import ItemName
+from seatrial.harness.search.checklist.table import ItemName
 from seatrial.harness.search.findings.effects import is_less
 from seatrial.harness.search.findings.item_outcome import ItemOutcome, ItemState, Lack
 
-WITHOUT_RINGS: Final = ", but only under the engine, which offers no io_uring"
 ELSEWHERE: Final = "which does not need this item's fault"
+NO_WRITE: Final = "the cluster accepted no write even without a fault; `seatrial doctor` shows its responses"
 OUT_OF_TIME: Final = "its trial did not run in time; use `seatrial search` with a longer --budget or --time-limit"
 
 
@@ -84,6 +84,11 @@ class Checklist:
             outcome = _combined(name, outcome, self._judged(name, run))
         return outcome
 
+    @property
+    def accepts_no_write(self) -> bool:
+        """Whether the cluster has accepted no write even without a fault, so that no other item could show anything."""
+        return self.outcome_of(ItemName.REPLICATION).lack is Lack.ANY_WRITE
+
     def add(self, name: str, run: ItemRun, cpu_s: float = 0.0) -> None:
         self.cpu_s[name] += cpu_s
         self._runs[name].append(run)
@@ -125,6 +130,8 @@ class Checklist:
     def end(self, problem: str = "") -> None:
         """Note that no more runs follow. `problem` is the reason why the search ended early, if it did."""
         reason = f"the search ended before its trial did: {problem}" if problem else OUT_OF_TIME
+        if self.accepts_no_write:
+            reason = NO_WRITE
         for item in self.items:
             if self.outcome_of(item.name).state is ItemState.PENDING:
                 self.add(item.name, ItemRun(outcome_without=lambda _: ItemOutcome(ItemState.NOT_TESTED, reason)))
@@ -157,8 +164,6 @@ def _combined(name: str, known: ItemOutcome, outcome: ItemOutcome) -> ItemOutcom
     if known.signatures - outcome.signatures and outcome.signatures:
         both = known.signatures | outcome.signatures
         outcome = structs.replace(outcome, detail=f"{outcome.detail} Also {known.detail}", signatures=both)
-    if known.lack is Lack.POWER and outcome.state is ItemState.PASSED:
-        outcome = structs.replace(outcome, detail=outcome.detail + WITHOUT_RINGS)
     if known.has_stalled and name == ItemName.LEADER_KILLED and outcome.state is not ItemState.FAILED:
         return known  # A second trial must not hide that the first one stalled.
     return max(outcome, known, key=lambda one: list(ItemState).index(one.state))

@@ -12,7 +12,6 @@ from msgspec import structs
 
 from seatrial.assumptions import Edition
 from seatrial.harness.cluster.driver_edition import edition_of
-from seatrial.harness.faults.catalogue import CHECKLIST, ItemName
 from seatrial.harness.faults.episodes import Episode, Scope, plan_of
 from seatrial.harness.faults.generators.plain import (
     FEW_WRITES,
@@ -30,6 +29,7 @@ from seatrial.harness.faults.plan import CHECKLIST_PURPOSE, SECOND_US, FaultPlan
 from seatrial.harness.faults.upgrade_plans import UPGRADE
 from seatrial.harness.search.checklist.evidence import examine_item
 from seatrial.harness.search.checklist.items import Checklist, PlannedItem
+from seatrial.harness.search.checklist.table import CHECKLIST, ItemName
 from seatrial.harness.search.draw.facts import Facts
 from seatrial.harness.search.draw.trials import Space
 from seatrial.harness.search.findings.item_outcome import Lack
@@ -117,10 +117,10 @@ class Opening:
 
     @property
     def has_quick_trials(self) -> bool:
-        return bool(self._waiting)
+        return bool(self._waiting) and not self._checklist.accepts_no_write
 
     def next_quick_trial(self, space: Space) -> ItemTrial | None:
-        while self._waiting:
+        while self.has_quick_trials:
             name = self._waiting.pop(0).name
             effort = Effort(has_absence=self._has_absence(space))
             scenario = partial(snapshot_used, effort=effort) if name == ItemName.SNAPSHOT else None

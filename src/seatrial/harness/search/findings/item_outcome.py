@@ -30,7 +30,8 @@ class Lack(StrEnum):
     TRANSFER = "transfer"
     RESTART = "restart"  # Another problem ended the trial before a snapshot was loaded.
     WRITES = "writes"  # They stalled while a node was away.
-    POWER = "power"  # The power failure was skipped, as on real processes that use io_uring.
+    ANY_WRITE = "any write"  # The cluster has not accepted a single one.
+    POWER = "power"  # Only the journals of release 0.7.0 have this.
     OWN_FAULT = "own fault"  # Its problems followed the outage of a further node, which may have been the leader.
 
 

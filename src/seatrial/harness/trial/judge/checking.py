@@ -50,6 +50,7 @@ from seatrial.harness.trial.judge.cross_check import (
 from seatrial.harness.trial.judge.dead_threads import under_edition
 from seatrial.harness.trial.judge.established import account_of_maintenance, established_by
 from seatrial.harness.trial.judge.io_errors import with_advice_on_io_errors
+from seatrial.harness.trial.judge.large_values import verdicts_of_large_values
 from seatrial.harness.trial.judge.participation import account_of_nodes
 from seatrial.harness.trial.judge.result import Result, identity_of_crash, problem_of, signature_of
 from seatrial.harness.trial.judge.rounds import account_of_rounds, unreported_stops
@@ -254,12 +255,13 @@ def _hang(message: str, waiters: Sequence[Waiters]) -> Problem:
 
 
 def _verdicts_of_observations(record: RunRecord) -> Iterator[Verdict]:
-    """Yield the verdicts on the system's own assertions, the exits, the environment and the audit."""
+    """Yield the verdicts on the system's own assertions, the exits, the environment, large values and the audit."""
     if record.evidence.assertions:
         yield from run_checkers([Assertions()], record.evidence)
     if record.exits is not None:
         yield verdict_of_exits(record.crashes, record.observed.environment.crash_sites)
     yield from record.observed.environment.verdicts
+    yield from verdicts_of_large_values(record.evidence.history)
     claims = record.observed.claims
     if claims is not None and (audit := claims.audit_verdict):
         yield audit

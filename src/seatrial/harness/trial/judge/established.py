@@ -10,14 +10,17 @@ from itertools import pairwise
 from seatrial.checkers.access import access_of
 from seatrial.checkers.base import Evidence
 from seatrial.checkers.counts import Count, CountKind, counted
-from seatrial.checkers.durability import reads_and_writes
 from seatrial.checkers.problems import Omission, OmissionKind
-from seatrial.checkers.txn.ops import READ, Identity, identity, value_of
+from seatrial.checkers.txn.ops import Identity, identity
 from seatrial.fault_traits import Trait
 from seatrial.harness.faults.operations import ACCEPTED, REFUSED
 from seatrial.harness.trial.judge.fault_effects import cues_in
+from seatrial.harness.trial.judge.large_values import counts_of_large_values
 from seatrial.harness.trial.judge.reached import successions
-from seatrial.history import FaultEvent, Json, Op, OpType
+from seatrial.harness.trial.judge.replica_counts import counts_of_replicas
+from seatrial.harness.trial.judge.timeline import Timeline, accesses_of
+from seatrial.harness.trial.judge.write_counts import counts_of_writes
+from seatrial.history import FaultEvent, Op, OpType
 
 
 def established_by(evidence: Evidence) -> Iterator[Count]:
@@ -34,6 +37,10 @@ def established_by(evidence: Evidence) -> Iterator[Count]:
     yield Count(CountKind.READ_AFTER_CRASH, "", _writes_read_after(crashes, evidence))
     yield Count(CountKind.READ_AFTER_RESTART, "", _writes_read_after(restarts, evidence))
     yield Count(CountKind.FAILOVERS, "", _failovers_between_writes(evidence))
+    yield from counts_of_large_values(evidence.history)
+    timeline = Timeline(evidence)
+    yield from counts_of_writes(timeline)
+    yield from counts_of_replicas(timeline)
 
 
 def _last_statuses(evidence: Evidence) -> Iterator[Count]:
@@ -87,18 +94,6 @@ def _writes_read_after(crashes: Sequence[FaultEvent], evidence: Evidence) -> int
             elif not is_read and next_crash < len(crashes_ns):
                 of_key.setdefault(identity(value), crashes_ns[next_crash])
     return count
-
-
-def accesses_of(request: Op, response: Op) -> Iterator[tuple[bool, Json, Json]]:
-    """Yield whether each part of an operation reads, its key, and its value. A read's value may be a list of those."""
-    if request.f == "append":  # The response has the record with its offset, as a read returns it.
-        yield False, request.key, response.value
-    elif request.f == "enqueue":
-        yield False, request.key, request.value
-    elif request.f in ("poll", "final-read", "dequeue", "drain"):
-        yield True, request.key, response.value
-    elif request.f != "delete":  # A store that loses everything would also seem to have kept its deletions.
-        yield from ((part[0] == READ, part[1], value_of(part)) for part in reads_and_writes(request, response))
 
 
 def _failovers_between_writes(evidence: Evidence) -> int:

@@ -1,7 +1,7 @@
 """Writes one large value before an episode, and reads it from every node afterwards.
 
 The operations are part of the history, so the workload's checkers judge them. A read is recorded with the written
-number only if the whole value came back.
+number only if the whole value came back, and `trial/judge/large_values` reports any damage.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from seatrial.harness.workloads.base import Client, Completion, Request
 from seatrial.harness.workloads.generators import LARGE_KEY
 from seatrial.harness.workloads.kv_register import KvWorkload
 from seatrial.harness.workloads.runner import attempt
-from seatrial.history import Op, OpType
+from seatrial.history import OpType
 
 TIMEOUT_S: Final = 10.0
 SHOWN_CHARACTERS: Final = 20
@@ -33,10 +33,6 @@ async def write_large_value(run: RunContext, workload: KvWorkload) -> None:
 async def read_large_value(run: RunContext, workload: KvWorkload) -> None:
     for read in workload.reads_of([f"{workload.prefix}{LARGE_KEY}"], run.endpoints):
         await _perform(run, workload, read)
-
-
-def has_large_value(op: Op) -> bool:
-    return (op.key or "").endswith(f".{LARGE_KEY}")
 
 
 async def _perform(run: RunContext, workload: KvWorkload, request: Request) -> Completion:
@@ -65,14 +61,15 @@ class _Measuring:
 
 
 def measured(read: Completion) -> Completion:
-    """Return the read with its number if the value is whole, and otherwise with a text that nobody has written.
+    """Return the read with its number if the value is whole. Otherwise it has failed, and its value is the damage.
 
-    A bare number shows nothing, because a store of integers may rightly drop the padding.
+    A bare number is no damage, because a store of numbers may rightly drop the padding.
     """
     text = str(read.value).strip("\r\n").strip('"')
     digits = text.rstrip(" ")
-    if text.isdecimal() and len(text) <= SHOWN_CHARACTERS:
+    if 0 < len(text) <= SHOWN_CHARACTERS:
         return replace(read, type=OpType.FAIL, value=None, error=UNPADDED)
     if len(text) == LARGE_VALUE_BYTES and digits.isdecimal() and len(digits) <= SHOWN_CHARACTERS:
         return replace(read, value=int(digits))
-    return replace(read, value=f"{digits[:SHOWN_CHARACTERS]}... ({len(text):,} of {LARGE_VALUE_BYTES:,} bytes)")
+    damage = f"{digits[:SHOWN_CHARACTERS]}... ({len(text):,} of {LARGE_VALUE_BYTES:,} bytes)"
+    return replace(read, type=OpType.FAIL, value=damage, error="the value is damaged")

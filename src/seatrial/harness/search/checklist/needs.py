@@ -1,0 +1,148 @@
+"""The evidence that items of the checklist need: which counts must not be zero, and what to say if they are."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, replace
+from enum import Enum, auto
+from typing import Final
+
+from seatrial.checkers.counts import CountKind
+from seatrial.harness.search.findings.item_outcome import Lack
+
+ADD_POSITION: Final = "add last_applied or digest to the status"
+
+
+class Nodes(Enum):
+    """The nodes for each of which a count is needed. Witnesses get no writes, so they are not replicas."""
+
+    REPLICAS = auto()
+    TARGETS = auto()  # of the item's own faults
+    ABSENT = auto()  # those without which the other nodes were to serve
+    ABSENT_REPLICAS = auto()
+    ANY_ABSENT = auto()  # also those that were taken away only to show the state of another node
+
+
+@dataclass(frozen=True, slots=True)
+class Need:
+    """One part of an item's evidence. In its texts, `{n}` is the count, `{s}` a plural ending and `{nodes}` the nodes.
+
+    Attributes:
+        counts: The kinds of which any one suffices, the strongest first, each with the words for what it shows.
+        missing: The words for a run that has none of them, with the setting that would help.
+        of: The nodes that each need a count. Without it, one count with any subject suffices.
+        lack: What a further trial should make up for.
+        nodes_min: A smaller cluster does not need this.
+    """
+
+    counts: Mapping[CountKind, str]
+    missing: str
+    of: Nodes | None = None
+    lack: Lack | None = None
+    nodes_min: int = 1
+
+
+# These counts do not show that a value was returned. They are evidence only if the workload has no registers, so that
+# nothing but its own checker knows what a read must return.
+WITHOUT_VALUES: Final = frozenset({CountKind.ANSWERS_AFTER_STOP, CountKind.READS_ANSWERED, CountKind.SERVED_ALONE})
+# A node of a linearizable system may forward its reads, and a node of a weaker one may serve without a majority.
+ONLY_IF_WEAK: Final = frozenset({CountKind.MISSED_RETURNED})
+UNLESS_WEAK: Final = frozenset({CountKind.MAJORITIES_COMPLETED})
+
+_RETURNED_MISSED: Final = "{nodes} returned {n} missed write{s}"
+_CHECKED: Final = {CountKind.ANSWERS_AFTER_STOP: "{n} later response{s} checked against earlier writes"}
+_UNREAD: Final = "no write from before the crash was read after it; use --workload set"
+
+WRITTEN: Final = Need({CountKind.WRITES: ""}, "no write was acknowledged; choose a --workload that writes")
+REPLICATED: Final = Need(
+    {
+        CountKind.STATES_REACHED: "{nodes} reached the last position or digest",
+        CountKind.WRITES_STORED: "all written keys and values are in the files of {nodes}",
+        CountKind.WRITES_RETURNED: "{nodes} returned written values",
+        CountKind.READS_ANSWERED: "{nodes} answered reads",
+    },
+    "the writes were not seen on {nodes}; " + ADD_POSITION,
+    Nodes.REPLICAS,
+)
+SERVED: Final = Need(
+    {CountKind.WRITES_WITHOUT: "{n} write{s} without {nodes}"},
+    "writes stalled without {nodes}; set majority_serves = true if that is a bug, or false if it is intended; for a "
+    "slow election, raise failover_time",
+    Nodes.ABSENT,
+    Lack.WRITES,
+)
+# The clients rest while a trial waits for a snapshot, so the writes need not continue.
+LEFT_BEHIND: Final = replace(
+    SERVED, counts={CountKind.WRITES_MISSED: "{nodes} missed {n} write{s}"}, of=Nodes.ANY_ABSENT
+)
+CAUGHT_UP: Final = Need(
+    {
+        CountKind.STATES_REACHED: "{nodes} then reached the position or digest of the others",
+        CountKind.MISSED_RETURNED: _RETURNED_MISSED,
+        CountKind.MAJORITIES_COMPLETED: "{nodes} then completed the majority without another node",
+    },
+    "nothing showed that {nodes} caught up; " + ADD_POSITION,
+    Nodes.ABSENT_REPLICAS,
+)
+RESUMED: Final = Need(
+    {CountKind.WRITES_AFTER_FAULTS: "{n} write{s} after the last fault"},
+    "no write was acknowledged after the last fault",
+    lack=Lack.WRITES,
+)
+KEPT: Final = Need({CountKind.READ_AFTER_CRASH: "{n} earlier write{s} read back", **_CHECKED}, _UNREAD)
+RESTARTED: Final = Need(
+    {CountKind.RESTARTS: "{n} restart{s} of all nodes"},
+    "the nodes were not restarted, because either --faults or survives_on_all_nodes lacks kill",
+)
+KEPT_BY_ALL: Final = Need({CountKind.READ_AFTER_RESTART: "{n} earlier write{s} read back", **_CHECKED}, _UNREAD)
+WRITTEN_MEANWHILE: Final = Need(
+    {CountKind.WRITES_AT_HIT_NODES: "{n} write{s} sent to {nodes} during the fault"},
+    "no write went to {nodes} during the fault; use --workload kv or set, with a client that can choose nodes",
+    Nodes.TARGETS,
+)
+MINORITY_SAFE: Final = Need(
+    {CountKind.MINORITIES_SAFE: "{nodes} acknowledged none, or only writes that were read back later"},
+    "{nodes} acknowledged writes that were not all read back later; use --workload set",
+    Nodes.ABSENT,
+)
+SNAPSHOT_TAKEN: Final = Need(
+    {CountKind.SNAPSHOTS_RECEIVED: "", CountKind.SNAPSHOTS: "a snapshot was taken"},
+    "no log line or file showed a snapshot; declare a tunable or an operation that forces one, and snapshot-installed "
+    "in log_events (only a search with a --budget of 1m or more sends thousands of writes)",
+    lack=Lack.SNAPSHOT,
+)
+SNAPSHOT_SENT: Final = Need(
+    {CountKind.SNAPSHOTS_RECEIVED: "{nodes} logged the receipt of a snapshot"},
+    "{nodes} did not log the receipt of a snapshot; declare a tunable that shortens the log, or snapshot-installed in "
+    "log_events",
+    Nodes.ABSENT_REPLICAS,
+    Lack.TRANSFER,
+)
+FOLLOWER_AWAY: Final = Need(
+    {CountKind.WRITES_MISSED: ""},
+    "no follower could be away; that requires kill in --faults, and majority_serves",
+    nodes_min=3,
+)
+# A position does not show that a node holds the right data.
+CONTENTS_SEEN: Final = Need(
+    {
+        CountKind.DIGESTS_AGREED: "the digests agree",
+        CountKind.MISSED_RETURNED_ALONE: _RETURNED_MISSED,
+        CountKind.MISSED_RETURNED: _RETURNED_MISSED,
+        CountKind.SERVED_ALONE: "{nodes} then served as the only current replica",
+    },
+    "the contents of {nodes} were not seen; add a digest to the status",
+    Nodes.ABSENT_REPLICAS,
+)
+LEFT_IN_DOUBT: Final = Need(
+    {CountKind.WRITES_IN_DOUBT: "{n} write{s} got no response, and each key was read later"},
+    "no write was left without a response, and read later; use --workload kv, and omit --clients",
+)
+LARGE_VALUE_SEEN: Final = Need(
+    {
+        CountKind.LARGE_VALUES_READ: "the value was read back whole",
+        CountKind.LARGE_VALUES_REFUSED: "no node accepted the value",
+    },
+    "the value was not read back; that requires --consistency linearizable, and a client that writes str(value) and "
+    "returns the whole text",
+)
