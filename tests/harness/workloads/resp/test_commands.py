@@ -8,6 +8,7 @@ def test_a_server_without_acl_categories_gets_no_dangerous_or_blocking_command()
         [b"migrate", -6, [b"write", b"random", b"movablekeys"], 0, 0, 0],
         [b"blpop", -3, [b"write", b"noscript"], 1, -2, 1],
         [b"brpoplpush", 4, [b"write", b"noscript"], 1, 2, 1],
+        [b"getver", 2],
         [b"lpop", 2, [b"write", b"fast"], 1, 1, 1],
     ]
 

@@ -16,6 +16,7 @@ from seatrial.inputs.plugins import PlainError
 
 Exchange = Callable[[Sequence[Command]], Awaitable[list[Any]]]
 NAME: Final = re.compile(r"[A-Z][A-Z0-9._-]*(?: [A-Z][A-Z0-9._-]*)?")
+ENTRY_LENGTH_MIN: Final = 6  # in the reply to COMMAND
 UNSAFE: Final = frozenset({"admin", "@admin", "@dangerous", "@scripting"})
 # Each of these has the name of release 7 of Redis, and then the earlier one.
 BLOCKING: Final = frozenset({"blocking", "@blocking"})
@@ -139,7 +140,8 @@ async def describe(exchange: Exchange) -> dict[str, Description]:
 
 
 def _with_subcommands(entries: Sequence[Any]) -> Iterator[Any]:
-    for entry in entries:
+    """An entry may end before the positions of its keys. That command is then unknown, and so is never sent."""
+    for entry in (entry for entry in entries if len(entry) >= ENTRY_LENGTH_MIN):
         subcommands = entry[9] if len(entry) > 9 else ()
         yield from subcommands or [entry]
 
