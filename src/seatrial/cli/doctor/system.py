@@ -581,9 +581,11 @@ async def _check_operations(cluster: ProcessCluster, workload: OperationsWorkloa
 
 
 def _check_source(workload: OperationsWorkload, report: Report) -> list[str]:
-    """Show how many of the recorded or described changes were tried. Return a problem if all were rejected."""
+    """Summarize the recording, and count the changes that were tried. Return a problem if all were rejected."""
     if (source := workload.requests.source) is None:
         return []
+    for label, text in source.summary():
+        report.add(label, text)
     changes = [one.f for one in map(source.change, source.changes()) if not one.adds_read]
     outcomes = [workload.log.outcomes[f] for f in changes if f in workload.log.outcomes]
     errors = [outcome.error for outcome in outcomes if outcome.type is not OpType.OK]

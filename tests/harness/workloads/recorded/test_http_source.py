@@ -41,6 +41,20 @@ class Notes:
         return asyncio.run(self.source.read(self.client, key))
 
 
+def test_the_summary_for_doctor_has_the_objects_and_the_kinds_of_request(recording):
+    lines = ("PUT /a", "GET /a", "GET /_up")
+    path = recording("http", [{"method": one.split()[0], "path": one.split()[1], "status": 200} for one in lines])
+    source = HttpSource({}, path, Rules(("/{key}",)), {}, Responses("", Edition.V0_8))
+    source.load()
+    assert {label: " ".join(text.split()) for label, text in source.summary()} == {
+        "recorded": f"3 requests in {path}",
+        "objects": "1 at /{key}",
+        "changes": "PUT /{key} 1",
+        "reads": "GET /{key} 1",
+        "omitted": "1 that name no object",
+    }
+
+
 def test_new_ids_and_the_credentials_are_filled_in():
     (notes := Notes()).send(CREATE, UPDATE)
     create, update = notes.requests
