@@ -9,13 +9,13 @@ from seatrial.checkers.answers.log import (
     Controlled,
     Declaration,
     Failure,
-    Purpose,
     Question,
     Reading,
     Repetition,
     Reply,
     Survey,
     Surveyed,
+    SurveyKind,
 )
 from seatrial.checkers.base import Evidence
 from seatrial.checkers.operations import Operations, OperationsRecord
@@ -41,7 +41,7 @@ def reading(key, time, values, read="get"):
     return Reading(Question(read, key), time, tuple(replies))
 
 
-def survey(*values, at=100, lasting=PATIENCE, unused=(None, None), purpose=Purpose.CHECK):
+def survey(*values, at=100, lasting=PATIENCE, unused=(None, None), purpose=SurveyKind.CHECK):
     """Return a survey in which two nodes give these replies about one object for some time."""
     rounds = [(reading("n2", time, values), reading("n1", time, unused)) for time in (at, at + lasting)]
     return [Survey(purpose, at, PATIENCE), *rounds[0], *rounds[1], Surveyed()]
@@ -52,7 +52,7 @@ def confirmed(*values, **how):
 
 
 def checker_of(log, first=(OLD, OLD), survives=("kill",), declared=DECLARED, has_edition=True, **fields):
-    log = [Change("put", "n2"), *survey(*first, at=0, purpose=Purpose.CALIBRATION), *log]
+    log = [Change("put", "n2"), *survey(*first, at=0, purpose=SurveyKind.CALIBRATION), *log]
     return Operations(
         OperationsRecord(declared=declared, log=log, survives=survives, expects_replication=has_edition, **fields)
     )
@@ -125,8 +125,8 @@ def test_a_change_with_an_unknown_outcome_may_arrive_at_any_time():
 
 def test_an_object_that_comes_and_goes_is_named():
     readings = [reading("n2", 100 + step, (OLD, value)) for step, value in enumerate((None, OLD, None, OLD))]
-    assert "came and went" in judged([Survey(Purpose.CHECK, 100, PATIENCE), *readings, Surveyed()])[1]
-    assert "came and went" not in judged([Survey(Purpose.CHECK, 100, PATIENCE), *readings[:2], Surveyed()])[1]
+    assert "came and went" in judged([Survey(SurveyKind.CHECK, 100, PATIENCE), *readings, Surveyed()])[1]
+    assert "came and went" not in judged([Survey(SurveyKind.CHECK, 100, PATIENCE), *readings[:2], Surveyed()])[1]
 
 
 WITH_LIST = (*DECLARED, Declaration(name="list", reads=True, has_key=False))
@@ -134,9 +134,10 @@ WITH_LIST = (*DECLARED, Declaration(name="list", reads=True, has_key=False))
 
 @pytest.mark.parametrize(("at_first", "anomalies"), [(OLD, ["unreadable-object"]), (REFUSED, [])])
 def test_a_read_without_a_key_must_keep_working_if_it_worked_from_the_start(at_first, anomalies):
-    log = [Survey(Purpose.UNTOUCHED, 0), reading("n1", 0, [at_first], "list"), Surveyed(), Change("put", "n2")]
+    log = [Survey(SurveyKind.UNTOUCHED, 0), reading("n1", 0, [at_first], "list"), Surveyed(), Change("put", "n2")]
     failures = [reading("n1", time, [REFUSED], "list") for time in (100, 110)]
-    found, omissions = judged([*log, Survey(Purpose.CHECK, 100, PATIENCE), *failures, Surveyed()], declared=WITH_LIST)
+    log += [Survey(SurveyKind.CHECK, 100, PATIENCE), *failures, Surveyed()]
+    found, omissions = judged(log, declared=WITH_LIST)
     assert found == anomalies
     assert "list survive a restart, because it names no key" in omissions
 

@@ -181,7 +181,15 @@ class Operations:
         allowed = set(REPLICATION.anomalies)
         if self._survival(evidence).objection():
             allowed.add(ANSWER_CHANGED)
-        return [_not_decided(one) for one in self.comparison.undecided() if one.signature.anomaly not in allowed]
+        doubts = [_not_decided(one) for one in self.comparison.undecided() if one.signature.anomaly not in allowed]
+        if self.record.policy is Policy.DECLARED and ANSWER_CHANGED not in allowed:
+            doubts += (one.text for one in self._undecided_expiries())
+        return doubts
+
+    def _undecided_expiries(self) -> Iterator[Omission]:
+        for read, count in Counter(question.read for question in self.comparison.expiries.undecided).items():
+            text = f"not decided: whether {plural(count, 'object')} of {read} had merely expired during a fault"
+            yield Omission(f"{text}, because no twin could show that", OmissionKind.CHECK, f"expiry of {read}")
 
     def _hang(self, repetition: Repetition) -> Anomaly:
         node, operation = repetition.node, repetition.operation
@@ -262,10 +270,8 @@ class Operations:
         for read, key in without_twin.items():
             text = f"not decided: {read} {key} lost its object in a fault, after an interrupted or deferred change"
             yield Omission(text, OmissionKind.CHECK, f"vanished objects of {read}")
-        for read, count in Counter(question.read for question in self.comparison.expiries.undecided).items():
-            text = f"not decided: whether {plural(count, 'object')} of {read} had merely expired during a fault"
-            if self.record.policy is not Policy.LEARNED:
-                yield Omission(text, OmissionKind.CHECK, f"expiry of {read}")
+        if self.record.policy is not Policy.LEARNED:
+            yield from self._undecided_expiries()
         for signature, mismatch in self.comparison.relapses.items():
             text = f"not decided: {summary_of(mismatch)}, which came and went while the cluster was quiet"
             yield Omission(text, OmissionKind.CHECK, f"intermittent {signature.anomaly} of {signature.error}")

@@ -25,3 +25,10 @@ def test_a_float_that_a_system_file_fixes_must_be_exact(request_, policy, paths)
     declared = [one.declaration for one in operations_of(operations_client(system, None, []))]
     one, other = (Answer({"rows": [{"price": number}], "mean": number}, "n1") for number in (0.3, 0.1 + 0.2))
     assert list(Comparison(declared, policy=policy).habits["get"].compare(one, other)) == paths
+
+
+def test_a_double_in_a_command_counts_as_written():
+    written = Written()
+    written.add_change(Change("ZADD", "n1", "{key}:scores 0.10 first"))
+    written.add_answer(Question("object", "n1"), Answer({"score": 0.1, "total": 0.2}, "n1"))
+    assert (written.is_likely("object", "score"), written.is_likely("object", "total")) == (True, False)

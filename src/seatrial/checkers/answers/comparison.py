@@ -28,7 +28,6 @@ from seatrial.checkers.answers.log import (
     Faulted,
     Peak,
     Policy,
-    Purpose,
     Question,
     Reading,
     Responded,
@@ -36,6 +35,7 @@ from seatrial.checkers.answers.log import (
     Sent,
     Survey,
     Surveyed,
+    SurveyKind,
     TwinEntry,
     Twinned,
     TwinsEnded,
@@ -44,6 +44,7 @@ from seatrial.checkers.answers.log import (
 from seatrial.checkers.answers.memory import Memory
 from seatrial.checkers.answers.objects import Objects
 from seatrial.checkers.answers.open_survey import OpenSurvey
+from seatrial.checkers.answers.recurrences import Recurrences
 from seatrial.checkers.answers.rules import (
     ANSWER_CHANGED,
     UNREADABLE,
@@ -105,19 +106,20 @@ class Comparison:
         self.objects = Objects()
         self.tally = Tally()
         self.twins = Twins(self.declared, self.habits, self.objects, self.table)
-        self.expiries = Expiries(self.declared, self.habits, self.objects)
+        self.expiries = Expiries(self.declared, self.habits, self.objects, must_declare=policy is Policy.DECLARED)
         self.listings = Listings(self.habits, self.objects)
         self.memory = Memory(self.declared, self.habits, self.objects, self.listings)
         self.memory.is_alone = is_alone
         self.learner = Learner(self.declared, self.objects, self._written)
         self.unfaulted = Unfaulted(self.habits, self.objects, self.listings, self.memory, self.learner)
         self.found: dict[Signature, dict[Question, Finding]] = {}
+        self.recurrences = Recurrences(self.habits, self.objects, self.found, self.tally)
         self.tolerated: dict[Signature, Finding] = {}
         self.vanished: dict[Question, int] = {}
         self.relapses: dict[Signature, Mismatch] = {}
         self._position = 0
         self._decided: set[Signature] = set()  # Further mismatches with these are not worth any time.
-        self._survey = OpenSurvey(Survey(Purpose.BASELINE, 0), 0)
+        self._survey = OpenSurvey(Survey(SurveyKind.BASELINE, 0), 0)
         self._suspects: dict[Question, dict[Signature, _Suspect]] = {}
         self._unconfirmed: dict[Question, list[Mismatch]] = {}
 
@@ -156,6 +158,8 @@ class Comparison:
                 self.objects.add_request(entry.key, self._position)
             case Twinned(is_for_expiry=True):
                 self.expiries.add_twin(entry.key, entry.original)
+            case Twinned(is_for_recurrence=True):
+                self.recurrences.add_twin(entry.key, entry.original)
             case Twinned():
                 self.twins.add_twin(entry)
             case TwinsRead():
@@ -165,6 +169,8 @@ class Comparison:
                 self.objects.add_request(entry.key, self._position)
             case TwinsEnded(is_complete=False):
                 self.twins.abandon()
+            case TwinsEnded(is_for_recurrence=True):
+                self.recurrences.conclude()
             case TwinsEnded(is_for_expiry=True):
                 self._conclude_expiries()
             case Controlled(keys=keys) | TwinsEnded(keys=keys):
@@ -237,7 +243,7 @@ class Comparison:
         is_suspect = signature in self._suspects.get(question, ())
         if self._is_decided(question, signature) or is_suspect != waits_as_suspect:
             return False
-        awaits_replication = self.expects_replication and survey.entry.purpose is Purpose.CHECK
+        awaits_replication = self.expects_replication and survey.entry.purpose is SurveyKind.CHECK
         if signature.anomaly == UNREPLICATED_CHANGE and not awaits_replication:
             return False
         # The fallen counter of a single node is asked about again after the experiment, like any changed answer.
@@ -249,7 +255,7 @@ class Comparison:
 
     def _cut_short(self) -> dict[Question, list[Mismatch]]:
         """Return the mismatches of a check that has not ended."""
-        if self._survey.entry.purpose is not Purpose.CHECK:
+        if self._survey.entry.purpose is not SurveyKind.CHECK:
             return {}
         mismatches = {question: self._mismatches(replies) for question, replies in self._survey.latest.items()}
         return {question: some for question, some in mismatches.items() if some}
@@ -269,10 +275,14 @@ class Comparison:
         elif question.key == UNUSED_KEY and replies.errors:
             habits.error_if_missing = habits.error_if_missing or next(iter(replies.errors.values())).error
         survey.refusals[question] = survey.refusals[question] + 1 if self._may_be_busy(replies, habits) else 0
+        if refused := survey.refused.pop(question, None):
+            learning.from_retry(refused, replies, habits)
+        if replies.errors:
+            survey.refused[question] = replies
+        if habits.is_strict and 0 < survey.refusals[question] < ATTEMPTS:  # It teaches nothing, and is retried at once.
+            return
         if habits.is_strict and not self.objects.has_met_fault(question.key):
             learning.from_order_on_nodes(replies, habits)
-        if question in survey.latest:
-            learning.from_retry(survey.latest[question], replies, habits)
         moving = self._count_changes(survey.latest[question], replies) if question in survey.latest else set()
         survey.latest[question] = replies
         before = survey.since_ns.get(question, {})
@@ -283,7 +293,7 @@ class Comparison:
             since_ns[mismatch.signature] = reading.time_ns if is_new else before[mismatch.signature]
             if mismatch.signature in survey.cleared_ns.get(question, ()):
                 self.relapses.setdefault(mismatch.signature, mismatch)
-        if survey.entry.purpose is Purpose.CHECK:
+        if survey.entry.purpose is SurveyKind.CHECK:
             for signature in before.keys() - since_ns.keys():
                 survey.cleared_ns.setdefault(question, {}).setdefault(signature, reading.time_ns)
 
@@ -292,7 +302,8 @@ class Comparison:
         if not any(reply.failure is Failure.REFUSED for reply in replies.errors.values()):
             return False
         if replies.answers:
-            return habits.is_strict and self._survey.entry.purpose is Purpose.CALIBRATION
+            has_served = not self._survey.served_reads[replies.question.read].isdisjoint(replies.errors)
+            return habits.is_strict and (has_served or self._survey.entry.purpose is SurveyKind.CALIBRATION)
         return habits.missing is not None or self.memory.since_last_change(replies.question) is not None
 
     def _count_changes(self, older: Replies, newer: Replies) -> set[str]:
@@ -304,7 +315,7 @@ class Comparison:
                 changed.add(path)
                 self._survey.changes[newer.question, after.node, path] += 1
                 if self._survey.changes[newer.question, after.node, path] > CHANGES_MAX:
-                    is_check = self._survey.entry.purpose is Purpose.CHECK
+                    is_check = self._survey.entry.purpose is SurveyKind.CHECK
                     habits.note_constant_change(path, text, may_be_damage=is_check)
         return changed - habits.restless
 
@@ -313,7 +324,7 @@ class Comparison:
         question = replies.question
         habits = self.habits[question.read]
         found = list(rules.between_nodes(replies, habits))
-        if self._survey.entry.purpose is Purpose.CHECK:
+        if self._survey.entry.purpose is SurveyKind.CHECK:
             earlier = self.memory.earlier(question)
             has_key = habits.declared.has_key
             found += rules.failed_reads(replies, earlier if has_key else self.memory.keyless.get(question), habits)
@@ -366,21 +377,28 @@ class Comparison:
         survey = self._survey
         for read, habits in self.habits.items():
             habits.learn_node_names(one.answers for question, one in survey.latest.items() if question.read == read)
-            if survey.entry.purpose is Purpose.CHECK and habits.restless:
+            if survey.entry.purpose is SurveyKind.CHECK and habits.restless:
                 habits.restless &= self._still_restless(habits)
         conclude = {
-            Purpose.UNTOUCHED: self._learn_from_untouched,
-            Purpose.CALIBRATION: self._learn_from_calibration,
-            Purpose.REPETITION: self.unfaulted.learn_from_repetition,
-            Purpose.BASELINE: self._take_baseline,
-            Purpose.CHECK: self._check,
-            Purpose.CONTROL: self._learn_from_control,
+            SurveyKind.UNTOUCHED: self._learn_from_untouched,
+            SurveyKind.CALIBRATION: self._learn_from_calibration,
+            SurveyKind.REPETITION: self.unfaulted.learn_from_repetition,
+            SurveyKind.BASELINE: self._take_baseline,
+            SurveyKind.CHECK: self._check,
+            SurveyKind.UNFAULTED: self._learn_from_unfaulted,
         }[survey.entry.purpose]
         for question, replies in survey.latest.items():
-            if replies.answers and not self.objects.has_met_fault_since_change(question.key):
+            exists = any(map(self.habits[question.read].exists, replies.answers[:1]))
+            if exists and not self.objects.has_met_fault_since_change(question.key):
+                earlier = self.memory.earlier(question) if self.policy is Policy.DECLARED else None
                 self._written.add_answer(question, replies.answers[0])
+                if earlier and not self.objects.has_fault_followed(earlier.position):
+                    self.unfaulted.note_garbling(replies, earlier)
+        for mismatch in self.unfaulted.take_garbled():
+            self._add_finding(self._finding(mismatch))
         for replies in survey.latest.values():
             self.expiries.add_replies(replies)
+            self.recurrences.add_replies(replies)
             conclude(replies, self.habits[replies.question.read])
             if self.follows_lives:
                 self.twins.life(replies.question.key).add_replies(replies, self.objects.episodes)
@@ -411,11 +429,12 @@ class Comparison:
         if self.memory.earlier(replies.question) is None:
             self.memory.keep(replies)
 
-    def _learn_from_control(self, replies: Replies, habits: Habits) -> None:
-        if self.expiries.is_twin(replies.question.key):
-            return
-        for drift in self.unfaulted.learn_from_ageing(replies, self._survey.latest, self.suspects):
-            self._retract(drift)
+    def _learn_from_unfaulted(self, replies: Replies, habits: Habits) -> None:
+        if self.objects.is_expiring(replies.question.key) and habits.declared.has_key:
+            self.unfaulted.learn_from_expiring(replies, habits)
+        if not self.expiries.is_twin(replies.question.key):
+            for drift in self.unfaulted.learn_from_ageing(replies, self._survey.latest, self.suspects):
+                self._retract(drift)
         self.memory.keep(replies)
 
     def _retract(self, drift: Mismatch) -> None:
@@ -473,6 +492,7 @@ class Comparison:
         if not ((self.has_cohort or self.policy is Policy.DECLARED) and self.objects.is_expiring(question.key)):
             return earlier
         before = self.memory.before(question)
+        before = before and self.expiries.baseline(before)
         if before is None and question.key in self.listings.unlisted:
             self._suspect_unlisted(replies, habits)
         existed = before and habits.exists(before.answers[0]) and self.objects.has_fault_followed(before.position)
@@ -500,8 +520,6 @@ class Comparison:
             return
         for finding in conclusion.findings:
             self._add_finding(finding)
-        for mismatch in conclusion.unconfirmed if self.policy is Policy.DECLARED else ():
-            self._unconfirmed.setdefault(mismatch.question, []).append(mismatch)
         for before, replies in conclusion.compared:
             self.tally.add_span(before, replies, self.habits[before.question.read])
 
@@ -511,7 +529,11 @@ class Comparison:
     def _finding(self, mismatch: Mismatch, lasted_ns: int = 0) -> Finding:
         objects, key = self.objects, mismatch.question.key
         changes = tuple(objects.changes(key))
-        return Finding(mismatch, lasted_ns, changes, objects.sequence(key), objects.episodes, objects.severity(key))
+        life = self.twins.lives.get(key)
+        is_new = life is not None and life.episodes == objects.episodes - 1
+        is_imitable = is_new and bool(changes) and not objects.keyless_changes(key)
+        circumstances = objects.sequence(key), objects.episodes, objects.severity(key)
+        return Finding(mismatch, lasted_ns, changes, *circumstances, is_imitable)
 
     def _has_vanished_in_doubt(self, replies: Replies, habits: Habits) -> bool:
         key, before = replies.question.key, self.memory.replies.get(replies.question)

@@ -5,8 +5,10 @@ Invariant: the mark excuses only what a twin of the object has lost too, without
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, replace
+from itertools import chain, pairwise
 from typing import Final
 
 from seatrial.checkers.answers import rules
@@ -19,15 +21,18 @@ from seatrial.checkers.answers.rules import Finding, Mismatch, Replies
 from seatrial.checkers.answers.twin_rules import size_at
 
 LATENESS_NS: Final = 2_000_000_000  # A running system may remove what has expired this much later than a restart does.
-SENDING_NS_MAX: Final = 1_000_000_000  # A twin gets all changes at once, so a later one may meet other deadlines.
+SENDING_NS_MAX: Final = 1_000_000_000  # If a twin gets all changes at once, a later one may meet other deadlines.
 AGE_NS_MAX: Final = 120_000_000_000
 
 
 @dataclass(slots=True)
 class _Suspicion:
-    """The answer before a fault, the differences after it, and the time from the first deadline's start until then.
+    """The differences that one check has found, and the age that the twins must reach after their last change.
 
-    It `has_late_changes` if the object was changed long after that start. `changes` is the number that it had got.
+    Attributes:
+        has_late_changes: Whether it got changes long after its first deadline's start, which the twins get at once.
+        changes: The number of changes that the object had got.
+        is_confirmed: Whether a later reading has shown the differences again.
     """
 
     before: Replies
@@ -35,55 +40,67 @@ class _Suspicion:
     age_ns: int
     has_late_changes: bool
     changes: int
+    is_confirmed: bool = False
+
+    @property
+    def after(self) -> Replies:
+        return self.findings[0].mismatch.replies
 
 
 @dataclass(slots=True)
-class _Watched:
-    """The first and the last replies about a twin, or about its original since the twins were made.
+class _Aged:
+    """The replies about a twin, from the first to the last."""
 
-    `risen` has the paths at which a number has grown between any two of its answers.
-    """
+    replies: list[Replies]
 
-    first: Replies
-    last: Replies
-    risen: set[str] = field(default_factory=set)
+    @property
+    def first(self) -> Replies:
+        return self.replies[0]
 
-    def add(self, replies: Replies) -> None:
-        for older, newer in zip(self.last.answers[:1], replies.answers, strict=False):
-            self.risen.update(path for path in newer.fields if has_risen(path, older, newer))
-        self.last = replies
+    @property
+    def last(self) -> Replies:
+        return self.replies[-1]
+
+    def until(self, time_ns: int) -> _Aged:
+        """Return the replies up to the first at or after this time."""
+        return _Aged(self.replies[: 1 + bisect_left(self.replies, time_ns, key=lambda one: one.time_ns)])
 
     def counts_down(self, path: str) -> bool:
-        return path not in self.risen and has_risen(path, self.last.answers[0], self.first.answers[0])
+        answers = [one.answers[0] for one in self.replies if one.answers]
+        has_grown = any(has_risen(path, *pair) for pair in pairwise(answers))
+        return not has_grown and has_risen(path, answers[-1], answers[0])
 
 
 @dataclass(slots=True)
 class Conclusion:
-    """The losses that the twins do not explain, and the pairs of answers that have been compared.
-
-    A loss is `unconfirmed` if its object has since expired, or has met a change without a key.
-    """
+    """The losses that the twins do not explain, and the pairs of answers that have been compared."""
 
     findings: list[Finding] = field(default_factory=list)
-    unconfirmed: list[Mismatch] = field(default_factory=list)
     compared: list[tuple[Replies, Replies]] = field(default_factory=list)
 
 
 class Expiries:
     """The objects that await a twin. The run makes all of those after its last fault, so that it waits only once.
 
+    If the system `must_declare` its habits, every difference is decided, or else makes the run UNKNOWN. The twins then
+    get their changes at the same ages as their originals. Otherwise, they get them at once, which takes less time.
+
     Attributes:
         undecided: The objects that have changed, and for which no twin could show why.
     """
 
-    def __init__(self, declared: Mapping[str, Declaration], habits: Mapping[str, Habits], objects: Objects) -> None:
+    def __init__(
+        self, declared: Mapping[str, Declaration], habits: Mapping[str, Habits], objects: Objects, *, must_declare: bool
+    ) -> None:
         self._declared = declared
         self._habits = habits
         self._objects = objects
-        self._suspicions: dict[Question, _Suspicion] = {}
+        self.must_declare = must_declare
+        self._suspicions: dict[Question, list[_Suspicion]] = {}
         self._twins: dict[str, list[str]] = {}  # by the key of their original
         self._twin_keys: set[str] = set()
-        self._watched: dict[Question, _Watched] = {}
+        self._aged: dict[Question, _Aged] = {}
+        self._latest: dict[Question, Replies] = {}  # of the originals
         self.undecided: set[Question] = set()
 
     @property
@@ -98,15 +115,30 @@ class Expiries:
             return list(rules.failed_reads(replies, before, habits))
         return list(rules.over_time(replies, before, habits, self._objects.volatile(question.key)))
 
+    def baseline(self, before: Replies) -> Replies:
+        """Return the replies from before the first difference, if the object has got no change since then."""
+        earlier = (one.before for one in self._suspicions.get(before.question, ()))
+        return next((one for one in earlier if self._is_current(one)), before)
+
+    def _is_current(self, before: Replies) -> bool:
+        return self._objects.is_unchanged_since(before.question.key, before.position)
+
     def suspect(self, before: Replies, findings: list[Finding]) -> None:
+        """Note the differences of one check, except those that an earlier one has shown."""
         question = before.question
-        since_ns = self._objects.expiring_since_ns(question.key)
-        age_ns = findings[0].mismatch.replies.time_ns - since_ns
+        known = [one.mismatch for some in self._suspicions.get(question, ()) for one in some.findings]
+        findings = [one for one in findings if not any(_are_alike(one.mismatch, other) for other in known)]
+        if not findings:
+            return
         self.undecided.add(question)
-        changes = self._objects.changes(question.key)
+        changes, since_ns = self._objects.changes(question.key), self._objects.expiring_since_ns(question.key)
+        if self.must_declare:
+            since_ns = changes[-1].time_ns
+        age_ns = findings[0].mismatch.replies.time_ns - since_ns
         late = [one for one in changes if one.time_ns > since_ns + SENDING_NS_MAX]
-        if age_ns <= AGE_NS_MAX and not any(map(self._depends_on_deadlines, late)):
-            self._suspicions.setdefault(question, _Suspicion(before, findings, age_ns, bool(late), len(changes)))
+        if self.must_declare or (age_ns <= AGE_NS_MAX and not any(map(self._depends_on_deadlines, late))):
+            suspicion = _Suspicion(before, findings, age_ns, bool(late), len(changes))
+            self._suspicions.setdefault(question, []).append(suspicion)
 
     def _depends_on_deadlines(self, change: Change) -> bool:
         """Return whether a change sets a deadline, or picks its target from what has not expired."""
@@ -120,86 +152,99 @@ class Expiries:
         return key in self._twin_keys
 
     def add_replies(self, replies: Replies) -> None:
-        key = replies.question.key
-        if key in self._twin_keys or key in self._twins:
-            self._watched.setdefault(replies.question, _Watched(replies, replies)).add(replies)
+        question = replies.question
+        if question.key in self._twin_keys:
+            self._aged.setdefault(question, _Aged([])).replies.append(replies)
+        elif question in self._suspicions:
+            self._latest[question] = replies
+            for suspicion in self._suspicions[question]:
+                self._review(suspicion, replies)
+            self._suspicions[question] = [one for one in self._suspicions[question] if one.findings]
+            if not self._suspicions[question]:
+                del self._suspicions[question]
+                self.undecided.discard(question)
+
+    def _review(self, suspicion: _Suspicion, replies: Replies) -> None:
+        """Drop the differences that have disappeared again, because the object may merely have been loading."""
+        if replies.late or not self._is_current(suspicion.before):
+            return
+        lasting = {one.signature for one in self.mismatches(replies, suspicion.before)}
+        if self._exists(replies):
+            suspicion.findings = [one for one in suspicion.findings if one.mismatch.signature in lasting]
+        suspicion.is_confirmed |= all(one.mismatch.signature in lasting for one in suspicion.findings)
+
+    def _exists(self, replies: Replies) -> bool:
+        return any(map(self._habits[replies.question.read].exists, replies.answers))
+
+    def lacking_twins(self) -> list[str]:
+        """Return the objects of which no twin has accepted the same changes."""
+        have_same_changes = self._objects.have_same_changes
+        return [key for key in self.keys if not any(have_same_changes(one, key) for one in self._twins.get(key, ()))]
 
     def unexplained(self) -> dict[str, int]:
         """Return the twins that have not lost what their original has, each with the time at which it is old enough."""
         due_ns: dict[str, int] = {}
-        for question, suspicion in self._suspicions.items():
-            twins = self._faithful_twins(question)
-            if twins and any(self._beyond(one.mismatch, twins) for one in suspicion.findings):
+        for suspicion in chain.from_iterable(self._suspicions.values()):
+            twins = self._faithful_twins(suspicion)
+            if twins and self._unexcused(suspicion, twins):
                 for key in (twin.first.question.key for twin in twins):
                     due_ns[key] = max(due_ns.get(key, 0), self._due_ns(key, suspicion))
         return due_ns
 
     def conclude(self) -> Conclusion:
-        """End the experiment. A loss counts only if the original still shows it, because it may have been loading."""
+        """End the experiment."""
         conclusion = Conclusion()
-        for question, suspicion in self._suspicions.items():
-            twins, original = self._faithful_twins(question), self._watched.get(question)
-            if not (twins and original and self._objects.is_unchanged_since(question.key, suspicion.before.position)):
-                continue
-            lasting = {one.signature for one in self.mismatches(original.last, suspicion.before)}
-            findings = [
-                finding._replace(mismatch=mismatch)
-                for finding in suspicion.findings
-                if finding.mismatch.signature in lasting and (mismatch := self._beyond(finding.mismatch, twins))
-            ]
-            if findings and not self._are_old_enough(twins, suspicion):
-                continue
-            still_exists = any(map(self._habits[question.read].exists, original.last.answers))
-            if not (findings or still_exists) and any(self._beyond(one.mismatch, twins) for one in suspicion.findings):
-                continue  # It has expired since, so the difference cannot be confirmed.
-            self.undecided.discard(question)
-            conclusion.findings += findings
-            if findings or still_exists:
-                conclusion.compared.append((suspicion.before, suspicion.findings[0].mismatch.replies))
-        for question, suspicion in self._suspicions.items():
-            if question in self.undecided:
-                conclusion.unconfirmed += self._unconfirmed(question, suspicion)
+        for question, suspicions in self._suspicions.items():
+            are_decided = [self._decide(one, conclusion) for one in suspicions]
+            if all(are_decided):
+                self.undecided.discard(question)
         self._suspicions, self._twins = {}, {}
         return conclusion
 
-    def _unconfirmed(self, question: Question, suspicion: _Suspicion) -> list[Mismatch]:
-        """Return the differences that the twins contradict, unless the original may merely have been loading."""
-        twins, original = self._faithful_twins(question), self._watched.get(question)
-        has_further_changes = len(self._objects.changes(question.key)) > suspicion.changes  # The twins got them too.
-        if not (twins and original and self._are_old_enough(twins, suspicion)) or has_further_changes:
-            return []
-        lasting = {one.signature for one in self.mismatches(original.last, suspicion.before)}
-        is_gone = not any(map(self._habits[question.read].exists, original.last.answers))
-        beyond = filter(None, (self._beyond(one.mismatch, twins) for one in suspicion.findings))
-        return [one for one in beyond if one.signature in lasting or (is_gone and one.actual is not None)]
+    def _decide(self, suspicion: _Suspicion, conclusion: Conclusion) -> bool:
+        """Add the result of one suspicion to the conclusion. Return false if it has none."""
+        twins, question = self._faithful_twins(suspicion), suspicion.before.question
+        if not twins:
+            return False
+        if findings := self._unexcused(suspicion, twins):
+            are_old_enough = all(one.last.time_ns >= self._due_ns(one.last.question.key, suspicion) for one in twins)
+            has_further_changes = len(self._objects.changes(question.key)) > suspicion.changes  # So have the twins.
+            if has_further_changes or not (are_old_enough and (suspicion.is_confirmed or self.must_declare)):
+                return False
+        conclusion.findings += findings
+        if findings or self._exists(self._latest.get(question, suspicion.after)):
+            conclusion.compared.append((suspicion.before, suspicion.after))
+        return True
 
-    def _are_old_enough(self, twins: list[_Watched], suspicion: _Suspicion) -> bool:
-        return all(one.last.time_ns >= self._due_ns(one.last.question.key, suspicion) for one in twins)
+    def _unexcused(self, suspicion: _Suspicion, twins: list[_Aged]) -> list[Finding]:
+        beyond = ((one, self._beyond(one.mismatch, twins)) for one in suspicion.findings)
+        return [finding._replace(mismatch=mismatch) for finding, mismatch in beyond if mismatch]
 
     def _due_ns(self, twin: str, suspicion: _Suspicion) -> int:
         settling_ns = self._habits[suspicion.before.question.read].settling_ns
         return self._objects.changed_ns(twin) + suspicion.age_ns + LATENESS_NS + settling_ns
 
-    def _faithful_twins(self, question: Question) -> list[_Watched]:
-        """Return the twins that have accepted the same changes as their original, and have been read.
+    def _faithful_twins(self, suspicion: _Suspicion) -> list[_Aged]:
+        """Return the twins that have accepted the same changes as their original, as they were up to its age.
 
         After late changes, the twins must also have begun with the original's values in the fields that have changed.
         """
-        keys = (key for key in self._twins.get(question.key, ()) if self._objects.have_same_changes(key, question.key))
-        twins = [twin for key in keys if (twin := self._watched.get(Question(question.read, key)))]
-        suspicion = self._suspicions[question]
+        read, original = suspicion.before.question
+        keys = (key for key in self._twins.get(original, ()) if self._objects.have_same_changes(key, original))
+        aged = ((key, self._aged.get(Question(read, key))) for key in keys)
+        twins = [twin.until(self._due_ns(key, suspicion)) for key, twin in aged if twin]
         if not suspicion.has_late_changes:
             return twins
-        before, habits = suspicion.before.answers[0], self._habits[question.read]
+        before, habits = suspicion.before.answers[0], self._habits[read]
         fields = {field_of(path) for one in suspicion.findings for path in one.mismatch.differences}
         paths = [path for path in before.fields if field_of(path) in fields and not habits.is_ignored_over_time(path)]
 
-        def began_alike(twin: _Watched) -> bool:
+        def began_alike(twin: _Aged) -> bool:
             return any(all(one.without_key(at) == before.without_key(at) for at in paths) for one in twin.first.answers)
 
         return twins if all(map(began_alike, twins)) else []
 
-    def _beyond(self, mismatch: Mismatch, twins: list[_Watched]) -> Mismatch | None:
+    def _beyond(self, mismatch: Mismatch, twins: list[_Aged]) -> Mismatch | None:
         """Return the part of a mismatch that none of the twins explains, if there is any."""
         habits, paths = self._habits[mismatch.question.read], dict(mismatch.differences)
         if not all(replies.answers for twin in twins for replies in (twin.first, twin.last)):
@@ -211,12 +256,16 @@ class Expiries:
             for twin in twins:
                 explained = set(_explained_by(twin, mismatch, habits))
                 paths = {path: text for path, text in paths.items() if path not in explained}
-            if all(is_among(path, unpredictable) for path in paths):
+            if all(is_among(path, unpredictable) or habits.is_ignored_over_time(path) for path in paths):
                 return None
         return replace(mismatch, differences=paths, is_beyond_expiry=True)
 
 
-def _explained_by(twin: _Watched, mismatch: Mismatch, habits: Habits) -> Iterator[str]:
+def _are_alike(one: Mismatch, other: Mismatch) -> bool:
+    return one.signature == other.signature and one.differences == other.differences
+
+
+def _explained_by(twin: _Aged, mismatch: Mismatch, habits: Habits) -> Iterator[str]:
     """Yield the paths at which the original has changed no more than a twin has with age."""
     young, old = twin.first.answers[0], twin.last.answers[0]
     before, after = mismatch.expected, mismatch.actual

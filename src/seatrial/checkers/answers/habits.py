@@ -29,7 +29,6 @@ EXISTENCE: Final = "the object's existence"  # This takes the place of a path.
 HTTP_STATUS: Final = "http_status"
 NOT_FOUND: Final = (["404"], ["410"])
 LISTED_PATHS_MAX: Final = 8
-SETTLING_MARGIN: Final = 1.25  # Another change may take longer to show than any so far.
 _OVER_TIME: Final = (Reason.LOCAL, Reason.DRIFTS, Reason.REGROUPED)
 
 
@@ -89,7 +88,7 @@ class Habits:
     @property
     def settling_ns(self) -> int:
         """The time within which it shows a change, as far as it is declared or has been seen."""
-        seen_s = SETTLING_MARGIN * slowest.seconds if (slowest := self.slowest_arrival) else 0
+        seen_s = slowest.seconds if (slowest := self.slowest_arrival) else 0
         return round(1e9 * max(self.declared.settles_within, seen_s))
 
     @property
@@ -184,6 +183,21 @@ class Habits:
         """Return the differences between two answers, unless the object's existence explains them."""
         found = self.compare(one, other)
         return {} if EXISTENCE in found else found
+
+    def garbled(self, before: Answer, after: Answer) -> dict[str, str]:
+        """Return the differences in which a value of the client has been replaced by one that it never wrote."""
+        if before.equals(after):
+            return {}
+
+        def is_replaced(path: str) -> bool:
+            old, new = set(before.fields[path]), set(after.fields.get(path, ()))
+            if old == new or before.count(path) != after.count(path) or self.is_declared_ignored(path):
+                return False
+            return self._written.has_any(after.key, old - new) and not self._written.has_any(after.key, new - old)
+
+        paths = set(filter(is_replaced, before.fields))
+        found = differences(before, after, self.is_declared_ignored) if paths else {}
+        return {path: text for path, text in found.items() if path in paths}
 
     def note_constant_change(self, path: str, text: str, *, may_be_damage: bool) -> None:
         is_drifting = self._is_learned(path, self.paths(Reason.DRIFTS), self.paths(Reason.SETTLES))

@@ -30,6 +30,12 @@ class Ageing:
     age_s: float
 
     @property
+    def has_lost_elements(self) -> bool:
+        """Whether a list has become shorter. An empty list has a path of its own, which goes when elements come."""
+        fewer = (path for path in self.differences if self.after.count(path) < self.before.count(path))
+        return any(self.before.fields[path] not in (["[]"], ["{}"]) for path in fewer)
+
+    @property
     def circumstance(self) -> str:
         return f"without a fault, {self.age_s:.1f} s after the last change"
 
@@ -103,10 +109,20 @@ class Learner:
         elif not (habits.is_strict and self._learn_arrival(ageing, habits)):
             habits.learn(Reason.VARIES, ageing.differences, "between two requests")
 
+    def from_expiring(self, ageing: Ageing, habits: Habits) -> None:
+        """Learn from an object that may expire, and that was watched for a while.
+
+        Data may appear when a later deadline passes, such as that of a lock, but not when the object's life ends.
+        """
+        first, *others = (change.operation for change in self._objects.changes(ageing.after.key))
+        has_later_deadline = any(self._declared[name].expires for name in others if name != first)
+        if has_later_deadline or ageing.has_lost_elements or not self._learn_arrival(ageing, habits):
+            habits.learn(Reason.DRIFTS, dict(self._beyond_deadlines(ageing, habits)), ageing.circumstance)
+
     def _beyond_deadlines(self, ageing: Ageing, habits: Habits) -> Iterator[tuple[str, str]]:
         """Yield the differences that no deadline explains. That changes a field once, or makes it count down."""
         before, after = ageing.before, ageing.after
-        if any(after.count(path) < before.count(path) for path in ageing.differences):  # This explains the others.
+        if ageing.has_lost_elements:  # This explains the others.
             return
         for path, text in ageing.differences.items():
             moved = self.moved.setdefault(Question(habits.declared.name, after.key), {})
@@ -169,7 +185,8 @@ class Learner:
             if before.count(path) != after.count(path):
                 return True
             new = set(after.fields.get(path, ())).difference(before.fields.get(path, ()))
-            return habits.may_be_written(path) and self._written.has_any(after.key, new)
+            is_setting = self._written.has_named(after.key, path, new)
+            return is_setting or (habits.may_be_written(path) and self._written.has_any(after.key, new))
 
         return {path: text for path, text in ageing.differences.items() if is_arrival(path)}
 

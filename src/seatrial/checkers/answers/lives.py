@@ -10,7 +10,7 @@ from typing import Final
 
 from seatrial.checkers.answers.fields import Answer
 from seatrial.checkers.answers.habits import Habits, says_missing
-from seatrial.checkers.answers.log import Failure, Outcome, Responded, Retried
+from seatrial.checkers.answers.log import ChangeOutcome, Failure, Responded, Retried
 from seatrial.checkers.answers.rules import Replies
 from seatrial.history import Json
 
@@ -106,4 +106,4 @@ class Life:
 
     def accepted(self, changes: int) -> Iterator[Responded]:
         """Yield the accepted ones among its first changes."""
-        return (one for one in self.responses[:changes] if one.outcome is Outcome.ACCEPTED)
+        return (one for one in self.responses[:changes] if one.outcome is ChangeOutcome.ACCEPTED)

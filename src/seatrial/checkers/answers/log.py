@@ -9,7 +9,7 @@ from __future__ import annotations
 from enum import StrEnum
 from typing import Any, Final, NamedTuple, TypeAlias
 
-from msgspec import Struct
+from msgspec import Struct, field
 
 from seatrial.checkers.access import DECLARED_CHANGE, DECLARED_READ
 from seatrial.checkers.answers.sequences import Severity, Step
@@ -43,7 +43,7 @@ class Declaration(Struct, frozen=True, kw_only=True, omit_defaults=True):
     volatile: tuple[str, ...] = ()
     settles_within: float = 0
     adds_read: bool = False  # A recorded read is a step of a sequence, after which its object's read includes it.
-    floats: tuple[tuple[str, float], ...] = ()  # The path and the value of each float that its request always has.
+    constants: tuple[tuple[str, str], ...] = ()  # The path and the JSON text of each value that its body always has.
 
     @property
     def f(self) -> str:
@@ -67,7 +67,7 @@ class Failure(StrEnum):
     NOT_ASKED = "not-asked"  # An earlier read had used up the time for this node.
 
 
-class Outcome(StrEnum):
+class ChangeOutcome(StrEnum):
     """The ways in which a change can end."""
 
     ACCEPTED = "accepted"
@@ -78,7 +78,7 @@ class Outcome(StrEnum):
 
     @property
     def may_have_effect(self) -> bool:
-        return self not in (Outcome.REJECTED, Outcome.UNSENT)
+        return self not in (ChangeOutcome.REJECTED, ChangeOutcome.UNSENT)
 
 
 class Reply(Struct, frozen=True, omit_defaults=True):
@@ -95,7 +95,7 @@ class Reply(Struct, frozen=True, omit_defaults=True):
     served_by: int | None = None
 
 
-class Purpose(StrEnum):
+class SurveyKind(StrEnum):
     """The reasons for a survey."""
 
     UNTOUCHED = "untouched"  # before any change, to see which fields differ between nodes anyway
@@ -103,7 +103,7 @@ class Purpose(StrEnum):
     REPETITION = "repetition"  # straight after the calibration, to see which fields differ between requests
     BASELINE = "baseline"  # just before a fault, to have answers that later ones can be compared with
     CHECK = "check"  # of a healthy, quiet cluster
-    CONTROL = "control"  # of objects that no fault has met, such as twins, to see what changes by itself
+    UNFAULTED = "control"  # of objects that no fault has met, such as twins, to see what changes by itself
 
 
 class _Entry(Struct, frozen=True, omit_defaults=True, tag=str.lower):
@@ -152,7 +152,7 @@ class Peak(_Entry, frozen=True):
 class Survey(_Entry, frozen=True):
     """The start of a series of readings. A difference counts once it has lasted for `patience_ns`."""
 
-    purpose: Purpose
+    purpose: SurveyKind
     time_ns: int
     patience_ns: int = 0
 
@@ -181,7 +181,7 @@ class Responded(_Entry, frozen=True):
     key: str
     step: Step
     time_ns: int
-    outcome: Outcome = Outcome.ACCEPTED
+    outcome: ChangeOutcome = ChangeOutcome.ACCEPTED
     value: Any = None
     error: str = ""
     node: int | None = None
@@ -191,15 +191,16 @@ class Responded(_Entry, frozen=True):
 class Twinned(_Entry, frozen=True):
     """A new key that is about to get the changes of another, apart from those with the indexes in `omitted`.
 
-    The twin of a witness gets only the changes before that object was first read. A twin that `is_for_expiry` shows
-    what its original may have lost with age.
+    The twin of an elder gets only the changes before that object was first read. A twin that `is_for_expiry` shows
+    what its original may have lost with age. One that `is_for_recurrence` is to meet its original's fault.
     """
 
     key: str
     original: str
     omitted: tuple[int, ...] = ()
-    is_of_witness: bool = False
+    is_of_elder: bool = field(default=False, name="is_of_witness")
     is_for_expiry: bool = False
+    is_for_recurrence: bool = False
 
 
 class TwinsRead(_Entry, frozen=True):
@@ -219,6 +220,7 @@ class TwinsEnded(_Entry, frozen=True):
     is_complete: bool
     keys: tuple[str, ...] = ()
     is_for_expiry: bool = False
+    is_for_recurrence: bool = False
 
 
 TwinEntry: TypeAlias = Responded | Twinned | TwinsRead | Retried | TwinsEnded | Controlled

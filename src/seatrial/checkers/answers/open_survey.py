@@ -21,6 +21,7 @@ class OpenSurvey:
         served_reads: The nodes that have answered each read for any key.
         cleared_ns: For each question, when each of its mismatches disappeared.
         refusals: How often in a row each question has been refused, if it may be worth another attempt.
+        refused: The last replies to each question, if some of them were errors.
     """
 
     entry: Survey
@@ -32,6 +33,7 @@ class OpenSurvey:
     served_reads: dict[str, set[int | None]] = field(default_factory=dict)
     cleared_ns: dict[Question, dict[Signature, int]] = field(default_factory=dict)
     refusals: Counter[Question] = field(default_factory=Counter)
+    refused: dict[Question, Replies] = field(default_factory=dict)
     has_met_change: bool = False
 
     def lasted_ns(self, question: Question, signature: Signature) -> int:

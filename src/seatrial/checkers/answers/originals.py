@@ -9,7 +9,7 @@ from itertools import combinations
 from typing import Final
 
 from seatrial.checkers.answers.lives import Life, State
-from seatrial.checkers.answers.log import Declaration, Outcome, Responded
+from seatrial.checkers.answers.log import ChangeOutcome, Declaration, Responded
 from seatrial.checkers.answers.sequences import Timing
 
 UNCERTAIN_MAX: Final = 3  # For more changes than this, not every combination of outcomes is tried.
@@ -22,7 +22,7 @@ class Original:
 
     Attributes:
         baseline: Its last state before the fault.
-        state: Its state after all `responses`. For a witness, which shows what differs anyway, that is the baseline.
+        state: Its state after all `responses`. For an elder, which shows what differs anyway, that is the baseline.
         uncertain: The indexes of the changes that may have had no effect, or may have been undone.
         is_atomic: Whether the twins can show every outcome of those.
         was_delayed: Whether its only change since the baseline merely met slow links, which excuse no other result.
@@ -62,7 +62,7 @@ class Original:
         return self.read_ns - self.responses[0].time_ns
 
     @property
-    def is_witness(self) -> bool:
+    def is_elder(self) -> bool:
         return self.state is self.baseline
 
     @property
@@ -74,13 +74,13 @@ class Original:
         """A twin may reject an uncertain change only because it took effect in the original, as with a unique name."""
         possible = [index for index in self.uncertain if self.responses[index].outcome.may_have_effect]
         outcomes = {self.twins[0].responses[index].outcome for index in possible}
-        return self.is_atomic and outcomes <= {Outcome.ACCEPTED}
+        return self.is_atomic and outcomes <= {ChangeOutcome.ACCEPTED}
 
     def excuse_refusals(self) -> None:
         """Treat the changes that it refused after the fault as uncertain. They must still not have wiped it."""
         later = enumerate(self.later_responses, self.baseline.changes)
-        refused = {index: one.outcome for index, one in later if one.outcome is not Outcome.ACCEPTED}
-        has_few_outcomes = len(refused) <= UNCERTAIN_MAX or Outcome.ERROR not in refused.values()
+        refused = {index: one.outcome for index, one in later if one.outcome is not ChangeOutcome.ACCEPTED}
+        has_few_outcomes = len(refused) <= UNCERTAIN_MAX or ChangeOutcome.ERROR not in refused.values()
         was_readable = all(replies.answers for replies in self.state.replies.values())
         if has_few_outcomes and was_readable:
             self.uncertain, self.is_atomic, self.partial_twins = tuple(refused), False, []
@@ -94,7 +94,7 @@ class Original:
     def is_open_to_others(self, response: Responded) -> bool:
         """Return whether such a pair has accepted a change. Only one object can take a unique name or a last place."""
         asked = [twin.responses for twin in self.partial_twins if twin.responses[-1].step == response.step]
-        accepting = Counter(len(responses) for responses in asked if responses[-1].outcome is Outcome.ACCEPTED)
+        accepting = Counter(len(responses) for responses in asked if responses[-1].outcome is ChangeOutcome.ACCEPTED)
         return any(count > 1 for count in accepting.values())
 
     def omissions(self) -> list[tuple[int, ...]]:
@@ -133,8 +133,8 @@ def original_of(
 
 
 def _is_uncertain(response: Responded, change: Declaration, *, is_later: bool) -> bool:
-    if response.is_concurrent or response.outcome is Outcome.UNKNOWN:
+    if response.is_concurrent or response.outcome is ChangeOutcome.UNKNOWN:
         return True
     if response.step.timing is not Timing.BEFORE:  # The fault may have caused the rejection of all or a part of it.
-        return response.outcome is not Outcome.ACCEPTED or not change.atomic
-    return response.outcome is Outcome.ERROR and not is_later
+        return response.outcome is not ChangeOutcome.ACCEPTED or not change.atomic
+    return response.outcome is ChangeOutcome.ERROR and not is_later

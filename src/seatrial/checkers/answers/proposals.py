@@ -13,12 +13,12 @@ from collections.abc import Iterable, Iterator, Mapping
 from typing import Final, NamedTuple
 
 from seatrial.checkers.answers.comparison import Comparison
-from seatrial.checkers.answers.fields import ORDER, WHOLE, describe_differences, field_of, is_of_whole_list
+from seatrial.checkers.answers.fields import ORDER, WHOLE, describe_differences
 from seatrial.checkers.answers.habit_table import Habit, Reason
-from seatrial.checkers.answers.habits import EXISTENCE, HTTP_STATUS, Habits
+from seatrial.checkers.answers.habits import Habits
 from seatrial.checkers.answers.log import Declaration
-from seatrial.checkers.answers.rules import LIST_REARRANGED, Mismatch
-from seatrial.checkers.answers.twin_rules import ACCEPTANCE
+from seatrial.checkers.answers.recurrences import is_excusable
+from seatrial.checkers.answers.rules import Mismatch
 
 _ID_STEP: Final = re.compile(r"(?<=\.)(\d+|[^.]*(\d{4}|\bn\d+|\{key\}\d)[^.]*)(?=\.|$)")
 _BARE_KEY: Final = re.compile(r"[\w-]+", re.ASCII)
@@ -79,12 +79,14 @@ def for_habits(comparison: Comparison) -> Iterator[Proposal]:
 
     Two objects need not have equal ids or times, so a difference between twins needs no exception.
     """
-    for habits in comparison.habits.values():
-        name = habits.declared.name
-        for habit in comparison.table:
-            if habit.operation == name and habit.reason not in (Reason.TWINS, Reason.EXPIRES, Reason.SETTLES):
+    mismatches = [one.mismatch for findings in comparison.found.values() for one in findings.values()]
+    for name, habits in comparison.habits.items():
+        damaged = {path for one in mismatches if one.question.read == name for path in one.differences}
+        garbled = set(filter(habits.is_written, damaged))
+        for habit in (one for one in comparison.table if one.operation == name and one.path not in garbled):
+            if habit.reason not in (Reason.TWINS, Reason.EXPIRES, Reason.SETTLES):
                 yield from _for_field(habit, habits)
-        if slowest := habits.slowest_arrival:
+        if (slowest := habits.slowest_arrival) and slowest.path not in garbled:
             yield Proposal(name, "settles_within", math.ceil(habits.settling_ns / 1e9), slowest.evidence)
     yield from _for_expiry(comparison)
 
@@ -122,17 +124,7 @@ def _for_expiry(comparison: Comparison) -> Iterator[Proposal]:
 
 def for_mismatch(mismatch: Mismatch, comparison: Comparison) -> list[Proposal]:
     """Return the exceptions that would excuse a finding. There are none if data seems to be lost or wrong."""
-    operation, paths, actual = mismatch.question.read, mismatch.differences, mismatch.actual
-    if actual is None or mismatch.is_counter or not {EXISTENCE, ACCEPTANCE, HTTP_STATUS}.isdisjoint(paths):
+    operation, paths = mismatch.question.read, mismatch.differences
+    if not is_excusable(mismatch, comparison.habits.get(operation)):
         return []
-    if habits := comparison.habits.get(operation):
-        for path in paths:
-            if path.endswith(ORDER) or mismatch.signature.anomaly == LIST_REARRANGED:
-                continue
-            columns = [one for one in actual.fields if field_of(one) == field_of(path)]
-            if any(map(habits.may_be_written, columns if is_of_whole_list(path) else [path])):
-                return []
-    for path in paths:
-        if mismatch.expected.count(path) != actual.count(path) and field_of(path) != path:
-            return []
     return [_for_path(operation, path, describe_differences({path: text})) for path, text in paths.items()]

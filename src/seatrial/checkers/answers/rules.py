@@ -111,7 +111,10 @@ class Mismatch:
 
 
 class Finding(NamedTuple):
-    """A mismatch that counts, the time for which it was seen, and the changes that its object had received."""
+    """A mismatch that counts, the time for which it was seen, and the changes that its object had received.
+
+    It `is_imitable` if the object had met only these changes, and then the faults of one episode.
+    """
 
     mismatch: Mismatch
     lasted_ns: int
@@ -119,6 +122,7 @@ class Finding(NamedTuple):
     sequence: ChangeSequence | None
     episodes: int  # that had begun
     severity: Severity
+    is_imitable: bool = False
 
 
 def between_nodes(replies: Replies, habits: Habits) -> Iterator[Mismatch]:

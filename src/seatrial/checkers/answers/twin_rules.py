@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 from seatrial.checkers.answers.fields import ORDER, Answer, are_rounded, differences, without_ids
 from seatrial.checkers.answers.habits import EXISTENCE
 from seatrial.checkers.answers.lives import MISSING, UNREADABLE, without_key
-from seatrial.checkers.answers.log import Outcome, Responded
+from seatrial.checkers.answers.log import ChangeOutcome, Responded
 
 ACCEPTANCE: Final = "the acceptance"  # This takes the place of a path.
 BELOW: Final = "**"  # As the last step of a path, this stands for all fields below the others.
@@ -30,7 +30,7 @@ class Difference(NamedTuple):
 
     @property
     def is_refusal(self) -> bool:
-        return self.response is not None and self.response.outcome is not Outcome.ACCEPTED
+        return self.response is not None and self.response.outcome is not ChangeOutcome.ACCEPTED
 
     def only(self, paths: Collection[str]) -> Difference:
         return self._replace(paths={path: text for path, text in self.paths.items() if path in paths})
@@ -67,7 +67,7 @@ def between_responses(twin: Responded, original: Responded, is_ignored: IsIgnore
     paths = {}
     if twin.outcome is not original.outcome:
         paths = {ACCEPTANCE: f"{twin.outcome} and {original.outcome}"}
-    elif original.outcome is Outcome.ACCEPTED:
+    elif original.outcome is ChangeOutcome.ACCEPTED:
         paths = differences(expected, actual, lambda path: path.endswith(ORDER) or is_ignored(path))
     return Difference(original.step.operation, paths, expected, actual, original)
 

@@ -17,7 +17,7 @@ from seatrial.checkers.answers.fields import field_of
 from seatrial.checkers.answers.habit_table import Habit, HabitTable, Reason
 from seatrial.checkers.answers.habits import EXISTENCE, Habits, is_among, listed, not_compared
 from seatrial.checkers.answers.lives import MISSING, UNREADABLE, Life, State, without_key
-from seatrial.checkers.answers.log import Declaration, Outcome, Question, Reading, Responded, Retried, Twinned
+from seatrial.checkers.answers.log import ChangeOutcome, Declaration, Question, Reading, Responded, Retried, Twinned
 from seatrial.checkers.answers.objects import Objects
 from seatrial.checkers.answers.originals import Original, original_of
 from seatrial.checkers.answers.rules import ANSWER_CHANGED, FIELDS_MAX, Mismatch, Replies, TwinEvidence
@@ -76,16 +76,16 @@ class Twins:
             original.was_delayed = [one.step.timing for one in original.later_responses] == [Timing.DURING]
         return original
 
-    def as_witness(self, key: str) -> Original | None:
+    def as_elder(self, key: str) -> Original | None:
         """Return an object of an earlier episode as it was when it was first read, before it met any fault."""
         life = self.lives[key]
         if not life.states or not life.first_state.episodes == life.episodes < self._objects.episodes:
             return None
-        witness = original_of(life, life.first_state, life.first_state, self._declared, has_crashed=False)
-        return None if witness is None or witness.uncertain else witness
+        elder = original_of(life, life.first_state, life.first_state, self._declared, has_crashed=False)
+        return None if elder is None or elder.uncertain else elder
 
     def add_twin(self, entry: Twinned) -> None:
-        find = self.as_witness if entry.is_of_witness else self.as_original
+        find = self.as_elder if entry.is_of_elder else self.as_original
         original = self.originals.get(entry.original) or find(entry.original)
         assert original is not None
         self.originals[original.key] = original
@@ -101,7 +101,7 @@ class Twins:
         """Note the fields that differ although no fault lies between the objects' changes."""
         for original in self.originals.values():
             first, *others = original.twins
-            found = list(self.differences_before_fault(original)) if original.is_witness else []
+            found = list(self.differences_before_fault(original)) if original.is_elder else []
             for other in others:
                 found += self._between(original, first, other, other.first_state, first.first_state)
                 found += self._between(original, first, other, other.last_state, first.last_state)
@@ -111,8 +111,8 @@ class Twins:
 
     def conclude(self) -> list[Mismatch]:
         """End the experiment, and return the mismatches that count."""
-        suspects = {one: self.mismatches(one) for one in self.originals.values() if not one.is_witness}
-        credible = [one for one in suspects if self.is_credible(one) and not self._lacks_control(one)]
+        suspects = {one: self.mismatches(one) for one in self.originals.values() if not one.is_elder}
+        credible = [one for one in suspects if self.is_credible(one) and not self._lacks_further_twins(one)]
         for original in credible:
             self.compared.add((original.key, original.state.episodes))
             if len(original.twins) >= TWINS_MIN:
@@ -174,7 +174,7 @@ class Twins:
     def lacks_retry(self, original: Original) -> bool:
         return original.life.retried is None and any(one.is_refusal for one in self.differences(original))
 
-    def _lacks_control(self, original: Original) -> bool:
+    def _lacks_further_twins(self, original: Original) -> bool:
         if not self.differences(original):
             return False
         return bool(self.missing_partial_twins(original)) or self.lacks_retry(original)
@@ -213,7 +213,7 @@ class Twins:
             difference = self._of_responses(original, twin.responses[index], response)
             if ACCEPTANCE in difference.paths:
                 return [difference] if self._is_wrong_outcome(original, response, twin.responses[index]) else []
-            if response.outcome is Outcome.ERROR:  # The effects on the two objects are unknown.
+            if response.outcome is ChangeOutcome.ERROR:  # The effects on the two objects are unknown.
                 return []
             if not difference.paths:
                 continue
@@ -233,9 +233,9 @@ class Twins:
     def _is_wrong_outcome(self, original: Original, response: Responded, of_twin: Responded) -> bool:
         if self._ignoring(original, response.step.operation)(ACCEPTANCE):
             return False
-        if response.outcome is Outcome.ACCEPTED:
-            return of_twin.outcome is Outcome.REJECTED
-        return of_twin.outcome is Outcome.ACCEPTED and original.life.still_refuses(response)
+        if response.outcome is ChangeOutcome.ACCEPTED:
+            return of_twin.outcome is ChangeOutcome.REJECTED
+        return of_twin.outcome is ChangeOutcome.ACCEPTED and original.life.still_refuses(response)
 
     def _impossible_answers(self, original: Original) -> Iterator[Difference]:
         twins = [*original.twins, *original.partial_twins]

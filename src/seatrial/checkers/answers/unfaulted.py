@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 
 from seatrial.checkers.answers import learning
+from seatrial.checkers.answers.fields import field_of
 from seatrial.checkers.answers.habit_table import Reason
 from seatrial.checkers.answers.habits import EXISTENCE, Habits
 from seatrial.checkers.answers.learning import Ageing, Learner
@@ -12,7 +13,8 @@ from seatrial.checkers.answers.listings import Listings
 from seatrial.checkers.answers.log import Question
 from seatrial.checkers.answers.memory import Memory
 from seatrial.checkers.answers.objects import Objects
-from seatrial.checkers.answers.rules import Mismatch, Replies
+from seatrial.checkers.answers.rules import ANSWER_CHANGED, Mismatch, Replies
+from seatrial.checkers.problems import Signature
 
 
 class Unfaulted:
@@ -26,6 +28,27 @@ class Unfaulted:
         self._listings = listings
         self._memory = memory
         self._learner = learner
+        self._garbled: dict[tuple[str, str], Mismatch] = {}  # by read and path
+
+    def note_garbling(self, replies: Replies, earlier: Replies) -> None:
+        """Note the fields in which a value of the client has given way to another. No late arrival explains that."""
+        habits = self._habits[replies.question.read]
+        for before, after in earlier.by_node_with(replies) if habits.declared.has_key else ():
+            for path, text in habits.garbled(before, after).items():
+                mismatch = Mismatch(
+                    signature=Signature(ANSWER_CHANGED, f"{habits.declared.name}: {field_of(path)}"),
+                    replies=replies,
+                    expected=before,
+                    actual=after,
+                    differences={path: text},
+                    may_be_lag=False,
+                )
+                self._garbled.setdefault((habits.declared.name, path), mismatch)
+
+    def take_garbled(self) -> list[Mismatch]:
+        """Return those mismatches once, when their field has turned out to return what the client wrote."""
+        certain = [(read, path) for read, path in self._garbled if self._habits[read].is_written(path)]
+        return [self._garbled.pop(place) for place in certain]
 
     def learn_from_repetition(self, replies: Replies, habits: Habits) -> None:
         question = replies.question
@@ -40,6 +63,14 @@ class Unfaulted:
             self._learner.from_repetition(ageing, habits)
         if is_expiring and question in self._learner.moved:  # A further repetition is compared with this one.
             self._memory.keep(replies)
+
+    def learn_from_expiring(self, replies: Replies, habits: Habits) -> None:
+        """Learn from a watched object that may expire. Only a system that must declare its habits needs that."""
+        earlier = self._memory.since_last_change(replies.question)
+        if habits.must_declare and earlier and not self._objects.has_fault_followed(earlier.position):
+            for before, after in earlier.by_node_with(replies):
+                ageing = Ageing(before, after, habits.varying(before, after), self._age_s(replies, earlier))
+                self._learner.from_expiring(ageing, habits)
 
     def keys_to_repeat(self) -> list[str]:
         """Return the objects whose answer changed in the repetition, either by a habit or because of a deadline."""

@@ -7,9 +7,11 @@ from __future__ import annotations
 
 import json
 import math
+import re
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
+from itertools import chain
 from typing import Final, NamedTuple, TypeAlias
 
 from seatrial.checkers.answers.fields import Answer, Fields
@@ -17,7 +19,8 @@ from seatrial.checkers.answers.log import TEXT_PREFIX, Change, Declaration, Ques
 from seatrial.history import Json
 
 DISTINCT_MIN: Final = 4  # values that a field must have returned, to rule out chance
-MANY_MATCHES: Final = 8  # With so many, a third of the objects is enough, because a faulty read may garble the others.
+WORDS_MAX: Final = 64  # of a command
+_DECIMAL: Final = re.compile(r"[+-]?\d{1,30}(\.\d*)?([eE][+-]?\d{1,2})?")
 Argument: TypeAlias = tuple[str, str, str]  # the names of a read, of a change, and of an argument of that change
 
 
@@ -32,10 +35,13 @@ class Written:
     """The values that the clients wrote, and the paths at which the reads returned them."""
 
     def __init__(self, declared: Iterable[Declaration] = ()) -> None:
+        self._constants = {one.name: one.constants for one in declared if not one.reads}
         self._fixed: defaultdict[str, set[float]] = defaultdict(set)  # by the name of their field
-        for path, number in (pair for one in declared if not one.reads for pair in one.floats):
-            self._fixed[_last_name(path)].add(number)
+        for path, text in chain.from_iterable(self._constants.values()):
+            if isinstance(number := json.loads(text), float) and math.isfinite(number):
+                self._fixed[_last_name(path)].add(number)
         self._values: defaultdict[str, set[str]] = defaultdict(set)  # by key
+        self._named: defaultdict[str, set[tuple[str, str]]] = defaultdict(set)  # by key, with their fields' names
         self._last: dict[str, Change] = {}
         self._texts: set[str] = set()
         self._text_paths: set[tuple[str, str]] = set()
@@ -49,6 +55,9 @@ class Written:
         self._last[change.key] = change
         self._texts.update(texts := [f'"{text}' for text in change.texts])
         self._values[change.key].update(texts, _arguments_of(change).values())
+        arguments = change.value.values() if isinstance(change.value, dict) else ()
+        sent = chain(self._constants.get(change.operation, ()), *map(constants_in, arguments))
+        self._named[change.key].update((_last_name(path), text) for path, text in sent)
 
     def add_answer(self, question: Question, answer: Answer) -> None:
         """Count an answer about an object that has met no fault since its last change. It replaces earlier ones."""
@@ -82,8 +91,7 @@ class Written:
 
     def _returned(self, read: str, path: str) -> Iterator[Counter[str]]:
         for argument, values in self._matched.get((read, path), {}).items():
-            matches, observed = values.total(), self._observed[argument]
-            if observed < (3 if matches >= MANY_MATCHES else 2) * matches:
+            if self._observed[argument] < 2 * values.total():
                 yield +values
 
     def differ_in_fixed_float(self, path: str, one: Answer, other: Answer) -> bool:
@@ -99,12 +107,14 @@ class Written:
         written = self._values.get(key, ())
         return any(value in written or _start_of(value) in written for value in values)
 
+    def has_named(self, key: str, path: str, values: Iterable[str]) -> bool:
+        """Return whether the body of one of an object's changes had one of these values, in a field of this name."""
+        return any((_last_name(path), value) in self._named.get(key, ()) for value in values)
 
-def fixed_floats(body: str) -> tuple[tuple[str, float], ...]:
-    """Return the floats in a request's body with their paths, if it is JSON."""
-    fields = _fields_of(body).items()
-    numbers = ((path, json.loads(text)) for path, texts in fields for text in dict.fromkeys(texts))
-    return tuple((path, number) for path, number in numbers if isinstance(number, float) and math.isfinite(number))
+
+def constants_in(body: Json) -> tuple[tuple[str, str], ...]:
+    """Return the path and the text of each value in a request's body, if that is JSON text."""
+    return tuple((path, text) for path, texts in _fields_of(body).items() for text in dict.fromkeys(texts))
 
 
 def _last_name(path: str) -> str:
@@ -124,7 +134,9 @@ def _arguments_of(change: Change) -> dict[str, str]:
 
 
 def _floats_in(value: Json) -> Iterator[tuple[str, str]]:
-    """Yield the floats of an argument that is JSON text, such as a recorded body, with their paths."""
+    """Yield the floats of an argument that is JSON text or a command, such as a recorded one, with their places."""
+    words = value.split(" ", WORDS_MAX) if isinstance(value, str) else []
+    yield from ((str(at), repr(float(word))) for at, word in enumerate(words) if _DECIMAL.fullmatch(word))
     for path, (*_, text) in _fields_of(value).items():
         if isinstance(json.loads(text), float):
             yield path, text

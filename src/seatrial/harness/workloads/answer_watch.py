@@ -20,12 +20,12 @@ from seatrial.checkers.answers.log import (
     UNUSED_KEY,
     Failure,
     Policy,
-    Purpose,
     Question,
     Reading,
     Reply,
     Survey,
     Surveyed,
+    SurveyKind,
 )
 from seatrial.checkers.answers.sequences import ChangeSequence, Step
 from seatrial.env import Rng
@@ -74,7 +74,7 @@ class AnswerWatch:
         scripted = {requests.new_key() for _ in sequences}
         used = {step.operation for sequence in sequences for step in sequence.changes}
         changes = [change for change in requests.changes if change.name in used] or requests.changes
-        await self._survey(Purpose.UNTOUCHED, [], UNTOUCHED_S)
+        await self._survey(SurveyKind.UNTOUCHED, [], UNTOUCHED_S)
         first = changes[:1]
         if self._comparison.has_cohort and (creators := await self._creators_among(changes)):
             requests.choice.creators, first = creators, creators[:1]
@@ -84,16 +84,16 @@ class AnswerWatch:
         if requests.source and not sequences:
             keys += (supplied := [requests.new_key() for _ in range(SUPPLIED_OBJECTS)])
             await self._send(chain.from_iterable(requests.for_supplied_object(key, self._rng) for key in supplied))
-        await self._survey(Purpose.CALIBRATION, keys, CALIBRATION_S)
+        await self._survey(SurveyKind.CALIBRATION, keys, CALIBRATION_S)
         if (
             disputed := self._comparison.undecided_keys()
         ):  # Only a second object shows whether a field merely names its node.
             twins = [requests.new_key() for _ in disputed]
             await self._sender.send([self.changes_of(*pair) for pair in zip(disputed, twins, strict=True)])
-            await self._survey(Purpose.CALIBRATION, [*disputed, *twins], CALIBRATION_S)
-        await self._survey(Purpose.REPETITION, keys)
+            await self._survey(SurveyKind.CALIBRATION, [*disputed, *twins], CALIBRATION_S)
+        await self._survey(SurveyKind.REPETITION, keys)
         if changed := self._comparison.unfaulted.keys_to_repeat():
-            await self._survey(Purpose.REPETITION, changed)
+            await self._survey(SurveyKind.REPETITION, changed)
         if self._may_show_changes_late() and not sequences:
             await self.watch(keys, REFRESH_S, CALIBRATION_S)
         await self.discard_old_keys(scripted)
@@ -161,15 +161,15 @@ class AnswerWatch:
     async def take_baseline(self, keys: Sequence[str]) -> None:
         """Read these retired keys once, so that the next check has answers to compare with. The load may go on."""
         await self.settle()
-        await self._survey(Purpose.BASELINE, keys)
+        await self._survey(SurveyKind.BASELINE, keys)
 
-    async def read_again(self, keys: Sequence[str]) -> None:
+    async def read_again(self, keys: Sequence[str], timeout: float = 0) -> None:
         if keys:
-            await self._survey(Purpose.BASELINE, keys)
+            await self._survey(SurveyKind.BASELINE, keys, timeout)
 
     async def read_twins(self, keys: Sequence[str], timeout: float) -> None:
         """Read objects that no fault has met. Whatever has changed since their last change did so by itself."""
-        await self._survey(Purpose.CONTROL, keys, timeout)
+        await self._survey(SurveyKind.UNFAULTED, keys, timeout)
 
     async def watch(
         self, keys: Sequence[str], seconds: float, timeout: float, is_wanted: Callable[[], bool] = lambda: True
@@ -186,25 +186,25 @@ class AnswerWatch:
 
     async def check(self, keys: Sequence[str], timeout: float) -> None:
         """Read these retired keys, and those that are still undecided. The nodes get `timeout` seconds to agree."""
-        await self._survey(Purpose.CHECK, [*self._comparison.undecided_keys(), *keys], timeout)
+        await self._survey(SurveyKind.CHECK, [*self._comparison.undecided_keys(), *keys], timeout)
         self._log.flush()
 
     # -- surveys
 
-    async def _survey(self, purpose: Purpose, keys: Sequence[str], patience_s: float = 0) -> None:
+    async def _survey(self, purpose: SurveyKind, keys: Sequence[str], patience_s: float = 0) -> None:
         """Read these keys, and repeat each question for as long as that could change its outcome."""
         reads, began, request_s = self._requests.reads, self._now(), self._request_s
         # Each round ends with the unused key, which shows whether a node serves reads at all.
         closing = [Question(read.name, UNUSED_KEY) for read in reads]
         questions = [Question(read.name, key) for read in reads if read.has_key for key in dict.fromkeys(keys)]
-        if purpose is not Purpose.UNTOUCHED:
+        if purpose is not SurveyKind.UNTOUCHED:
             questions, closing = list(filter(self._applies, questions)), list(filter(self._applies, closing))
-        if purpose not in (Purpose.UNTOUCHED, Purpose.REPETITION):
+        if purpose not in (SurveyKind.UNTOUCHED, SurveyKind.REPETITION):
             await self._await_settling([*questions, *closing])
         slow: set[Question] = set()
         self._log.add(Survey(purpose, self._log.now_ns(), round(patience_s * 1e9)))
         # A node that is catching up may agree only because it still lacks an object, so a check then reads all again.
-        second_look = questions if purpose is Purpose.CHECK else []
+        second_look = questions if purpose is SurveyKind.CHECK else []
         rounds = 0
         watched: list[Question] = []
         while True:
@@ -213,6 +213,8 @@ class AnswerWatch:
             if timed_out := await self._ask(questions, request_s):
                 slow |= timed_out
                 request_s = max(request_s, min(2 * request_s, patience_s))
+            if self._is_strict:
+                await self._repeat_refused(closing, request_s)
             rounds += 1
             questions, waited_s = self._comparison.pending(), self._now() - began
             if is_second_look := rounds > 1 and not questions:

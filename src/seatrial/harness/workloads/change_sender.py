@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from seatrial.checkers.answers.log import PREFIX
 from seatrial.checkers.answers.sequences import Step
@@ -13,13 +13,22 @@ from seatrial.harness.workloads.operation_log import OperationLog
 from seatrial.history import OpType
 from seatrial.lifetimes.cancellation import cancel_and_wait
 
+RETRY_S: Final = 0.02
+
 
 class Offer(NamedTuple):
-    """A change of one object, and the nodes to which it is offered in turn."""
+    """A change of one object, and the nodes to which it is offered in turn.
+
+    Attributes:
+        attempts: How often it is offered while it certainly fails.
+        due_ns: The time in the log before which it is not sent.
+    """
 
     key: str
     step: Step
     nodes: Sequence[int | None]
+    attempts: int = 1
+    due_ns: int = 0
 
 
 class ChangeSender:
@@ -43,9 +52,18 @@ class ChangeSender:
         try:
             for offers in series:
                 for offer in offers:
-                    self._log.responded(offer.key, offer.step, await self._offer(client, offer))
+                    if (remaining_ns := offer.due_ns - self._log.now_ns()) > 0:
+                        await self._log.pause(remaining_ns / 1e9)
+                    self._log.responded(offer.key, offer.step, await self._insist(client, offer))
         finally:
             await client.close()
+
+    async def _insist(self, client: Client, offer: Offer) -> Completion:
+        for _ in range(offer.attempts - 1):
+            if (completion := await self._offer(client, offer)).type is not OpType.FAIL:
+                return completion
+            await asyncio.sleep(RETRY_S)
+        return await self._offer(client, offer)
 
     async def retry(self, offer: Offer) -> Completion:
         """Send a change again, whose first response is in the log already."""
@@ -60,7 +78,7 @@ class ChangeSender:
 
         An unknown outcome ends that, unless the node has accepted nothing since the last fault, and may be a follower.
         """
-        key, step, nodes = offer
+        key, step, nodes = offer.key, offer.step, offer.nodes
         for node in nodes:
             request = Request(self._log.comparison.declared[step.operation].f, PREFIX + key, step.arguments, node)
             completion = await client.perform(request)

@@ -9,7 +9,7 @@ from functools import partial
 from typing import Final
 
 from seatrial.checkers.access import DECLARED_CHANGE
-from seatrial.checkers.answers.log import PREFIX, Outcome, Sent
+from seatrial.checkers.answers.log import PREFIX, ChangeOutcome, Sent
 from seatrial.checkers.answers.sequences import Step, Timing
 from seatrial.harness.workloads.base import Client, Completion, Request
 from seatrial.harness.workloads.cohort import Cohort, Member
@@ -129,7 +129,7 @@ class CohortSender:
             finally:
                 if completion.type is not OpType.FAIL:
                     log(completion)
-            if outcome_of(completion) is Outcome.REJECTED:
+            if outcome_of(completion) is ChangeOutcome.REJECTED:
                 rejections.append(completion)
             if completion.type is OpType.INFO:
                 connection.number = self.recorder.new_client()

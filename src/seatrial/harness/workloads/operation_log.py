@@ -13,9 +13,9 @@ from seatrial.checkers.answers.log import (
     TEXT_PREFIX,
     UNUSED_KEY,
     Change,
+    ChangeOutcome,
     Entry,
     Faulted,
-    Outcome,
     Peak,
     Policy,
     Responded,
@@ -28,12 +28,12 @@ from seatrial.history import Json, OpType
 LONG_PAUSE_S: Final = 0.3
 
 
-def outcome_of(completion: Completion) -> Outcome:
+def outcome_of(completion: Completion) -> ChangeOutcome:
     if completion.type is OpType.OK:
-        return Outcome.ACCEPTED
+        return ChangeOutcome.ACCEPTED
     if completion.type is OpType.FAIL:
-        return Outcome.REJECTED if completion.is_refusal else Outcome.UNSENT
-    return Outcome.ERROR if completion.is_refusal else Outcome.UNKNOWN
+        return ChangeOutcome.REJECTED if completion.is_refusal else ChangeOutcome.UNSENT
+    return ChangeOutcome.ERROR if completion.is_refusal else ChangeOutcome.UNKNOWN
 
 
 def _generated_texts(drawn: Json, sent: Json) -> Iterator[str]:

@@ -10,7 +10,7 @@ from functools import cached_property, wraps
 from typing import Any, Final, TypeVar
 
 from seatrial.checkers.answers.log import Declaration
-from seatrial.checkers.answers.written import fixed_floats
+from seatrial.checkers.answers.written import constants_in
 from seatrial.env import Rng
 from seatrial.harness.workloads.argument_domains import Field, Integers, Reference
 from seatrial.harness.workloads.arguments import Arguments
@@ -123,7 +123,7 @@ class Operation:
             unordered=tuple(self.unordered),
             volatile=tuple(self.volatile),
             settles_within=self.settles_within,
-            floats=fixed_floats(self.body),
+            constants=constants_in(self.body),
         )
 
 

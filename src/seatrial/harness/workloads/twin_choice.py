@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 from seatrial.checkers.answers.fields import Answer, field_of
 from seatrial.checkers.answers.habits import EXISTENCE
 from seatrial.checkers.answers.lives import without_key
-from seatrial.checkers.answers.log import Outcome
+from seatrial.checkers.answers.log import ChangeOutcome
 from seatrial.checkers.answers.originals import Original
 from seatrial.checkers.answers.twin_rules import ACCEPTANCE, BLANK, Difference, between_answers, is_possible, size_at
 from seatrial.checkers.answers.twins import Twins
@@ -18,7 +18,7 @@ from seatrial.env import Rng
 SUSPECTS_MAX: Final = 3
 SAMPLED: Final = 2
 SAMPLED_CHANGES_MAX: Final = 24
-WITNESSES_MAX: Final = 6
+ELDERS_MAX: Final = 6
 
 
 def candidates(twins: Twins, keys: Iterable[str]) -> Iterator[Original]:
@@ -27,7 +27,7 @@ def candidates(twins: Twins, keys: Iterable[str]) -> Iterator[Original]:
 
 
 def _needs_twin(twins: Twins, original: Original) -> bool:
-    was_accepted = any(one.outcome is Outcome.ACCEPTED for one in original.later_responses)
+    was_accepted = any(one.outcome is ChangeOutcome.ACCEPTED for one in original.later_responses)
     if was_accepted or original.was_changed_after_recovery:
         return True
     return bool(original.uncertain) and any(_changed_answers(twins, original))
@@ -78,7 +78,7 @@ def _symptom_of(twins: Twins, original: Original) -> _Symptom:
         return _Symptom(2 * bool(wiped) + bool(shrunk), fields)
     earlier = [one.value for one in original.life.accepted(original.baseline.changes) if one.value]
     repeats_response = any(one.value in earlier for one in original.later_responses)
-    refuses_all = all(one.outcome is not Outcome.ACCEPTED for one in original.later_responses)
+    refuses_all = all(one.outcome is not ChangeOutcome.ACCEPTED for one in original.later_responses)
     return _Symptom(bool(fields) + repeats_response + refuses_all, fields)
 
 
@@ -90,7 +90,7 @@ def _changed_answers(twins: Twins, original: Original) -> Iterator[Difference]:
             yield from [difference] if difference.paths else []
 
 
-def witnesses(twins: Twins, suspects: Iterable[Original]) -> list[Original]:
+def elders(twins: Twins, suspects: Iterable[Original]) -> list[Original]:
     """Return the oldest objects that had the suspects' differing fields before any fault.
 
     Their twins show the fields that depend on the hour, on the server's term, or on other objects.
@@ -101,19 +101,19 @@ def witnesses(twins: Twins, suspects: Iterable[Original]) -> list[Original]:
             wanted |= {(difference.operation, path) for path in difference.paths if path != EXISTENCE}
     chosen: list[Original] = []
     unused = [key for key in twins.lives if key not in twins.originals]
-    for witness in filter(_is_short, filter(None, map(twins.as_witness, unused))):
-        if not wanted or len(chosen) == WITNESSES_MAX:
+    for elder in filter(_is_short, filter(None, map(twins.as_elder, unused))):
+        if not wanted or len(chosen) == ELDERS_MAX:
             break
-        if shown := wanted.intersection(_fields_of(twins, witness)):
+        if shown := wanted.intersection(_fields_of(twins, elder)):
             wanted -= shown
-            chosen.append(witness)
+            chosen.append(elder)
     return chosen
 
 
-def _fields_of(twins: Twins, witness: Original) -> Iterator[tuple[str, str]]:
+def _fields_of(twins: Twins, elder: Original) -> Iterator[tuple[str, str]]:
     """Yield the operation and the path of each value that is not blank."""
-    answers: list[tuple[str, Answer | None]] = [(read, witness.state.answer(one)) for read, one in twins.reads.items()]
-    for response in witness.life.accepted(witness.state.changes):
+    answers: list[tuple[str, Answer | None]] = [(read, elder.state.answer(one)) for read, one in twins.reads.items()]
+    for response in elder.life.accepted(elder.state.changes):
         yield response.step.operation, ACCEPTANCE
         answers.append((response.step.operation, without_key(response.value, response.key)))
     for operation, answer in answers:

@@ -1,10 +1,11 @@
 """Makes twins: new objects that get the changes of others, but no fault. `checkers.answers` compares the results.
 
-One experiment, `_repeat`, serves three questions:
+One experiment, `_repeat`, serves four questions:
 
 - `check`: would an answer that has changed in a fault also have changed without it?
 - `compare`: does an object that was changed during or after a fault behave like one that met none?
 - `ageing`: has an object merely expired?
+- `prepare_recurrence`: does an answer change again if its fault is repeated?
 """
 
 from __future__ import annotations
@@ -15,14 +16,15 @@ from collections.abc import AsyncIterator, Callable, Collection, Sequence
 from contextlib import asynccontextmanager, suppress
 from functools import partial
 from itertools import islice
+from operator import sub
 from typing import Final, NamedTuple
 
-from seatrial.checkers.answers.comparison import WIDESPREAD_SHARE
+from seatrial.checkers.answers.comparison import ATTEMPTS, WIDESPREAD_SHARE
 from seatrial.checkers.answers.habits import EXISTENCE
 from seatrial.checkers.answers.lives import UNREADABLE
 from seatrial.checkers.answers.log import (
     UNUSED_KEY,
-    Outcome,
+    ChangeOutcome,
     Policy,
     Responded,
     Retried,
@@ -31,7 +33,7 @@ from seatrial.checkers.answers.log import (
     TwinsRead,
 )
 from seatrial.checkers.answers.originals import Original
-from seatrial.checkers.answers.rules import Mismatch
+from seatrial.checkers.answers.rules import Finding, Mismatch
 from seatrial.checkers.answers.sequences import Step, Timing
 from seatrial.checkers.answers.twins import TWINS_MIN
 from seatrial.checkers.problems import Signature
@@ -46,7 +48,7 @@ from seatrial.harness.workloads.operation_requests import OperationRequests
 WIDTH: Final = 4  # twins at a time
 SENDING_S_MAX: Final = 60.0
 AGREEMENT_S: Final = 2.0
-CONTROLS_MAX: Final = 3
+AGEINGS_MAX: Final = 3
 RETRIES: Final = 4
 SUSPECTS_PER_SIGNATURE: Final = 4
 SUSPECTS_IN_COHORT: Final = 2
@@ -54,6 +56,7 @@ PHASES: Final = 2  # A frequent periodic task may reach one batch of twins befor
 MANY_OBJECTS: Final = 5
 EXPIRING_OBJECTS_MAX: Final = 100
 TWINS_FOR_EXPIRY: Final = 2  # A change may race with a deadline, and so have another result in one of them.
+TWINNINGS_MAX: Final = 3  # A twin is useless if one of its changes has an unknown outcome.
 # The times for which twins are watched.
 WATCH_S_MIN: Final = 2.0  # A clock that counts whole seconds must move.
 WATCH_S_MAX: Final = 4.0  # Edition 0.8 leaves slower habits to `doctor`. The others apply before that edition.
@@ -246,6 +249,20 @@ class TwinExperiment:
         alike = [key for key in checked if shared <= operations(key)]
         return len(keys) >= max(MANY_OBJECTS, WIDESPREAD_SHARE * len(alike))
 
+    async def prepare_recurrence(self, findings: Collection[Finding]) -> list[str]:
+        """Make a twin for each of these findings, which is to meet the same fault. Return their keys."""
+        twins = []
+        for finding in findings:
+            twin = self._twin_of(original := finding.mismatch.question.key)
+            self._log.add(Twinned(twin.key, original, is_for_recurrence=True))
+            twins.append(twin._replace(earlier=twin.earlier[: len(finding.changes)]))
+        await self._repeat(twins)
+        return [twin.key for twin in twins]
+
+    async def conclude_recurrence(self, twins: Sequence[str]) -> None:
+        await self._watch.read_again(twins, self._timeout)
+        self._log.add(TwinsEnded(is_complete=True, is_for_recurrence=True))
+
     # -- objects that may have expired
 
     @asynccontextmanager
@@ -255,14 +272,15 @@ class TwinExperiment:
         Then wait until each has lost what its original has, or is as old as that was.
         """
         expiries, objects = self._comparison.expiries, self._comparison.objects
-        originals = sorted(expiries.keys, key=lambda key: len(objects.changes(key)))[:EXPIRING_OBJECTS_MAX]
-        twins = []
-        for original in originals * TWINS_FOR_EXPIRY:
-            twins.append(self._twin_of(original))
-            self._log.add(Twinned(twins[-1].key, original, is_for_expiry=True))
-        await self._repeat(twins)
+        originals = sorted(expiries.keys, key=lambda key: len(objects.changes(key)))
+        if expiries.must_declare:
+            for _ in range(TWINNINGS_MAX):
+                await self._repeat_at_same_ages(expiries.lacking_twins() * TWINS_FOR_EXPIRY)
+        else:
+            originals = originals[:EXPIRING_OBJECTS_MAX]
+            await self._repeat([self._twin_for_expiry(key) for key in originals * TWINS_FOR_EXPIRY])
         yield
-        if not twins:
+        if not originals:
             return
         read_ns = 0
         while waiting := [key for key, due_ns in expiries.unexplained().items() if due_ns > read_ns]:
@@ -271,6 +289,28 @@ class TwinExperiment:
             await self._watch.read_twins(waiting, AGREEMENT_S)
         await self._watch.read_again(originals)
         self._log.add(TwinsEnded(is_complete=True, is_for_expiry=True))
+
+    def _twin_for_expiry(self, original: str) -> _Twin:
+        twin = self._twin_of(original)
+        self._log.add(Twinned(twin.key, original, is_for_expiry=True))
+        return twin
+
+    async def _repeat_at_same_ages(self, originals: Sequence[str]) -> None:
+        """Make twins whose changes meet the same deadlines as those of their originals. All of them end together."""
+        if not originals:
+            return
+        objects = self._comparison.objects
+        twins = [self._twin_for_expiry(key) for key in originals]
+        began_ns = [objects.expiring_since_ns(key) for key in originals]
+        ended_ns = [objects.changes(key)[-1].time_ns for key in originals]
+        end_ns = self._log.now_ns() + max(map(sub, ended_ns, began_ns))
+        series: list[list[Offer]] = [[] for _ in range(WIDTH)]
+        for number, (original, twin) in enumerate(zip(originals, twins, strict=True)):
+            for offer, change in zip(twin.earlier, objects.changes(original), strict=True):
+                due_ns = end_ns - ended_ns[number] + max(change.time_ns, began_ns[number])
+                series[number % WIDTH].append(offer._replace(attempts=ATTEMPTS, due_ns=due_ns))
+        await self._sender.send([sorted(offers, key=lambda one: one.due_ns) for offers in series], WIDTH)
+        await self._watch.read_twins([twin.key for twin in twins], AGREEMENT_S)
 
     # -- objects that were changed during or after a fault
 
@@ -295,10 +335,10 @@ class TwinExperiment:
         await self._build([self._new_twin(one) for one in self._suspects()])
         await self._await_recovery()
         await self._build_partial_twins()
-        await self._build([self._new_twin(one) for one in twin_choice.witnesses(self._twins, self._suspects())])
-        for _ in range(CONTROLS_MAX):
+        await self._build([self._new_twin(one) for one in twin_choice.elders(self._twins, self._suspects())])
+        for _ in range(AGEINGS_MAX):
             if suspects := self._simplest_suspects():
-                await self._control(suspects)
+                await self._add_older_twins(suspects)
         # A field that has since turned out to vary may have hidden another difference.
         await self._build_partial_twins()
         if any(map(self._twins.lacks_retry, self._suspects())):
@@ -309,7 +349,7 @@ class TwinExperiment:
         await self._build([self._new_twin(one, omitted) for one in self._suspects() for omitted in missing(one)])
 
     def _suspects(self) -> list[Original]:
-        originals = (one for one in self._twins.originals.values() if not one.is_witness)
+        originals = (one for one in self._twins.originals.values() if not one.is_elder)
         return list(filter(self._twins.differences, originals))
 
     def _simplest_suspects(self) -> list[Original]:
@@ -323,7 +363,7 @@ class TwinExperiment:
             covered |= signatures
         return simplest
 
-    async def _control(self, suspects: Sequence[Original]) -> None:
+    async def _add_older_twins(self, suspects: Sequence[Original]) -> None:
         """Add twins that grow older, in case the difference is due to time or to chance."""
         now_s, age_s = self._log.now_ns() / 1e9, max(one.age_ns for one in suspects) / 1e9
         twins = [self._new_twin(one) for one in suspects for _ in range(TWINS_MIN - len(one.twins))]
@@ -353,10 +393,11 @@ class TwinExperiment:
         key = self._requests.new_key()
         earlier: list[Offer] = []
         later: list[Offer] = []
-        self._log.add(Twinned(key, original.key, omitted, original.is_witness))
+        self._log.add(Twinned(key, original.key, omitted, original.is_elder))
         for index, response in enumerate(original.responses):
             if index not in omitted:
-                offer = Offer(key, response.step, self._nodes_for(response))
+                insists = response.outcome is ChangeOutcome.ACCEPTED and not self._is_patient  # The system may be busy.
+                offer = Offer(key, response.step, self._nodes_for(response), ATTEMPTS if insists else 1)
                 (earlier if index < original.baseline.changes else later).append(offer)
         return _Twin(key, earlier, later)
 
@@ -366,5 +407,5 @@ class TwinExperiment:
     def _nodes_for(self, response: Responded) -> list[int | None]:
         """Return the node that the original used, and then the others, in case the leader has changed."""
         nodes = sorted(self._requests.nodes, key=lambda node: node != response.node)
-        is_plain_rejection = response.outcome is Outcome.REJECTED and response.step.timing is Timing.BEFORE
+        is_plain_rejection = response.outcome is ChangeOutcome.REJECTED and response.step.timing is Timing.BEFORE
         return nodes[:1] if is_plain_rejection else nodes

@@ -1,6 +1,7 @@
 """A run that is cut short while it waits has already stored the difference that it is waiting about."""
 
 import asyncio
+from contextlib import suppress
 
 import pytest
 from tests.harness.trial.live.carts import Store, counts_loads, trial_of
@@ -9,6 +10,7 @@ from seatrial.checkers.problems import Signature
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.judge.seen_damage import AnswersFile, seen_damage
 from seatrial.harness.trial.live.operations_check import OperationsCheck
+from seatrial.harness.trial.runners.repeat import Job, abandoned
 from seatrial.history import MalformedRecord
 
 
@@ -16,14 +18,14 @@ class Cut(Exception):
     pass
 
 
-def run_until_first_long_wait(store, run):
+def run_until_first_long_wait(store, run, seconds=1.5):
     records = []  # The simulator allows no files.
 
     class Storing(OperationsCheck):
         async def check(self, *, is_final=False):
             self.store_differences(records.append)
             try:
-                await asyncio.wait_for(super().check(is_final=is_final), 1.5)
+                await asyncio.wait_for(super().check(is_final=is_final), seconds)
             except TimeoutError:
                 raise Cut from None
 
@@ -47,6 +49,19 @@ def test_a_difference_is_stored_before_the_wait_that_would_confirm_it(tmp_path):
     run.answers.write_bytes(run.answers.read_bytes() + b"\n")
     with pytest.raises(MalformedRecord, match=r"answers\.jsonl"):
         seen_damage(run)
+
+
+@pytest.mark.parametrize(("is_confirmed", "validity"), [(False, "UNKNOWN"), (True, "INVALID")])
+def test_a_cohort_that_the_time_limit_has_ended_fails_if_it_had_confirmed_damage(is_confirmed, validity, tmp_path):
+    store, trial, run = Store(counts_loads), trial_of("kill", objects=3), RunDirectory(tmp_path / "seed-1")
+    run.root.mkdir()
+    trial.save(run.trial)
+    run.history.touch()
+    with suppress(Cut):
+        run_until_first_long_wait(store, run, 1000 if is_confirmed else 1.5)
+    summary = abandoned(Job(trial, 1), tmp_path, "it had seen damage").summary
+    assert (summary.validity, run.verdict.exists()) == (validity, is_confirmed)
+    assert summary.doubts  # Even if its damage is accepted, it is no pass.
 
 
 def test_a_run_without_a_difference_stores_nothing(tmp_path):

@@ -39,6 +39,8 @@ OF_ALL_NODES = (*base.OF_ALL_NODES, "empties", "reorders", "list-lost", "loses-c
 DAMAGES = (*OF_ALL_NODES, *base.OF_ONE_NODE, *base.WITHOUT_A_FAULT)
 PAGE = 5
 OBJECTS = 3  # A larger cohort also has a long sequence, which costs more than all others.
+# These habits leave many objects in doubt, or end them early, so that damage to one of three objects proves nothing.
+OBJECTS_WITH = dict.fromkeys(("sheds", "lost-responses", "declared-expiry", "undeclared-expiry"), 7)
 
 
 def drawn(number):
@@ -48,7 +50,8 @@ def drawn(number):
     others = random.Random(f"{rounds} {habit}").sample(HABITS, min(rounds, 2))
     habits = tuple(sorted({habit, *others}))
     nodes = 1 if damage in OF_ALL_NODES and not {"leader-only", "lagging", "node-names"} & {*habits} else 2
-    return Case(damage, habits, nodes=nodes, edition=Edition.V0_8, episode=number % 2, seed=number, objects=OBJECTS)
+    objects = max(OBJECTS_WITH.get(one, OBJECTS) for one in habits)
+    return Case(damage, habits, nodes=nodes, edition=Edition.V0_8, episode=number % 2, seed=number, objects=objects)
 
 
 class DeclaredStore(Store):
@@ -72,8 +75,8 @@ class DeclaredStore(Store):
             elif damage == "expires-in-replay" and "was_lent" in shelf:
                 del shelves[key]
 
-    def restart(self):
-        super().restart()
+    def restart(self, episode):
+        super().restart(episode)
         self._writes.clear()
 
     async def change(self, name, client, key, value):

@@ -146,10 +146,10 @@ class Store:
 
     # -- faults
 
-    def restart(self):
+    def restart(self, episode):
         self._restarted_at, self._slow_reads = now(), 4
         self._shouted |= set(self.replicas[TRUTH])
-        if self._restarts == self.case.episode:
+        if episode == self.case.episode:
             damage = self.case.damage
             for node in [self.case.nodes] if damage in OF_ONE_NODE else self.nodes:
                 self._damage(self.replicas[node], damage.removeprefix("one-"))
@@ -327,18 +327,28 @@ async def _run(store):
     checks = LiveChecks(RunContext(**parts, rng=Rng(case.seed), timeout=TIMEOUT_S))
     deadlines = dict([case.deadline] if case.deadline else [])
     faults = []
-    for episode in range(EPISODES):
+
+    async def has_run(episode):
         await checks.operations.prepare_episode()
         await asyncio.sleep(1)
-        kill = FaultEvent(time_ns=collected.recorder.now_ns(), type="inject", id=episode, fault="kill", description="")
-        faults += [kill, replace(kill, type="heal", bit=True)]
+        fields = {"type": "inject", "id": len(faults) // 2, "fault": "kill", "description": ""}
+        kill = FaultEvent(time_ns=collected.recorder.now_ns(), **fields)
+        faults.extend([kill, replace(kill, type="heal", bit=True)])
         checks.operations.on_fault(kill)
-        store.restart()
+        store.restart(episode)
         await asyncio.sleep(0.1)
         try:
             await asyncio.wait_for(checks.make(When.EPISODE), deadlines.get(episode))
         except TimeoutError:
+            return False
+        return True
+
+    for episode in range(EPISODES):
+        if not await has_run(episode):
             break
+    else:
+        for episode in await checks.operations.episodes_to_repeat():
+            await has_run(episode)
     with suppress(TimeoutError):
         await asyncio.wait_for(checks.make(When.END), deadlines.get(EPISODES))
     return collected, faults

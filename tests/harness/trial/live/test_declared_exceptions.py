@@ -3,9 +3,9 @@
 from dataclasses import replace
 
 import pytest
-from tests.harness.trial.live.declared_store import DeclaredStore, drawn, result_of
+from tests.harness.trial.live.declared_store import DeclaredStore, drawn, lines_for, result_of
 from tests.harness.trial.live.generated_store import now, record_of
-from tests.harness.trial.live.test_declared_stores import case_of, doubts_in, is_undecided_expiry, verdict_of
+from tests.harness.trial.live.test_declared_stores import case_of, doubts_in, verdict_of
 
 from seatrial.api import Failed
 from seatrial.assumptions import Edition
@@ -17,15 +17,42 @@ def judged(store):
 
 
 @pytest.mark.parametrize("number", [211, 1220], ids=["after a change without a key", "expired since"])
-def test_a_loss_that_twins_contradict_is_unknown_if_it_cannot_be_confirmed(number):
+def test_a_loss_that_twins_contradict_counts_although_it_cannot_be_read_again(number):
     result, store = result_of(drawn(number))
     assert store.served
+    assert verdict_of(result) == "INVALID"
+
+
+@pytest.mark.parametrize("habits", [("declared-expiry", "trimming"), ("optional-ttl", "sheds")])
+def test_every_object_that_has_expired_gets_a_twin_that_shows_it(habits):
+    result, _ = result_of(case_of("", *habits))
+    assert verdict_of(result) == "VALID"
+    assert "expiry of describe" not in [omission.subject for omission in result.not_tested]
+
+
+def test_a_loss_is_unknown_if_no_twin_can_imitate_its_object():
+    class Full(DeclaredStore):
+        async def change(self, name, client, key, value):
+            if self._restarts > 1:
+                raise Failed("the store is full")
+            await super().change(name, client, key, value)
+
+    result = judged(Full(case_of("empties", "optional-ttl")))
     assert verdict_of(result) == "UNKNOWN"
+    assert "no twin could show" in doubts_in(result)[0]
 
 
-def test_an_object_that_has_expired_like_its_twins_is_only_noted():
-    result, _ = result_of(case_of("", "declared-expiry", "trimming", seed=1))
-    assert (verdict_of(result), is_undecided_expiry(result)) == ("VALID", True)
+@pytest.mark.parametrize("habit", ["coarse-clock", "uptime"])
+def test_a_field_that_has_changed_in_one_fault_hides_no_loss_in_a_later_one(habit):
+    result, _ = result_of(case_of("empties", "optional-ttl", habit, episode=1))
+    assert "describe: items" in [signature.error for signature in result.problems]
+
+
+@pytest.mark.parametrize(
+    ("habit", "line"), [("coarse-clock", 'ignore = ["coarse-clock"]'), ("refresh", "settles_within = 2")]
+)
+def test_doctor_finds_a_habit_although_every_object_may_expire(habit, line):
+    assert lines_for((habit, "optional-ttl"), 1) == (f"[operations.describe] {line}",)
 
 
 @pytest.mark.parametrize(("field", "verdict"), [("colour", "INVALID"), ("shelves", "VALID")])

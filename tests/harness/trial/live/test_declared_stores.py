@@ -12,7 +12,9 @@ from tests.harness.trial.live.declared_store import DAMAGES, HABITS, DeclaredSto
 from tests.harness.trial.live.generated_store import Case, now, record_of
 
 from seatrial.assumptions import Edition
+from seatrial.checkers.answers.proposals import all_lines
 from seatrial.checkers.counts import CountKind, total
+from seatrial.checkers.operations import Operations
 from seatrial.checkers.problems import UNDECLARED_HABIT, OmissionKind
 from seatrial.harness.trial.judge.checking import Checks, judge
 
@@ -38,11 +40,6 @@ def sound_verdict(habits, nodes):
     return verdict_of(result_of(case_of("", *habits, nodes=nodes, seed=2), lines_for(habits, nodes))[0])
 
 
-def is_undecided_expiry(result):
-    """Return whether the run lists objects that may have expired. In a tiny cohort, those may have all damage."""
-    return any(omission.subject == "expiry of describe" for omission in result.not_tested)
-
-
 def complaints_about(case):
     result, store = result_of(case)
     if store.served and verdict_of(result) == "VALID":
@@ -52,8 +49,7 @@ def complaints_about(case):
         yield f"the sound store is {verdict} with {lines}: {case}"
     if lines:
         result, store = result_of(case, lines)
-    allowed = {"INVALID", "UNKNOWN"} if is_undecided_expiry(result) else {"INVALID"}
-    if (damage := store.damage_outside_lines()) and verdict_of(result) not in allowed:
+    if (damage := store.damage_outside_lines()) and verdict_of(result) != "INVALID":
         yield f"damage in {damage} is {verdict_of(result)} with {lines}: {case}"
 
 
@@ -187,14 +183,47 @@ def test_a_read_with_nothing_left_to_compare_is_not_counted():
 
 @pytest.mark.slow
 @pytest.mark.full
-def test_a_written_field_that_varies_without_a_fault_is_a_finding():
+@pytest.mark.parametrize("share", [0.3, 0.5])
+@pytest.mark.parametrize("seed", [1, 3, 4])
+def test_a_written_field_that_varies_without_a_fault_is_a_finding(seed, share):
     class Garbling(DeclaredStore):
         def _answer(self, node, key, shelf):
             answer = super()._answer(node, key, shelf)
-            return answer | {"colour": self._rng.random()} if self._rng.random() < 0.3 else answer
+            return answer | {"colour": self._rng.random()} if self._rng.random() < share else answer
 
-    # Among few objects, a garbled answer that precedes the right one looks like a write that arrives late.
-    assert verdict_of(judge(record_of(Garbling(case_of(objects=20))), Checks())) != "VALID"
-    result = judge(record_of(Garbling(case_of(objects=80))), Checks())
+    result = judge(record_of(Garbling(case_of(objects=20, seed=seed))), Checks())
     assert "describe: colour" in [signature.error for signature in result.problems]
-    assert "ignore" not in "".join([*doubts_in(result), *(one.message for one in result.problems.values())])
+    assert "intended" not in "".join([*doubts_in(result), *(one.message for one in result.problems.values())])
+
+
+@pytest.mark.parametrize(("cause", "verdict"), [("a restart", "INVALID"), ("a slow task", "UNKNOWN")])
+def test_a_difference_that_a_line_could_excuse_must_recur_when_its_fault_is_repeated(cause, verdict):
+    class Sweeping(DeclaredStore):
+        def restart(self, episode):
+            for shelf in self.replicas[1].values() if cause == "a restart" or not self._restarts else ():
+                shelf["is_swept"] = True
+            super().restart(episode)
+
+        def _answer(self, node, key, shelf):
+            return super()._answer(node, key, shelf) | {"swept": "is_swept" in shelf}
+
+    record = record_of(Sweeping(case_of()))
+    result = judge(record, Checks())
+    assert (verdict_of(result), sum(event.type == "inject" for event in record.evidence.faults)) == (verdict, 3)
+    assert 'ignore = ["swept"]' in "".join([*doubts_in(result), *(one.message for one in result.problems.values())])
+
+
+def test_a_setting_that_shows_late_needs_time_and_is_not_ignored():
+    class Queueing(DeclaredStore):
+        def _answer(self, node, key, shelf):
+            is_applied = now() > shelf["created_at"] + 2
+            return super()._answer(node, key, shelf) | {"settings": {"limit": 17 if is_applied else 100}}
+
+        def client_class(self):
+            kind = super().client_class()
+            setattr(kind, "operation create", replace(getattr(kind, "operation create"), body='{"limit": 17}'))
+            return kind
+
+    record = record_of(Queueing(case_of(watch_s=10)))
+    lines = all_lines(Operations(record.observed.claims.operations).comparison)
+    assert [line.word for line in lines] == ["settles_within"]

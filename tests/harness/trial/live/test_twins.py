@@ -9,7 +9,7 @@ import random
 
 import pytest
 from tests.harness.trial.live.carts import trial_of
-from tests.harness.trial.live.journals import DAMAGES, HABITS, Journals, JournalStore
+from tests.harness.trial.live.journals import DAMAGES, HABITS, Journals, JournalStore, now
 
 from seatrial.api import Failed, operation
 from seatrial.checkers.answers.log import Policy, Twinned
@@ -111,6 +111,26 @@ def test_a_change_over_slow_links_may_be_applied_only_once(times, outcome, objec
     store = JournalStore()
     store.client_class, store.policy = lambda: Relaying, Policy.DECLARED
     assert bool(errors_of(store, "latency", target=(2,), nodes=3, objects=objects)) == (times == 2)
+
+
+@pytest.mark.parametrize(("forgets", "errors"), [(False, set()), (True, {"describe is gone"})])
+def test_a_twin_renews_its_lease_at_the_same_age_as_its_original(forgets, errors):
+    class Leased(Journals):
+        @operation(arguments={}, expires=True)
+        async def lease(self, key):
+            self.store.journals[key].setdefault("leases", []).append((now() + 8, self.store.term))
+
+        @operation(reads=True)
+        async def describe(self, key):
+            leases = self.store.journals.get(key, {}).get("leases", [(1e9, 0)])
+            until, term = leases[-1]
+            until = leases[0][0] if forgets and term < self.store.term else until
+            return await super().describe(key) if now() < until else None
+
+    store, changes = JournalStore(), (CREATE, Step("lease", {}), Step("lease", {}, episode=5))
+    store.client_class, store.policy = lambda: Leased, Policy.DECLARED
+    assert errors_of(store, *["kill"] * 14, sequences=(ChangeSequence(changes),)) == errors
+    assert not [one for one in store.account if "expired" in getattr(one, "text", "")]
 
 
 def test_a_twin_may_lack_the_change_that_every_read_needs():

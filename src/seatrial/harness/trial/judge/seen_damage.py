@@ -43,7 +43,7 @@ def seen_damage(run: RunDirectory, accepted: Collection[Signature] = ()) -> str:
     A difference is passed over if an `accepted` finding has its field, whichever sequence that finding names.
     Raises MalformedRecord.
     """
-    record = _record_in(run)
+    record = operations_in(run)
     if record is None:
         return ""
     mismatches = Operations(record).seen_damage(Evidence(history=History(), faults=run.load_faults()))
@@ -51,7 +51,8 @@ def seen_damage(run: RunDirectory, accepted: Collection[Signature] = ()) -> str:
     return next((summary_of(one) for one in mismatches if one.signature not in known), "")
 
 
-def _record_in(run: RunDirectory) -> OperationsRecord | None:
+def operations_in(run: RunDirectory) -> OperationsRecord | None:
+    """Return the record of a run's declared operations, as far as the run has stored it. Raises MalformedRecord."""
     if observed := Observations.load(run):
         return observed.claims.operations if observed.claims else None
     if not run.holds(run.answers):

@@ -29,6 +29,7 @@ from seatrial.harness.trial.judge.checking import Checks, judge
 from seatrial.harness.trial.judge.conditions import ASSUMPTIONS, Claims
 from seatrial.harness.trial.judge.result import Result, signature_of
 from seatrial.harness.trial.judge.run_record import Observations, RunRecord, load_crashes
+from seatrial.harness.trial.judge.seen_damage import operations_in
 from seatrial.harness.trial.judge.verdict import claims_of, described, document, documented_fields
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.workloads import registry as workloads
@@ -100,9 +101,11 @@ def _judge_without_observations(
     reasons why the run's records are incomplete.
     """
     exits = None  # A stored verdict already has the result for the exits, which is copied below.
+    claims = _claims(trial, is_complete=not problems)
     if not run.verdict.exists():
         exits = load_crashes(run) or None
-    observed = Observations(claims=_claims(trial, is_complete=not problems), stops=problems)
+        claims = replace(claims, operations=operations_in(run))
+    observed = Observations(claims=claims, stops=problems)
     # Because there are claims, the last verdict is the one on the assumptions: whether the run tested enough.
     *verdicts, new_assumptions = judge(RunRecord(evidence, exits, observed), checks).verdicts
     verdicts += _stored_cluster_verdicts(run, except_checkers={verdict.checker for verdict in verdicts})

@@ -9,6 +9,7 @@ from itertools import islice
 from typing import Final
 
 from seatrial.checkers.answers.log import Faulted, Policy
+from seatrial.checkers.answers.rules import Finding
 from seatrial.checkers.answers.sequences import Severity, Timing
 from seatrial.env import Rng
 from seatrial.fault_traits import Trait
@@ -44,6 +45,10 @@ class CohortCheck:
         self._sender = partial(CohortSender, self.cohort, self._requests, self._log, new_client, recorder)
         parts = self._watch, self._requests, self._log, new_client, rng.child("twins"), timeout
         self._twins = TwinExperiment(*parts, has_script=bool(workload.sequences))
+        self._has_script = bool(workload.sequences)  # Its objects are fresh twins already.
+        self._has_ended = False
+        self._to_confirm: list[list[Finding]] = []  # for each episode that is yet to be repeated
+        self._recurring: list[str] = []  # the twins of the current one
         self._checked_keys = 0
         self._episodes = 0  # that have begun
         self._is_unread = False  # since the last fault
@@ -57,6 +62,9 @@ class CohortCheck:
     async def prepare_episode(self, absence_s: float, *, slows_links: bool = False) -> None:
         """Change the objects and read them. The first fault spares other nodes for `absence_s`, or `slows_links`."""
         await self._end_episode()
+        if self._to_confirm:
+            self._recurring = await self._twins.prepare_recurrence(self._to_confirm.pop(0))
+            return
         if self._episodes and not self.cohort.is_small:
             await self.discard_retired()
         self._episodes += 1
@@ -103,16 +111,38 @@ class CohortCheck:
     async def check(self, *, is_final: bool) -> None:
         """Read the objects after an episode. At the end, also make the changes that no fault follows."""
         await self._end_episode()
+        if self._has_ended:
+            if twins := self._recurring:
+                self._recurring = []
+                await self._twins.conclude_recurrence(twins)
+            return
         if self.cohort.is_small:
             await self._read_with_load(FINAL_KEYS if is_final else OLD_KEYS)
         elif self._is_unread:
-            await self._check(self.cohort.keys)
+            await self._check([*self.cohort.keys, *self._expiring_keys()])
         self._is_unread = False
         self._retire()
         if is_final:
             async with self._twins.ageing():
                 if not self.cohort.is_small:
                     await self._make_last_changes()
+
+    async def episodes_to_repeat(self) -> list[int]:
+        """Return the indexes of the episodes that must be repeated on fresh twins to confirm a finding.
+
+        If there are any, make the final check first, so that no other object meets a fault that the plan lacks.
+        """
+        if self.cohort.is_small or self._has_script or not self._comparison.recurrences.originals():
+            return []
+        await self.check(is_final=True)
+        by_episode = sorted(self._comparison.recurrences.originals().items())
+        self._to_confirm, self._has_ended = [list(findings.values()) for _, findings in by_episode], True
+        return [episodes - 1 for episodes, _ in by_episode]
+
+    def _expiring_keys(self) -> list[str]:
+        """Return the retired objects that await a twin. What has changed in one fault must not hide a later loss."""
+        expiries = self._comparison.expiries
+        return expiries.keys if expiries.must_declare else []
 
     async def _make_last_changes(self) -> None:
         if not self._episodes:
@@ -209,6 +239,7 @@ class CohortCheck:
         keys = [
             *reversed(list(islice(known, old_keys))),
             *self.cohort.keys,
+            *self._expiring_keys(),
             *sample(new, min(len(new), max(NEW_KEYS_MAX, old_keys))),
             *sample(old, min(len(old), old_keys)),
         ]

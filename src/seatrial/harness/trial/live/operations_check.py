@@ -109,6 +109,13 @@ class OperationsCheck:
         if first and self._slows_links(first) and not plan.episodes():
             await self.prepare_episode(first)
 
+    async def episodes_to_repeat(self) -> list[int]:
+        """Return the indexes of the plan's episodes that must be repeated now, to confirm what a cohort has found."""
+        if self._cohort is None:
+            return []
+        with self._recording():
+            return await self._cohort.episodes_to_repeat()
+
     def _slows_links(self, fault: PlannedFault) -> bool:
         """Return whether objects are changed through the targets of this fault, which needs edition 0.8."""
         is_new = self._workload is not None and self._workload.policy is not Policy.LEARNED

@@ -10,7 +10,7 @@ import asyncio
 import traceback
 from collections.abc import Awaitable, Callable, Coroutine, Iterator, Sequence
 from contextlib import AsyncExitStack, ExitStack, contextmanager, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import TYPE_CHECKING, Any, Protocol
 
@@ -271,11 +271,36 @@ async def _nemesis(prepared: Prepared, live: LiveRun, sinks: Sinks) -> None:
                 overtime_ns=None if trial.plan else int(trial.duration_s * 1e9),  # A handwritten plan runs in full.
                 spares=spare_faults(parse_kinds(",".join(trial.faults)), trial.seed, cluster.driver.tells_leader),
             )
+        await _repeat_episodes(prepared, live, sinks)
     finally:
         await cancel_and_wait([volleys])
     if not collected.stops:
         for missed in _missed_upgrades(prepared, cluster):
             collected.add_stop(StopKind.PLAN_UNFINISHED, missed)
+
+
+async def _repeat_episodes(prepared: Prepared, live: LiveRun, sinks: Sinks) -> None:
+    """Inject the faults of some episodes again, if a cohort needs that to confirm a finding. They get new ids."""
+    collected, plan = live.collected, prepared.plan
+    episodes = plan.episodes()
+    if not episodes or collected.stops or collected.stop_faults.is_set() or collected.lost_nodes():
+        return
+    with collected.stopping_at_bad_extension():
+        for index in await live.checks.operations.episodes_to_repeat():
+            first_id = 1 + max(event.id for event in collected.faults)
+            await run_plan(
+                FaultPlan(tuple(plan.faults[number] for number in episodes[index])),
+                live.cluster,
+                partial(_record_repeated_fault, live, sinks, first_id),
+                now_ns=collected.recorder.now_ns,
+                rng=Rng(prepared.trial.seed).child("repeated faults"),
+                stop=collected.stop_faults,
+                observer=live,
+            )
+
+
+def _record_repeated_fault(live: LiveRun, sinks: Sinks, first_id: int, event: FaultEvent) -> None:
+    _record_fault(live, sinks, replace(event, id=first_id + event.id))
 
 
 def _record_op(live: LiveRun, sinks: Sinks, op: Op) -> None:

@@ -24,6 +24,7 @@ from typing import Any, Final, Protocol
 
 from msgspec.structs import asdict, replace
 
+from seatrial.checkers.operations import Operations
 from seatrial.env import RealClock
 from seatrial.exit_status import EXIT_STATUS, INTERRUPTED, print_error
 from seatrial.harness.environments.exact.bundle import Bundle
@@ -33,7 +34,8 @@ from seatrial.harness.environments.local.footprint import Footprint
 from seatrial.harness.output.report.console import Console, Progress
 from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.output.rundir import RunDirectory
-from seatrial.harness.trial.judge.verdict import relocate
+from seatrial.harness.trial.judge.stored_run import check_run
+from seatrial.harness.trial.judge.verdict import relocate, write
 from seatrial.harness.trial.live.phases import EngineFailed
 from seatrial.harness.trial.runners.capacity import Load
 from seatrial.harness.trial.runners.coverage_command import require_coverage, write_lcov
@@ -271,8 +273,23 @@ def abandoned(job: Job, root: Path, reason: str) -> Finished:
     if not run.trial.exists():
         run.root.mkdir(parents=True, exist_ok=True)
         job.trial.keep(run.root)
-    finished = Finished(RunSummary.not_run(reason, TIME_LIMIT), lost=Lost(reason))
+    finished = _confirmed_damage(job, run) or Finished(RunSummary.not_run(reason, TIME_LIMIT), lost=Lost(reason))
     return _at_home(job.trial, job.seed, root / job.place, finished, {})
+
+
+def _confirmed_damage(job: Job, run: RunDirectory) -> Finished | None:
+    """Store and return the verdict of an unfinished cohort, if its twins had already confirmed some damage."""
+    if not (job.trial.has_cohort and run.holds(run.answers)):
+        return None
+    try:
+        verdict = check_run(run, allow_code=True)
+    except (OSError, ValueError):  # The job's reason already says that its records could not be checked.
+        return None
+    summary = RunSummary.of(verdict)
+    if not any(one.checker == Operations.name and one.validity == "INVALID" for one in summary.checkers):
+        return None
+    write(run, verdict)
+    return Finished(summary, examination=None if job.examine is None else job.examine(run, summary))
 
 
 def run_jobs(jobs: Iterable[Job], repeats: Repeats, root: Path) -> Iterator[tuple[Job, Finished]]:
