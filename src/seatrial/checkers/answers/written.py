@@ -19,6 +19,7 @@ from seatrial.checkers.answers.log import TEXT_PREFIX, Change, Declaration, Ques
 from seatrial.history import Json
 
 DISTINCT_MIN: Final = 4  # values that a field must have returned, to rule out chance
+MANY_MATCHES: Final = 8  # With so many, a third of the objects is enough, because a read may garble half of them.
 WORDS_MAX: Final = 64  # of a command
 _DECIMAL: Final = re.compile(r"[+-]?\d{1,30}(\.\d*)?([eE][+-]?\d{1,2})?")
 Argument: TypeAlias = tuple[str, str, str]  # the names of a read, of a change, and of an argument of that change
@@ -91,7 +92,8 @@ class Written:
 
     def _returned(self, read: str, path: str) -> Iterator[Counter[str]]:
         for argument, values in self._matched.get((read, path), {}).items():
-            if self._observed[argument] < 2 * values.total():
+            matches, observed = values.total(), self._observed[argument]
+            if observed < (3 if matches >= MANY_MATCHES else 2) * matches:
                 yield +values
 
     def differ_in_fixed_float(self, path: str, one: Answer, other: Answer) -> bool:
