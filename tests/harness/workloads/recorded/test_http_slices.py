@@ -96,6 +96,13 @@ def test_a_name_that_is_created_again_after_a_reset_is_a_new_object(sliced):
     assert found.objects == 2 and found.changes == {"POST /tables": 2, "POST /tables/{key}/rows": 2}
 
 
+def test_a_read_that_waits_for_a_change_is_omitted_although_it_was_quick(sliced):
+    polls = [row(f"GET /a?{query}") for query in ("live=long-poll", "feed=longpoll", "index=3&wait=5s", "watch=true")]
+    found = sliced([row("PUT /a?wait=true"), *polls, row("GET /a/watch?waiter=ada")], "/{key}")
+    assert found.omitted == {"wait for a change": 4}
+    assert (found.changes, found.reads) == ({"PUT /{key}": 1}, {"GET /{key}/watch": 1})
+
+
 def test_an_id_that_the_client_chose_adds_no_step(sliced):
     rows = [row("POST /tags", {"id": "t1"}, {"id": "t1"}), row("PUT /orders/a", {"tag_id": "t1"})]
     assert calls(sliced(rows, "/orders/{key}")) == [[("PUT /orders/{key}", {"json": '{"tag_id": "t1"}'})]]

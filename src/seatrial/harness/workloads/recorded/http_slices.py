@@ -53,8 +53,10 @@ PREREQUISITES_MAX: Final = 4  # of one object
 NOT_ABOUT_STATE: Final = frozenset({101, 401, 403, 408, 429, *range(300, 400), *range(500, 1000)})
 OTHER_HOST: Final = "name a host"
 SLOW: Final = f"took over {SLOW_MS // 1000} s"
+WAITING: Final = "wait for a change"
 FAILED: Final = "failed, or were redirected or not authorized"
 _HOST: Final = re.compile(r"[a-z]:\\?/\\?/|(?:localhost|\d\.\d{1,3}\.\d{1,3}\.\d{1,3}|\.[a-z]{2,}|\]):\d{2,5}\b", re.I)
+_WAITS: Final = re.compile(r"\b(?:wait|watch|long-?poll)\b", re.IGNORECASE)  # in the query of a read
 _ID_FIELD: Final = re.compile(r"(?:.*[_-])?(?i:ids?)|.*[a-z]I[dD]s?")
 _ID_TEXT: Final = re.compile(r"(?=.*\d)[!-~]{2,200}|[!-~]{12,200}")
 _NAME_FIELD: Final = re.compile(r"(?:user)?name|slug", re.IGNORECASE)
@@ -202,6 +204,8 @@ def objection_to(row: HttpExchange) -> str | None:
         return OTHER_HOST
     if row.ms > SLOW_MS:
         return SLOW
+    if row.method in READ_METHODS and _WAITS.search(row.path.partition("?")[2]):  # It blocks in another state.
+        return WAITING
     return FAILED if row.status in NOT_ABOUT_STATE or not METHOD.fullmatch(row.method) else None
 
 
