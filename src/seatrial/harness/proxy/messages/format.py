@@ -20,6 +20,14 @@ PARAMETERS: Final = {"split": ("data", "stream"), "name": ("type", "body")}
 class MessageFormat(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """The way to find and name the messages between nodes, for the fault `messages`.
 
+    A gRPC or custom message can have at most 64 MiB. With `name`, the same limit applies to the body of an HTTP
+    request. `split` must recognize a message from its first 16 MiB. If more than 64 MiB are held or delayed on one
+    connection or gRPC call, the sender is blocked until some of the messages are delivered. Over UDP, at most 8,192
+    datagrams wait on each link, and further ones are dropped.
+
+    Once a filter has applied to a gRPC connection, Seatrial keeps parsing that connection, even after the filter has
+    ended. A malformed message, or one of over 64 MiB, then closes the connection.
+
     Attributes:
         protocol: With "http" and "grpc", a message's type is its path. "tcp" requires `split`. With "udp", each
             datagram is one message.
