@@ -279,7 +279,7 @@ def abandoned(job: Job, root: Path, reason: str) -> Finished:
 
 def _confirmed_damage(job: Job, run: RunDirectory) -> Finished | None:
     """Store and return the verdict of an unfinished cohort, if its twins had already confirmed some damage."""
-    if not (job.trial.has_cohort and run.holds(run.answers)):
+    if not (job.trial.has_cohort and run.history.exists()):
         return None
     try:
         verdict = check_run(run, allow_code=True)
