@@ -27,3 +27,7 @@ def test_the_requests_of_a_users_workload_are_interrupted_too():
 def test_there_is_no_such_episode_without_operations_or_a_crash():
     assert episode("kill") is None
     assert episode("pause", has_operations=True) is None
+
+
+def test_the_crashes_of_real_processes_share_one_wait_for_calls_that_may_never_come():
+    assert sum(fault.when.within_us for fault in episode("kill", has_operations=True).faults) <= 9_000_000

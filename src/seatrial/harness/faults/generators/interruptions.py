@@ -22,6 +22,7 @@ CRASHES_OF_ONLY_NODE: Final = 12  # It has no storms, and its restart needs no e
 DOWN_US: Final = 5000
 RECONNECT_US: Final = 300_000  # A trigger that is armed earlier would mostly see the start of the node.
 WITHIN_US: Final = 3_000_000
+SERIES_US: Final = 9_000_000  # In real time, the crashes share this wait, because a system may never make such a call.
 FILE_CALLS: Final[tuple[FileCall, ...]] = ("create", "rename", "any")
 CALLS_MAX: Final = 4
 
@@ -34,21 +35,22 @@ def draw_interruptions(scope: Scope, rng: Rng) -> Episode | None:
         return None
     kind = crashes[0]
     faults: list[PlannedFault] = []
-    for _ in range(CRASHES_OF_ONLY_NODE if scope.setting.nodes == 1 else CRASHES):
+    count = CRASHES_OF_ONLY_NODE if scope.setting.nodes == 1 else CRASHES
+    for _ in range(count):
         crash = PlannedFault(
             at_us=end_us(faults) + RECONNECT_US if faults else 0,
             duration_us=DOWN_US,
             kind=kind,
             target=Target.TRIGGER,
             settings=by_name(kind).draw(rng),
-            when=_trigger(scope, rng),
+            when=_trigger(scope, count, rng),
         )
         faults.append(beyond_budget(crash))
     return Episode(name=NAME, faults=faults, load=Load.STEADY)
 
 
-def _trigger(scope: Scope, rng: Rng) -> Trigger:
+def _trigger(scope: Scope, crashes: int, rng: Rng) -> Trigger:
     if scope.setting.has_engine:
         return Trigger(site="file", within_us=WITHIN_US, otherwise="inject")
     call = rng.choice(FILE_CALLS)
-    return Trigger(syscall=call, nth=rng.integer(1, CALLS_MAX), within_us=WITHIN_US, otherwise="inject")
+    return Trigger(syscall=call, nth=rng.integer(1, CALLS_MAX), within_us=SERIES_US // crashes, otherwise="inject")
