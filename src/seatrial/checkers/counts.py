@@ -56,6 +56,7 @@ class CountKind(StrEnum):
     MISSED_RETURNED_ALONE = "missed-returned-alone"  # writes that it had missed, and that were read since, by node
     SNAPSHOTS = "snapshots"  # faults that waited for a snapshot, and saw one
     SNAPSHOTS_RECEIVED = "snapshots-received"  # log lines that report one after a node's outage, by node
+    TWINS_COMPARED = "twins-compared"  # objects that were compared with a twin after an episode
     LARGE_VALUES_READ = "large-values-read"  # reads that returned a large value whole
     LARGE_VALUES_REFUSED = "large-values-refused"  # runs in which no node accepted or returned a large value
 

@@ -48,12 +48,39 @@ MISTAKES = {
 }
 
 
-def run_items(directory, names, old="", new="", *, has_status=True, limit="size > REQUEST_BYTES_MAX", **options):
-    """Build the store with one change to its source, and return these items of its checklist by name."""
+# A POST adds its number to a counter. Its entry has the version -1.
+COUNTERS = {
+    'if (strcmp(method, "PUT"))': "if (*method != 'P')",
+    "version ? atol(version) : 0}": "version ? atol(version) : -(method[1] == 'O')}",
+    "    long result = e->if_version": """
+        if (e->if_version < 0) return set(e->key, e->value + (item ? item->value : 0), index), index;
+        long result = e->if_version""",
+}
+OPERATIONS = """
+[operations]
+add = { method = "POST", path = "/api/v1/kv/{key}", body = "{number}" }
+show = { path = "/api/v1/kv/{key}" }
+"""
+# After a late reply, the leader appends the additions of that call again.
+ADD_AGAIN = """
+    if (sent->type == APPEND && c->deadline - now < CALL_TIMEOUT_MS - 400)
+        for (long i = MAX(base, sent->index) + 1; i <= sent->index + sent->bytes / (long)sizeof(Entry); i++) {
+            Entry again = *entry(i);
+            if (again.if_version == -1) entry(i)->if_version = again.if_version = -2, store(last() + 1, &again);
+        }
+"""
+NO_LIMIT = {"size > REQUEST_BYTES_MAX": "0"}
+
+
+def run_items(directory, names, old="", new="", *, has_status=True, features=None, declared="", **options):
+    """Build the store with one change and some further `features`, and return these items of its checklist by name."""
     source, system = (RAFT / "raftkv.c").read_text(), (RAFT / "raftkv.toml").read_text()
-    assert not old or source.count(old) == 1
-    source = source.replace(old, new).replace("    unsigned seed;", 'int restarted = !access("wal", 0); unsigned seed;')
-    (directory / "raftkv.c").write_text(source.replace("size > REQUEST_BYTES_MAX", limit))
+    system += declared
+    for part, replacement in (({old: new} if old else {}) | (features or {})).items():
+        assert source.count(part) == 1
+        source = source.replace(part, replacement)
+    source = source.replace("    unsigned seed;", 'int restarted = !access("wal", 0); unsigned seed;')
+    (directory / "raftkv.c").write_text(source)
     subprocess.run([shutil.which("cc") or "gcc", "-w", "-o", "raftkv", "raftkv.c"], cwd=directory, check=True)
     (file := directory / "raftkv.toml").write_text(system if has_status else re.sub(r"\[status\][^[]*", "", system))
     options |= {"system": str(file), "environment": "exact", "seed": 1, "bundle": False, "deletions": "never"}
@@ -89,6 +116,19 @@ def test_an_item_fails_with_its_mistake(engine, tmp_path, name):
     assert item.state == "failed" and item.detail.startswith(anomaly), item.detail
 
 
+@pytest.mark.parametrize(
+    ("mistake", "state", "text"),
+    [("", "passed", "twins"), (ADD_AGAIN, "failed", "answer-changed")],
+    ids=["sound", "twice"],
+)
+def test_late_replies_compare_declared_operations_with_twins(engine, tmp_path, mistake, state, text):
+    old = "    if (role != LEADER) return;\n"
+    item = run_items(tmp_path, ["late-replies"], old, old + mistake, features=COUNTERS, declared=OPERATIONS)[
+        "late-replies"
+    ]
+    assert item.state == state and text in item.detail, item.detail
+
+
 def test_a_weakly_consistent_store_gets_no_large_value_that_would_leave_its_run_undecided(engine, tmp_path):
     item = run_items(tmp_path, ["large-value"], consistency="eventual")["large-value"]
     assert item.state == "not tested" and "requires --consistency linearizable" in item.detail
@@ -107,13 +147,13 @@ def test_a_truncated_large_value_fails_its_item_even_beside_stale_reads(engine, 
             return;
         }}
         if (item && applied < 12) item = NULL;"""
-    items = run_items(tmp_path, ["replication", "large-value"], old, new, limit="0")
+    items = run_items(tmp_path, ["replication", "large-value"], old, new, features=NO_LIMIT)
     assert (items["replication"].state, items["large-value"].state) == ("failed", state), items
     assert items["large-value"].detail.startswith("damaged-value") == (state == "failed")
 
 
 def test_a_store_that_keeps_only_the_number_has_not_shown_a_large_value(engine, tmp_path):
-    item = run_items(tmp_path, ["large-value"], limit="0")["large-value"]
+    item = run_items(tmp_path, ["large-value"], features=NO_LIMIT)["large-value"]
     assert item.state == "not tested" and "returns the whole text" in item.detail
 
 

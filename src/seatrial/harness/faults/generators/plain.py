@@ -265,7 +265,10 @@ def _damaged_logs(scope: Scope, kind: str, *, restarts: int) -> list[Episode]:
 
 
 def replies_late(scope: Scope) -> list[Episode]:
-    """Delay the links of a follower, and then those of the leader, so that a node may send a change again."""
+    """Delay the links of a follower, and then those of the leader, so that a node may send a change again.
+
+    Declared operations are compared with twins only if each delay has its own episode, which costs further checks.
+    """
     _require_edition(scope)
     _require_three_nodes(scope)
     kind = _required(_kind(scope, lambda choice: choice.is_a(Latency), Target.FOLLOWER), Latency.name)
@@ -279,7 +282,8 @@ def replies_late(scope: Scope) -> list[Episode]:
         settings = {"latency_ms": round(delay * failover_us / 1000), "jitter_ms": 0}
         duration_us = round(2 * delay * failover_us) + SECOND_US
         faults.append(PlannedFault(at_us=0, duration_us=duration_us, kind=kind, target=target, settings=settings))
-    return [Episode(faults=_one_after_another(faults), load=Load.ONE_KEY)]
+    groups = [[fault] for fault in faults] if scope.setting.has_operations else [_one_after_another(faults)]
+    return [Episode(faults=group, load=Load.ONE_KEY) for group in groups]
 
 
 def large_value_replicated(scope: Scope) -> list[Episode]:

@@ -52,6 +52,7 @@ class Records:
     run: Timeline
     counts: Sequence[Count]
     witnesses: Collection[int] = ()
+    workloads: Collection[str] = ()
 
     @property
     def faults(self) -> list[Span]:
@@ -82,7 +83,8 @@ def examine_item(name: ItemName, installed: str, run: RunDirectory, summary: Run
         is_weak=is_silent or trial.consistency in set(REGISTER_LEVELS) - {LINEARIZABLE},
         has_registers=not REGISTER_WORKLOADS.keys().isdisjoint(trial.workloads),
     )
-    records = Records(FaultPlan.from_data(trial.plan), timeline, counts, witnesses_in(summary.not_tested))
+    witnesses = witnesses_in(summary.not_tested)
+    records = Records(FaultPlan.from_data(trial.plan), timeline, counts, witnesses, trial.workloads)
     return structs.replace(examination, item=_of_other_fault(records, examination) or shown_by(name, records))
 
 
@@ -109,7 +111,7 @@ def _of_needs(needed: Sequence[Need], records: Records) -> ItemOutcome:
         return ItemOutcome(ItemState.NOT_TESTED, f"{'; '.join(shown)}, but {reason}" if shown else reason, lack=lack)
 
     for need in needed:
-        if len(records.run.evidence.nodes) < need.nodes_min:
+        if len(records.run.evidence.nodes) < need.nodes_min or need.workload not in ("", *records.workloads):
             continue
         nodes = _nodes_of(need.of, records)
         if need.of in (Nodes.REPLICAS, Nodes.ABSENT_REPLICAS):

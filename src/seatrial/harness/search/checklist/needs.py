@@ -8,6 +8,7 @@ from enum import Enum, auto
 from typing import Final
 
 from seatrial.checkers.counts import CountKind
+from seatrial.harness.search.draw.workloads import OPERATIONS
 from seatrial.harness.search.findings.item_outcome import Lack
 
 ADD_POSITION: Final = "add last_applied or digest to the status"
@@ -33,6 +34,7 @@ class Need:
         of: The nodes that each need a count. Without it, one count with any subject suffices.
         lack: What a further trial should make up for.
         nodes_min: A smaller cluster does not need this.
+        workload: The workload that gives the count. The trial has it if the system does, and otherwise needs no count.
     """
 
     counts: Mapping[CountKind, str]
@@ -40,6 +42,7 @@ class Need:
     of: Nodes | None = None
     lack: Lack | None = None
     nodes_min: int = 1
+    workload: str = ""
 
 
 # These counts do not show that a value was returned. They are evidence only if the workload has no registers, so that
@@ -137,6 +140,11 @@ CONTENTS_SEEN: Final = Need(
 LEFT_IN_DOUBT: Final = Need(
     {CountKind.WRITES_IN_DOUBT: "{n} write{s} got no response, and each key was read later"},
     "no write was left without a response, and read later; use --workload kv, and omit --clients",
+)
+TWINS_COMPARED: Final = Need(
+    {CountKind.TWINS_COMPARED: "{n} object{s} compared with twins"},
+    "no object was compared with a twin; that requires a declared change and a declared read that both name {{key}}",
+    workload=OPERATIONS,
 )
 LARGE_VALUE_SEEN: Final = Need(
     {

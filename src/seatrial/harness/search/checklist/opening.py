@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from dataclasses import replace
 from functools import partial
 from typing import Final, NamedTuple
@@ -83,15 +83,15 @@ def trial_of(
     item: PlannedItem, space: Space, scenario: Scenario | None = None, *, has_sole_writer: bool = False
 ) -> Trial:
     """Return the trial of an item, with the system's default options. Only snapshots need its smallest limits."""
-    scope = _scope_of(space)
-    scope = replace(scope, setting=replace(scope.setting, has_sole_writer=has_sole_writer))
+    row = CHECKLIST[ItemName(item.name)]
+    trial = _plain_trial(space, row.workload, [need.workload for need in row.needs])
+    scope = Scope(space.choices, replace(setting_of(trial, space.driver), has_sole_writer=has_sole_writer))
     is_snapshot = item.name == ItemName.SNAPSHOT
-    episodes = (scenario or CHECKLIST[ItemName(item.name)].generate)(scope)
+    episodes = (scenario or row.generate)(scope)
     plan = plan_of(
         [replace(episode, name=episode.name or item.name, purpose=CHECKLIST_PURPOSE) for episode in episodes]
     )
     tunables = space.smallest_limits(plan) if is_snapshot else {}
-    trial = _plain_trial(space, "set" if item.name == ItemName.MINORITY else "kv")
     return with_plan(structs.replace(trial, seed=item.seed, tunables=tunables), plan)
 
 
@@ -181,10 +181,11 @@ def _obstacle_to(name: ItemName, scope: Scope) -> str:
     return ""
 
 
-def _plain_trial(space: Space, preferred: str = "kv") -> Trial:
+def _plain_trial(space: Space, preferred: str = "kv", beside: Collection[str] = ()) -> Trial:
     workloads = space.base.workloads
     if "workloads" not in space.fixed:
-        workloads = (preferred,) if preferred in workloads else workloads[:1]
+        first = preferred if preferred in workloads else workloads[0]
+        workloads = (first, *(name for name in workloads if name in beside and name != first))
     return space.paced(structs.replace(space.base, workloads=workloads, faults=(), load_shape="bursts", rate=RATE))
 
 

@@ -41,6 +41,7 @@ class Item:
 
     Attributes:
         needs: Its evidence. The first need that a run does not meet is the reason why the item was not tested.
+        workload: The workload that its trial prefers.
         without_state: Its title if the nodes report neither a position nor a digest, so that it can show less.
         without_spare_node: Its title for fewer than three nodes.
     """
@@ -48,6 +49,7 @@ class Item:
     generate: Callable[[Scope], list[Episode]]
     title: str
     needs: Sequence[Need]
+    workload: str = "kv"
     without_state: str = ""
     without_spare_node: str = ""
 
@@ -80,6 +82,7 @@ CHECKLIST: Final = {
         plain.minority_written,
         "a minority acknowledges nothing that it cannot keep",
         [needs.WRITTEN_MEANWHILE, needs.MINORITY_SAFE],
+        workload="set",
     ),
     ItemName.RESTART: Item(plain.all_restarted, "all nodes restart", [needs.RESTARTED, needs.KEPT_BY_ALL]),
     ItemName.POWER_FAILURE: Item(plain.all_without_power, "all nodes lose power", [needs.RESTARTED, needs.KEPT_BY_ALL]),
@@ -123,7 +126,7 @@ CHECKLIST: Final = {
     ItemName.LATE_REPLIES: Item(
         plain.replies_late,
         "replies between nodes are late, while clients write through a follower",
-        [needs.WRITTEN_MEANWHILE],
+        [needs.WRITTEN_MEANWHILE, needs.TWINS_COMPARED],
     ),
     ItemName.LARGE_VALUE: Item(
         plain.large_value_replicated, "a value of 2 MiB is replicated or refused", [needs.LARGE_VALUE_SEEN]
