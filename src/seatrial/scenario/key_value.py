@@ -29,6 +29,7 @@ from seatrial.history import Json, OpType
 from seatrial.scenario.key_value_protocols import ABSENT, PROTOCOLS, Consistency, KeyValueProtocol, Session
 from seatrial.scenario.recording_cluster import RecordedCluster
 from seatrial.scenario.retries import NotDone, until_done
+from seatrial.scenario.stored_values import json_in
 from seatrial.scenario.system_client import Rejected, SystemClient
 
 T = TypeVar("T")
@@ -186,9 +187,9 @@ class KeyValue:
         async def attempt(http: Any, node: int, seconds: float) -> tuple[Json, int]:
             if protocol is None:
                 read = await self._system_client.perform(Request("read", key), node, seconds)
-                return _value(read.value) if isinstance(read.value, str) else read.value, read.node or node
+                return self._system_client.values.decode(key, read.value), read.node or node
             found = await protocol.read(http, self._cluster.http_url(node), key, consistency, seconds)
-            return _value(found.text), node
+            return json_in(found.text), node
 
         request = Request(f=STALE_READ if consistency == "stale" else "read", key=key, node=self._at(via))
         return await self._perform(self._take(), request, attempt, timeout, retries)
@@ -222,7 +223,8 @@ class KeyValue:
         """
         request = Request(f="cas", key=key, value=[recorded(old), recorded(new)], node=self._at(via))
         if (protocol := self._protocol) is None:
-            return await self._change(request, [_stored(old), _stored(new)], timeout, retries)
+            stored = [self._system_client.values.encode(key, value) for value in (old, new)]
+            return await self._change(request, stored, timeout, retries)
         client = self._take()
         session = self._next_session(client, protocol)
         seen: list[str] = []  # the expected version of the write in flight
@@ -235,7 +237,7 @@ class KeyValue:
                     found = await protocol.read(http, base, key, "linearizable", seconds)
                 except NotDone as error:
                     raise NotDone(str(error), definite=True) from error  # nothing was written yet
-                if _value(found.text) != old:
+                if json_in(found.text) != old:
                     return False, node
                 seen.append(ABSENT if found.version is None else found.version)
             # Once sent, the write is only resent unchanged, because a new read could see its own effect.
@@ -263,7 +265,7 @@ class KeyValue:
         f, text = ("delete", None) if value is None else ("write", json.dumps(value))
         request = Request(f=f, key=key, value=recorded(value), node=self._at(via))
         if (protocol := self._protocol) is None:
-            await self._write_until_accepted(request, _stored(value), timeout, retries)
+            await self._write_until_accepted(request, self._system_client.values.encode(key, value), timeout, retries)
             return
         client = self._take()
         session = self._next_session(client, protocol)
@@ -375,18 +377,3 @@ class KeyValue:
             return None
         client.sequence += 1
         return client.session, client.sequence
-
-
-def _stored(value: Json) -> Json:
-    """Return the value that a system's own client gets."""
-    return value if value is None or type(value) is int else json.dumps(value)
-
-
-def _value(text: str | None) -> Json:
-    """Decode a stored value. Text that is not JSON is returned unchanged."""
-    if text is None:
-        return None
-    try:
-        return json.loads(text)
-    except ValueError:
-        return text

@@ -15,6 +15,7 @@ from typing import Any
 import httpx
 
 from seatrial.env import Clock, RealClock, Rng
+from seatrial.harness.cluster.driver_edition import has_members_api
 from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.environments.local.cluster import ProcessCluster
@@ -129,9 +130,9 @@ class LocalOps:
         return f"{kind} of {path.name}"
 
     async def add_node(self, node: int, members: Collection[int] = ()) -> dict[str, str]:
-        if self._cluster.driver.name != "own":
+        if not has_members_api(self._cluster.driver):
             if self._cluster.make_places is None:
-                raise NotSupported("a new node requires --cluster-env=local or netns, and a system without companions")
+                raise NotSupported("a node cannot be added to a Compose or Maelstrom project, or beside companions")
             await self._cluster.add_peer(node, members)
             return {}
         raft_address = await self._cluster.add_node(node)

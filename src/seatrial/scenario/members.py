@@ -19,6 +19,8 @@ from typing import Any
 
 import httpx
 
+from seatrial.harness.cluster.driver import operations_lack, options_lack
+from seatrial.harness.cluster.driver_edition import has_members_api
 from seatrial.harness.faults.base import start_again
 from seatrial.harness.faults.operations import add_member, change_members
 from seatrial.harness.scripted.errors import NotSupported, Refused, Unavailable
@@ -37,6 +39,7 @@ class Members:
 
     def __init__(self, cluster: RecordedCluster) -> None:
         self._cluster = cluster
+        self._has_api = has_members_api(cluster.driver)
         self._http: Any = None
 
     async def status(self, *, via: int | None = None, timeout: float = TIMEOUT_S) -> dict[str, Any]:
@@ -91,9 +94,9 @@ class Members:
             Unavailable: The operation did not complete in time.
             Refused: The system rejected the operation.
         """
-        if self._cluster.system != "own" and not learner:
+        if not self._has_api and not learner:
             return await self._add_through_driver(timeout)
-        self._own_alone()
+        self._require_api()
         node, addresses = await self._cluster.new_node()
         body = {"node_id": node, "learner": learner, **addresses}
         await self._ask("POST", MEMBERS, body, via=via, timeout=timeout)
@@ -137,7 +140,7 @@ class Members:
             Unavailable: The operation did not complete in time.
             Refused: The system rejected the operation.
         """
-        if self._cluster.system != "own":
+        if not self._has_api:
             await self._remove_through_driver(node, timeout)
             return
         via = via or self._other_than(node)
@@ -162,7 +165,7 @@ class Members:
             Unavailable: The operation did not complete in time.
             Refused: The system rejected the operation.
         """
-        if self._cluster.system != "own":
+        if not self._has_api:
             new = await self._add_through_driver(timeout)
             await self._remove_through_driver(node, timeout)
             return new
@@ -263,7 +266,7 @@ class Members:
             Unavailable: The operation did not complete in time.
             Refused: The system rejected the operation.
         """
-        self._own_alone()
+        self._require_api()
         loop = asyncio.get_running_loop()
         deadline = loop.time() + timeout
         while True:
@@ -306,7 +309,9 @@ class Members:
             await change_members(self._cluster, "remove_member", node, timeout)
 
     def _require_operations(self) -> None:
-        if reason := self._cluster.unsupported_reason("membership"):
+        """A status is not required, because writes may show the leader."""
+        driver = self._cluster.driver
+        if reason := operations_lack(driver, "membership") or options_lack(driver, "membership"):
             raise NotSupported(reason)
 
     # -- requests
@@ -344,7 +349,7 @@ class Members:
         passing: frozenset[str] = PASSING,
         retries: bool = True,
     ) -> dict[str, Any]:
-        self._own_alone()
+        self._require_api()
         if self._http is None:
             self._http = self._cluster.open_http()
         content = b"" if body is None else json.dumps(body).encode()
@@ -379,8 +384,8 @@ class Members:
         """Return another running node to query, because a removed node may never learn of its removal."""
         return next((other for other in self._cluster.running() if other != node), None)
 
-    def _own_alone(self) -> None:
-        if self._cluster.system != "own":
+    def _require_api(self) -> None:
+        if not self._has_api:
             raise NotSupported(
                 f"{self._cluster.system} supports only add, remove and replace, without learners; use system builtin"
             )

@@ -24,6 +24,7 @@ from seatrial.harness.workloads.kv_register import KvWorkload
 from seatrial.history import OpType
 from seatrial.scenario.recording_cluster import RecordedCluster
 from seatrial.scenario.retries import NotDone
+from seatrial.scenario.stored_values import StoredValues
 
 NOT_ALLOWED: Final = 405
 METHODS: Final = {"delete": "delete", "cas": "compare-and-set"}  # the optional ones, with their names in messages
@@ -37,6 +38,7 @@ class SystemClient:
     """Performs single requests through the client of the workload `kv`. That is set up at the first request."""
 
     def __init__(self, cluster: RecordedCluster, open_http: Callable[[], Any]) -> None:
+        self.values = StoredValues()
         self._cluster = cluster
         self._open_http = open_http
         self._workload: KvWorkload | None = None

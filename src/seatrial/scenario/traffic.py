@@ -23,7 +23,7 @@ from seatrial.checkers.availability import Availability
 from seatrial.checkers.base import Evidence, Validity, Verdict
 from seatrial.checkers.stops import StopKind
 from seatrial.env import Rng
-from seatrial.harness.cluster.driver_edition import edition_of
+from seatrial.harness.cluster.driver_edition import edition_of, has_members_api
 from seatrial.harness.environments.registry import ENVIRONMENTS
 from seatrial.harness.faults.plan import PlannedFault
 from seatrial.harness.scripted.errors import CheckFailed, NotSupported, Unavailable
@@ -196,7 +196,7 @@ class Traffic:
         self._nodes.demand_no_crash()  # A crash explains more than the reads that fail after it.
         run, collected = self._live.run, self._live.collected
         run.timeout = timeout
-        if self._cluster.system != "own":  # Its removed nodes do not pass requests on, and may have exited.
+        if not has_members_api(self._cluster.driver):  # Its removed nodes were stopped.
             run.endpoints = endpoints_of(self._cluster)
         collected.withdraw(StopKind.READS_UNANSWERED)  # An earlier call has raised these, and the reads are repeated.
         if run.is_healed():

@@ -3,11 +3,13 @@
 import re
 import shutil
 import subprocess
+import sys
 from pathlib import Path
 
 import pytest
 
 from seatrial.harness.cluster.sole_writer import SeveralWriters
+from seatrial.harness.drivers.registry import by_name
 from seatrial.history import OpType
 from seatrial.scenario import NotSupported, Unavailable
 
@@ -104,3 +106,21 @@ def test_a_cluster_grows_and_shrinks_under_load(etcd):
         assert cluster.nodes == (2, 3, 4) and cluster.node_state(1).state == "down"
 
     etcd(scenario)
+
+
+GROWING = """
+async def test_growth(cluster):
+    await cluster.wait_for_leader(30)
+    assert await cluster.members.add() == 4
+    await cluster.kv.put("x", 1, via=4, timeout=30)
+"""
+
+
+@pytest.mark.external
+def test_a_cluster_grows_under_the_engine(engine, tmp_path):
+    if reason := by_name("etcd", None, {}).unavailable():
+        pytest.skip(reason)
+    (tmp_path / "test_it.py").write_text(GROWING)
+    command = [sys.executable, "-m", "pytest", "--cluster-env=exact", "--cluster-system=etcd"]
+    said = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=200).stdout
+    assert "1 passed" in said, said

@@ -259,6 +259,7 @@ class Driver:
     search_workloads: Sequence[str] = ()  # the other workloads that it supports; a search draws from all
     status_is_atomic: bool = False  # True if a status is one snapshot of the node's leader, term and indexes.
     test_hooks: bool = False  # True if the nodes filter messages on request, as `seatrial serve --test-hooks` does.
+    has_members_api: bool = False  # True if the nodes change their members through the API of `seatrial serve`.
 
     description_error: str | None = None  # If the driver sets this, waits for the cluster fail at once with it.
 
@@ -501,11 +502,17 @@ def driver_lacks(driver: Driver, need: str) -> str | None:
         return None if driver.older_build else f"there is no older build: {how}"
     if need == "maintenance":
         return None if driver.maintenance else f"the driver of {shown_name(driver.name)} has no maintenance operation"
-    if missing := [name for name in OPERATIONS.get(need, ()) if not driver.implements(name)]:
-        return f"the driver of {shown_name(driver.name)} does not implement {' and '.join(missing)}"
+    if reason := operations_lack(driver, need):
+        return reason
     if driver.tells_leader or need not in ("leaders", "transfers", "membership"):
         return None
     return f"the driver of {driver.name} does not report its leader (the method `status`, or [status] in a TOML file)"
+
+
+def operations_lack(driver: Driver, need: str) -> str | None:
+    """Return which operations of a capability a driver does not implement, or None if it has them all."""
+    missing = " and ".join(name for name in OPERATIONS.get(need, ()) if not driver.implements(name))
+    return f"the driver of {shown_name(driver.name)} does not implement {missing}" if missing else None
 
 
 def options_needed(driver: Driver) -> dict[str, Mapping[str, str]]:

@@ -38,6 +38,10 @@ def declared_by(driver: object, name: str, kind: type[T]) -> T | None:
     return value if isinstance(value, kind) else None
 
 
+def has_members_api(driver: object) -> bool:
+    return declared_by(driver, "has_members_api", bool) is True
+
+
 def is_witness(driver: object, node: int) -> bool:
     """Return whether a driver declares that a node stores no data."""
     listed = getattr(driver, "witnesses", None)

@@ -71,6 +71,7 @@ class OwnDriver(Driver):
     ports: Mapping[str, int] = {"peer": 7400, "kafka": 9092, "http": 8080}
     group = "metadata"
     status_is_atomic = True
+    has_members_api = True
     options_for: Mapping[str, Mapping[str, str]] = {"messages": {"test_hooks": "true"}}
     client_ports = ("kafka", "http")
     service = Service("kafka", {"BOOTSTRAP_SERVERS": "{nodes}"})

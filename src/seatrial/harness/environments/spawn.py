@@ -142,8 +142,8 @@ async def _connect(cluster: ProcessCluster, lease: AddressLease, stack: AsyncExi
         cluster.attach(await _links(cluster, lease))
     if spec.links or spec.has_namespaces:
         cluster.make_place = partial(_newcomer, cluster, lease)
-        if not (driver.companions or isinstance(cluster, ProjectCluster) or cluster.has_engine):
-            cluster.make_places = partial(_places_with_peer, cluster, lease)
+    if not (driver.companions or isinstance(cluster, ProjectCluster)):
+        cluster.make_places = partial(_places_with_peer, cluster, lease)
 
 
 async def _boot_with_diagnosis(cluster: ProcessCluster) -> None:
@@ -423,7 +423,7 @@ async def _places_with_peer(cluster: ProcessCluster, lease: AddressLease, node: 
     places[node] = replace(places[node], clients=clients)
     if cluster.network is not None:
         await cluster.network.add_node(places[node])
-    if links := cluster.proxies or (cluster.network and cluster.network.clients):
+    if links := cluster.client_proxies:
         known = {proxy["name"] for proxy in _peer_proxies(cluster, lease, cluster.nodes)}
         proxies = _peer_proxies(cluster, lease, (*cluster.nodes, node)) if spec.nodes > 1 else []
         new = [proxy for proxy in proxies if proxy["name"] not in known]
