@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 import pytest
 from msgspec import structs
-from tests.harness.search.simulated import BASE, SimulatedPool, ran_in, search_in
+from tests.harness.search.simulated import BASE, SimulatedPool, accept_all, ran_in, search_in
 
 from seatrial.checkers.problems import Signature
 from seatrial.harness.search.findings.examination import examine
@@ -122,3 +122,12 @@ def test_one_bug_hides_no_other(seed, tmp_path):
         red = [bug for place, bug in enumerate(found) if place not in accepted]
         assert bugs_among(later.findings, bugs) == red, (bugs, accepted)
         assert later.validity == ("INVALID" if red else "VALID"), later.reason
+
+
+def test_accepting_one_search_is_enough_if_every_trial_has_the_faults_of_two_bugs_with_one_signature(tmp_path):
+    """The control without the reported faults finds the second bug, which a later search would otherwise report."""
+    bugs = [Bug("data", [Signature("nonlinearizable")], frozenset([kind])) for kind in ("pause", "clock-jump")]
+    plans = [["pause", "clock-jump"], ["pause", "kill", "clock-jump"]]
+    result = search(tmp_path / "first", bugs, plans)
+    assert sorted(bugs_among(result.findings, bugs), key=bugs.index) == bugs
+    assert search(tmp_path / "later", bugs, plans, findings=accept_all(tmp_path / "first")).validity == "VALID"

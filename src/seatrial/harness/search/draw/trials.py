@@ -5,7 +5,6 @@ Invariant: a trial depends only on the search's options and on its seed, apart f
 
 from __future__ import annotations
 
-import dataclasses
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property
@@ -30,10 +29,10 @@ from seatrial.harness.faults.process import Preempt
 from seatrial.harness.faults.registry import by_name
 from seatrial.harness.faults.targets import Target
 from seatrial.harness.faults.upgrade_plans import UPGRADE, with_upgrades
-from seatrial.harness.search.draw.cover import covering
 from seatrial.harness.search.draw.episodes import LARGE, MEDIUM, SMALL, Turn, draw_episodes, due_faults
 from seatrial.harness.search.draw.facts import Facts
 from seatrial.harness.search.draw.quotas import within_quotas, written_bytes
+from seatrial.harness.search.draw.values import values_in_turn
 from seatrial.harness.search.draw.workloads import OPERATIONS, supported_workloads, weighted_workloads
 from seatrial.harness.trial.settings.facts import starts_slowly
 from seatrial.harness.trial.settings.model import BadTrial, Trial
@@ -45,7 +44,7 @@ from seatrial.harness.trial.settings.table import option_text
 
 T = TypeVar("T")
 
-# The weights of the values that the trials cover. The first trial has those with the largest weights.
+# The weights of the values that the trials have. The first trial has those with the largest weights.
 USUAL_SIZE_WEIGHT: Final = 6
 OTHER_SIZES: Final = {1: 1, 5: 3}
 LARGE_VALUES_WEIGHTS: Final = {False: 11, True: 1}
@@ -53,7 +52,7 @@ SMALLEST_WEIGHT: Final = 2  # of a tunable's smallest number, because a trial ha
 SMALL_LIMITS_WEIGHTS: Final = {True: 7, False: 3}
 # Most trials of a system with a slow failover are brief. A trial always runs to its end, so a short search would
 # otherwise take many times its budget.
-BRIEF_WEIGHTS: Final = {True: 3, False: 2}
+BRIEF_TURNS: Final = (True, False, True, False, True)
 SEQUENCE: Final = 512  # The settings repeat after this many trials.
 VALUE_BYTES: Final = (4 << 10, 64 << 10)
 FOLLOWERS: Final = (Target.FOLLOWER, Target.FOLLOWERS)
@@ -70,7 +69,6 @@ class Settings:
     workloads: tuple[str, ...]
     tunables: dict[str, Any]
     has_small_limits: bool
-    is_brief: bool
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -184,16 +182,14 @@ class Space:
         scope = Scope(not_avoided or possible, setting_of(trial, self.driver))
         # A search is VALID only if each fault that the user has named took effect, even if it has only one trial.
         needs_every_fault = "faults" in self.fixed
-        turn = self._turn_of(number)
-        if facts.slower_failover_s and not self._is_slow:
-            turn = dataclasses.replace(turn, is_brief=number % sum(BRIEF_WEIGHTS.values()) < BRIEF_WEIGHTS[True])
+        turn = self._turn_of(number, is_slow=self._is_slow or bool(facts.slower_failover_s))
         plan = plan_of(draw_episodes(scope, turn, rng, needs_every_fault=needs_every_fault))
         if UPGRADE in self.choices:
             plan = with_upgrades(plan, trial.nodes, seed, may_downgrade=self.driver.allows_downgrade)
         tunables = self._option_texts(settings, written_bytes(plan, RATE, trial.value_size))
         return with_plan(replace(trial, faults=(), tunables=tunables), plan)
 
-    def _turn_of(self, number: int) -> Turn:
+    def _turn_of(self, number: int, *, is_slow: bool) -> Turn:
         """Return the place of a trial among its like. Single nodes count apart, because they allow fewer episodes."""
         settings = self._sequence[number]
         is_single = settings.nodes == 1
@@ -204,7 +200,7 @@ class Space:
         return Turn(
             number=len(like),
             size=self._size,
-            is_brief=settings.is_brief,
+            is_brief=is_slow and BRIEF_TURNS[number % len(BRIEF_TURNS)],
             has_operations=OPERATIONS in self.base.workloads,
             without_operations=len(without_operations),
             due=due_faults(order, len(like), self._size),
@@ -254,26 +250,23 @@ class Space:
 
     @cached_property
     def _sequence(self) -> _Lazy[Settings]:
-        return _Lazy(self._covering())
+        return _Lazy(self._successive_settings())
 
-    def _covering(self) -> Iterator[Settings]:
-        """Yield the settings of successive trials, so that each pair of values occurs in proportion to its weights."""
+    def _successive_settings(self) -> Iterator[Settings]:
+        rng = Rng(self.base.seed).child("settings")
+        sizes = values_in_turn(self._sizes(), rng.child("nodes"))
+        large_values = values_in_turn(LARGE_VALUES_WEIGHTS, rng.child("values"))
+        workloads = values_in_turn(self._workloads(), rng.child("workloads"))
+        small_limits = values_in_turn(SMALL_LIMITS_WEIGHTS, rng.child("limits"))
         tunables = {name: values for name, values in self.driver.tunables.items() if name not in self.base.options}
-        # Each factor is one setting, and maps its possible values to their weights.
-        factors: list[Mapping[Any, float]] = [self._sizes(), LARGE_VALUES_WEIGHTS, self._workloads()]
-        factors += [SMALL_LIMITS_WEIGHTS, *map(_weights_of, tunables.values())]
-        rng = Rng(self.base.seed)
-        brevities = covering([BRIEF_WEIGHTS if self._is_slow else {False: 1}], rng.child("brief"))
-        for nodes, is_large, workloads, is_small, *indexes in covering(factors, rng.child("cover")):
-            (is_brief,) = next(brevities)
-            drawn = {name: tunables[name][index] for name, index in zip(tunables, indexes, strict=True)}
+        indexes = {name: values_in_turn(_weights_of(tunables[name]), rng.child(f"option {name}")) for name in tunables}
+        while True:
             yield Settings(
-                nodes=nodes,
-                has_large_values=is_large,
-                workloads=workloads,
-                tunables=drawn,
-                has_small_limits=is_small,
-                is_brief=is_brief,
+                nodes=next(sizes),
+                has_large_values=next(large_values),
+                workloads=next(workloads),
+                tunables={name: values[next(indexes[name])] for name, values in tunables.items()},
+                has_small_limits=next(small_limits),
             )
 
     def _option_texts(self, settings: Settings, written: float) -> dict[str, str]:
