@@ -6,7 +6,15 @@ from tests.harness.search.made_up import accepting, failure, finished, searched
 
 from seatrial.checkers.problems import Harm, Signature
 from seatrial.harness.faults.registry import FAULTS
-from seatrial.harness.search.findings.effects import DEPOSING, SAME_EFFECT, has_deposed_leader
+from seatrial.harness.search.findings.effects import (
+    DEPOSING,
+    SAME_EFFECT,
+    has_deposed_leader,
+    is_less,
+    like,
+    majority_stops,
+    milder_faults,
+)
 from seatrial.harness.search.findings.examination import with_effects
 from seatrial.harness.search.findings.identity import Cause, Fit, explains
 from seatrial.harness.search.findings.stored_findings import StoredCause, StoredFinding
@@ -104,3 +112,39 @@ def test_the_kill_of_one_node_stays_in_the_repeat_of_a_run_that_also_killed_all(
     known = after("kill-all", (1, 2, 3))
     both = with_effects(structs.replace(known, events=[*known.events, *after("kill").events]), 3, [], [])
     assert searched(stored=accepting(known)).findings.accepted_faults_of(both, both.kinds, 3) == {"kill-all"}
+
+
+@pytest.mark.parametrize(
+    ("effects", "others", "expected"),
+    [
+        ("kill", "kill pause", True),
+        ("kill", "power-failure", True),
+        ("", "pause", True),
+        ("kill", "kill", False),
+        ("kill", "pause", False),
+        ("power-failure", "kill", False),
+        ("kill terminate", "kill", False),
+    ],
+)
+def test_effects_are_less_only_than_those_that_include_them_and_do_more(effects, others, expected):
+    assert is_less(frozenset(effects.split()), frozenset(others.split())) is expected
+
+
+def test_a_fault_is_like_any_of_several_and_is_replaced_by_the_nearest_milder_one():
+    assert like(["isolate", "kill"], ["cut", "kill", "pause"], 3) == {"cut", "kill"}
+    assert milder_faults({"kill", "terminate"}, ())["power-failure"] == "kill"
+
+
+@pytest.mark.parametrize(("status", "fatal"), [(0, ()), (1, ()), (-9, ("terminate",)), (-15, ("terminate",))])
+def test_a_graceful_stop_was_fatal_only_if_a_signal_ended_the_process(status, fatal):
+    assert after("terminate", status=status).fatal_kinds == fatal
+
+
+@pytest.mark.parametrize(("stopped", "nodes", "stops"), [(2, 3, ("kill",)), (2, 4, ()), (2, 5, ()), (3, 5, ("kill",))])
+def test_a_stop_of_half_of_the_nodes_is_no_majority(stopped, nodes, stops):
+    assert majority_stops(after("kill", tuple(range(stopped))).faults, nodes) == stops
+
+
+def test_a_follower_is_never_deposed():
+    samples = [StatusSample(time_ns=term, node=1, group="g", role="follower", term=term) for term in (1, 2)]
+    assert not has_deposed_leader(samples)

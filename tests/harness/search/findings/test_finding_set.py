@@ -6,8 +6,10 @@ from hypothesis import strategies as st
 from tests.harness.search.made_up import BASE, accepting, failure, finished, searched
 
 from seatrial.checkers.problems import Signature
+from seatrial.harness.search.findings.identity import Cause
 from seatrial.harness.search.present.summary import format_junit, format_summary
 from seatrial.harness.search.work.purposes import Drawn, Study
+from seatrial.harness.trial.shrinking.reproduction import Reproduction
 
 SIGNATURES = [
     *(Signature(name) for name in ("lost-write", "nonlinearizable", "term-went-back", "no-recovery")),
@@ -223,3 +225,125 @@ def test_problems_after_several_faults_are_one_finding_only_once_they_are_seen_t
     campaign = searched(finished(failure("cut kill", **LOST), failure("cut kill", name="retry-applied-twice")))
     assert len(titles_of(campaign)) == len(campaign.to_store(BASE)) == 2
     assert len(titles_of(shrunk(campaign))) == len(campaign.to_store(BASE)) == 1
+
+
+def reported_after(findings, kinds):
+    finding = findings.reported_for(Cause.of(failure(kinds, **LOST), 3))
+    return finding and finding.title
+
+
+@pytest.mark.parametrize("has_recurred", [True, False])
+def test_a_run_with_harsher_faults_is_accepted_only_if_it_recurs_with_the_entrys(has_recurred):
+    known = failure("kill", **LOST)
+    runs = [finished(failure("power-failure", **LOST), directory=name) for name in ("first", "second")]
+    campaign = searched(finished(known), *runs, stored=accepting(known))
+    first, second = campaign.findings.undecided()
+    campaign.decide(first, has_recurred=has_recurred)
+    assert campaign.findings.undecided() == [second]
+    campaign.decide(second, has_recurred=has_recurred)
+    assert titles_of(campaign) == ([] if has_recurred else [["lost-write after power-failure"]])
+    assert campaign.findings.is_new(known.problem.signature) is not has_recurred
+    assert [finding.title for finding in campaign.findings.accepted()] == ["lost-write after kill"]
+
+
+def test_a_failure_is_listed_under_its_finding_unless_the_accepted_bug_explains_it_and_still_exists():
+    known = failure("kill", **LOST)
+    others = [finished(failure(kinds, **LOST)) for kinds in ("cut kill", "pause")]
+    with_known = searched(finished(known), *others, stored=accepting(known)).findings
+    assert [reported_after(with_known, kinds) for kinds in ("kill", "cut kill", "pause")] == [
+        None,
+        None,
+        "lost-write after pause",
+    ]
+    without = searched(others[0], stored=accepting(known)).findings
+    assert [reported_after(without, kinds) for kinds in ("kill", "cut kill")] == [None, "lost-write after cut and kill"]
+
+
+@pytest.mark.parametrize(("kinds", "omitted"), [("cut kill", {"kill"}), ("kill", set()), ("cut pause", set())])
+def test_only_a_failure_with_further_faults_is_repeated_without_the_accepted_ones(kinds, omitted):
+    stored = [*accepting(failure("kill", **LOST)), *accepting(failure("cut", name="term-went-back"))]
+    seen = failure(kinds, **LOST)
+    assert searched(stored=stored).findings.accepted_faults_of(seen, seen.kinds, 3) == omitted
+
+
+@pytest.mark.parametrize(
+    ("known", "kinds", "omitted"),
+    [
+        (["kill"], "cut kill", {"kill"}),
+        (["kill"], "cut power-failure", {"power-failure"}),
+        (["kill"], "kill", set()),
+        (["kill", "pause"], "cut kill pause", {"kill", "pause"}),
+        (["kill", "pause", "latency"], "cut kill pause", set()),
+    ],
+)
+def test_a_failure_is_repeated_without_the_faults_of_up_to_two_measured_findings(known, kinds, omitted):
+    other = finished(failure("cut", name="term-went-back"))
+    campaign = shrunk(searched(other, *(finished(failure(kind, **LOST)) for kind in known)))
+    seen = failure(kinds, **LOST)
+    assert not campaign.findings.reported_faults_of(seen, seen.kinds, 3)
+    for finding in list(campaign.findings):
+        campaign.amend(finding, reproduction=Reproduction())
+    assert campaign.findings.reported_faults_of(seen, seen.kinds, 3) == omitted
+
+
+def test_an_open_entry_stands_for_the_finding_with_its_signature_and_faults():
+    (entry,) = searched(finished(failure("kill", **LOST))).to_store(BASE)
+    runs = [failure("kill", **LOST), failure("pause", **LOST), failure("kill", name="term-went-back")]
+    campaign = searched(*map(finished, runs), stored=[entry])
+    assert [campaign.findings.entry_of(finding) for finding in campaign.findings] == [entry, None, None]
+    assert campaign.findings.has_seen(entry)
+    assert not searched(finished(runs[2]), stored=[entry]).findings.has_seen(entry)
+
+
+def test_a_failure_that_names_its_function_is_one_finding_after_any_faults():
+    runs = [finished(failure(kinds, **DIED, place="export")) for kinds in ("kill", "pause")]
+    assert len(list(shrunk(searched(*runs)).findings)) == 1
+
+
+def test_a_title_lists_three_kinds_of_fault_and_counts_more():
+    titles = [
+        titles_of(searched(finished(failure(kinds, **LOST)))) for kinds in ("cut kill pause", "cpu cut kill pause")
+    ]
+    assert titles == [[["lost-write after cut and kill and pause"]], [["lost-write after 4 kinds of fault"]]]
+
+
+def test_among_equally_harmful_findings_a_short_script_comes_first():
+    runs = [finished(failure(" ".join(["kill"] * count), **DIED, place=place)) for count, place in ((6, "a"), (5, "b"))]
+    assert [finding.signature.place for finding in searched(*runs).findings.reported()] == ["b", "a"]
+
+
+def test_a_specific_error_is_reported_once_by_a_run_that_no_entry_may_explain():
+    runs = [finished(failure(kinds, **DIED, place="export")) for kinds in ("kill", "pause")]
+    assert not any(finding.is_matched_by_faults for finding in searched(*runs).findings)
+    known = failure("kill", **LOST)
+    runs = [finished(failure(kinds, **LOST)) for kinds in ("cut kill", "pause")]
+    assert titles_of(searched(*runs, stored=accepting(known))) == [["lost-write after pause"]]
+
+
+def test_a_finding_keeps_at_most_two_runs_that_may_have_other_causes():
+    runs = [finished(failure(f"kill {kind}", **LOST)) for kind in ("cut", "pause", "latency", "cpu", "clock-jump")]
+    (finding,) = searched(*runs).findings
+    assert [run.failure.kinds for run in finding.set_aside] == [("kill", "pause"), ("kill", "latency")]
+
+
+def test_a_failure_with_another_signature_is_merged_although_its_run_is_deleted():
+    runs = [finished(failure("kill", **LOST), directory="kept"), finished(failure("kill", **DIED), directory="deleted")]
+    merged = searched().findings
+    merged.include(searched(*runs).findings, is_kept=lambda run: run.directory.name == "kept")
+    assert len(merged.reported()) == 2
+
+
+def test_each_of_two_entries_that_explain_a_run_has_recurred():
+    known = failure("kill", **LOST)
+    stored = [*accepting(known), *accepting(failure("cut kill", **LOST), is_minimal=False), *accepting(failure("cut"))]
+    findings = searched(finished(known), stored=stored).findings
+    assert [findings.has_seen(entry) for entry in stored] == [True, True, False]
+
+
+@pytest.mark.parametrize(("faults", "groups"), [("cut kill", 1), ("cut pause", 2)])
+def test_a_problem_that_a_shrunk_script_also_shows_joins_it_unless_its_own_run_lacks_those_faults(faults, groups):
+    campaign = searched(finished(failure("kill", **LOST)), finished(failure(faults, name="nonlinearizable")))
+    lost, stale = campaign.findings
+    campaign.amend(lost, is_minimal=True, companions=frozenset([stale.signature]))
+    assert len(titles_of(campaign)) == groups
+    assert len(titles_of(shrunk(campaign))) == 2

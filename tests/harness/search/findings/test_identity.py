@@ -87,17 +87,17 @@ def draw_failure(rng, entry, stored):
     return failure, rng.choice([1, 3, 3, 5])
 
 
-@pytest.mark.slow
-def test_an_entry_accepts_exactly_what_it_did_in_release_0_7():
+@pytest.mark.parametrize("entries", [500, pytest.param(2500, marks=pytest.mark.slow)])
+def test_an_entry_accepts_exactly_what_it_did_in_release_0_7(entries):
     rng, fits = random.Random(1), Counter()
-    for _ in range(2500):
+    for _ in range(entries):
         entry, stored = draw_entry(rng)
         for _ in range(4):
             failure, nodes = draw_failure(rng, entry, stored)
             fit = explains(entry.known, Cause.of(failure, nodes))
             assert fit is FITS[release_0_7.cover_of(entry, failure, nodes)], (entry, failure, nodes)
             fits[fit] += 1
-    assert min(fits[fit] for fit in Fit) >= 50
+    assert min(fits[fit] for fit in Fit) >= entries / 50
 
 
 @pytest.mark.parametrize(("stored", "fits"), [({}, [Fit.YES, Fit.YES]), ({"has_lost": True}, [Fit.YES, Fit.NO])])
