@@ -139,7 +139,8 @@ CONTENTS_SEEN: Final = Need(
 )
 LEFT_IN_DOUBT: Final = Need(
     {CountKind.WRITES_IN_DOUBT: "{n} write{s} got no response, and each key was read later"},
-    "no write was left without a response, and read later; use --workload kv, and omit --clients",
+    "no write was left without a response, and read later; that requires --workload kv and --consistency "
+    "linearizable, without --clients",
 )
 TWINS_COMPARED: Final = Need(
     {CountKind.TWINS_COMPARED: "{n} object{s} compared with twins"},
