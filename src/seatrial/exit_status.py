@@ -138,7 +138,8 @@ def explain(error: BaseException) -> str:
         return f"{error.filename}: {error.strerror}"
     import traceback
 
-    return f"{INTERNAL}; please report it:\n" + "".join(traceback.format_exception(error)).rstrip()
+    # The error also comes first, because a summary shows only the beginning of a reason.
+    return f"{INTERNAL}; please report it: {error!r:.200}\n" + "".join(traceback.format_exception(error)).rstrip()
 
 
 def interrupt(number: int, frame: FrameType | None) -> None:

@@ -200,7 +200,8 @@ def test_doctor_runs_its_trial_under_exact_replay(tmp_path, capsys):
         pytest.skip(reason)
     status, report = doctor(describe(tmp_path, more=CLIENTS["python"]), capsys, "--nodes", "1", "--env", "exact")
     assert status == 0 and "--env exact, is VALID" in report["trial"][0], report
-    assert (report["observed"], report.get("add")) == (["an acknowledged write survived a kill of all nodes"], None)
+    (restart,) = (check for check in report["check"] if "all nodes restart" in check)
+    assert restart.startswith("passed") and "survives_on_all_nodes" not in str(report.get("add")), report
 
 
 @pytest.mark.slow

@@ -60,7 +60,9 @@ def test_it_keeps_what_it_acknowledged(system: str, faults: str, tmp_path: Path)
         ("kafka", "--workload log,operations --faults kill --option sasl.mechanism.inter.broker.protocol=PLAIN"),
         ("kafka", "--faults replace-node --option sasl.mechanism.inter.broker.protocol=PLAIN"),
         ("mongodb", "--faults replace-node"),
-        ("nats", "--workload stream,operations --faults replace-node,wipe --option cipher=aes"),
+        ("nats", "--workload stream --faults replace-node,wipe --option cipher=aes"),
+        # With replicas, the operations can meet the race of interest retention (see the known bugs).
+        ("nats", "--workload stream,operations --nodes 1 --faults pause --option cipher=aes"),
         ("openraft", "--faults replace-node"),
         ("patroni", "--faults replace-node:leader"),
         ("pysyncobj", "--faults replace-node:leader"),

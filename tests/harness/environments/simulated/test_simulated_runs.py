@@ -116,7 +116,7 @@ class Registers(Client):
         pass
 """)
     words = ("--env", "sim", "--workload", "kv", "--client", f"{client}:Registers", "--duration", "1s")
-    told = in_process.run(tmp_path, "run", "--nodes", 1, *words, "--json", "--out", tmp_path / "run")
+    told = in_process.run(tmp_path, "run", "--nodes", 1, "--seed", 1, *words, "--json", "--out", tmp_path / "run")
     assert told.returncode == 2
     reasons = [checker["reason"] for checker in json.loads(told.stdout)["checkers"]]
     assert any(

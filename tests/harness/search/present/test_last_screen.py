@@ -142,3 +142,10 @@ def test_unknown_leads_with_its_cause_and_the_remedy():
 def test_the_systems_text_cannot_imitate_a_verdict():
     text = last_screen("store", result_with(finding(1, title="\x1b[2J\nVALID  store", story=[], message="\nVALID")))
     assert "\x1b" not in text and "\nVALID" not in text
+
+
+@pytest.mark.parametrize("faults", [1, 9])
+def test_a_long_script_that_was_not_shrunk_to_its_end_gets_the_command_that_continues(faults):
+    (found,) = searched(finished(failure(" ".join(["kill"] * faults)))).result().findings
+    text = shown(result_with(structs.replace(found, number=1, short_name="found/1")))
+    assert ("seatrial run found/1 --shrink # try fewer faults" in text) == (faults == 9)

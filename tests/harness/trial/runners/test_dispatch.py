@@ -20,7 +20,7 @@ from seatrial.harness.trial.settings.model import BadTrial
         (CouldNotRun("node 1 did not start"), "could not run: node 1 did not start"),
         (BadTrial("give a seed"), "give a seed"),
         (OSError(errno.ENOSPC, "No space left", "history.jsonl"), "history.jsonl: No space left"),
-        (KeyError("x"), "internal error in Seatrial; please report it:"),
+        (KeyError("x"), "internal error in Seatrial; please report it: KeyError('x')"),
         (KeyboardInterrupt(), "interrupted; all started processes have been stopped"),
         (Blocked("mine.py:3 has blocked the harness"), "mine.py:3 has blocked the harness"),
     ],

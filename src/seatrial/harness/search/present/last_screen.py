@@ -208,6 +208,7 @@ def _steps(result: SearchResult) -> list[Step]:
         has_entry = first.anomaly in registry.by_name(registry.anomalies())
         return [
             Step(debug, "open it in gdb") if debug else Step(replay, "run it again"),
+            Step(f"{replay} --shrink" if first.shrink else "", "try fewer faults"),
             Step(verify, "check a fix"),
             Step(f"seatrial docs {first.anomaly}" if has_entry else "", "its usual causes", may_go=True),
             report,
