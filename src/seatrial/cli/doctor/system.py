@@ -121,6 +121,10 @@ class Report:
 
     def add(self, kind: str, text: str) -> None:
         self.entries.setdefault(kind, []).append(text)
+        self.announce(kind, text)
+
+    def announce(self, kind: str, text: str) -> None:
+        """Print a line that is no result, and so is not part of the JSON."""
         if not self._quiet:
             print(format_entry(kind, text), flush=True)
 
@@ -192,6 +196,7 @@ def _report_checklist(options: Mapping[str, Any], trial: Trial, root: Path, repo
     space = dataclasses.replace(space, fixed={*options, *workloads, "seed"})  # A search may choose the others.
     checklist, facts = Checklist(planned_items(space, trial.seed)), probed_facts(space)
     space = dataclasses.replace(space, base=replace(space.base, deletions="never"))
+    report.announce("note", "the system is ready for a trial; its checklist follows, and can take five minutes")
     for item in run_checklist(checklist, facts, space, root):
         report.add("check", "\n".join(item_lines(item, margin=LABEL_WIDTH)))
         if item.state is ItemState.FAILED:
