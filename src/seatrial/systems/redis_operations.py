@@ -15,8 +15,8 @@ EXPIRE_COMMANDS = {"EX": "EXPIRE", "PX": "PEXPIRE", "EXAT": "EXPIREAT", "PXAT": 
 EXISTING = "{exists.types.*}"
 SCRIPT = "return redis.call('APPEND', KEYS[1], redis.call('SPOP', KEYS[2]) or ARGV[1])"
 LIBRARY = "#!lua name={key}\nredis.register_function('{key}', function() return '{text}' end)"
-# The fields that each server takes from its own clock, and those that show the layout in memory.
-CLOCKS = ("XINFO STREAM.*-time",)
+# The fields that depend on each server's own clock, and those that show the layout in memory.
+CLOCKS = ("XINFO STREAM.*-time", "XINFO STREAM.*-tracked")  # A stream forgets the ids of its producers with age.
 LAYOUTS = ("XINFO STREAM.radix-tree-*", "ARINFO", "VINFO", "VLINKS")
 
 
