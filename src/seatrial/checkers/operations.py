@@ -207,7 +207,8 @@ class Operations:
             yield from habits.omissions()
             yield from self.comparison.tally.account(habits)
         yield from self.comparison.twins.omissions()
-        yield Count(CountKind.TWINS_COMPARED, "", len(self.comparison.twins.compared))
+        if compared := self.comparison.twins.compared:
+            yield Count(CountKind.TWINS_COMPARED, "", len(compared))
         yield from self._across_restarts(evidence)
         yield from self._across_faults(evidence)
         yield from self._uncompared(evidence)
