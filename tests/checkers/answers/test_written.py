@@ -2,8 +2,8 @@ import pytest
 
 from seatrial.checkers.answers.comparison import Comparison
 from seatrial.checkers.answers.fields import Answer
-from seatrial.checkers.answers.log import Change, Policy, Question
-from seatrial.checkers.answers.written import Written
+from seatrial.checkers.answers.log import Change, Declaration, Policy, Question
+from seatrial.checkers.answers.written import Written, constants_in
 from seatrial.harness.drivers.toml_operations import operations_client
 from seatrial.harness.drivers.toml_schema import OperationTable, SystemFile
 from seatrial.harness.workloads.operations import operations_of
@@ -32,3 +32,13 @@ def test_a_double_in_a_command_counts_as_written():
     written.add_change(Change("ZADD", "n1", "{key}:scores 0.10 first"))
     written.add_answer(Question("object", "n1"), Answer({"score": 0.1, "total": 0.2}, "n1"))
     assert (written.is_likely("object", "score"), written.is_likely("object", "total")) == (True, False)
+
+
+@pytest.mark.parametrize("number", ["NaN", "Infinity", "-Infinity", "1e999"])
+def test_a_body_may_have_a_float_that_is_not_finite(number):
+    body = f'{{"limit": {number}, "price": -1e-30}}'
+    written = Written([Declaration(name="add", reads=False, has_key=True, constants=constants_in(body))])
+    written.add_change(Change("add", "n1", {"json": body}))
+    written.add_answer(Question("object", "n1"), answer := Answer({"price": -1e-30}, "n1"))
+    assert written.is_likely("object", "price")
+    assert written.differ_in_fixed_float("price", answer, Answer({"price": 0.0}, "n1"))

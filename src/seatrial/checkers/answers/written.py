@@ -6,7 +6,6 @@ Generated text identifies itself. A small number may equal a counter by chance, 
 from __future__ import annotations
 
 import json
-import math
 import re
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator
@@ -22,6 +21,7 @@ DISTINCT_MIN: Final = 4  # values that a field must have returned, to rule out c
 MANY_MATCHES: Final = 8  # With so many, a third of the objects is enough, because a read may garble half of them.
 WORDS_MAX: Final = 64  # of a command
 _DECIMAL: Final = re.compile(r"[+-]?\d{1,30}(\.\d*)?([eE][+-]?\d{1,2})?")
+_FLOAT: Final = re.compile(r"-?\d+[.e][-+\de]+")  # the text of a field with a finite one
 Argument: TypeAlias = tuple[str, str, str]  # the names of a read, of a change, and of an argument of that change
 
 
@@ -39,8 +39,8 @@ class Written:
         self._constants = {one.name: one.constants for one in declared if not one.reads}
         self._fixed: defaultdict[str, set[float]] = defaultdict(set)  # by the name of their field
         for path, text in chain.from_iterable(self._constants.values()):
-            if isinstance(number := json.loads(text), float) and math.isfinite(number):
-                self._fixed[_last_name(path)].add(number)
+            if _FLOAT.fullmatch(text):
+                self._fixed[_last_name(path)].add(float(text))
         self._values: defaultdict[str, set[str]] = defaultdict(set)  # by key
         self._named: defaultdict[str, set[tuple[str, str]]] = defaultdict(set)  # by key, with their fields' names
         self._last: dict[str, Change] = {}
@@ -140,7 +140,7 @@ def _floats_in(value: Json) -> Iterator[tuple[str, str]]:
     words = value.split(" ", WORDS_MAX) if isinstance(value, str) else []
     yield from ((str(at), repr(float(word))) for at, word in enumerate(words) if _DECIMAL.fullmatch(word))
     for path, (*_, text) in _fields_of(value).items():
-        if isinstance(json.loads(text), float):
+        if _FLOAT.fullmatch(text):
             yield path, text
 
 
