@@ -495,8 +495,10 @@ class Comparison:
         before = before and self.expiries.baseline(before)
         if before is None and question.key in self.listings.unlisted:
             self._suspect_unlisted(replies, habits)
-        existed = before and habits.exists(before.answers[0]) and self.objects.has_fault_followed(before.position)
-        if before is None or replies.late or not existed:
+        if before is None or replies.late or not self.objects.has_fault_followed(before.position):
+            return None
+        answers = (before.answers[0], *replies.answers) if habits.must_declare else before.answers[:1]
+        if not any(map(habits.exists, answers)):
             return None
         if mismatches := self.expiries.mismatches(replies, before):
             self.expiries.suspect(before, [self._finding(one) for one in mismatches])

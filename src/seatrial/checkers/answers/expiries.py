@@ -65,6 +65,10 @@ class _Aged:
         """Return the replies up to the first at or after this time."""
         return _Aged(self.replies[: 1 + bisect_left(self.replies, time_ns, key=lambda one: one.time_ns)])
 
+    def most(self, path: str) -> int:
+        """Return the largest number of values that it has had at a path."""
+        return max(answer.count(path) for one in self.replies for answer in one.answers)
+
     def counts_down(self, path: str) -> bool:
         answers = [one.answers[0] for one in self.replies if one.answers]
         has_grown = any(has_risen(path, *pair) for pair in pairwise(answers))
@@ -249,7 +253,8 @@ class Expiries:
         habits, paths = self._habits[mismatch.question.read], dict(mismatch.differences)
         if not all(replies.answers for twin in twins for replies in (twin.first, twin.last)):
             return None
-        if not all(habits.exists(twin.last.answers[0]) for twin in twins):
+        has_appeared = not habits.exists(mismatch.expected)
+        if any(habits.exists(twin.last.answers[0]) == has_appeared for twin in twins):
             return None
         if mismatch.actual is not None and EXISTENCE not in paths:
             unpredictable = self._objects.unpredictable(mismatch.question.key)
@@ -278,8 +283,10 @@ def _explained_by(twin: _Aged, mismatch: Mismatch, habits: Habits) -> Iterator[s
             has_other_paths = not all(map(is_of_whole_list, mismatch.differences))
             is_explained = has_other_paths or field_of(path) in map(field_of, changed)
         elif path in changed:
-            has_gained_time = habits.must_declare and has_risen(path, before, after) and twin.counts_down(path)
-            is_explained = not (has_gained_time or (has_less and loss > max(0, loss_of_twin)))
+            has_gained_time = has_risen(path, before, after) and twin.counts_down(path)
+            has_gained_elements = after.count(path) > max(before.count(path), twin.most(path))
+            has_gained = habits.must_declare and (has_gained_time or has_gained_elements)
+            is_explained = not (has_gained or (has_less and loss > max(0, loss_of_twin)))
         else:  # The twin may have lost it before it was first read.
             has_fewer = old.count(path) <= after.count(path) < before.count(path)
             is_explained = has_fewer or old.without_key(path) == after.without_key(path)

@@ -1,0 +1,71 @@
+"""Under edition 0.8, `expires` excuses only what a twin of the same age shows too."""
+
+import asyncio
+import math
+from dataclasses import replace
+from functools import partial
+
+import pytest
+from tests.harness.trial.live.generated_store import Store, method_of, now, record_of
+from tests.harness.trial.live.test_declared_stores import case_of, verdict_of
+
+from seatrial.api import Client, Failed
+from seatrial.assumptions import Edition
+from seatrial.harness.trial.judge.checking import Checks, judge
+from seatrial.harness.workloads.operations import Operation
+
+
+class Tables(Store):
+    """Every table may expire, and each of its rows does."""
+
+    def __init__(self, case):
+        super().__init__(case)
+        self.tables = {}
+
+    def restart(self, episode):
+        for table in self.tables.values():
+            if self.case.damage == "undoes-drop":
+                table["until"] = math.inf
+            elif self.case.damage == "doubles-rows":
+                table["rows"] *= 2
+            elif self.case.damage == "forgets":
+                table["until"] = 0
+
+    def _table(self, key):
+        table = self.tables.get(key)
+        return table if table and now() < table["until"] else None
+
+    async def change(self, name, client, key, value):
+        await asyncio.sleep(0.001)
+        table = self._table(key)
+        if name == "create":
+            self.tables[key] = table or {"rows": [], "until": now() + 10}
+        elif table is None:
+            raise Failed("no such table")
+        elif name == "add":
+            table["rows"].append((value, now() + 3))
+        else:
+            table["until"] = 0
+
+    async def describe(self, client, key):
+        table = self._table(key)
+        return table and {"kind": "table", "rows": [value for value, until in table["rows"] if now() < until]}
+
+    def client_class(self):
+        changes = {"create": {"expires": True}, "add": {}, "drop": {}}
+        operations = [
+            *(Operation(name=name, send=method_of(partial(self.change, name)), **how) for name, how in changes.items()),
+            Operation(name="describe", send=method_of(self.describe), reads=True),
+        ]
+        return type("Tables", (Client,), {f"operation {one.name}": one for one in operations})
+
+
+def verdict(case):
+    return verdict_of(judge(record_of(Tables(case)), Checks()))
+
+
+@pytest.mark.parametrize("damage", ["undoes-drop", "doubles-rows"])
+def test_an_object_that_may_expire_must_not_gain_data_in_a_fault(damage):
+    case = case_of(damage, objects=6)
+    assert verdict(case) == "INVALID"
+    assert verdict(replace(case, damage="")) == verdict(replace(case, edition=Edition.V0_7)) == "VALID"
