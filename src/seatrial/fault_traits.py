@@ -19,6 +19,7 @@ class Trait(StrEnum):
         ERASES_DATA: Its targets lose all their data.
         FREEZES_PROCESS: The processes of its targets keep their memory and connections, but do not run.
         CUTS_LINKS: Its targets are cut off from other nodes, but clients still reach them.
+        MOVES_CLOCKS: The wall clocks of its targets are wrong, so their deadlines may pass early or late.
         NEEDS_LOAD: It acts on requests, or on the work that they cause, so the clients send throughout.
         WORKS_WHEN_IDLE: It takes effect without any request, so the clients may be silent.
     """
@@ -30,6 +31,7 @@ class Trait(StrEnum):
     ERASES_DATA = "erases-data"
     FREEZES_PROCESS = "freezes-process"
     CUTS_LINKS = "cuts-links"
+    MOVES_CLOCKS = "moves-clocks"
     NEEDS_LOAD = "needs-load"
     WORKS_WHEN_IDLE = "works-when-idle"
 

@@ -138,6 +138,7 @@ class Faulted(_Entry, frozen=True):
     is_graceful: bool = False
     severity: Severity = Severity.MILD
     slows_links: bool = False
+    moves_clocks: bool = False
 
 
 class Peak(_Entry, frozen=True):

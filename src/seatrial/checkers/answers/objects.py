@@ -44,6 +44,7 @@ class Objects:
         self._keyless = _Changes()
         self._last_keyless: dict[str, tuple[int, Change]] = {}  # by operation, with its position
         self._crashed_at = NEVER
+        self._have_clocks_moved = False
         self._faulted_at: dict[Severity, int] = {}
         self.episodes = 0
         self.are_links_merely_slow = False  # in the last episode
@@ -81,6 +82,7 @@ class Objects:
     def add_fault(self, fault: Faulted, position: int) -> None:
         self.episodes, self.are_links_merely_slow = fault.episodes, fault.slows_links
         self._faulted_at[fault.severity] = position
+        self._have_clocks_moved |= fault.moves_clocks
         if not fault.is_graceful:
             self._crashed_at = position
 
@@ -150,8 +152,11 @@ class Objects:
         return self._is_certain(key) and self._of(key).expiring_at == NEVER
 
     def is_expiring(self, key: str) -> bool:
-        """Return whether the object must stay as it is, apart from what expires."""
-        return self._is_certain(key) and self._of(key).expiring_at != NEVER
+        """Return whether the object must stay as it is, apart from what expires.
+
+        Once a fault has moved the clocks, no twin can show when a deadline should pass.
+        """
+        return self._is_certain(key) and self._of(key).expiring_at != NEVER and not self._have_clocks_moved
 
     def _is_certain(self, key: str) -> bool:
         own = self._of(key)

@@ -236,7 +236,7 @@ class StallOutput(Fault):
 class ClockSkew(Fault):
     """Offset the targets' wall clocks, and make their clocks run too fast or too slow."""
 
-    traits: ClassVar[Collection[Trait]] = ()
+    traits: ClassVar[Collection[Trait]] = (Trait.MOVES_CLOCKS,)
     needs: ClassVar[str] = "clocks"
     takes_out: ClassVar[bool] = False
     offset_ms: Annotated[float, msgspec.Meta(ge=-CENTURY_MS, le=CENTURY_MS)] = 0
@@ -259,7 +259,7 @@ class ClockSkew(Fault):
 class ClockJump(Fault):
     """Make the targets' wall clocks jump repeatedly to a random offset, forward or backward."""
 
-    traits: ClassVar[Collection[Trait]] = ()
+    traits: ClassVar[Collection[Trait]] = (Trait.MOVES_CLOCKS,)
     needs: ClassVar[str] = "clocks"
     takes_out: ClassVar[bool] = False
     offset_ms: Period = 60_000  # the maximum

@@ -116,6 +116,8 @@ def now():
 
 
 class Store:
+    fault, traits = "kill", None  # of each episode
+
     def __init__(self, case):
         self.case, self.habits = case, case.habits
         self.has_engine = True  # Its time is virtual, too.
@@ -331,8 +333,8 @@ async def _run(store):
     async def has_run(episode):
         await checks.operations.prepare_episode()
         await asyncio.sleep(1)
-        fields = {"type": "inject", "id": len(faults) // 2, "fault": "kill", "description": ""}
-        kill = FaultEvent(time_ns=collected.recorder.now_ns(), **fields)
+        fields = {"type": "inject", "id": len(faults) // 2, "fault": store.fault, "description": ""}
+        kill = FaultEvent(time_ns=collected.recorder.now_ns(), traits=store.traits, **fields)
         faults.extend([kill, replace(kill, type="heal", bit=True)])
         checks.operations.on_fault(kill)
         store.restart(episode)

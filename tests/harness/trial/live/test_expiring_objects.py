@@ -11,6 +11,7 @@ from tests.harness.trial.live.test_declared_stores import case_of, verdict_of
 
 from seatrial.api import Client, Failed
 from seatrial.assumptions import Edition
+from seatrial.harness.faults.registry import by_name
 from seatrial.harness.trial.judge.checking import Checks, judge
 from seatrial.harness.workloads.operations import Operation
 
@@ -69,3 +70,10 @@ def test_an_object_that_may_expire_must_not_gain_data_in_a_fault(damage):
     case = case_of(damage, objects=6)
     assert verdict(case) == "INVALID"
     assert verdict(replace(case, damage="")) == verdict(replace(case, edition=Edition.V0_7)) == "VALID"
+
+
+@pytest.mark.parametrize(("kind", "result"), [("clock-skew", "VALID"), ("clock-jump", "VALID"), ("kill", "INVALID")])
+def test_only_a_fault_of_the_clocks_may_end_an_object_before_its_deadline(kind, result):
+    store = Tables(case_of("forgets"))
+    store.fault, store.traits = kind, tuple(by_name(kind).traits)
+    assert verdict_of(judge(record_of(store), Checks())) == result

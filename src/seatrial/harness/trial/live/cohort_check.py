@@ -99,6 +99,7 @@ class CohortCheck:
                 is_graceful=event.has(Trait.GRACEFUL),
                 severity=Severity.of(set(filter(event.has, Trait))),
                 slows_links=self._slows_links,
+                moves_clocks=event.has(Trait.MOVES_CLOCKS),
             )
         )
         if self._absence_s:
