@@ -196,9 +196,14 @@ def test_a_written_field_that_varies_without_a_fault_is_a_finding(seed, share):
     assert "intended" not in "".join([*doubts_in(result), *(one.message for one in result.problems.values())])
 
 
-@pytest.mark.parametrize(("cause", "verdict"), [("a restart", "INVALID"), ("a slow task", "UNKNOWN")])
-def test_a_difference_that_a_line_could_excuse_must_recur_when_its_fault_is_repeated(cause, verdict):
+@pytest.mark.parametrize(
+    ("cause", "verdict", "faults"),
+    [("a restart", "INVALID", 3), ("a slow task", "UNKNOWN", 3), ("upgrade", "INVALID", 2)],
+)
+def test_a_difference_that_a_line_could_excuse_must_recur_when_its_fault_is_repeated(cause, verdict, faults):
     class Sweeping(DeclaredStore):
+        fault = "upgrade" if cause == "upgrade" else "kill"
+
         def restart(self, episode):
             for shelf in self.replicas[1].values() if cause == "a restart" or not self._restarts else ():
                 shelf["is_swept"] = True
@@ -209,7 +214,7 @@ def test_a_difference_that_a_line_could_excuse_must_recur_when_its_fault_is_repe
 
     record = record_of(Sweeping(case_of()))
     result = judge(record, Checks())
-    assert (verdict_of(result), sum(event.type == "inject" for event in record.evidence.faults)) == (verdict, 3)
+    assert (verdict_of(result), sum(event.type == "inject" for event in record.evidence.faults)) == (verdict, faults)
     assert 'ignore = ["swept"]' in "".join([*doubts_in(result), *(one.message for one in result.problems.values())])
 
 

@@ -13,6 +13,7 @@ from seatrial.checkers.answers.rules import Finding
 from seatrial.checkers.answers.sequences import Severity, Timing
 from seatrial.env import Rng
 from seatrial.fault_traits import Trait
+from seatrial.harness.faults.upgrade_plans import UPGRADE
 from seatrial.harness.workloads.base import Endpoint
 from seatrial.harness.workloads.cohort import Cohort
 from seatrial.harness.workloads.cohort_sender import CohortSender
@@ -48,6 +49,7 @@ class CohortCheck:
         self._has_script = bool(workload.sequences)  # Its objects are fresh twins already.
         self._has_ended = False
         self._to_confirm: list[list[Finding]] = []  # for each episode that is yet to be repeated
+        self._upgrades: set[int] = set()  # the numbers of the episodes that have changed a node's build
         self._recurring: list[str] = []  # the twins of the current one
         self._checked_keys = 0
         self._episodes = 0  # that have begun
@@ -93,6 +95,8 @@ class CohortCheck:
         if event.type != "inject":
             return
         self._is_unread = True
+        if event.fault == UPGRADE.kind:
+            self._upgrades.add(self._episodes)
         self._log.add(
             Faulted(
                 self._episodes,
@@ -133,12 +137,17 @@ class CohortCheck:
 
         If there are any, make the final check first, so that no other object meets a fault that the plan lacks.
         """
-        if self.cohort.is_small or self._has_script or not self._comparison.recurrences.originals():
+        if self.cohort.is_small or self._has_script or not self._repeatable():
             return []
         await self.check(is_final=True)
-        by_episode = sorted(self._comparison.recurrences.originals().items())
+        by_episode = sorted(self._repeatable().items())
         self._to_confirm, self._has_ended = [list(findings.values()) for _, findings in by_episode], True
         return [episodes - 1 for episodes, _ in by_episode]
+
+    def _repeatable(self) -> dict[int, dict[str, Finding]]:
+        """Return the findings to confirm, except those of an upgrade. Repeating that would do nothing."""
+        by_episode = self._comparison.recurrences.originals()
+        return {episodes: findings for episodes, findings in by_episode.items() if episodes not in self._upgrades}
 
     def _expiring_keys(self) -> list[str]:
         """Return the retired objects that await a twin. What has changed in one fault must not hide a later loss."""
