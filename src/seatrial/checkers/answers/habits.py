@@ -185,7 +185,7 @@ class Habits:
         return {} if EXISTENCE in found else found
 
     def garbled(self, before: Answer, after: Answer) -> dict[str, str]:
-        """Return the differences in which a value of the client has been replaced by one that it never wrote."""
+        """Return the differences in which a value of the last change has given way to one that was never written."""
         if before.equals(after):
             return {}
 
@@ -193,7 +193,8 @@ class Habits:
             old, new = set(before.fields[path]), set(after.fields.get(path, ()))
             if old == new or before.count(path) != after.count(path) or self.is_declared_ignored(path):
                 return False
-            return self._written.has_any(after.key, old - new) and not self._written.has_any(after.key, new - old)
+            was_last = self._written.has_in_last_change(after.key, old - new)  # A later change may clear it late.
+            return was_last and not self._written.has_any(after.key, new - old)
 
         paths = set(filter(is_replaced, before.fields))
         found = differences(before, after, self.is_declared_ignored) if paths else {}

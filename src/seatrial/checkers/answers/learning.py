@@ -178,15 +178,20 @@ class Learner:
         return bool(arrivals)
 
     def _arrivals(self, ageing: Ageing, habits: Habits) -> dict[str, str]:
-        """Return the differences in which elements have come or gone, or a value of the client has appeared."""
-        before, after = ageing.before, ageing.after
+        """Return the differences in which elements have come or gone, or a value of the client has.
+
+        Such a value can go only soon after a later change, such as one that clears it.
+        """
+        before, after, written = ageing.before, ageing.after, self._written
 
         def is_arrival(path: str) -> bool:
             if before.count(path) != after.count(path):
                 return True
-            new = set(after.fields.get(path, ())).difference(before.fields.get(path, ()))
-            is_setting = self._written.has_named(after.key, path, new)
-            return is_setting or (habits.may_be_written(path) and self._written.has_any(after.key, new))
+            ours, theirs = (set(one.fields.get(path, ())) for one in (before, after))
+            gone, new = ours - theirs if ageing.age_s <= SETTLING_S_MAX else set(), theirs - ours
+            is_cleared = written.has_any(after.key, gone) and not written.has_in_last_change(after.key, gone)
+            is_setting = written.has_named(after.key, path, new)
+            return is_setting or (habits.may_be_written(path) and (is_cleared or written.has_any(after.key, new)))
 
         return {path: text for path, text in ageing.differences.items() if is_arrival(path)}
 

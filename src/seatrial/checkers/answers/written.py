@@ -8,7 +8,7 @@ from __future__ import annotations
 import json
 import re
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from contextlib import suppress
 from itertools import chain
 from typing import Final, NamedTuple, TypeAlias
@@ -42,6 +42,7 @@ class Written:
             if _FLOAT.fullmatch(text):
                 self._fixed[_last_name(path)].add(float(text))
         self._values: defaultdict[str, set[str]] = defaultdict(set)  # by key
+        self._last_values: dict[str, set[str]] = {}
         self._named: defaultdict[str, set[tuple[str, str]]] = defaultdict(set)  # by key, with their fields' names
         self._last: dict[str, Change] = {}
         self._texts: set[str] = set()
@@ -55,7 +56,8 @@ class Written:
     def add_change(self, change: Change) -> None:
         self._last[change.key] = change
         self._texts.update(texts := [f'"{text}' for text in change.texts])
-        self._values[change.key].update(texts, _arguments_of(change).values())
+        self._last_values[change.key] = {*texts, *_arguments_of(change).values()}
+        self._values[change.key] |= self._last_values[change.key]
         arguments = change.value.values() if isinstance(change.value, dict) else ()
         sent = chain(self._constants.get(change.operation, ()), *map(constants_in, arguments))
         self._named[change.key].update((_last_name(path), text) for path, text in sent)
@@ -106,8 +108,10 @@ class Written:
 
     def has_any(self, key: str, values: Iterable[str]) -> bool:
         """Return whether the client wrote one of these values to an object."""
-        written = self._values.get(key, ())
-        return any(value in written or _start_of(value) in written for value in values)
+        return _has_any(self._values.get(key, ()), values)
+
+    def has_in_last_change(self, key: str, values: Iterable[str]) -> bool:
+        return _has_any(self._last_values.get(key, ()), values)
 
     def has_named(self, key: str, path: str, values: Iterable[str]) -> bool:
         """Return whether the body of one of an object's changes had one of these values, in a field of this name."""
@@ -117,6 +121,10 @@ class Written:
 def constants_in(body: Json) -> tuple[tuple[str, str], ...]:
     """Return the path and the text of each value in a request's body, if that is JSON text."""
     return tuple((path, text) for path, texts in _fields_of(body).items() for text in dict.fromkeys(texts))
+
+
+def _has_any(written: Collection[str], values: Iterable[str]) -> bool:
+    return any(value in written or _start_of(value) in written for value in values)
 
 
 def _last_name(path: str) -> str:

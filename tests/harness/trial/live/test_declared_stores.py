@@ -5,11 +5,11 @@ Set SEATRIAL_TEST_STORES=5000 to try more than the usual number.
 
 import os
 from dataclasses import replace
-from functools import cache
+from functools import cache, partial
 
 import pytest
 from tests.harness.trial.live.declared_store import DAMAGES, HABITS, DeclaredStore, drawn, lines_for, result_of
-from tests.harness.trial.live.generated_store import Case, now, record_of
+from tests.harness.trial.live.generated_store import Case, method_of, now, record_of
 
 from seatrial.assumptions import Edition
 from seatrial.checkers.answers.proposals import all_lines
@@ -17,6 +17,7 @@ from seatrial.checkers.counts import CountKind, total
 from seatrial.checkers.operations import Operations
 from seatrial.checkers.problems import UNDECLARED_HABIT, OmissionKind
 from seatrial.harness.trial.judge.checking import Checks, judge
+from seatrial.harness.workloads.arguments import Arguments
 
 STORES = int(os.environ.get("SEATRIAL_TEST_STORES", len(HABITS) * len(DAMAGES)))
 SLICE = 100
@@ -232,3 +233,25 @@ def test_a_setting_that_shows_late_needs_time_and_is_not_ignored():
     record = record_of(Queueing(case_of(watch_s=10)))
     lines = all_lines(Operations(record.observed.claims.operations).comparison)
     assert [line.word for line in lines] == ["settles_within"]
+
+
+def test_a_change_may_clear_what_the_client_wrote_late():
+    class Clearing(DeclaredStore):
+        def _apply(self, node, name, key, value, receiver):
+            super()._apply(node, name, key, value, receiver)
+            if (shelf := self._shelf(node, key)) and name in ("paint", "clear"):
+                shelf["cleared_at"] = min(shelf.get("cleared_at", 1e9), now() + 1) if name == "clear" else 1e9
+
+        def _shown(self, shelf):
+            shown = super()._shown(shelf)
+            return shown | {"colour": 0} if shelf and now() > shelf.get("cleared_at", 1e9) else shown
+
+        def client_class(self):
+            kind = super().client_class()
+            paint = replace(getattr(kind, "operation paint"), weight=5)
+            clear = replace(paint, name="clear", send=method_of(partial(self.change, "clear")), arguments=Arguments({}))
+            return type("Cleared", (kind,), {"operation paint": paint, "operation clear": clear})
+
+    record = record_of(Clearing(case_of(objects=20, watch_s=3)))
+    lines = all_lines(Operations(record.observed.claims.operations).comparison)
+    assert (verdict_of(judge(record, Checks())), [line.word for line in lines]) == ("UNKNOWN", ["settles_within"])
