@@ -65,12 +65,13 @@ class Recurrences:
         for signature, by_question in self._found.items():
             findings = by_question.values()
             if signature.anomaly == ANSWER_CHANGED and all(self._may_be_habit(one.mismatch) for one in findings):
-                doubtful[signature] = [one for one in findings if one.is_imitable]
+                doubtful[signature] = [one for one in findings if one.is_imitable and not one.mismatch.twins]
         return {signature: findings for signature, findings in doubtful.items() if findings}
 
     def _may_be_habit(self, mismatch: Mismatch) -> bool:
+        """A task that has changed an object since its first answer also makes it differ from a younger twin."""
         habits = self._habits.get(mismatch.question.read)
-        is_over_time = mismatch.may_be_expiry and not mismatch.is_beyond_expiry
+        is_over_time = mismatch.twins or (mismatch.may_be_expiry and not mismatch.is_beyond_expiry)
         return bool(habits and habits.must_declare and is_over_time and is_excusable(mismatch, habits))
 
     def add_twin(self, key: str, original: str) -> None:

@@ -213,7 +213,7 @@ def test_a_difference_that_a_line_could_excuse_must_recur_when_its_fault_is_repe
         def _answer(self, node, key, shelf):
             return super()._answer(node, key, shelf) | {"swept": "is_swept" in shelf}
 
-    record = record_of(Sweeping(case_of()))
+    record = record_of(Sweeping(case_of(objects=8)))
     result = judge(record, Checks())
     assert (verdict_of(result), sum(event.type == "inject" for event in record.evidence.faults)) == (verdict, faults)
     assert 'ignore = ["swept"]' in "".join([*doubts_in(result), *(one.message for one in result.problems.values())])
