@@ -205,3 +205,15 @@ def test_an_object_gets_its_own_slice_and_sometimes_the_changes_of_others(sliced
 )
 def test_the_path_of_objects_is_proposed(rows, paths):
     assert object_paths([HttpExchange(**one) for one in rows]) == paths
+
+
+@pytest.mark.parametrize("is_read_first", [True, False])
+@pytest.mark.parametrize(
+    ("own", "others"), [("id", {"owner_id": 1}), ("order_id", {"owner_id": 1}), ("id", {"items": [{"id": 1}]})]
+)
+def test_the_id_of_something_else_does_not_create_the_object_with_that_number(sliced, own, others, is_read_first):
+    first, second = (row("POST /orders", {"size": number}, {**others, own: number}) for number in (1, 2))
+    rows = [first, *[row("GET /orders/1")] * is_read_first, second, row("POST /orders/1/payment"), row("GET /orders/2")]
+    found = calls(sliced(rows, "/orders/{key}"))
+    assert [steps[0][1] for steps in found] == [{"json": f'{{"size": {n}}}', "returns": {"id": own}} for n in (1, 2)]
+    assert "POST /orders/{key}/payment" in dict(found[0])

@@ -88,10 +88,14 @@ class _Object(NamedTuple):
 
 
 class _Creation(NamedTuple):
-    """A request outside any object that mentions a name. `place` is set if only its response does."""
+    """A request outside any object that mentions a name. `place` is set if only its response does.
+
+    It `is_indirect` unless the name is in the outermost field such as `id`, or `order_id` for /orders.
+    """
 
     row: HttpExchange
     place: str = ""
+    is_indirect: bool = True
 
 
 class _Origins:
@@ -107,7 +111,7 @@ class _Origins:
             self._by_id.setdefault(self._key("".join(segments_of(row.path)[-1:]), value.text), creation)
 
     def of(self, value: Value) -> _Creation | None:
-        return self._by_id.get(self._key(_ID_SUFFIX.sub("", value.name.lower()), value.text)) if self._by_id else None
+        return self._by_id.get(self._key(_noun_of(value), value.text)) if self._by_id else None
 
     @staticmethod
     def _key(noun: str, text: str) -> tuple[str, str]:
@@ -173,7 +177,10 @@ def _lives(path: Path, rules: Rules, understanding: Understanding, origins: _Ori
             understanding.omitted[NO_OBJECT] += 1
             origins.add(row, names := dict(creations_by(row)))
             for name, creation in names.items():
-                mentions[name] = mentions[_Object(segments, name)] = creation
+                mentions[name], mentioned = creation, _Object(segments, name)
+                known = lives[mentioned].creation if mentioned in lives else mentions.get(mentioned)
+                if not (creation.is_indirect and known and not known.is_indirect):  # as in {"id": 2, "owner_id": 1}
+                    mentions[mentioned] = creation
             continue
         is_root = len(segments) == len(named.prefix) + 1
         if named in lives and named in mentions:  # It was created again, perhaps after a reset of the whole server.
@@ -226,13 +233,19 @@ def creations_by(row: HttpExchange) -> Iterator[tuple[str, _Creation]]:
     """Yield the names of the objects that a request may have created. A later entry for a name takes precedence."""
     if not is_accepted_change(row) or row.method == "DELETE":
         return
-    for place, value in reversed(list(_returned(row))):
-        if _may_be_id(value):
-            yield value.text, _Creation(row, place)
+    ids = [(place, value) for place, value in _returned(row) if _may_be_id(value)]
+    yield from ((value.text, _Creation(row, place)) for place, value in reversed(ids))
+    nouns = "", "".join(segments_of(row.path)[-1:]).lower().removesuffix("s")
+    own = [(place, value) for place, value in ids if _is_id_field(value.name) and _noun_of(value) in nouns][:1]
+    yield from ((value.text, _Creation(row, place, is_indirect=False)) for place, value in own)
     sent: list[Value] = []
     http_values.in_query(row.path.partition("?")[2], sent.append)
     http_values.in_body(row.body, sent.append)
     yield from ((value.text, _Creation(row)) for value in sent if value.name != MEMBER and not value.is_number)
+
+
+def _noun_of(id_field: Value) -> str:
+    return _ID_SUFFIX.sub("", id_field.name.lower())
 
 
 def _returned(row: HttpExchange) -> Iterator[tuple[str, Value]]:
