@@ -110,8 +110,9 @@ class Setting:
 
     @property
     def finds_leader(self) -> bool:
-        """Whether the targets `leader` and `follower` are known to work."""
-        return self.tells_leader or (self.can_probe_leader and self.has_sole_writer)
+        """Whether the targets `leader` and `follower` are known to work. A probe is a request of edition 0.8."""
+        may_probe = self.can_probe_leader and self.edition.includes(Edition.V0_8)
+        return self.tells_leader or (may_probe and self.has_sole_writer)
 
     @property
     def failover_us(self) -> int:

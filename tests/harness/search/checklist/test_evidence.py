@@ -1,7 +1,7 @@
 """An item passes on the records of a sound run, and is not tested if any part of its evidence is missing."""
 
 from dataclasses import replace
-from itertools import product
+from itertools import combinations, product
 
 import pytest
 from msgspec import structs
@@ -119,6 +119,14 @@ def test_a_sound_run_passes_but_not_without_writes(name, last):
 def test_an_item_without_its_evidence_is_not_tested(name, change, reason):
     shown = outcome(name, **change)
     assert shown.state is ItemState.NOT_TESTED and reason in shown.detail
+
+
+def test_each_of_three_leaders_needs_a_successor():
+    """The kills last from 10 to 15 s, from 20 to 25 s and from 30 to 35 s."""
+    during, after = [DURING, LATER, (33, 2, True)], (36, 1, True)
+    assert outcome("three-leaders", writes=[BEFORE, *during, after]).state is ItemState.PASSED
+    for others in combinations(during, 2):
+        assert outcome("three-leaders", writes=[BEFORE, *others, after]).has_stalled
 
 
 def test_a_witness_needs_no_writes_but_its_absence_shows_no_catching_up():

@@ -56,7 +56,7 @@ def test_the_list_is_complete_before_its_one_bug_is_shrunk(tmp_path, width):
     assert "FAILED      all nodes restart" in format_summary("s", result, verbose=True)
     assert "&lt;b&gt;seen" in (tmp_path / "a" / result.report).read_text()
     cases = [case for case in ElementTree.fromstring(format_junit(result)) if case.get("name").startswith("checklist")]
-    assert sorted(case[0].tag for case in cases) == ["failure"] * 4 + ["skipped"] * 12 + ["system-out"]
+    assert sorted(case[0].tag for case in cases) == ["failure"] * 4 + ["skipped"] * 4 + ["system-out"]
 
 
 def test_the_list_takes_nothing_from_the_drawn_trials(tmp_path):

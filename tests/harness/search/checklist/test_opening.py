@@ -5,6 +5,7 @@ import asyncio
 import pytest
 
 from seatrial.env import Rng
+from seatrial.harness.faults.targets import NEED_LEADER
 from seatrial.harness.search.checklist.opening import planned_items, trial_of
 from seatrial.harness.search.draw.trials import Space
 from seatrial.harness.search.record.campaign import Campaign
@@ -72,8 +73,17 @@ def test_only_edition_0_8_adds_items_and_the_short_write(tmp_path):
             f'name = "s"\ncommand = ["true"]\nports.peer = 7000\n{line}'
         )
         space = Space.of({"system": str(file), "environment": "local", "seed": 1})
-        return {item.name: item.seed for item in planned_items(space, 1) if not item.obstacle}, space.kinds
+        return {item.name: item.seed for item in planned_items(space, 1)}, space.kinds
 
     (old, old_kinds), (new, new_kinds) = tried(""), tried('edition = "0.8"')
+    assert (len(old), len(new)) == (9, 17)
     assert old.items() < new.items() and max(old.values()) < 10_000_000 < min(new[name] for name in new.keys() - old)
     assert ("short-write" in old_kinds, "short-write" in new_kinds) == (False, "fail-call" in new_kinds)
+
+
+@pytest.mark.parametrize(("line", "probes"), [("", False), ('edition = "0.7"', False), ('edition = "0.8"', True)])
+def test_only_edition_0_8_sends_writes_to_find_the_leader(tmp_path, line, probes):
+    space = space_of(tmp_path, "kill", line=line)
+    trials = [trial_of(item, space, has_sole_writer=True) for item in planned_items(space, 1) if not item.obstacle]
+    targets = {fault.target for trial in trials for fault in Prepared.of(trial).plan.faults}
+    assert (not targets.isdisjoint(NEED_LEADER)) == probes

@@ -12,7 +12,6 @@ from typing import Final
 
 from msgspec import structs
 
-from seatrial.assumptions import Edition
 from seatrial.fault_traits import Trait
 from seatrial.harness.cluster.status import majority_of
 from seatrial.harness.cluster.survival import total_crash_of
@@ -183,7 +182,6 @@ def quorum_lost(scope: Scope) -> list[Episode]:
 
     A write that the minority has acknowledged alone is then lost, because the others serve without it.
     """
-    _require_edition(scope)
     _require_spare_node(scope)
     setting, kind = scope.setting, _crash_of_majority(scope)
     majority = Target.FOLLOWERS if setting.finds_leader else tuple(range(1, majority_of(setting.nodes) + 1))
@@ -200,7 +198,6 @@ def leader_killed_with_tail(scope: Scope) -> list[Episode]:
 
     First the other nodes never get these entries. Then they get them, but their replies do not reach the leader.
     """
-    _require_edition(scope)
     _require_spare_node(scope)
     kill = _required(_kind(scope, _is_abrupt, Target.LEADER), "kill")
     cut = _required(_kind(scope, is_cut, Target.LEADER), "partition")
@@ -218,7 +215,6 @@ def leader_killed_with_tail(scope: Scope) -> list[Episode]:
 
 def leader_and_follower_killed(scope: Scope) -> list[Episode]:
     """Kill both at once. If the leader is unknown, kill pairs of nodes until each node has been in one."""
-    _require_edition(scope)
     _require_spare_node(scope)
     setting = scope.setting
     if setting.nodes - 2 >= majority_of(setting.nodes):
@@ -235,7 +231,6 @@ def leader_and_follower_killed(scope: Scope) -> list[Episode]:
 
 def leaders_killed(scope: Scope) -> list[Episode]:
     """Kill each leader as soon as it has acknowledged a few writes and its predecessor has restarted."""
-    _require_edition(scope)
     _require_spare_node(scope)
     kind = _required(_kind(scope, _is_abrupt, Target.LEADER), "kill")
     kills = [_after_writes(scope, _brief_outage(scope, kind, target), 1) for target in FAILED_LEADERS * _leaders(scope)]
@@ -253,7 +248,6 @@ def writes_cut_short(scope: Scope) -> list[Episode]:
 
 def _damaged_logs(scope: Scope, kind: str, *, restarts: int) -> list[Episode]:
     """Hit the writes of each node in turn, so that no intact replica hides a loss. Then restart all nodes."""
-    _require_edition(scope)
     _required(kind if Choice(kind) in scope.choices else None, kind)
     until, limit_us = Trigger(writes=FEW, patient=True), scope.setting.failover_us
     damages = [
@@ -269,7 +263,6 @@ def replies_late(scope: Scope) -> list[Episode]:
 
     Declared operations are compared with twins only if each delay has its own episode, which costs further checks.
     """
-    _require_edition(scope)
     _require_three_nodes(scope)
     kind = _required(_kind(scope, lambda choice: choice.is_a(Latency), Target.FOLLOWER), Latency.name)
     failover_us = scope.setting.failover_us
@@ -287,7 +280,6 @@ def replies_late(scope: Scope) -> list[Episode]:
 
 
 def large_value_replicated(scope: Scope) -> list[Episode]:
-    _require_edition(scope)
     _require_spare_node(scope)
     if not scope.setting.has_registers:
         raise Impossible("it requires the workload kv or set")
@@ -445,11 +437,6 @@ def _required(kind: str | None, usual: str) -> str:
     if kind is None:
         raise Impossible(f"add {usual} to --faults")
     return kind
-
-
-def _require_edition(scope: Scope) -> None:
-    if not scope.setting.edition.includes(Edition.V0_8):
-        raise Impossible(f"it requires {Edition.V0_8.line}")
 
 
 def _require_three_nodes(scope: Scope) -> None:

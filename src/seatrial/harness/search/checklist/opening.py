@@ -29,7 +29,7 @@ from seatrial.harness.faults.plan import CHECKLIST_PURPOSE, SECOND_US, FaultPlan
 from seatrial.harness.faults.upgrade_plans import UPGRADE
 from seatrial.harness.search.checklist.evidence import examine_item
 from seatrial.harness.search.checklist.items import Checklist, PlannedItem
-from seatrial.harness.search.checklist.table import CHECKLIST, ItemName
+from seatrial.harness.search.checklist.table import CHECKLIST, ItemName, items_of
 from seatrial.harness.search.draw.facts import Facts
 from seatrial.harness.search.draw.trials import Space
 from seatrial.harness.search.findings.item_outcome import Lack
@@ -68,7 +68,7 @@ def planned_items(space: Space, first_seed: int, obstacle: str = "") -> list[Pla
             seed=first_seed + number * SEED_STEP,
             obstacle=obstacle or _obstacle_to(name, scope),
         )
-        for number, (name, item) in enumerate(CHECKLIST.items(), start=1)
+        for number, (name, item) in enumerate(items_of(scope.setting.edition).items(), start=1)
     ]
 
 

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
 from typing import Final
 
+from seatrial.assumptions import Edition
 from seatrial.harness.faults.episodes import Episode, Scope, Setting
 from seatrial.harness.faults.generators import plain
 from seatrial.harness.search.checklist import needs
@@ -60,7 +61,7 @@ class Item:
 
 
 # An item's seed follows from its position, so new items come last.
-CHECKLIST: Final = {
+_FIRST_ITEMS: Final = {
     ItemName.REPLICATION: Item(
         plain.no_fault,
         "writes reach every node, without a fault",
@@ -101,6 +102,8 @@ CHECKLIST: Final = {
         without_spare_node="a snapshot is taken, and its writes survive a restart",
     ),
     ItemName.MEMBER_REPLACED: Item(plain.member_replaced, "a member is replaced", [needs.CAUGHT_UP]),
+}
+_ITEMS_OF_0_8: Final = {
     ItemName.QUORUM_LOST: Item(plain.quorum_lost, "the quorum is lost and regained", [needs.RESUMED, needs.KEPT]),
     ItemName.UNCOMMITTED: Item(
         plain.leader_killed_with_tail,
@@ -113,7 +116,7 @@ CHECKLIST: Final = {
         [needs.SERVED, needs.RESUMED, needs.KEPT],
     ),
     ItemName.THREE_LEADERS: Item(
-        plain.leaders_killed, "three leaders fail in quick succession", [needs.RESUMED, needs.KEPT]
+        plain.leaders_killed, "three leaders fail in quick succession", [needs.TAKEN_OVER, needs.RESUMED, needs.KEPT]
     ),
     ItemName.WRITE_FAILED: Item(
         plain.writes_failed, "a write to the log fails, and the node restarts", [needs.RESTARTED, needs.KEPT_BY_ALL]
@@ -132,3 +135,8 @@ CHECKLIST: Final = {
         plain.large_value_replicated, "a value of 2 MiB is replicated or refused", [needs.LARGE_VALUE_SEEN]
     ),
 }
+CHECKLIST: Final = _FIRST_ITEMS | _ITEMS_OF_0_8
+
+
+def items_of(edition: Edition) -> Mapping[ItemName, Item]:
+    return CHECKLIST if edition.includes(Edition.V0_8) else _FIRST_ITEMS
