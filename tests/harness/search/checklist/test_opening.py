@@ -87,3 +87,9 @@ def test_only_edition_0_8_sends_writes_to_find_the_leader(tmp_path, line, probes
     trials = [trial_of(item, space, has_sole_writer=True) for item in planned_items(space, 1) if not item.obstacle]
     targets = {fault.target for trial in trials for fault in Prepared.of(trial).plan.faults}
     assert (not targets.isdisjoint(NEED_LEADER)) == probes
+
+
+def test_writes_that_were_in_flight_do_not_end_the_outage_of_one_of_three_leaders(tmp_path):
+    space = space_of(tmp_path, "kill", line=f'edition = "0.8"\n{STATUS}')
+    trial = trial_of(next(item for item in planned_items(space, 1) if item.name == "three-leaders"), space)
+    assert [fault.until.after_us > 0 for fault in Prepared.of(trial).plan.faults] == 3 * [True]

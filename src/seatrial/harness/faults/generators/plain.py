@@ -230,10 +230,15 @@ def leader_and_follower_killed(scope: Scope) -> list[Episode]:
 
 
 def leaders_killed(scope: Scope) -> list[Episode]:
-    """Kill each leader as soon as it has acknowledged a few writes and its predecessor has restarted."""
+    """Kill each leader as soon as it has acknowledged a few writes and its predecessor has restarted.
+
+    Followers may still acknowledge writes that they had relayed before a kill, so those must not suffice to end it.
+    """
     _require_spare_node(scope)
     kind = _required(_kind(scope, _is_abrupt, Target.LEADER), "kill")
-    kills = [_after_writes(scope, _brief_outage(scope, kind, target), 1) for target in FAILED_LEADERS * _leaders(scope)]
+    until = Trigger(writes=WRITES, patient=True, elsewhere=True, after_us=DOWN_US)
+    outages = [replace(_brief_outage(scope, kind, target), until=until) for target in _leaders(scope)]
+    kills = [_after_writes(scope, outage, 1) for outage in FAILED_LEADERS * outages]
     return [Episode(faults=_one_after_another(kills), load=Load.SINGLE_WRITES)]
 
 

@@ -78,7 +78,7 @@ SERVED: Final = Need(
 LEFT_BEHIND: Final = replace(
     SERVED, counts={CountKind.WRITES_MISSED: "{nodes} missed {n} write{s}"}, of=Nodes.ANY_ABSENT
 )
-# A fixed primary that restarts is no new leader. These outages end after a few writes, so the first one suffices.
+# A fixed primary that restarts is no new leader. These outages are brief, so any write during one suffices.
 TAKEN_OVER: Final = replace(SERVED, counts={CountKind.WRITES_MISSED: ""})
 CAUGHT_UP: Final = Need(
     {
