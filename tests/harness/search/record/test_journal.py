@@ -1,11 +1,16 @@
 """A journal gives the result of its search again."""
 
+from dataclasses import replace
+
 import pytest
+from msgspec import structs
 from tests.harness.search.made_up import finished, searched
 from tests.harness.search.simulated import BASE, SimulatedPool, accepted_loss, begun, loses_after_kill, search_in
 
 from seatrial.checkers.problems import Signature
+from seatrial.checkers.recovery_audit import ACKNOWLEDGED_BY, AUDIT
 from seatrial.harness.environments.exact.coverage import Coverage, ProgramCoverage
+from seatrial.harness.output.report.summary import CheckerSummary
 from seatrial.harness.search import resuming
 from seatrial.harness.search.findings.stored_findings import encode_findings
 from seatrial.harness.search.record.journal import JOURNAL, Began, Journal, JournalWriter
@@ -36,6 +41,16 @@ def test_each_block_is_stored_once(tmp_path):
         coverage = Coverage(programs=[ProgramCoverage(hash="a", path="store", blocks=9, reached=reached)])
         campaign.add(BASE, finished(coverage=coverage, directory=tmp_path / "run"))
     assert replayed(tmp_path).totals == campaign.totals and (tmp_path / JOURNAL).read_text().count('"700') == 2
+
+
+def test_the_journal_shows_whether_one_node_alone_acknowledged_writes(tmp_path):
+    campaign = searched()
+    campaign.journal = JournalWriter([tmp_path / JOURNAL], Began(id="a", driver="", base=BASE, kinds=["kill"])).append
+    run = finished(directory=tmp_path / "run")
+    audit = CheckerSummary(checker=AUDIT, validity="VALID", stats={ACKNOWLEDGED_BY: [2]})
+    trial = structs.replace(BASE, nodes=3, faults=())
+    campaign.add(trial, replace(run, summary=structs.replace(run.summary, checkers=(audit,))))
+    assert campaign.facts.has_known_leader and replayed(tmp_path).facts.has_known_leader
 
 
 @pytest.mark.parametrize(

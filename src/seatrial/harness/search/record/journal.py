@@ -18,6 +18,7 @@ import msgspec
 from msgspec import structs
 
 from seatrial.checkers.problems import Signature
+from seatrial.checkers.recovery_audit import ACKNOWLEDGED_BY
 from seatrial.harness.environments.exact.coverage import Coverage
 from seatrial.harness.output.report.summary import RunSummary, Story
 from seatrial.harness.search.checklist.items import PlannedItem
@@ -169,8 +170,9 @@ class JournalWriter:
             coverage=self._new_code(coverage),
         )
         reached = structs.replace(ran.summary.reached, reactions=())
+        audit = tuple(one for one in ran.summary.checkers if ACKNOWLEDGED_BY in one.stats)  # It shows the leader.
         summary = structs.replace(
-            ran.summary, checkers=(), explanations=(), stories=(), client_errors=(), assumptions=(), reached=reached
+            ran.summary, checkers=audit, explanations=(), stories=(), client_errors=(), assumptions=(), reached=reached
         )
         trial = ran.trial if seen.failures else structs.replace(ran.trial, plan=())
         return structs.replace(ran, trial=trial, summary=summary, examination=examination)
