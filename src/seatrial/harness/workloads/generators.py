@@ -27,6 +27,7 @@ STREAK = 16
 SPARE_KEYS_FROM = 1_000_000_000  # Keys end in a number, and some clients rely on that.
 PROBED_KEYS_FROM = 999_999_000  # The writes that look for the leader have one key for each node.
 LARGE_KEY = 999_999_999
+LARGE_TIMEOUT_S = 10.0  # of a request for that key
 
 
 @dataclass(slots=True)

@@ -11,7 +11,7 @@ from typing import Final
 
 from seatrial.checkers.base import Anomaly, Validity, Verdict
 from seatrial.checkers.counts import Count, CountKind
-from seatrial.harness.workloads.generators import LARGE_KEY
+from seatrial.harness.workloads.generators import LARGE_KEY, LARGE_TIMEOUT_S
 from seatrial.history import History, Op, OpType
 
 CHECKER: Final = "large-value"
@@ -33,8 +33,15 @@ def counts_of_large_values(history: History) -> Iterator[Count]:
     outcomes = {write.type for write in _responses(history, "write")}
     whole = sum(value is not None for value in answers)
     yield Count(CountKind.LARGE_VALUES_READ, "", whole)
-    if outcomes and OpType.OK not in outcomes and answers and not whole:
+    if outcomes and OpType.OK not in outcomes and answers and not whole and not _has_timed_out(history):
         yield Count(CountKind.LARGE_VALUES_REFUSED, "", 1)
+
+
+def _has_timed_out(history: History) -> bool:
+    """Return whether a node has left a write without an answer, which is no refusal."""
+    writes = (op for op in history if op.f == "write" and str(op.key).endswith(_SUFFIX))
+    sent_ns = {op.client: op.time_ns for op in writes if op.type is OpType.INVOKE}
+    return any(op.time_ns - sent_ns[op.client] >= LARGE_TIMEOUT_S * 1e9 for op in _responses(history, "write"))
 
 
 def _responses(history: History, f: str) -> Iterator[Op]:

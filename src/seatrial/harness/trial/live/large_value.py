@@ -12,12 +12,11 @@ from typing import Final
 from seatrial.harness.faults.plan import LARGE_VALUE_BYTES
 from seatrial.harness.trial.live.context import RunContext
 from seatrial.harness.workloads.base import Client, Completion, Request
-from seatrial.harness.workloads.generators import LARGE_KEY
+from seatrial.harness.workloads.generators import LARGE_KEY, LARGE_TIMEOUT_S
 from seatrial.harness.workloads.kv_register import KvWorkload
 from seatrial.harness.workloads.runner import attempt
 from seatrial.history import OpType
 
-TIMEOUT_S: Final = 10.0
 SHOWN_CHARACTERS: Final = 20
 UNPADDED: Final = "the client returned only the number, without its padding"
 
@@ -37,7 +36,7 @@ async def read_large_value(run: RunContext, workload: KvWorkload) -> None:
 
 async def _perform(run: RunContext, workload: KvWorkload, request: Request) -> Completion:
     recorder = run.collected.recorder
-    large = workload.with_timeout(TIMEOUT_S).returning_text(LARGE_VALUE_BYTES)
+    large = workload.with_timeout(LARGE_TIMEOUT_S).returning_text(LARGE_VALUE_BYTES)
     number = 2 * workload.clients + 1  # A client with an odd number does not retry.
     client = _Measuring(large.client(run.endpoints, number, run.rng.child(f"large value {recorder.events}")))
     try:
