@@ -217,3 +217,15 @@ def test_the_id_of_something_else_does_not_create_the_object_with_that_number(sl
     found = calls(sliced(rows, "/orders/{key}"))
     assert [steps[0][1] for steps in found] == [{"json": f'{{"size": {n}}}', "returns": {"id": own}} for n in (1, 2)]
     assert "POST /orders/{key}/payment" in dict(found[0])
+
+
+@pytest.mark.parametrize("fields", [("id", "customer_id"), ("customer_id", "id"), ("customer_id", "cart_id")])
+def test_a_prerequisite_is_known_by_its_own_id_in_any_order_of_the_fields(sliced, fields):
+    def cart(number):
+        return row(
+            "POST /carts", {"size": number}, {at: 3 - number if at == "customer_id" else number for at in fields}
+        )
+
+    rows = [cart(1), cart(2), row("POST /orders", {"cart_id": 2}, {"id": 7}), row("GET /orders/7")]
+    (steps,) = calls(sliced(rows, "/orders/{key}"))
+    assert [arguments["json"] for name, arguments in steps if name == "POST /carts"] == ['{"size": 2}']

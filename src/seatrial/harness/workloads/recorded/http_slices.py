@@ -105,8 +105,10 @@ class _Origins:
         self._by_id: dict[tuple[str, str], _Creation] = {}
 
     def add(self, row: HttpExchange, names: Mapping[str, _Creation]) -> None:
-        """Only the outermost id of a response counts, and only if the server chose it."""
-        value = next((value for _, value in _returned(row) if _is_id_field(value.name)), None) if names else None
+        """Only the response's own id counts, or else its outermost one, and only if the server chose it."""
+        ids = [value for _, value in _returned(row) if _is_id_field(value.name)] if names else []
+        own = (value for value in ids if value.text in names and not names[value.text].is_indirect)
+        value = next(own, ids[0] if ids else None)
         if value and (creation := names.get(value.text)) and creation.place:
             self._by_id.setdefault(self._key("".join(segments_of(row.path)[-1:]), value.text), creation)
 
