@@ -435,6 +435,8 @@ class Comparison:
         if not self.expiries.is_twin(replies.question.key):
             for drift in self.unfaulted.learn_from_ageing(replies, self._survey.latest, self.suspects):
                 self._retract(drift)
+            if replies.answers:
+                self.tally.shown.add(replies.answers[0], habits)
         self.memory.keep(replies)
 
     def _retract(self, drift: Mismatch) -> None:

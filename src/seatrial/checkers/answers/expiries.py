@@ -13,7 +13,7 @@ from typing import Final
 
 from seatrial.checkers.answers import rules
 from seatrial.checkers.answers.drawn import has_reference
-from seatrial.checkers.answers.fields import field_of, has_risen, is_of_whole_list
+from seatrial.checkers.answers.fields import Answer, are_rounded, field_of, has_risen, is_of_whole_list
 from seatrial.checkers.answers.habits import EXISTENCE, Habits, is_among
 from seatrial.checkers.answers.log import Change, Declaration, Question
 from seatrial.checkers.answers.objects import Objects
@@ -68,6 +68,12 @@ class _Aged:
     def most(self, path: str) -> int:
         """Return the largest number of values that it has had at a path."""
         return max(answer.count(path) for one in self.replies for answer in one.answers)
+
+    def only_loses(self, path: str, count: int, time_ns: int) -> bool:
+        """Return whether it has never had a new value at a path, and still had so many values at this time."""
+        answers = [one.answers[0] for one in self.replies if one.answers]
+        has_kept = any(one.time_ns >= time_ns and one.count(path) >= count for one in answers)
+        return has_kept and not any(_has_new_value(path, *pair) for pair in pairwise(answers))
 
     def counts_down(self, path: str) -> bool:
         answers = [one.answers[0] for one in self.replies if one.answers]
@@ -195,6 +201,22 @@ class Expiries:
                     due_ns[key] = max(due_ns.get(key, 0), self._due_ns(key, suspicion))
         return due_ns
 
+    def resting(self, now_ns: int) -> set[str]:
+        """Return a twin of each lost object that was not read at this age, because a read may renew a deadline."""
+        resting, needed = set(), set()
+        for suspicion in chain.from_iterable(self._suspicions.values() if self.must_declare else ()):
+            twins = self._faithful_twins(suspicion)
+            if not (twins and self._unexcused(suspicion, twins)):
+                continue
+            twin = twins[-1].first.question.key
+            due_ns, unread_ns = self._due_ns(twin, suspicion), suspicion.after.time_ns - suspicion.before.time_ns
+            is_unread = self._objects.changed_ns(twin) + suspicion.age_ns - unread_ns <= now_ns < due_ns
+            if is_unread and not self._exists(suspicion.after):
+                resting.add(twin)
+            elif twins[-1].last.time_ns < due_ns:
+                needed.add(twin)
+        return resting - needed
+
     def conclude(self) -> Conclusion:
         """End the experiment."""
         conclusion = Conclusion()
@@ -221,7 +243,7 @@ class Expiries:
         return True
 
     def _unexcused(self, suspicion: _Suspicion, twins: list[_Aged]) -> list[Finding]:
-        beyond = ((one, self._beyond(one.mismatch, twins)) for one in suspicion.findings)
+        beyond = ((one, self._beyond(one.mismatch, twins, suspicion.age_ns)) for one in suspicion.findings)
         return [finding._replace(mismatch=mismatch) for finding, mismatch in beyond if mismatch]
 
     def _due_ns(self, twin: str, suspicion: _Suspicion) -> int:
@@ -248,7 +270,7 @@ class Expiries:
 
         return twins if all(map(began_alike, twins)) else []
 
-    def _beyond(self, mismatch: Mismatch, twins: list[_Aged]) -> Mismatch | None:
+    def _beyond(self, mismatch: Mismatch, twins: list[_Aged], age_ns: int) -> Mismatch | None:
         """Return the part of a mismatch that none of the twins explains, if there is any."""
         habits, paths = self._habits[mismatch.question.read], dict(mismatch.differences)
         if not all(replies.answers for twin in twins for replies in (twin.first, twin.last)):
@@ -259,7 +281,8 @@ class Expiries:
         if mismatch.actual is not None and EXISTENCE not in paths:
             unpredictable = self._objects.unpredictable(mismatch.question.key)
             for twin in twins:
-                explained = set(_explained_by(twin, mismatch, habits))
+                same_age_ns = self._objects.changed_ns(twin.first.question.key) + age_ns
+                explained = set(_explained_by(twin, mismatch, habits, same_age_ns))
                 paths = {path: text for path, text in paths.items() if path not in explained}
             if all(is_among(path, unpredictable) or habits.is_ignored_over_time(path) for path in paths):
                 return None
@@ -270,8 +293,14 @@ def _are_alike(one: Mismatch, other: Mismatch) -> bool:
     return one.signature == other.signature and one.differences == other.differences
 
 
-def _explained_by(twin: _Aged, mismatch: Mismatch, habits: Habits) -> Iterator[str]:
-    """Yield the paths at which the original has changed no more than a twin has with age."""
+def _has_new_value(path: str, earlier: Answer, later: Answer) -> bool:
+    old, new = (set(one.fields.get(path, ())) for one in (earlier, later))
+    gone = old - new
+    return any(not any(are_rounded([value], [other]) for other in gone) for value in new - old)
+
+
+def _explained_by(twin: _Aged, mismatch: Mismatch, habits: Habits, same_age_ns: int) -> Iterator[str]:
+    """Yield the paths at which the original has changed no more than a twin, which was as old at `same_age_ns`."""
     young, old = twin.first.answers[0], twin.last.answers[0]
     before, after = mismatch.expected, mismatch.actual
     assert after is not None
@@ -285,7 +314,9 @@ def _explained_by(twin: _Aged, mismatch: Mismatch, habits: Habits) -> Iterator[s
         elif path in changed:
             has_gained_time = has_risen(path, before, after) and twin.counts_down(path)
             has_gained_elements = after.count(path) > max(before.count(path), twin.most(path))
-            has_gained = habits.must_declare and (has_gained_time or has_gained_elements)
+            has_new_value = _has_new_value(path, before, after)
+            has_gained_value = has_new_value and twin.only_loses(path, after.count(path), same_age_ns)
+            has_gained = habits.must_declare and (has_gained_time or has_gained_elements or has_gained_value)
             is_explained = not (has_gained or (has_less and loss > max(0, loss_of_twin)))
         else:  # The twin may have lost it before it was first read.
             has_fewer = old.count(path) <= after.count(path) < before.count(path)

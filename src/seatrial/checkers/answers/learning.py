@@ -171,7 +171,10 @@ class Learner:
 
     def _learn_arrival(self, ageing: Ageing, habits: Habits) -> bool:
         """Return whether the result of a change has shown late. That then explains the other differences too."""
-        arrivals = self._arrivals(ageing, habits) if ageing.age_s <= SETTLING_S_MAX else {}
+        arrivals = self._arrivals(ageing, habits)
+        if ageing.age_s > SETTLING_S_MAX:  # Neither a periodic task nor an expiry adds what the client wrote.
+            grown = [path for path in arrivals if ageing.after.count(path) > ageing.before.count(path)]
+            arrivals = {path: arrivals[path] for path in grown if habits.must_declare and habits.is_written(path)}
         if arrivals:
             habits.learn(Reason.SETTLES, arrivals, ageing.circumstance, ageing.age_s)
             habits.learn(Reason.SETTLES, ageing.differences, ageing.circumstance)

@@ -12,6 +12,7 @@ from seatrial.checkers.answers.fields import without_ids
 from seatrial.checkers.answers.habits import HTTP_STATUS, Habits, not_compared
 from seatrial.checkers.answers.log import Failure, Peak, Question
 from seatrial.checkers.answers.rules import Replies
+from seatrial.checkers.answers.shown import Shown
 from seatrial.checkers.answers.twin_rules import BLANK
 from seatrial.checkers.counts import Count, CountKind
 from seatrial.checkers.problems import Omission
@@ -36,6 +37,7 @@ class Tally:
 
     def __init__(self) -> None:
         self.compared = self.recalled = 0
+        self.shown = Shown()
         self._between_nodes: set[Question] = set()
         self._spans: list[Span] = []
         self._keys: set[str] = set()
@@ -74,6 +76,7 @@ class Tally:
     def add_span(self, earlier: Replies, replies: Replies, habits: Habits) -> None:
         """Count a comparison over time, unless the earlier answer had nothing to lose in the fields that it covered."""
         answer = earlier.answers[0]
+        self.shown.add(answer, habits)
         fields = {path: values for path, values in answer.fields.items() if path != HTTP_STATUS}
         filled = (path for path, values in fields.items() if not BLANK.issuperset(values))
         is_bare = not fields or fields == {"body": ['""']}  # Such an answer only says that the object exists.

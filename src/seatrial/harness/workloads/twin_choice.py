@@ -10,6 +10,7 @@ from seatrial.checkers.answers.fields import Answer, field_of
 from seatrial.checkers.answers.habits import EXISTENCE
 from seatrial.checkers.answers.lives import without_key
 from seatrial.checkers.answers.log import ChangeOutcome
+from seatrial.checkers.answers.objects import Objects
 from seatrial.checkers.answers.originals import Original
 from seatrial.checkers.answers.twin_rules import ACCEPTANCE, BLANK, Difference, between_answers, is_possible, size_at
 from seatrial.checkers.answers.twins import Twins
@@ -88,6 +89,17 @@ def _changed_answers(twins: Twins, original: Original) -> Iterator[Difference]:
         if before and after:
             difference = between_answers(read, before, after, habits.is_ignored_over_time)
             yield from [difference] if difference.paths else []
+
+
+def first_uses(objects: Objects, keys: Iterable[str]) -> list[tuple[str, int]]:
+    """Return for each operation the object that accepted it soonest, and the number of its changes by then."""
+    soonest: dict[str, tuple[str, int]] = {}
+    for key in keys:
+        for count, change in enumerate(objects.changes(key), 1):
+            known = soonest.get(change.operation)
+            if change.is_acknowledged and (known is None or count < known[1]):
+                soonest[change.operation] = key, count
+    return list(soonest.values())
 
 
 def elders(twins: Twins, suspects: Iterable[Original]) -> list[Original]:

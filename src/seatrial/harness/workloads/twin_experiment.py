@@ -1,11 +1,12 @@
 """Makes twins: new objects that get the changes of others, but no fault. `checkers.answers` compares the results.
 
-One experiment, `_repeat`, serves four questions:
+One experiment, `_repeat`, serves five questions:
 
 - `check`: would an answer that has changed in a fault also have changed without it?
 - `compare`: does an object that was changed during or after a fault behave like one that met none?
 - `ageing`: has an object merely expired?
 - `prepare_recurrence`: does an answer change again if its fault is repeated?
+- `await_late_data`: has a field stayed empty only because the faults came before its data showed?
 """
 
 from __future__ import annotations
@@ -60,6 +61,7 @@ TWINNINGS_MAX: Final = 3  # A twin is useless if one of its changes has an unkno
 # The times for which twins are watched.
 WATCH_S_MIN: Final = 2.0  # A clock that counts whole seconds must move.
 WATCH_S_MAX: Final = 4.0  # Edition 0.8 leaves slower habits to `doctor`. The others apply before that edition.
+LATE_DATA_S: Final = 8.0  # With the time for sending and reading, this stays below SETTLING_S_MAX.
 PATIENT_S_MAX: Final = 120.0
 PATIENT_COHORT_S_MAX: Final = 20.0  # A cohort waits in real time, and may do so after each episode.
 SWEEP_S: Final = 65.0  # Many periodic tasks run once a minute.
@@ -263,6 +265,25 @@ class TwinExperiment:
         await self._watch.read_again(twins, self._timeout)
         self._log.add(TwinsEnded(is_complete=True, is_for_recurrence=True))
 
+    # -- data that no read has shown
+
+    async def await_late_data(self, keys: Sequence[str]) -> None:
+        """Watch a twin for each operation of these objects, if a fault may have destroyed data before it showed."""
+        if self._has_script or self._requests.watch_s or not self._may_hide_data():
+            return
+        twins = []
+        for original, count in twin_choice.first_uses(self._comparison.objects, keys):
+            twin = self._twin_of(original)
+            twins.append(twin._replace(earlier=twin.earlier[:count]))
+        if twins:
+            await self._repeat(twins)
+            await self._watch.watch([twin.key for twin in twins], LATE_DATA_S, AGREEMENT_S, self._may_hide_data)
+
+    def _may_hide_data(self) -> bool:
+        """Return whether a read may not have shown some data, and it is unknown how soon it shows a change."""
+        reads = (one for one in self._comparison.habits.values() if not one.settling_ns)
+        return any(map(self._comparison.tally.shown.may_lack_data, reads))
+
     # -- objects that may have expired
 
     @asynccontextmanager
@@ -286,7 +307,8 @@ class TwinExperiment:
         while waiting := [key for key, due_ns in expiries.unexplained().items() if due_ns > read_ns]:
             await self._log.pause(POLL_S_MIN if read_ns else 0)
             read_ns = self._log.now_ns()
-            await self._watch.read_twins(waiting, AGREEMENT_S)
+            resting = expiries.resting(read_ns)
+            await self._watch.read_twins([key for key in waiting if key not in resting], AGREEMENT_S)
         await self._watch.read_again(originals)
         self._log.add(TwinsEnded(is_complete=True, is_for_expiry=True))
 

@@ -29,6 +29,8 @@ class Tables(Store):
                 table["until"] = math.inf
             elif self.case.damage == "doubles-rows":
                 table["rows"] *= 2
+            elif self.case.damage == "garbles-rows":
+                table["rows"] = [(value + 500, until) for value, until in table["rows"]]
             elif self.case.damage == "forgets":
                 table["until"] = 0
 
@@ -65,11 +67,32 @@ def verdict(case):
     return verdict_of(judge(record_of(Tables(case)), Checks()))
 
 
-@pytest.mark.parametrize("damage", ["undoes-drop", "doubles-rows"])
+@pytest.mark.parametrize("damage", ["undoes-drop", "doubles-rows", "garbles-rows"])
 def test_an_object_that_may_expire_must_not_gain_data_in_a_fault(damage):
     case = case_of(damage, objects=6)
     assert verdict(case) == "INVALID"
     assert verdict(replace(case, damage="")) == verdict(replace(case, edition=Edition.V0_7)) == "VALID"
+
+
+@pytest.mark.parametrize("column", [lambda left_s: math.ceil(left_s), lambda left_s: left_s > 2], ids=["ttl", "flag"])
+def test_a_row_may_get_new_values_with_age_if_that_of_a_twin_does(column):
+    class Ageing(Tables):
+        async def describe(self, client, key):
+            table = self._table(key)
+            return table and {"rows": [column(until - now()) for _, until in table["rows"] if now() < until]}
+
+    assert verdict_of(judge(record_of(Ageing(case_of(objects=6))), Checks())) == "VALID"
+
+
+@pytest.mark.parametrize(("ttl_s", "damage", "result"), [(1, "", "VALID"), (10, "forgets", "INVALID")])
+def test_an_object_whose_reads_renew_its_deadline_may_expire_while_it_is_not_read(ttl_s, damage, result):
+    class Renewing(Tables):
+        async def describe(self, client, key):
+            if table := self._table(key):
+                table["until"] = now() + ttl_s
+            return await super().describe(client, key)
+
+    assert verdict_of(judge(record_of(Renewing(case_of(damage, objects=6))), Checks())) == result
 
 
 @pytest.mark.parametrize(("kind", "result"), [("clock-skew", "VALID"), ("clock-jump", "VALID"), ("kill", "INVALID")])

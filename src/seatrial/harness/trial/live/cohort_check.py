@@ -131,6 +131,8 @@ class CohortCheck:
             async with self._twins.ageing():
                 if not self.cohort.is_small:
                     await self._make_last_changes()
+            if not self.cohort.is_small:
+                await self._twins.await_late_data(self._requests.keys)
 
     async def episodes_to_repeat(self) -> list[int]:
         """Return the indexes of the episodes that must be repeated on fresh twins to confirm a finding.

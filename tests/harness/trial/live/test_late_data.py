@@ -1,0 +1,92 @@
+"""Under edition 0.8, a store does not pass because each fault destroys its rows before a read has shown them."""
+
+import asyncio
+import math
+from functools import partial
+
+import pytest
+from tests.harness.trial.live.generated_store import Store, method_of, now, record_of
+from tests.harness.trial.live.test_declared_stores import case_of, doubts_in, verdict_of
+
+from seatrial.api import Client, Failed
+from seatrial.assumptions import Edition
+from seatrial.checkers.answers.proposals import all_lines
+from seatrial.checkers.operations import Operations
+from seatrial.harness.trial.judge.checking import Checks, judge
+from seatrial.harness.workloads.operations import Operation
+from seatrial.harness.workloads.twin_experiment import LATE_DATA_S
+
+
+class Tables(Store):
+    """A row shows after `late_s`, in the `form` of the rows. The count of changes shows at once."""
+
+    def __init__(self, case, late_s, form=list, **read):
+        super().__init__(case)
+        self.tables, self.late_s, self.form, self.read, self.read_at = {}, late_s, form, read, 0
+
+    def restart(self, episode):
+        self.restarted_at = now()
+        for table in self.tables.values() if self.case.damage else ():
+            table["rows"].clear()
+
+    async def change(self, name, client, key, value):
+        await asyncio.sleep(0.001)
+        if name == "create":
+            self.tables.setdefault(key, {"rows": [], "changes": 1})
+        elif key not in self.tables:
+            raise Failed("no such table")
+        else:
+            self.tables[key]["rows"].append((value, now() + self.late_s))
+            self.tables[key]["changes"] += 1
+
+    async def describe(self, client, key):
+        table, self.read_at = self.tables.get(key), now()
+        return table and table | {"rows": self.form([value for value, since in table["rows"] if since <= now()])}
+
+    def client_class(self):
+        operations = [
+            *(Operation(name=name, send=method_of(partial(self.change, name))) for name in ("create", "add")),
+            Operation(name="describe", send=method_of(self.describe), reads=True, **self.read),
+        ]
+        return type("Tables", (Client,), {f"operation {one.name}": one for one in operations})
+
+
+def result_of(store):
+    return judge(record_of(store), Checks())
+
+
+@pytest.mark.parametrize(("late_s", "form"), [(3, list), (7, list), (3, len)])
+def test_rows_that_are_lost_before_they_show_are_not_valid(late_s, form):
+    result = result_of(Tables(case_of("empties", objects=6), late_s, form))
+    assert verdict_of(result) == "UNKNOWN"
+    assert form is len or "settles_within" in doubts_in(result)[0]
+
+
+def test_nor_are_they_if_the_answer_omits_an_empty_list():
+    class Terse(Tables):
+        async def describe(self, client, key):
+            table = await super().describe(client, key)
+            return table and {"name": key} | ({"rows": table["rows"]} if table["rows"] else {})
+
+    assert "settles_within" in doubts_in(result_of(Terse(case_of("empties", objects=6), 3)))[0]
+
+
+@pytest.mark.parametrize("late_s", [3, 30])
+def test_the_line_of_doctor_decides_between_late_and_lost_rows(late_s):
+    record = record_of(Tables(case_of(objects=12, watch_s=65), late_s))
+    (line,) = all_lines(Operations(record.observed.claims.operations).comparison)
+    stores = (Tables(case_of(damage), late_s, **{line.word: int(line.value)}) for damage in ("", "empties"))
+    assert [verdict_of(result_of(store)) for store in stores] == ["VALID", "INVALID"]
+
+
+def test_only_an_empty_field_of_a_read_without_a_declared_delay_is_worth_a_wait():
+    def has_waited(late_s, edition=Edition.V0_8, **read):
+        store = Tables(case_of(objects=6, edition=edition), late_s, **read)
+        assert verdict_of(result_of(store)) == "VALID"
+        return store.read_at - store.restarted_at > LATE_DATA_S
+
+    assert has_waited(math.inf)
+    assert not has_waited(0)
+    assert not has_waited(math.inf, settles_within=0.25)
+    assert not has_waited(math.inf, ignore=["rows"])
+    assert not has_waited(math.inf, Edition.V0_7)
