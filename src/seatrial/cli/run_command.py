@@ -28,7 +28,6 @@ from seatrial.harness.trial.runners.coverage_command import (
 )
 from seatrial.harness.trial.runners.dispatch import describe_failure, run_in_environment
 from seatrial.harness.trial.settings.model import BadTrial, Trial
-from seatrial.harness.trial.settings.named_operations import newest_operations_edition
 from seatrial.harness.trial.settings.obstacles import require_workable_plan
 from seatrial.harness.trial.settings.output_directory import fresh_directory, require_place_for_junit, run_output
 from seatrial.harness.trial.settings.prepared import Prepared
@@ -63,7 +62,7 @@ def run_command(
     try:
         with ExitStack() as stack:
             run = stack.enter_context(run_output(out, run.root))
-            console.begin(trial.command(run.trial, newest_operations_edition(prepared.driver)))
+            console.begin(trial.command(run.trial))
             for line in () if json else describe_plan(prepared):
                 print(line, file=sys.stderr, flush=True)
             if page is not None:

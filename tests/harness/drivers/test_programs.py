@@ -69,7 +69,7 @@ def test_a_build_that_would_be_ignored_is_rejected(options, error):
 @pytest.mark.full
 def test_a_replay_keeps_an_environment_that_the_version_does_not_prefer():
     trial = resolve({"system": "zookeeper", "version": "3.7.1", "environment": "local"})
-    assert "--env local" in trial.command(Path("trial.toml"), newest_operations="0.7")
+    assert "--env local" in trial.command(Path("trial.toml"))
 
 
 def test_a_new_trial_records_the_default_version_and_a_stored_one_keeps_its_own():

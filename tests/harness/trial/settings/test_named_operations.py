@@ -11,7 +11,7 @@ from seatrial.harness.search.draw.trials import Space
 from seatrial.harness.search.findings.stored_findings import StoredCause, StoredFinding
 from seatrial.harness.search.resuming import with_accepted_operations
 from seatrial.harness.trial.settings.model import Trial
-from seatrial.harness.trial.settings.named_operations import driver_of, newest_operations_edition
+from seatrial.harness.trial.settings.named_operations import driver_of
 from seatrial.harness.trial.settings.resolver import resolve
 from seatrial.harness.trial.shrinking.reproduction import Reproduction
 from seatrial.harness.trial.shrinking.sequences import changes_of
@@ -39,7 +39,22 @@ def test_a_trial_keeps_its_operations_however_often_it_is_stored(file, draws, tm
     resolve({}, ETCD | file).save(path := tmp_path / "trial.toml")
     again = resolve({"seed": 9}, Trial.read_fields(path))
     assert draws_arguments(again) == draws
-    assert (str(path) in again.command(path, newest_operations_edition(driver_of(again, {})))) != draws
+    assert (str(path) in again.command(path)) != draws
+
+
+@pytest.mark.parametrize(
+    ("system", "edition", "needs_file"),
+    [
+        ("etcd", "0.6", True),
+        ("etcd", "0.7", False),
+        ("etcd", "0.8", False),
+        ("redis", "0.7", True),
+        ("redis", "0.8", False),
+    ],
+)
+def test_a_command_names_the_file_only_if_options_would_give_other_operations(system, edition, needs_file, tmp_path):
+    stored = Trial(format=2, system=system, workloads=("operations",), operations_edition=edition)
+    assert (str(tmp_path) in stored.command(tmp_path / "trial.toml")) == needs_file
 
 
 def test_each_finding_keeps_its_operations_in_any_search(space):
@@ -66,7 +81,7 @@ def test_redis_gets_the_commands_that_it_describes_only_in_a_new_trial(fields, i
     trial = resolve({}, {"system": "redis", "workloads": ("operations",), **fields})
     driver = driver_of(trial, trial.options)
     assert issubclass(driver.clients["operations"], Sourced) == is_described
-    assert (str(tmp_path) in trial.command(tmp_path / "trial.toml", newest_operations_edition(driver))) != is_described
+    assert (str(tmp_path) in trial.command(tmp_path / "trial.toml")) != is_described
 
 
 def test_an_accepted_finding_of_0_7_keeps_the_operations_of_redis_and_changes_nothing_for_etcd(space):

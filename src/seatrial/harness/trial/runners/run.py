@@ -62,7 +62,6 @@ from seatrial.harness.trial.live.phases import Collected, CouldNotRun, Sinks, ca
 from seatrial.harness.trial.live.probes import Probes
 from seatrial.harness.trial.runners.slow_start import STARTING, announcing_start
 from seatrial.harness.trial.settings.deletions import omitted_deletions
-from seatrial.harness.trial.settings.named_operations import newest_operations_edition
 from seatrial.harness.trial.settings.prepared import Prepared, options_of
 from seatrial.harness.trial.settings.sizing import (
     convergence_timeout,
@@ -277,8 +276,7 @@ def conclude(
     checks = Checks.of(observed.statuses, prepared.workloads, extra, statuses=evidence.statuses, gap_max_s=gap_max_s)
     record = RunRecord(evidence, collected.crashes, with_declarations(observed, driver))
     result = judge_live(record, checks, run, store=True)
-    replay = trial.command(run.trial, newest_operations_edition(driver))
-    verdict = document(trial=trial, run=run, result=result, evidence=evidence, started=started) | {"replay": replay}
+    verdict = document(trial=trial, run=run, result=result, evidence=evidence, started=started)
     with writing(run.root):
         write(run, verdict)
         verdict = described(verdict, result.verdicts, evidence)

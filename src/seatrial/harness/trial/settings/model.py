@@ -40,6 +40,7 @@ CLIENTS_MAX = 256
 OBJECTS_MAX = 10_000
 RATE_MIN = 1.0
 VALUE_SIZE_MAX = 4 << 20
+SYSTEMS_WITH_OPERATIONS_OF_0_8 = ("redis",)  # The other named systems still have those of 0.7.
 
 
 class Generated(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -149,6 +150,16 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         if self.operations_edition is None:
             return self.format is not None
         return self.operations_edition == Edition.BASE.value
+
+    @property
+    def newest_operations_edition(self) -> Literal["0.7", "0.8"]:
+        """The last edition that has changed the operations of its named system. A new trial gets this edition."""
+        return "0.8" if self.system in SYSTEMS_WITH_OPERATIONS_OF_0_8 else "0.7"
+
+    @property
+    def has_earlier_operations(self) -> bool:
+        """Whether a new trial of its named system would get other operations."""
+        return self.operations_edition not in (None, self.newest_operations_edition, Edition.newest().value)
 
     @property
     def has_search_requests(self) -> bool:
@@ -280,16 +291,15 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
             line = error.object.split("\n")[error.object.count("\n", 0, error.start)]
             raise BadTrial(f"{path.name} cannot store a setting that is not valid UTF-8: {line.strip()}") from error
 
-    def command(self, stored: Path, newest_operations: str | None = None) -> str:
+    def command(self, stored: Path) -> str:
         """Return the shell command that repeats this trial.
 
         A handwritten or stored plan cannot be expressed as options, so for such a trial the command names the
-        trial file `stored`. `newest_operations` is the last edition that has changed its system's operations.
+        trial file `stored`.
         """
         has_script = self.plan or self.stored_plan or self.has_cohort or self.is_searched
         # The engine's recording is beside the file, and no option chooses the edition of the operations.
-        has_earlier_operations = self.operations_edition not in (None, newest_operations, Edition.newest().value)
-        if has_script or self.runs_in.has_engine or has_earlier_operations:
+        if has_script or self.runs_in.has_engine or self.has_earlier_operations:
             return shlex.join(["seatrial", "run", str(stored)])
         # A value is omitted if the resolver would give it anyway.
         implied = msgspec.structs.asdict(Trial()) | dict.fromkeys(("system", "workloads", "duration_s", "seed"))

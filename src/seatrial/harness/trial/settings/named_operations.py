@@ -8,7 +8,6 @@ a client with `described_commands` also gets the commands that its server descri
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Literal
 
 from msgspec.structs import replace
 
@@ -27,12 +26,7 @@ def with_operations_edition(trial: Trial, driver: Driver) -> Trial:
         return trial
     if trial.has_base_operations:
         return replace(trial, operations_edition="0.6")
-    return replace(trial, operations_edition=trial.operations_edition or newest_operations_edition(driver))
-
-
-def newest_operations_edition(driver: Driver) -> Literal["0.7", "0.8"]:
-    """Return the last edition that has changed the operations of a named system."""
-    return "0.8" if hasattr(driver.clients.get("operations"), "described_commands") else "0.7"
+    return replace(trial, operations_edition=trial.operations_edition or trial.newest_operations_edition)
 
 
 def driver_of(trial: Trial, options: Mapping[str, str]) -> Driver:
