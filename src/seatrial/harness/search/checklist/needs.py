@@ -136,7 +136,7 @@ CONTENTS_SEEN: Final = Need(
         CountKind.MISSED_RETURNED: _RETURNED_MISSED,
         CountKind.SERVED_ALONE: "{nodes} then served as the only current replica",
     },
-    "the contents of {nodes} were not seen; add a digest to the status",
+    "the contents of {nodes} were not seen after the restart; add a digest to the status",
     Nodes.ABSENT_REPLICAS,
 )
 LEFT_IN_DOUBT: Final = Need(

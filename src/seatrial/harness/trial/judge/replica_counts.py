@@ -1,4 +1,7 @@
-"""Counts the signs that each node holds the writes, also those that it missed during its last outage."""
+"""Counts the signs that each node holds the writes, also those that it missed during its last outage.
+
+Invariant: a node's contents count only if they were seen after the last restart of all nodes, which may change them.
+"""
 
 from __future__ import annotations
 
@@ -17,13 +20,14 @@ def counts_of_replicas(run: Timeline) -> Iterator[Count]:
     """A position or a digest decides whether a node follows. Weaker signs count only if the statuses have neither."""
     evidence = run.evidence
     last_outages = {node: outage for outage in run.outages for node in outage.nodes}
-    agreeing = _nodes_with_same_digest(evidence.statuses)
+    agreeing = _nodes_with_same_digest(evidence.statuses, run.restarted_ns)
     for node in evidence.nodes:
         has_reached = node in agreeing or _has_reached_position(evidence.statuses, node, last_outages.get(node))
         yield Count(CountKind.STATES_REACHED, str(node), int(has_reached))
         yield Count(CountKind.DIGESTS_AGREED, str(node), int(node in agreeing))
     for node, outage in last_outages.items():
-        yield Count(CountKind.MISSED_RETURNED, str(node), run.read_back(run.served_during(outage), by=[node]))
+        returned = run.read_back(run.served_during(outage), by=[node], since_ns=run.restarted_ns)
+        yield Count(CountKind.MISSED_RETURNED, str(node), returned)
     if len(evidence.nodes) == 1 or not has_states(evidence.statuses):
         yield from _reads_of_each_node(run)
     if len(evidence.nodes) == 3:
@@ -56,15 +60,16 @@ def _indexes(samples: Iterable[StatusSample], node: int) -> dict[str, int]:
     return {one.group: one.last_applied for one in samples if one.node == node and one.last_applied is not None}
 
 
-def _nodes_with_same_digest(statuses: Iterable[StatusSample]) -> set[int]:
-    """Only some statuses have a digest, so each replica's last one is compared."""
+def _nodes_with_same_digest(statuses: Sequence[StatusSample], since_ns: float) -> set[int]:
+    """Return the nodes that have reported a digest since a time, and whose last digest is that of the others."""
     groups: defaultdict[str, dict[int, str]] = defaultdict(dict)
     for sample in statuses:
         if sample.digest:
             groups[sample.group][sample.node] = sample.digest
     shared = [digests for digests in groups.values() if len(digests) > 1]
     differing = {node for digests in shared if len(set(digests.values())) > 1 for node in digests}
-    return {node for digests in shared for node in digests} - differing
+    agreeing = {node for digests in shared for node in digests} - differing
+    return agreeing & {sample.node for sample in statuses if sample.digest and sample.time_ns > since_ns}
 
 
 def _reads_of_each_node(run: Timeline) -> Iterator[Count]:
@@ -91,7 +96,7 @@ def _sole_replicas(run: Timeline) -> Iterator[Count]:
     last_outages: dict[int, Span] = {}
     for stale, rival in pairwise(run.outages):
         others = set(run.evidence.nodes).difference(stale.nodes, rival.nodes)
-        if len(others) == 1 and rival.begin_ns < stale.end_ns and run.has_kept_serving(rival):
+        if len(others) == 1 and run.restarted_ns < rival.begin_ns < stale.end_ns and run.has_kept_serving(rival):
             node = others.pop()
             missed = run.served_during(last_outages[node]) if node in last_outages else []
             returned = run.read_back(missed, by=[node, None], since_ns=rival.begin_ns)

@@ -95,6 +95,21 @@ class Timeline:
         effective = (span for span in self.spans.values() if span.takes_away and (span.heal.bit or span.has_halted))
         return [span for span in effective if 0 < 2 * len(span.nodes) < len(self.evidence.nodes)]
 
+    @cached_property
+    def stops(self) -> list[Span]:
+        """The faults that were to stop processes."""
+        return [span for span in self.spans.values() if span.injection.has(Trait.STOPS_PROCESS)]
+
+    @cached_property
+    def restarts(self) -> list[Span]:
+        """The faults that have stopped all nodes."""
+        return [stop for stop in self.stops if stop.heal.bit and set(self.evidence.nodes) <= set(stop.nodes)]
+
+    @cached_property
+    def restarted_ns(self) -> float:
+        """The end of the last restart of all nodes, or minus infinity."""
+        return max((restart.end_ns for restart in self.restarts), default=-math.inf)
+
     def sent_during(self, span: Span) -> list[Exchange]:
         """Return the writes that began during a fault."""
         first, end = (bisect_left(self.attempts, time_ns, key=_sent_ns) for time_ns in (span.begin_ns, span.end_ns))

@@ -67,9 +67,8 @@ def _at_minorities(run: Timeline) -> Iterator[Count]:
 
 
 def _after_stops(run: Timeline) -> Iterator[Count]:
-    stops = [span for span in run.spans.values() if span.injection.has(Trait.STOPS_PROCESS)]
-    restarts = [stop for stop in stops if stop.heal.bit and set(run.evidence.nodes) <= set(stop.nodes)]
-    yield Count(CountKind.RESTARTS, "", len(restarts))
+    stops = run.stops
+    yield Count(CountKind.RESTARTS, "", len(run.restarts))
     if stops and any(write.response.time_ns <= stops[-1].begin_ns for write in run.writes):
         later = sum(one.request.time_ns > stops[-1].begin_ns for one in (*run.reads, *run.writes))
         yield Count(CountKind.ANSWERS_AFTER_STOP, "", later)
