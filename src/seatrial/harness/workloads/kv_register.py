@@ -227,10 +227,10 @@ class KvWorkload:
             workload.open_fast_http = partial(self.open_fast_http, answer_s=seconds)
         return workload
 
-    def returning_text(self, value_size: int | None = None) -> KvWorkload:
-        """Return a copy whose clients do not convert what they read to numbers, and pad their writes to this size."""
+    def returning_text(self) -> KvWorkload:
+        """Return a copy whose clients do not convert what they read to numbers, and do not pad their writes."""
         workload = copy(self)
-        workload._returns_text, workload.value_size = True, value_size
+        workload._returns_text, workload.value_size = True, None
         return workload
 
     @property

@@ -286,9 +286,11 @@ class PaddedNumber(int):
     """
 
     size: int
+    is_right_aligned = False
 
     def __repr__(self) -> str:
-        return int.__repr__(self).ljust(self.size)
+        digits = int.__repr__(self)
+        return digits.rjust(self.size) if self.is_right_aligned else digits.ljust(self.size)
 
 
 class PaddingClient:
@@ -297,9 +299,10 @@ class PaddingClient:
     The history still records plain numbers.
     """
 
-    def __init__(self, client: Client, size: int) -> None:
+    def __init__(self, client: Client, size: int, *, aligns_right: bool = False) -> None:
         self._client = client
         self._size = size
+        self._aligns_right = aligns_right
         self.reconnect, self.close = client.reconnect, client.close
 
     async def perform(self, request: Request) -> Completion:
@@ -316,7 +319,7 @@ class PaddingClient:
         if not isinstance(number, int):
             return number
         padded = PaddedNumber(number)
-        padded.size = self._size
+        padded.size, padded.is_right_aligned = self._size, self._aligns_right
         return padded
 
 

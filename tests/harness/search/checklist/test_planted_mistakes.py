@@ -136,13 +136,13 @@ def test_a_weakly_consistent_store_gets_no_large_value_that_would_leave_its_run_
 
 @pytest.mark.parametrize(("kept", "state"), [(2 << 20, "passed"), (1 << 20, "failed")])
 def test_a_truncated_large_value_fails_its_item_even_beside_stale_reads(engine, tmp_path, kept, state):
-    """The store pads the large value again. It also has stale reads at first, without any fault."""
+    """The store returns the start of the padded large value. It also has stale reads at first, without any fault."""
     old = "    Item *item = find(c->key, 0);\n    char body[32];\n"
     new = f"""{old}
         if (item && strstr(c->key, "999999999")) {{
             static char text[3 << 20];
             add(&c->out, text, sprintf(text, "HTTP/1.1 200 -\\r\\nContent-Length: {kept}\\r\\n\\r\\n"));
-            add(&c->out, text, sprintf(text, "%-{kept}ld", item->value));
+            add(&c->out, text, MIN({kept}, sprintf(text, "%{2 << 20}ld", item->value)));
             c->busy = c->round = 0;
             return;
         }}

@@ -154,6 +154,6 @@ LARGE_VALUE_SEEN: Final = Need(
         CountKind.LARGE_VALUES_READ: "the value was read back whole",
         CountKind.LARGE_VALUES_REFUSED: "no node accepted the value",
     },
-    "the value was neither refused in time nor read back; the read requires --consistency linearizable, and a "
-    "client that writes str(value) and returns the whole text",
+    "the value was neither refused in time nor read back; the read requires --consistency linearizable, a store "
+    "that trims no spaces, and a client that writes str(value) and returns the whole text",
 )

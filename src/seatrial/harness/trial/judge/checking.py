@@ -50,7 +50,11 @@ from seatrial.harness.trial.judge.cross_check import (
 from seatrial.harness.trial.judge.dead_threads import under_edition
 from seatrial.harness.trial.judge.established import account_of_maintenance, established_by
 from seatrial.harness.trial.judge.io_errors import with_advice_on_io_errors
-from seatrial.harness.trial.judge.large_values import verdicts_of_large_values
+from seatrial.harness.trial.judge.large_values import (
+    counts_of_large_values,
+    large_value_events,
+    verdicts_of_large_values,
+)
 from seatrial.harness.trial.judge.participation import account_of_nodes
 from seatrial.harness.trial.judge.result import Result, identity_of_crash, problem_of, signature_of
 from seatrial.harness.trial.judge.rounds import account_of_rounds, unreported_stops
@@ -60,7 +64,7 @@ from seatrial.harness.trial.judge.stuck_stops import stuck_stops
 from seatrial.harness.workloads.base import Workload
 from seatrial.harness.workloads.key_scope import ScopedChecker
 from seatrial.harness.workloads.unreadable import unparsable_reads
-from seatrial.history import StatusSample
+from seatrial.history import Op, StatusSample
 
 PROCESSES = "processes"
 HOST = "host"
@@ -121,7 +125,8 @@ def judge(record: RunRecord, checks: Checks) -> Result:
     cluster_verdicts = [record.expected.review(checked.verdict) for checked in of_cluster]
     skipped = [omission for checked in (*of_history, *of_cluster) for omission in checked.omissions]
     warnings = [anomaly for checked in (*of_history, *of_cluster) for anomaly in checked.warnings]
-    verdicts = [*history_verdicts, *cluster_verdicts, *_verdicts_of_observations(record)]
+    large_values = large_value_events(evidence.history)
+    verdicts = [*history_verdicts, *cluster_verdicts, *_verdicts_of_observations(record, large_values)]
     verdicts, spin_checkers = without_idle_spins(verdicts, record)
     for checked in (check_if_assumed(checker, evidence, observed.edition) for checker in spin_checkers):
         verdicts.append(checked.verdict)
@@ -143,6 +148,7 @@ def judge(record: RunRecord, checks: Checks) -> Result:
     result = result.with_warnings(problem_of(anomaly, evidence.history) for anomaly in warnings)
     result = with_causes(result, stops, [verdict.checker for verdict in history_verdicts])
     accounts: list[Count | Omission] = [*result.not_tested, *skipped, *established_by(evidence)]
+    accounts += counts_of_large_values(large_values)
     accounts += account_of_maintenance(evidence.faults)
     for call in observed.environment.departures.with_fallback:
         text = f"not tested: the code that needs {call}, which the engine lacks; use --env local"
@@ -254,14 +260,14 @@ def _hang(message: str, waiters: Sequence[Waiters]) -> Problem:
     return Problem(signature=signature, message=message, location=frame.location, node=waiters[0].node, threads=threads)
 
 
-def _verdicts_of_observations(record: RunRecord) -> Iterator[Verdict]:
+def _verdicts_of_observations(record: RunRecord, large_values: Sequence[Op]) -> Iterator[Verdict]:
     """Yield the verdicts on the system's own assertions, the exits, the environment, large values and the audit."""
     if record.evidence.assertions:
         yield from run_checkers([Assertions()], record.evidence)
     if record.exits is not None:
         yield verdict_of_exits(record.crashes, record.observed.environment.crash_sites)
     yield from record.observed.environment.verdicts
-    yield from verdicts_of_large_values(record.evidence.history)
+    yield from verdicts_of_large_values(large_values)
     claims = record.observed.claims
     if claims is not None and (audit := claims.audit_verdict):
         yield audit

@@ -15,7 +15,6 @@ from seatrial.checkers.txn.ops import Identity, identity
 from seatrial.fault_traits import Trait
 from seatrial.harness.faults.operations import ACCEPTED, REFUSED
 from seatrial.harness.trial.judge.fault_effects import cues_in
-from seatrial.harness.trial.judge.large_values import counts_of_large_values
 from seatrial.harness.trial.judge.reached import successions
 from seatrial.harness.trial.judge.replica_counts import counts_of_replicas
 from seatrial.harness.trial.judge.timeline import Timeline, accesses_of
@@ -37,7 +36,6 @@ def established_by(evidence: Evidence) -> Iterator[Count]:
     yield Count(CountKind.READ_AFTER_CRASH, "", _writes_read_after(crashes, evidence))
     yield Count(CountKind.READ_AFTER_RESTART, "", _writes_read_after(restarts, evidence))
     yield Count(CountKind.FAILOVERS, "", _failovers_between_writes(evidence))
-    yield from counts_of_large_values(evidence.history)
     timeline = Timeline(evidence)
     yield from counts_of_writes(timeline)
     yield from counts_of_replicas(timeline)

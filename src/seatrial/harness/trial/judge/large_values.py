@@ -6,7 +6,7 @@ of registers therefore ignore it, and the damage has an anomaly that no stale re
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import Final
 
 from seatrial.checkers.base import Anomaly, Validity, Verdict
@@ -19,30 +19,39 @@ DAMAGED_VALUE: Final = "damaged-value"
 _SUFFIX: Final = f".{LARGE_KEY}"
 
 
-def verdicts_of_large_values(history: History) -> Iterator[Verdict]:
+def large_value_events(history: History) -> list[Op]:
+    """Return the events of the large value's key, which the other functions take."""
+    keys = {key for key in {op.key for op in history} if str(key).endswith(_SUFFIX)}
+    return [op for op in history if op.key in keys] if keys else []
+
+
+def verdicts_of_large_values(events: Sequence[Op]) -> Iterator[Verdict]:
     """Yield a verdict if a value was damaged."""
-    damaged = [read for read in _responses(history, "read") if read.type is OpType.FAIL and read.value is not None]
+    damaged = [read for read in _responses(events, "read") if read.type is OpType.FAIL and read.value is not None]
     for read in damaged[:1]:
         message = f"node {read.node} returned the large value of key {read.key} as {read.value}"
         anomaly = Anomaly(name=DAMAGED_VALUE, message=message, ops=(read.index,), node=read.node, time_ns=read.time_ns)
         yield Verdict(checker=CHECKER, validity=Validity.INVALID, anomalies=(anomaly,))
 
 
-def counts_of_large_values(history: History) -> Iterator[Count]:
-    answers = [read.value for read in _responses(history, "read") if read.type is OpType.OK]
-    outcomes = {write.type for write in _responses(history, "write")}
-    whole = sum(value is not None for value in answers)
-    yield Count(CountKind.LARGE_VALUES_READ, "", whole)
-    if outcomes and OpType.OK not in outcomes and answers and not whole and not _has_timed_out(history):
+def counts_of_large_values(events: Sequence[Op]) -> Iterator[Count]:
+    """A read between two writes precedes the fault, so only those after the last write count as read back."""
+    writes = _responses(events, "write")
+    if not writes:
+        return
+    answered = [read for read in _responses(events, "read") if read.type is OpType.OK]
+    whole = [read for read in answered if read.value is not None]
+    yield Count(CountKind.LARGE_VALUES_READ, "", sum(read.index > writes[-1].index for read in whole))
+    is_accepted = bool(whole) or any(write.type is OpType.OK for write in writes)
+    if answered and not is_accepted and not _has_timed_out(events):
         yield Count(CountKind.LARGE_VALUES_REFUSED, "", 1)
 
 
-def _has_timed_out(history: History) -> bool:
+def _has_timed_out(events: Sequence[Op]) -> bool:
     """Return whether a node has left a write without an answer, which is no refusal."""
-    writes = (op for op in history if op.f == "write" and str(op.key).endswith(_SUFFIX))
-    sent_ns = {op.client: op.time_ns for op in writes if op.type is OpType.INVOKE}
-    return any(op.time_ns - sent_ns[op.client] >= LARGE_TIMEOUT_S * 1e9 for op in _responses(history, "write"))
+    sent_ns = {op.client: op.time_ns for op in events if op.f == "write" and op.type is OpType.INVOKE}
+    return any(op.time_ns - sent_ns[op.client] >= LARGE_TIMEOUT_S * 1e9 for op in _responses(events, "write"))
 
 
-def _responses(history: History, f: str) -> Iterator[Op]:
-    return (op for op in history if op.f == f and op.type is not OpType.INVOKE and str(op.key).endswith(_SUFFIX))
+def _responses(events: Sequence[Op], f: str) -> list[Op]:
+    return [op for op in events if op.f == f and op.type is not OpType.INVOKE]

@@ -1,4 +1,4 @@
-"""Writes one large value before an episode, and reads it from every node afterwards.
+"""Writes a large value before an episode, and reads it from every node afterwards.
 
 The operations are part of the history, so the workload's checkers judge them. A read is recorded with the written
 number only if the whole value came back, and `trial/judge/large_values` reports any damage.
@@ -14,19 +14,37 @@ from seatrial.harness.trial.live.context import RunContext
 from seatrial.harness.workloads.base import Client, Completion, Request
 from seatrial.harness.workloads.generators import LARGE_KEY, LARGE_TIMEOUT_S
 from seatrial.harness.workloads.kv_register import KvWorkload
+from seatrial.harness.workloads.load import PaddingClient
 from seatrial.harness.workloads.runner import attempt
 from seatrial.history import OpType
 
 SHOWN_CHARACTERS: Final = 20
 UNPADDED: Final = "the client returned only the number, without its padding"
+TRIMMED: Final = "the client returned the number with only a part of its padding"
 
 
 async def write_large_value(run: RunContext, workload: KvWorkload) -> None:
-    """Offer the value to one node after another, until one acknowledges it."""
+    """Write a number with spaces after it. If the store keeps any, replace it by a number with spaces before it.
+
+    A store of numbers or words accepts the first form. Only the second tells a truncation, which loses the number, from
+    a trimming of spaces, which an SQL column may rightly do.
+    """
+    write = await _offer(run, workload, aligns_right=False)
+    if write is None:
+        return
+    read = await _perform(run, workload, Request("read", write.key, node=write.node))
+    is_whole = read.type is OpType.OK and read.value is not None
+    if is_whole or read.error == TRIMMED:
+        await _offer(run, workload, aligns_right=True)
+
+
+async def _offer(run: RunContext, workload: KvWorkload, *, aligns_right: bool) -> Request | None:
+    """Offer a value to one node after another, and return the write that was acknowledged, if any."""
     for node in workload.addressed_nodes(run.endpoints):
         write = Request("write", f"{workload.prefix}{LARGE_KEY}", workload.registers.fresh_value(), node)
-        if (await _perform(run, workload, write)).type is OpType.OK:
-            return
+        if (await _perform(run, workload, write, aligns_right=aligns_right)).type is OpType.OK:
+            return write
+    return None
 
 
 async def read_large_value(run: RunContext, workload: KvWorkload) -> None:
@@ -34,11 +52,14 @@ async def read_large_value(run: RunContext, workload: KvWorkload) -> None:
         await _perform(run, workload, read)
 
 
-async def _perform(run: RunContext, workload: KvWorkload, request: Request) -> Completion:
+async def _perform(
+    run: RunContext, workload: KvWorkload, request: Request, *, aligns_right: bool = False
+) -> Completion:
     recorder = run.collected.recorder
-    large = workload.with_timeout(LARGE_TIMEOUT_S).returning_text(LARGE_VALUE_BYTES)
+    large = workload.with_timeout(LARGE_TIMEOUT_S).returning_text()
     number = 2 * workload.clients + 1  # A client with an odd number does not retry.
-    client = _Measuring(large.client(run.endpoints, number, run.rng.child(f"large value {recorder.events}")))
+    plain = large.client(run.endpoints, number, run.rng.child(f"large value {recorder.events}"))
+    client = _Measuring(PaddingClient(plain, LARGE_VALUE_BYTES, aligns_right=aligns_right))
     try:
         return await attempt(client, request, recorder, recorder.new_client())
     finally:
@@ -46,7 +67,7 @@ async def _perform(run: RunContext, workload: KvWorkload, request: Request) -> C
 
 
 class _Measuring:
-    """A client wrapper that compares the text of a read with the padded number that it begins with."""
+    """A client wrapper that checks whether the text of a read is a whole padded number."""
 
     def __init__(self, client: Client) -> None:
         self._client = client
@@ -62,13 +83,17 @@ class _Measuring:
 def measured(read: Completion) -> Completion:
     """Return the read with its number if the value is whole. Otherwise it has failed, and its value is the damage.
 
-    A bare number is no damage, because a store of numbers may rightly drop the padding.
+    A number with fewer spaces is no damage, because a store may rightly trim them.
     """
     text = str(read.value).strip("\r\n").strip('"')
-    digits = text.rstrip(" ")
+    digits = text.strip(" ")
+    is_number = digits.isdecimal() and len(digits) <= SHOWN_CHARACTERS
     if 0 < len(text) <= SHOWN_CHARACTERS:
         return replace(read, type=OpType.FAIL, value=None, error=UNPADDED)
-    if len(text) == LARGE_VALUE_BYTES and digits.isdecimal() and len(digits) <= SHOWN_CHARACTERS:
+    if is_number and len(text) < LARGE_VALUE_BYTES:
+        return replace(read, type=OpType.FAIL, value=None, error=TRIMMED)
+    if is_number and len(text) == LARGE_VALUE_BYTES:
         return replace(read, value=int(digits))
-    damage = f"{digits[:SHOWN_CHARACTERS]}... ({len(text):,} of {LARGE_VALUE_BYTES:,} bytes)"
+    shown = f"{digits[:SHOWN_CHARACTERS]}..." if digits else "a blank text"
+    damage = f"{shown} ({len(text):,} of {LARGE_VALUE_BYTES:,} bytes)"
     return replace(read, type=OpType.FAIL, value=damage, error="the value is damaged")
