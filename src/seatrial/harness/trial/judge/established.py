@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import math
 from bisect import bisect_left
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from itertools import pairwise
+from operator import attrgetter
 
 from seatrial.checkers.access import access_of
 from seatrial.checkers.base import Evidence
@@ -19,13 +21,15 @@ from seatrial.harness.trial.judge.reached import successions
 from seatrial.harness.trial.judge.replica_counts import counts_of_replicas
 from seatrial.harness.trial.judge.timeline import Timeline, accesses_of
 from seatrial.harness.trial.judge.write_counts import counts_of_writes
-from seatrial.history import FaultEvent, Op, OpType
+from seatrial.history import FaultEvent, OpType
 
 
 def established_by(evidence: Evidence) -> Iterator[Count]:
     """Yield the counts that follow from the history and the faults."""
-    yield from counted(CountKind.ACKNOWLEDGED, (op.f for op in evidence.history if op.type is OpType.OK))
-    yield from counted(CountKind.REQUESTED, (op.f for op in evidence.history if op.type is OpType.INVOKE))
+    timeline = Timeline(evidence)
+    kinds = {OpType.OK: CountKind.ACKNOWLEDGED, OpType.INVOKE: CountKind.REQUESTED}
+    events = Counter(map(attrgetter("type", "f"), evidence.history))
+    yield from (Count(kinds[outcome], f, count) for (outcome, f), count in events.items() if outcome in kinds)
     yield from _last_statuses(evidence)
     effective = [event for event in evidence.faults if event.type == "heal" and event.bit]
     yield from counted(CountKind.FAULTS, (event.fault for event in effective))
@@ -33,10 +37,9 @@ def established_by(evidence: Evidence) -> Iterator[Count]:
     stops = [event for event in evidence.faults if event.type == "inject" and event.has(Trait.STOPS_PROCESS)]
     crashes = [event for event in stops if not event.has(Trait.GRACEFUL)]
     restarts = [event for event in stops if set(evidence.nodes) <= set(event.targets)]
-    yield Count(CountKind.READ_AFTER_CRASH, "", _writes_read_after(crashes, evidence))
-    yield Count(CountKind.READ_AFTER_RESTART, "", _writes_read_after(restarts, evidence))
-    yield Count(CountKind.FAILOVERS, "", _failovers_between_writes(evidence))
-    timeline = Timeline(evidence)
+    yield Count(CountKind.READ_AFTER_CRASH, "", _writes_read_after(crashes, timeline))
+    yield Count(CountKind.READ_AFTER_RESTART, "", _writes_read_after(restarts, timeline))
+    yield Count(CountKind.FAILOVERS, "", _failovers_between_writes(timeline))
     yield from counts_of_writes(timeline)
     yield from counts_of_replicas(timeline)
 
@@ -65,13 +68,7 @@ def account_of_maintenance(faults: Sequence[FaultEvent]) -> Iterator[Count | Omi
             yield Omission(text, OmissionKind.OPERATION, subject)
 
 
-def _acknowledged(evidence: Evidence) -> Iterator[tuple[Op, Op]]:
-    for response, request in evidence.history.answered():
-        if request is not None and response.type is OpType.OK:
-            yield request, response
-
-
-def _writes_read_after(crashes: Sequence[FaultEvent], evidence: Evidence) -> int:
+def _writes_read_after(crashes: Sequence[FaultEvent], run: Timeline) -> int:
     """Count the values that were acknowledged before one of the crashes, and returned by a read that began later."""
     crashes_ns = sorted(event.time_ns for event in crashes)
     if not crashes_ns:
@@ -79,30 +76,29 @@ def _writes_read_after(crashes: Sequence[FaultEvent], evidence: Evidence) -> int
     # By key and value: the time of the first crash after each write that has not been read back yet.
     unread: defaultdict[Identity, dict[Identity, int]] = defaultdict(dict)
     count = 0
-    for request, response in _acknowledged(evidence):
-        next_crash = bisect_left(crashes_ns, response.time_ns)
-        for is_read, key, value in accesses_of(request, response):
-            of_key = unread[identity(key)]
-            if is_read and of_key:
-                shown = of_key.keys() & map(identity, value if isinstance(value, list) else [value])
-                survivors = [one for one in shown if of_key[one] < request.time_ns]
-                count += len(survivors)
-                for survivor in survivors:
-                    del of_key[survivor]
-            elif not is_read and next_crash < len(crashes_ns):
-                of_key.setdefault(identity(value), crashes_ns[next_crash])
+    for exchange in run.acknowledged:
+        for is_read, key, value in accesses_of(exchange):
+            if not is_read:
+                next_crash = bisect_left(crashes_ns, exchange.response.time_ns)
+                if next_crash < len(crashes_ns):
+                    unread[identity(key)].setdefault(identity(value), crashes_ns[next_crash])
+            elif exchange.request.time_ns > crashes_ns[0] and (of_key := unread.get(identity(key))):
+                for shown in map(identity, value if isinstance(value, list) else [value]):
+                    if of_key.get(shown, math.inf) < exchange.request.time_ns:
+                        del of_key[shown]
+                        count += 1
     return count
 
 
-def _failovers_between_writes(evidence: Evidence) -> int:
+def _failovers_between_writes(run: Timeline) -> int:
     """Count the changes of a group's leader for which a write was acknowledged while each of the two nodes led."""
     changes_ns: defaultdict[str, list[float]] = defaultdict(list)
-    for predecessor, successor in successions(evidence.statuses):
+    for predecessor, successor in successions(run.evidence.statuses):
         if predecessor.node != successor.node:
             changes_ns[successor.group].append(successor.time_ns)
     if not changes_ns:
         return 0
-    writes_ns = [response.time_ns for request, response in _acknowledged(evidence) if access_of(request) == "write"]
+    writes_ns = sorted(write.response.time_ns for write in run.writes if access_of(write.request) == "write")
     count = 0
     for times_ns in changes_ns.values():
         writes_until = [0, *(bisect_left(writes_ns, time_ns) for time_ns in times_ns), len(writes_ns)]

@@ -5,10 +5,13 @@ from __future__ import annotations
 import math
 from bisect import bisect_left, bisect_right
 from collections import defaultdict
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass
 from functools import cached_property
-from typing import NamedTuple
+from operator import attrgetter
+from typing import Final, NamedTuple
+
+import msgspec
 
 from seatrial.checkers.access import DECLARED_CHANGE, access_of, is_read_name
 from seatrial.checkers.base import Evidence
@@ -17,14 +20,20 @@ from seatrial.checkers.txn.ops import READ, Identity, identity, value_of
 from seatrial.fault_traits import Trait
 from seatrial.history import FaultEvent, Json, Op, OpType
 
+_OK: Final = OpType.OK  # Looking up a member of an enum would dominate the loops.
+_sent_ns: Final = attrgetter("request.time_ns")
+Access = tuple[bool, Json, Json]  # whether a part of an operation reads, its key, and its value
 
-class Exchange(NamedTuple):
+
+class Exchange(msgspec.Struct, frozen=True, gc=False):
+    """A request with its response. A run has so many that the garbage collector must not scan them."""
+
     request: Op
     response: Op
 
     @property
     def is_acknowledged(self) -> bool:
-        return self.response.type is OpType.OK
+        return self.response.type is _OK
 
 
 class Span(NamedTuple):
@@ -52,8 +61,11 @@ class Span(NamedTuple):
         return "halted_until_ns" in (self.heal.evidence or {})
 
     @property
-    def takes_away(self) -> bool:
-        return self.injection.has(Trait.OUTAGE) or self.injection.has(Trait.STOPS_PROCESS)
+    def has_taken_away(self) -> bool:
+        """Whether it has stopped its nodes, or cut them off."""
+        is_meant_to = self.injection.has(Trait.OUTAGE) or self.injection.has(Trait.STOPS_PROCESS)
+        has_taken_effect = bool(self.heal.bit) or self.has_halted
+        return is_meant_to and has_taken_effect
 
 
 @dataclass(frozen=True)
@@ -64,23 +76,27 @@ class Timeline:
 
     @cached_property
     def _exchanges(self) -> list[Exchange]:
-        exchanges = [Exchange(request, response) for response, request in self.evidence.history.answered() if request]
-        return sorted(exchanges, key=_sent_ns)
+        return [Exchange(request, response) for response, request in self.evidence.history.answered() if request]
+
+    @cached_property
+    def acknowledged(self) -> list[Exchange]:
+        """The operations that succeeded, in the order of their responses."""
+        return [one for one in self._exchanges if one.response.type is _OK]
 
     @cached_property
     def attempts(self) -> list[Exchange]:
         """The writes with any outcome, in the order in which they were sent."""
-        return [one for one in self._exchanges if _is_write(one.request)]
+        return sorted([one for one in self._exchanges if _is_write(one.request)], key=_sent_ns)
 
     @cached_property
     def writes(self) -> list[Exchange]:
         """The acknowledged writes."""
-        return [one for one in self.attempts if one.is_acknowledged]
+        return [one for one in self.attempts if one.response.type is _OK]
 
     @cached_property
     def reads(self) -> list[Exchange]:
-        """The answered reads."""
-        return [one for one in self._exchanges if one.is_acknowledged and _is_read(one.request)]
+        """The answered reads, in the order in which they were sent."""
+        return sorted([one for one in self.acknowledged if _is_read(one.request)], key=_sent_ns)
 
     @cached_property
     def spans(self) -> dict[int, Span]:
@@ -92,8 +108,8 @@ class Timeline:
     @cached_property
     def outages(self) -> list[Span]:
         """The faults that have stopped a minority of the nodes, or cut it off."""
-        effective = (span for span in self.spans.values() if span.takes_away and (span.heal.bit or span.has_halted))
-        return [span for span in effective if 0 < 2 * len(span.nodes) < len(self.evidence.nodes)]
+        nodes = len(self.evidence.nodes)
+        return [span for span in self.spans.values() if span.has_taken_away and 0 < len(span.nodes) < nodes / 2]
 
     @cached_property
     def stops(self) -> list[Span]:
@@ -117,56 +133,63 @@ class Timeline:
 
     def served_during(self, outage: Span) -> list[Exchange]:
         """Return the writes that the other nodes acknowledged during an outage."""
-        acknowledged = (one for one in self.sent_during(outage) if one.is_acknowledged)
-        elsewhere = (one for one in acknowledged if one.response.node not in outage.nodes)
-        return [one for one in elsewhere if one.response.time_ns < outage.end_ns]
+        nodes, end_ns = outage.nodes, outage.end_ns
+        acknowledged = (one for one in self.sent_during(outage) if one.response.type is _OK)
+        return [one for one in acknowledged if one.response.node not in nodes and one.response.time_ns < end_ns]
 
     def has_kept_serving(self, outage: Span) -> bool:
         """Return whether a write succeeded in the second half of an outage, or of its time before the next one.
 
         Earlier writes may have succeeded only until the other nodes noticed it.
         """
+        end_ns = outage.end_ns
         following = bisect_right(self.outages, outage.begin_ns, key=lambda span: span.begin_ns)
-        end_ns = min([outage.end_ns, *(span.begin_ns for span in self.outages[following : following + 1])])
-        return any(2 * write.response.time_ns >= outage.begin_ns + end_ns for write in self.served_during(outage))
+        if following < len(self.outages):
+            end_ns = min(end_ns, self.outages[following].begin_ns)
+        middle_ns = (outage.begin_ns + end_ns) / 2
+        return any(write.response.time_ns >= middle_ns for write in self.served_during(outage))
 
     def read_back(
         self, writes: Iterable[Exchange], *, by: Collection[int | None] = (), since_ns: float = -math.inf
     ) -> int:
         """Count the writes with a value that a later read has returned. `by` limits the nodes that answered it."""
+        return sum(self._is_read_back(write, by, since_ns) for write in writes)
 
-        def is_returned(key: Json, value: Json) -> bool:
-            last_reads = self._last_reads.get((identity(key), identity(value)), {})
-            return any(time_ns > since_ns for node, time_ns in last_reads.items() if not by or node in by)
-
-        parts_of_writes = (accesses_of(*write) for write in writes)
-        return sum(any(not reads and is_returned(*entry) for reads, *entry in parts) for parts in parts_of_writes)
+    def _is_read_back(self, write: Exchange, by: Collection[int | None], since_ns: float) -> bool:
+        for key_and_value in _written_by(write):
+            for node in by or self._last_reads:
+                if self._last_reads.get(node, {}).get(key_and_value, -math.inf) > since_ns:
+                    return True
+        return False
 
     @cached_property
-    def _last_reads(self) -> dict[tuple[Identity, Identity], dict[int | None, int]]:
-        """For each key and value, the start of the last read in which each node returned it."""
-        last_reads: defaultdict[tuple[Identity, Identity], dict[int | None, int]] = defaultdict(dict)
+    def _last_reads(self) -> dict[int | None, dict[tuple[Identity, Identity], int]]:
+        """For each node, the start of the last read in which it returned each key and value."""
+        last_reads: defaultdict[int | None, dict[tuple[Identity, Identity], int]] = defaultdict(dict)
         for read in self.reads:
-            for _, key, value in accesses_of(*read):
+            of_node = last_reads[read.response.node]
+            for _, key, value in accesses_of(read):
                 for one in value if isinstance(value, list) else [value]:
-                    last_reads[identity(key), identity(one)][read.response.node] = read.request.time_ns
+                    of_node[identity(key), identity(one)] = read.request.time_ns
         return last_reads
 
 
-def accesses_of(request: Op, response: Op) -> Iterator[tuple[bool, Json, Json]]:
-    """Yield whether each part of an operation reads, its key, and its value. A read's value may be a list of those."""
+def accesses_of(exchange: Exchange) -> Sequence[Access]:
+    """Return whether each part of an operation reads, its key, and its value. A read's value may be a list of those."""
+    request, response = exchange.request, exchange.response
+    if request.f in ("read", "poll", "final-read", "dequeue", "drain"):
+        return [(True, request.key, response.value)]
+    if request.f in ("write", "enqueue"):
+        return [(False, request.key, request.value)]
     if request.f == "append":  # The response has the record with its offset, as a read returns it.
-        yield False, request.key, response.value
-    elif request.f == "enqueue":
-        yield False, request.key, request.value
-    elif request.f in ("poll", "final-read", "dequeue", "drain"):
-        yield True, request.key, response.value
-    elif request.f != "delete":  # A store that loses everything would also seem to have kept its deletions.
-        yield from ((part[0] == READ, part[1], value_of(part)) for part in reads_and_writes(request, response))
+        return [(False, request.key, response.value)]
+    if request.f == "delete":  # A store that loses everything would also seem to have kept its deletions.
+        return []
+    return [(part[0] == READ, part[1], value_of(part)) for part in reads_and_writes(request, response)]
 
 
-def _sent_ns(exchange: Exchange) -> int:
-    return exchange.request.time_ns
+def _written_by(write: Exchange) -> list[tuple[Identity, Identity]]:
+    return [(identity(key), identity(value)) for is_read, key, value in accesses_of(write) if not is_read]
 
 
 def _is_write(request: Op) -> bool:

@@ -39,7 +39,8 @@ def _at_hit_nodes(run: Timeline) -> Iterator[Count]:
         if span.heal.bit and not span.injection.has(Trait.STOPS_PROCESS):
             received = len(_received_during(span, run))
             yield from (Count(CountKind.WRITES_AT_HIT_NODES, str(node), received) for node in span.nodes)
-            for request, response in run.sent_during(span):
+            for write in run.sent_during(span):
+                request, response = write.request, write.response
                 is_read_later = last_read_ns.get(request.key, 0) > response.time_ns
                 if request.node in span.nodes and response.type is OpType.INFO and is_read_later:
                     in_doubt.add(request.index)
@@ -48,10 +49,11 @@ def _at_hit_nodes(run: Timeline) -> Iterator[Count]:
 
 def _received_during(span: Span, run: Timeline) -> list[Exchange]:
     """Return the writes that the targets of a fault have handled or redirected while it was active."""
+    nodes, end_ns = span.nodes, span.end_ns
     return [
-        Exchange(request, response)
-        for request, response in run.sent_during(span)
-        if response.node in span.nodes or (request.node in span.nodes and response.time_ns < span.end_ns)
+        write
+        for write in run.sent_during(span)
+        if write.response.node in nodes or (write.request.node in nodes and write.response.time_ns < end_ns)
     ]
 
 
@@ -67,8 +69,10 @@ def _at_minorities(run: Timeline) -> Iterator[Count]:
 
 
 def _after_stops(run: Timeline) -> Iterator[Count]:
-    stops = run.stops
     yield Count(CountKind.RESTARTS, "", len(run.restarts))
-    if stops and any(write.response.time_ns <= stops[-1].begin_ns for write in run.writes):
-        later = sum(one.request.time_ns > stops[-1].begin_ns for one in (*run.reads, *run.writes))
+    if not run.stops:
+        return
+    stopped_ns = run.stops[-1].begin_ns
+    if any(write.response.time_ns <= stopped_ns for write in run.writes):
+        later = sum(one.request.time_ns > stopped_ns for one in (*run.reads, *run.writes))
         yield Count(CountKind.ANSWERS_AFTER_STOP, "", later)
