@@ -343,7 +343,9 @@ class _Translation:
         if value.text in self._names and value.name != MEMBER and not value.is_number:
             return self._names[value.text]
         offer = self._prerequisite(value) or self._offers.get(value.text)
-        if offer is None or ((value.is_number or value.text.isdecimal()) and not _is_id_field(value.name)):
+        is_numeric = value.is_number or value.text.isdecimal()
+        is_plain_number = is_numeric and not _is_id_field(value.name)  # It may equal an id by chance.
+        if offer is None or is_plain_number:
             self._sent.add(value.text)
             return None
         if not offer.id:
@@ -370,9 +372,12 @@ class _Translation:
         offers: dict[str, _Offer] = {}
         for place, value in _returned(step.row):
             self._data.add(value.text.rpartition("/")[2])
-            is_new = value.text not in self._sent and value.text not in self._offers
-            is_new_number = value.text.isdecimal() and step.row.method == "POST" and value.name.lower() == OWN_ID
-            if (is_new or (is_new_number and value.text != addressed)) and _may_be_id(value):
+            if not _may_be_id(value):
+                continue
+            is_unseen = value.text not in self._sent and value.text not in self._offers
+            is_numeric_id = value.text.isdecimal() and value.name.lower() == OWN_ID
+            numbers_new_object = is_numeric_id and step.row.method == "POST" and value.text != addressed
+            if is_unseen or numbers_new_object:
                 offers.setdefault(value.text, _Offer(step, place, value.name))
         self._offers |= offers
 
