@@ -8,11 +8,11 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass, field
-from itertools import accumulate
 from typing import Final
 
 from seatrial.env import Rng
 from seatrial.harness.workloads.operations import Operation
+from seatrial.harness.workloads.weighted_choice import weighted_choice
 
 EXPIRING_CHANCE: Final = 0.25  # An object with such a change can only be compared between nodes.
 FIRST_CREATOR_CHANCE: Final = 0.6
@@ -61,7 +61,7 @@ class ChangeChoice:
         self._long_turns[repeated] += 1
         if self._long_turns[repeated] % 2:
             return Profile([repeated])
-        return Profile([repeated, _weighted(pool, [one.weight for one in pool], rng)])
+        return Profile([repeated, weighted_choice(pool, [one.weight for one in pool], rng)])
 
     def new_profile(self, rng: Rng, *, size: int) -> Profile:
         """Draw the operations of an object. One may be drawn several times."""
@@ -72,7 +72,7 @@ class ChangeChoice:
         family: set[str] = set()
         for _ in range(size):
             weights = [one.weight * self._usefulness(one) * self._affinity(one, family) for one in pool]
-            chosen.append(_weighted(pool, weights, rng))
+            chosen.append(weighted_choice(pool, weights, rng))
             family |= self._family_of(chosen[-1])
         return Profile(chosen)
 
@@ -98,12 +98,12 @@ class ChangeChoice:
         chances = [self._chance(one, profile) for one in operations]
         if max(chances) < HOPELESS:
             lasting = self._lasting() or operations
-            another = _weighted(lasting, [one.weight * self._usefulness(one) for one in lasting], rng)
+            another = weighted_choice(lasting, [one.weight * self._usefulness(one) for one in lasting], rng)
             profile.operations = [*profile.operations, another]
             operations.append(self._or_prerequisite(another, profile))
             chances.append(self._chance(operations[-1], profile))
         weights = [one.weight**0.5 * chance for one, chance in zip(operations, chances, strict=True)]
-        return _weighted(operations, weights, rng)
+        return weighted_choice(operations, weights, rng)
 
     def learn(self, profile: Profile, operation: Operation, *, is_accepted: bool) -> None:
         if profile.may_be_missing and is_accepted and operation in self.creators:
@@ -153,9 +153,3 @@ class ChangeChoice:
         if operation.needs or other.resets or other.expires:  # A declaration is better than a guess.
             return False
         return other in self.enabled and self._rate(operation, other, has_other=True) > HOPELESS
-
-
-def _weighted(operations: Sequence[Operation], weights: Sequence[float], rng: Rng) -> Operation:
-    sums = list(accumulate(weights))
-    point = rng.uniform(0, sums[-1])
-    return next(one for one, total in zip(operations, sums, strict=True) if point <= total)

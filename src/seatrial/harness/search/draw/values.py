@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-from bisect import bisect_left
 from collections.abc import Iterator, Mapping
-from itertools import accumulate
 from typing import TypeVar
 
 from seatrial.env import Rng
+from seatrial.harness.workloads.weighted_choice import weighted_choice
 
 T = TypeVar("T")
 
@@ -19,6 +18,5 @@ def values_in_turn(weights: Mapping[T, float], rng: Rng) -> Iterator[T]:
     """
     shuffled = rng.sample(list(weights), len(weights))
     yield from sorted(shuffled, key=weights.__getitem__, reverse=True)
-    ends = list(accumulate(weights[value] for value in shuffled))
     while True:
-        yield shuffled[bisect_left(ends, rng.uniform(0, ends[-1]))]
+        yield weighted_choice(shuffled, (weights[value] for value in shuffled), rng)
