@@ -18,7 +18,9 @@ import queue
 import random
 import threading
 import time
-from collections.abc import Callable, MutableSequence, Sequence
+from bisect import bisect_left
+from collections.abc import Callable, Iterable, MutableSequence, Sequence
+from itertools import accumulate
 from typing import TYPE_CHECKING, Any, Final, Protocol, TypeAlias, TypeVar
 
 if TYPE_CHECKING:
@@ -114,6 +116,15 @@ class Rng:
 
     def bytes(self, count: int) -> bytes:
         return self._random.randbytes(count)
+
+
+def weighted_choice(items: Sequence[T], weights: Iterable[float], rng: Rng) -> T:
+    """Return a random item, with a probability in proportion to its weight.
+
+    Released seeds depend on this arithmetic. Storms and the simulator round differently, so they keep their own.
+    """
+    ends = list(accumulate(weights))
+    return items[bisect_left(ends, rng.uniform(0, ends[-1]))]
 
 
 def secret_bytes(count: int) -> bytes:

@@ -10,9 +10,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
-from seatrial.env import Rng
+from seatrial.env import Rng, weighted_choice
 from seatrial.harness.workloads.operations import Operation
-from seatrial.harness.workloads.weighted_choice import weighted_choice
 
 EXPIRING_CHANCE: Final = 0.25  # An object with such a change can only be compared between nodes.
 FIRST_CREATOR_CHANCE: Final = 0.6

@@ -5,8 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import TypeVar
 
-from seatrial.env import Rng
-from seatrial.harness.workloads.weighted_choice import weighted_choice
+from seatrial.env import Rng, weighted_choice
 
 T = TypeVar("T")
 
