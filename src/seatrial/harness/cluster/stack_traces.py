@@ -85,6 +85,9 @@ class CrashSite(NamedTuple):
     root_frame: Frame | None = None
 
 
+LOCK, CONDITION, CHANNEL = "a lock", "a condition", "a channel"
+
+
 class Waiters(NamedTuple):
     """The threads of a node that were at one place during an outage.
 
@@ -92,7 +95,7 @@ class Waiters(NamedTuple):
         frames: The calls in the program's own code, the innermost first.
         waits_for: "a lock" or the like, or "" for input, a timer or anything else.
         is_stuck: Whether an idle node has no such threads.
-        is_blamed: Whether the other stuck threads may be waiting for these.
+        is_blamed: Whether these may be the cause, because they hold or await a lock, or cannot send.
     """
 
     node: int

@@ -87,6 +87,15 @@ def draw_failure(rng, entry, stored):
     return failure, rng.choice([1, 3, 3, 5])
 
 
+def fit_in_0_7(entry, failure, nodes):
+    """That release gave no hang a former signature. A hang's is the one under which its entries know it."""
+    problem, cause = failure.problem, entry.cause
+    stored = (Signature(cause.anomaly, cause.error, cause.place), *entry.also)
+    if cause.is_root_cause and problem.signature.anomaly == "no-recovery" and problem.former in stored:
+        failure = structs.replace(failure, problem=structs.replace(problem, signature=problem.former, former=None))
+    return FITS[release_0_7.cover_of(entry, failure, nodes)]
+
+
 @pytest.mark.parametrize("entries", [500, pytest.param(2500, marks=pytest.mark.slow)])
 def test_an_entry_accepts_exactly_what_it_did_in_release_0_7(entries):
     rng, fits = random.Random(1), Counter()
@@ -95,7 +104,7 @@ def test_an_entry_accepts_exactly_what_it_did_in_release_0_7(entries):
         for _ in range(4):
             failure, nodes = draw_failure(rng, entry, stored)
             fit = explains(entry.known, Cause.of(failure, nodes))
-            assert fit is FITS[release_0_7.cover_of(entry, failure, nodes)], (entry, failure, nodes)
+            assert fit is fit_in_0_7(entry, failure, nodes), (entry, failure, nodes)
             fits[fit] += 1
     assert min(fits[fit] for fit in Fit) >= entries / 50
 

@@ -12,7 +12,7 @@ from enum import StrEnum
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from seatrial.harness.cluster.stack_traces import Frame, Waiters
+from seatrial.harness.cluster.stack_traces import CHANNEL, CONDITION, LOCK, Frame, Waiters
 from seatrial.harness.environments.exact.blocks.elf import MALFORMED
 from seatrial.harness.environments.exact.blocks.functions import Origin
 from seatrial.harness.environments.exact.blocks.sources import Sources
@@ -21,7 +21,6 @@ from seatrial.harness.environments.exact.coverage import Block, ProgramCoverage
 FRAMES_KEPT: Final = 4
 HANDLER_NS: Final = 1_000_000_000  # A signal handler that prints a report and aborts takes at most this long.
 PROGRAMS_CACHED: Final = 8
-LOCK, CONDITION, CHANNEL = "a lock", "a condition", "a channel"
 # What a thread waits for, by the functions of a runtime that it has called. The first match counts.
 WAITS: Final = {
     CONDITION: re.compile(r"(?i:cond(var|ition_variable|_wait|_clockwait))|^sem_wait|sync\.\(\*(Cond|WaitGroup)\)"),
@@ -168,9 +167,14 @@ def _is_stuck(thread: Thread, idle: set[tuple[Frame, ...]]) -> bool:
 
 
 def _blamed(stuck: set[Thread], threads: Sequence[Thread]) -> set[Thread]:
-    """Return the threads that the others wait for: those that hold a lock, as far as that can be seen."""
+    """Return the threads that the others wait for: those that hold a lock, as far as that can be seen.
+
+    If none waits for a lock, only those that cannot send are blamed. The others may merely be waiting for work.
+    """
     by_id = {thread.stack.thread: thread for thread in threads if thread.stack.thread}
     at_locks = {thread for thread in stuck if thread.waits_for == LOCK}
+    if not at_locks:
+        return {thread for thread in stuck if thread.is_sending}
     owners = {by_id[thread.stack.owner] for thread in at_locks if thread.stack.owner in by_id}
     for _ in range(len(owners)):  # Follow each chain of owners. Its end remains, or the cycle that it leads to.
         owners = {by_id.get(thread.stack.owner, thread) for thread in owners}
@@ -183,7 +187,7 @@ def _blamed(stuck: set[Thread], threads: Sequence[Thread]) -> set[Thread]:
         """A lock has one holder, so no other thread is at the same place."""
         return {thread for thread in candidates if places[thread.stack.node, thread.frames] == 1}
 
-    return owners or alone(senders) or alone(passed) or passed or at_locks or stuck
+    return owners or alone(senders) or alone(passed) or passed or at_locks
 
 
 def _has_passed(thread: Thread, queued: Thread) -> bool:

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from enum import IntEnum
 from typing import Final, Self
 
-from seatrial.checkers.problems import Signature
+from seatrial.checkers.problems import NO_RECOVERY, Signature
 from seatrial.harness.faults.process import Kill, KillAll
 from seatrial.harness.search.findings.effects import effects_of, like, milder_faults, stand_ins
 from seatrial.harness.search.findings.examination import Failure
@@ -80,7 +80,10 @@ class Cause:
 
     def signature_for(self, signature: Signature, former: Signature | None) -> Signature | None:
         """Return the signature under which this cause knows a problem, or None. Older entries override this."""
-        return signature if signature in (self.signature, *self.also) else None
+        known = (self.signature, *self.also)
+        if signature.anomaly == NO_RECOVERY and former in known:  # Release 0.7 named some hangs after an idle thread.
+            return former
+        return signature if signature in known else None
 
 
 def explains(known: Cause, seen: Cause) -> Fit:

@@ -37,7 +37,7 @@ from seatrial.checkers.replica_equality import ReplicaEquality
 from seatrial.checkers.stops import Stop, StopKind
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.cluster.errors import NodeExited
-from seatrial.harness.cluster.stack_traces import CrashSite, Waiters
+from seatrial.harness.cluster.stack_traces import LOCK, CrashSite, Waiters
 from seatrial.harness.environments.exact.departures import ENGINE
 from seatrial.harness.trial.judge.causes import with_causes
 from seatrial.harness.trial.judge.conditions import ASSUMPTIONS, Assessment, Claims, assess
@@ -251,13 +251,26 @@ def _explains_outage(crash: NodeExited, observed: Observations) -> bool:
 
 
 def _hang(message: str, waiters: Sequence[Waiters]) -> Problem:
-    """Return the problem of an outage. If threads are stuck, the likeliest cause is its place."""
-    threads = tuple(group.describe() for group in waiters if group.is_stuck)[:WAITERS_LISTED]
-    if not threads:
-        return Problem(signature=Signature(NO_RECOVERY), message=message)
-    frame = waiters[0].frames[0]
-    signature = Signature(NO_RECOVERY, place=frame.place)
-    return Problem(signature=signature, message=message, location=frame.location, node=waiters[0].node, threads=threads)
+    """Return the problem of an outage. If threads are blamed, the likeliest cause is its place."""
+    stuck = [group for group in waiters if group.is_stuck]
+    blamed = next((group for group in stuck if group.is_blamed), None)
+    signature = Signature(NO_RECOVERY, place=blamed.frames[0].place if blamed else "")
+    former = _former_hang(stuck)
+    return Problem(
+        signature=signature,
+        former=None if former == signature else former,
+        message=message,
+        location=blamed.frames[0].location if blamed else "",
+        node=blamed.node if blamed else None,
+        threads=tuple(group.describe() for group in stuck[:WAITERS_LISTED]),
+    )
+
+
+def _former_hang(stuck: Sequence[Waiters]) -> Signature | None:
+    """Return the signature that releases up to 0.7 gave a hang without a lock. They blamed every stuck thread."""
+    if not stuck or any(group.waits_for == LOCK for group in stuck):
+        return None
+    return Signature(NO_RECOVERY, place=min(group.frames for group in stuck)[0].place)
 
 
 def _verdicts_of_observations(record: RunRecord, large_values: Sequence[Op]) -> Iterator[Verdict]:
