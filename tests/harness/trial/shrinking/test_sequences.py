@@ -72,3 +72,16 @@ def test_a_sequence_that_failed_after_a_kill_gets_the_mildest_fault_that_shows_i
     case = Case(Signature("answer-changed", "describe: loads"), sequence, severity=Severity.CRASH)
     (run,) = shrink_sequences(TRIAL, [case], Bench(run=store.attempts), "local")
     assert [fault["kind"] for fault in run.trial.plan] == causes[:1]
+
+
+def forgets_unless_payment_is_due(cart, kind):
+    if cart["paid"] or not cart["locked"]:
+        cart["items"] = []
+
+
+def test_a_change_is_deleted_once_the_change_that_made_it_necessary_is_gone():
+    """The failure needs `pay` only after `lock`. Without `lock`, the store rejects it."""
+    steps = (Step("create", {}), Step("add", {"price": 1}), Step("lock", {}), Step("pay", {}))
+    case = CASE._replace(sequence=ChangeSequence(steps, 1))
+    (run,) = shrink_sequences(TRIAL, [case], Bench(run=Store(forgets_unless_payment_is_due).attempts), "local")
+    assert run.trial.only_sequence.changes == steps[:2]

@@ -38,6 +38,10 @@ class Edit(NamedTuple):
     part: str = ""
     value: str = ""
 
+    @property
+    def is_deletion(self) -> bool:
+        return not self.part
+
 
 @dataclass(frozen=True, slots=True)
 class Draft:

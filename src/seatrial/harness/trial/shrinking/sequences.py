@@ -25,7 +25,7 @@ from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.trial.settings.planned import with_plan
 from seatrial.harness.trial.settings.prepared import Prepared
 from seatrial.harness.trial.shrinking.attempts import Attempt, Bench, Limits, Steps
-from seatrial.harness.trial.shrinking.sequence_edits import Draft, Edit, simpler_drafts
+from seatrial.harness.trial.shrinking.sequence_edits import SHORT, Draft, Edit, simpler_drafts
 from seatrial.harness.workloads.operation_requests import key_of
 from seatrial.harness.workloads.operations import Operation
 from seatrial.harness.workloads.operations_workload import OperationsWorkload
@@ -94,8 +94,6 @@ class _Lineage:
     def advance(self, tried: Sequence[Draft], failed: Sequence[Draft]) -> None:
         base = self.best
         self.has_recurred |= bool(failed)
-        if self.has_recurred:
-            self.refuted += [draft.edits_since(base) for draft in tried if draft not in failed and draft != base]
         simpler = sorted((draft for draft in failed if draft != base), key=lambda draft: draft.complexity)
         self.best = simpler[0] if simpler else base
         deletions = [draft for draft in simpler if len(draft.steps) < len(base.steps)]
@@ -107,6 +105,11 @@ class _Lineage:
         self.combinations = [*with_both[-2:], *with_both[:1], *with_arguments[-1:], *with_deletions[-1:]]
         is_shorter = self.best.complexity[:-1] < base.complexity[:-1]
         self.idle_rounds = 0 if is_shorter else self.idle_rounds + 1
+        if not is_shorter and len(base.steps) <= SHORT:
+            # Try the earlier deletions again. A change may have been needed only because of one that is now gone.
+            self.refuted = [edits for edits in self.refuted if not all(edit.is_deletion for edit in edits)]
+        if self.has_recurred:
+            self.refuted += [draft.edits_since(base) for draft in tried if draft not in failed and draft != base]
 
     def _combined(self, edited: Iterable[Draft], base: Draft) -> Iterator[Draft]:
         """Yield the best version with more and more of the other edits."""
