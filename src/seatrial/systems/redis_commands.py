@@ -37,6 +37,7 @@ def option(name: str, value: object) -> list[object]:
 
 class CommandClient(Client):
     timeout = 4
+    waits_for_all_nodes = True
     # The major release on which each cluster began. The fields that an upgrade adds must not look like changes.
     first_releases: ClassVar[dict[Address, int]] = {}
 

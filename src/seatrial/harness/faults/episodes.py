@@ -75,6 +75,7 @@ class Setting:
         majority_wait_us: The time in which a majority must serve without a node, or 0 if that is not expected.
         tests_any_minority: Whether that is also tested with pauses and cuts, and for each node.
         may_spare_a_node: False if the system says that it does not serve without all its nodes.
+        writes_need_all_nodes: Whether its only client acknowledges a write only once every node has it.
         tells_state: Whether the statuses have a position or a digest, or None if only a run can show that.
         tells_digest: Whether they are known to have a digest.
         has_registers: Whether a workload writes keys, so that writes can show which node acknowledges them.
@@ -97,6 +98,7 @@ class Setting:
     majority_wait_us: int = 30 * SECOND_US
     tests_any_minority: bool = True
     may_spare_a_node: bool = True
+    writes_need_all_nodes: bool = False
     tells_state: bool | None = True
     tells_digest: bool = True
     has_registers: bool = False

@@ -93,3 +93,13 @@ def test_writes_that_were_in_flight_do_not_end_the_outage_of_one_of_three_leader
     space = space_of(tmp_path, "kill", line=f'edition = "0.8"\n{STATUS}')
     trial = trial_of(next(item for item in planned_items(space, 1) if item.name == "three-leaders"), space)
     assert [fault.until.after_us > 0 for fault in Prepared.of(trial).plan.faults] == 3 * [True]
+
+
+@pytest.mark.parametrize(("workloads", "is_tried"), [(("operations",), False), (("kv", "operations"), True)])
+def test_no_item_expects_writes_without_a_node_from_a_client_that_waits_for_all(workloads, is_tried):
+    pytest.importorskip("redis")
+    options = {"system": "redis", "workloads": workloads, "faults": ("kill",), "environment": "local", "seed": 1}
+    obstacles = {item.name: item.obstacle for item in planned_items(Space.of(options), 1)}
+    assert not obstacles["restart"] and not obstacles["snapshot"]
+    for name in ("follower-down", "leader-killed", "three-leaders"):
+        assert not obstacles[name] if is_tried else "add kv to --workload" in obstacles[name]

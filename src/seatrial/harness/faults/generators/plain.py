@@ -163,7 +163,7 @@ def snapshot_used(scope: Scope, effort: Effort | None = None) -> list[Episode]:
     restarts = []
     with suppress(Impossible):  # The item then says that it lacks the restart.
         restarts.append(Episode(faults=[_restart(scope)], load=Load.STEADY))
-    can_spare_a_node = setting.nodes >= 3 and setting.may_spare_a_node
+    can_spare_a_node = setting.nodes >= 3 and setting.may_spare_a_node and not setting.writes_need_all_nodes
     only_restarts = bool(restarts) and not effort.has_absence
     if kind is None or not can_spare_a_node or only_restarts:
         when = structs.replace(seen, within_us=limit_us, otherwise="inject")
@@ -453,3 +453,5 @@ def _require_spare_node(scope: Scope) -> None:
     _require_three_nodes(scope)
     if not scope.setting.may_spare_a_node:
         raise Impossible("majority_serves is false")
+    if scope.setting.writes_need_all_nodes:
+        raise Impossible("the client of the declared operations waits for every node; add kv to --workload")

@@ -164,6 +164,7 @@ def setting_of(trial: Trial, driver: Driver) -> Setting:
         has_user_workload=any(map(plugins.is_reference, trial.workloads)),
         tests_any_minority=not ANY_MINORITY.obstacle(edition_of(driver)),
         may_spare_a_node=declared_by(driver, "majority_serves", bool) is not False,
+        writes_need_all_nodes=_writes_need_all_nodes(trial, driver),
         tells_state=_tells_state(driver),
         tells_digest=has_digests(driver),
         has_registers=not {"kv", "set", "lin-kv"}.isdisjoint(trial.workloads),
@@ -171,6 +172,11 @@ def setting_of(trial: Trial, driver: Driver) -> Setting:
         edition=edition_of(driver),
         majority_wait_us=round(majority_wait_s * SECOND_US) if _majority_may_serve(driver) else 0,
     )
+
+
+def _writes_need_all_nodes(trial: Trial, driver: Driver) -> bool:
+    client = driver.clients.get("operations")
+    return set(trial.workloads) == {"operations"} and declared_by(client, "waits_for_all_nodes", bool) is True
 
 
 def has_digests(driver: Driver) -> bool:
