@@ -1,6 +1,7 @@
 """The limits of a host. test_shared_host.py tests the decisions that rest on them."""
 
 import json
+import socket
 import sys
 
 import pytest
@@ -32,7 +33,8 @@ def test_the_quota_of_a_container_limits_the_cores(tmp_path):
         ("open(os.environ['DATA'], 'w').close()", "/elsewhere"),
     ],
 )
-def test_a_run_shows_what_a_second_cluster_would_share(habit, shared, tmp_path):
+def test_a_run_shows_what_a_second_cluster_would_share(habit, shared, tmp_path, monkeypatch):
+    monkeypatch.setattr(socket, "inet_ntop", None)  # Importing PySyncObj replaces it by a function for Windows.
     (tmp_path / "store.py").write_text(f"import os, socket, sys\n{habit}\n{STORE}")
     (system := tmp_path / "store.toml").write_text(f"""
         name = "store"
@@ -44,4 +46,5 @@ def test_a_run_shows_what_a_second_cluster_would_share(habit, shared, tmp_path):
     trial = resolve({"system": str(system), "nodes": 1, "faults": (), "duration_s": 0.1, "rate": 10, "seed": 1})
     ((_, run),) = run_jobs([Job(trial, 1, completes=False)], Repeats(runs=1), tmp_path)
     footprint = run.usage.footprint
+    assert "internal error" not in run.summary.reason
     assert footprint.memory_bytes and shared in footprint.shared and bool(footprint.shared) is bool(shared)

@@ -148,9 +148,26 @@ def describe_bypasses(found: Collection[Bypass], ports: Mapping[str, int]) -> li
 
 def listeners_of(pids: Sequence[int]) -> list[Socket]:
     """Return the TCP listeners and unconnected UDP sockets of one node's processes, in their network namespace."""
+    return [one for one in sockets_of(pids) if not one.remote.port]
+
+
+def sockets_of(pids: Sequence[int]) -> list[Socket]:
+    """Return the TCP and UDP sockets of one node's processes, in their network namespace.
+
+    psutil would need `socket.inet_ntop`, which PySyncObj replaces by a function for Windows when it is imported.
+    """
     inodes = {inode for pid in pids for _, inode in _socket_descriptors(pid)}
-    held = (row.parsed() for pid in pids[:1] for row in _read_rows(pid) if row.inode in inodes)
-    return [one for one in held if not one.remote.port]
+    return [row.parsed() for pid in pids[:1] for row in _read_rows(pid) if row.inode in inodes]
+
+
+def unix_names_of(pid: int) -> list[str]:
+    """Return the names of a process's Unix sockets in this network namespace. An abstract name begins with "@".
+
+    The table is the whole host's, and a line break in any name splits its line. Such a rest is ignored.
+    """
+    inodes = {inode for _, inode in _socket_descriptors(pid)}
+    rows = (os.fsdecode(line).split(maxsplit=7) for line in Path("/proc/net/unix").read_bytes().splitlines()[1:])
+    return [row[7] for row in rows if len(row) == 8 and row[6] in inodes]
 
 
 def has_foreign_listener(addresses: Collection[Address], pids: Sequence[int]) -> bool:

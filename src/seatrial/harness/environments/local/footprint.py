@@ -12,6 +12,7 @@ from typing import Final
 
 import psutil
 
+from seatrial.harness.environments.local.bypass import sockets_of, unix_names_of
 from seatrial.harness.environments.local.cluster import ProcessCluster
 from seatrial.harness.environments.local.process_tree import family
 
@@ -66,11 +67,11 @@ def _used_outside(process: psutil.Process, cluster: ProcessCluster) -> Iterator[
     """Yield the addresses outside the cluster's own network, and the paths outside its directory that it changes."""
     if not cluster.has_packets:
         network = cluster.places[0].address().host.rpartition(".")[0] + "."
-        for socket in process.net_connections("inet"):
-            ends = [end for end in (socket.laddr, socket.raddr) if end]
-            if ends and not any(network in end.ip for end in ends):
-                yield f"the address {ends[-1].ip}:{ends[-1].port}"
-    sockets = [socket.laddr for socket in process.net_connections("unix")]
+        for socket in sockets_of([process.pid]):
+            ends = [end for end in (socket.local, socket.remote) if end.port]
+            if ends and not any(network in end.host for end in ends):
+                yield f"the address {ends[-1].host}:{ends[-1].port}"
+    sockets = unix_names_of(process.pid)
     paths = [name for name in sockets if name.startswith(("/", "@")) and not _NAMED_BY_KERNEL.fullmatch(name)]
     paths += [file.path for file in process.open_files() if file.mode != "r"]
     paths += _changed_among(_settings_of(process, cluster), cluster.run.trial.stat().st_mtime)
