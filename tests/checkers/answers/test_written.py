@@ -17,6 +17,15 @@ def test_a_float_in_a_recorded_body_counts_as_written():
     assert not written.is_likely("object", "total")
 
 
+@pytest.mark.parametrize(("counts", "is_likely"), [([0, 0, 0, 0], True), ([2, 4, 6, 9], False)])
+def test_a_field_with_many_values_of_its_own_equals_an_argument_by_chance(counts, is_likely):
+    written = Written()
+    for number, (operation, count) in enumerate([("export", 3), *(("add", count) for count in counts)]):
+        written.add_change(Change(operation, key := f"n{number}", 3))
+        written.add_answer(Question("object", key), Answer({"count": count}, key))
+    assert written.is_likely("object", "count") == is_likely
+
+
 @pytest.mark.parametrize("request_", [{"json": {"row": {"price": 0.3}}}, {"body": '{"price": 0.3}'}])
 @pytest.mark.parametrize(("policy", "paths"), [(Policy.DECLARED, ["rows.*.price"]), (Policy.LEARNED, [])])
 def test_a_float_that_a_system_file_fixes_must_be_exact(request_, policy, paths):

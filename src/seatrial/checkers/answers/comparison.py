@@ -193,9 +193,15 @@ class Comparison:
             has_time = replies.time_ns - survey.entry.time_ns < survey.entry.patience_ns
             is_disputed = any(self._needs_time(question, signature) for signature in survey.since_ns[question])
             has_just_cleared = replies.time_ns in survey.cleared_ns.get(question, {}).values()  # It may be luck.
-            if is_disputed or has_just_cleared or (replies.late and has_time):
+            if is_disputed or has_just_cleared or (has_time and (replies.late or self._serves_nothing(replies))):
                 pending.append(question)
         return pending
+
+    def _serves_nothing(self, replies: Replies) -> bool:
+        """Return whether all nodes refuse a read of the unused key that they used to answer. They may be loading."""
+        habits = self.habits[replies.question.read]
+        is_refused = replies.question.key == UNUSED_KEY and not replies.answers
+        return is_refused and habits.must_declare and habits.missing is not None
 
     def refused(self) -> list[Question]:
         """Return the questions of the current survey that a busy system may have refused."""
@@ -281,6 +287,8 @@ class Comparison:
             survey.refused[question] = replies
         if habits.is_strict and 0 < survey.refusals[question] < ATTEMPTS:  # It teaches nothing, and is retried at once.
             return
+        if habits.must_declare and self._has_expired_in_dispute(replies, habits):
+            return
         if habits.is_strict and not self.objects.has_met_fault(question.key):
             learning.from_order_on_nodes(replies, habits)
         moving = self._count_changes(survey.latest[question], replies) if question in survey.latest else set()
@@ -296,6 +304,16 @@ class Comparison:
         if survey.entry.purpose is SurveyKind.CHECK:
             for signature in before.keys() - since_ns.keys():
                 survey.cleared_ns.setdefault(question, {}).setdefault(signature, reading.time_ns)
+
+    def _has_expired_in_dispute(self, replies: Replies, habits: Habits) -> bool:
+        """Return whether an object has expired after its nodes had differed for all their time. That mends nothing."""
+        survey, question = self._survey, replies.question
+        lasted_ns = [survey.lasted_ns(question, signature) for signature in survey.since_ns.get(question, ())]
+        has_lasted = bool(lasted_ns) and max(lasted_ns) >= survey.entry.patience_ns > 0
+        if not (has_lasted and self.objects.is_expiring(question.key)):
+            return False
+        did_exist = all(map(habits.exists, survey.latest[question].answers))
+        return did_exist and not any(map(habits.exists, replies.answers))
 
     def _may_be_busy(self, replies: Replies, habits: Habits) -> bool:
         """Return whether a refusal is unexpected. Followers may refuse every read, and some reads a missing object."""
@@ -479,7 +497,9 @@ class Comparison:
             self.vanished[question] = self.objects.episodes
         compared = self._compared_with(replies, habits, earlier)
         self.tally.add(replies, habits, compared, floors)
-        if earlier is None or not (suspects or unconfirmed):
+        is_listing = earlier and habits.is_strict and not habits.declared.has_key
+        awaits_objects = earlier and is_listing and self.listings.note_moved(replies, earlier, survey.latest)
+        if earlier is None or not (suspects or unconfirmed or awaits_objects):
             self.memory.keep(replies)
 
     def _compared_with(self, replies: Replies, habits: Habits, earlier: Replies | None) -> Replies | None:
@@ -488,15 +508,13 @@ class Comparison:
         if earlier and not habits.declared.has_key:
             for mismatch in () if habits.is_strict else self.memory.over_time(replies, earlier, self._survey.latest):
                 self._tolerate(self._finding(mismatch))
-            return (
-                earlier if habits.is_strict and self.listings.conclude(replies, earlier, self._survey.latest) else None
-            )
+            return earlier if habits.is_strict and self.listings.has_compared(earlier, self._survey.latest) else None
         if not ((self.has_cohort or self.policy is Policy.DECLARED) and self.objects.is_expiring(question.key)):
             return earlier
         before = self.memory.before(question)
         before = before and self.expiries.baseline(before)
-        if before is None and question.key in self.listings.unlisted:
-            self._suspect_unlisted(replies, habits)
+        if before is None and not any(map(habits.exists, replies.answers)):
+            self._suspect_missing(replies, habits)
         if before is None or replies.late or not self.objects.has_fault_followed(before.position):
             return None
         answers = (before.answers[0], *replies.answers) if habits.must_declare else before.answers[:1]
@@ -506,15 +524,23 @@ class Comparison:
             self.expiries.suspect(before, [self._finding(one) for one in mismatches])
         return before if habits.is_strict and not mismatches else None
 
-    def _suspect_unlisted(self, replies: Replies, habits: Habits) -> None:
-        """Note an object whose last answer is outdated. A list has named it since then, so it did still exist."""
-        last = self.memory.replies.get(replies.question)
-        self.expiries.undecided.add(replies.question)
+    def _suspect_missing(self, replies: Replies, habits: Habits) -> None:
+        """Note a missing object that may expire, and that was changed after its last answer."""
+        question, last = replies.question, self.memory.replies.get(replies.question)
+        if was_listed := question.key in self.listings.moved:  # So it did still exist after that change.
+            self.expiries.undecided.add(question)
         if not habits.must_declare or "*" in habits.declared.volatile or replies.late:
             return
-        is_gone = last and habits.exists(last.answers[0]) and not any(map(habits.exists, replies.answers))
-        if last and is_gone and (mismatches := self.expiries.mismatches(replies, last)):
+        if last is None or not (habits.exists(last.answers[0]) and (was_listed or self._is_imitable_since(last))):
+            return
+        if mismatches := self.expiries.mismatches(replies, last):
             self.expiries.suspect(last, [self._finding(one) for one in mismatches])
+
+    def _is_imitable_since(self, last: Replies) -> bool:
+        """Return whether an object has met a fault since these replies, and otherwise only what a twin can get."""
+        objects, key = self.objects, last.question.key
+        has_other_causes = objects.keyless_changes(key) or objects.may_be_undone_since(key, last.position)
+        return objects.has_fault_followed(last.position) and not has_other_causes
 
     def _conclude_expiries(self) -> None:
         conclusion = self.expiries.conclude()

@@ -8,7 +8,7 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, replace
-from itertools import chain, pairwise
+from itertools import chain, pairwise, takewhile
 from typing import Final
 
 from seatrial.checkers.answers import rules
@@ -22,6 +22,7 @@ from seatrial.checkers.answers.twin_rules import size_at
 
 LATENESS_NS: Final = 2_000_000_000  # A running system may remove what has expired this much later than a restart does.
 SENDING_NS_MAX: Final = 1_000_000_000  # If a twin gets all changes at once, a later one may meet other deadlines.
+ROUNDING_NS: Final = 1_000_000_000  # A system may round a deadline to whole seconds.
 AGE_NS_MAX: Final = 120_000_000_000
 
 
@@ -64,6 +65,9 @@ class _Aged:
     def until(self, time_ns: int) -> _Aged:
         """Return the replies up to the first at or after this time."""
         return _Aged(self.replies[: 1 + bisect_left(self.replies, time_ns, key=lambda one: one.time_ns)])
+
+    def while_existing(self, habits: Habits) -> _Aged:
+        return _Aged(list(takewhile(lambda one: any(map(habits.exists, one.answers[:1])), self.replies)))
 
     def most(self, path: str) -> int:
         """Return the largest number of values that it has had at a path."""
@@ -110,6 +114,7 @@ class Expiries:
         self._twins: dict[str, list[str]] = {}  # by the key of their original
         self._twin_keys: set[str] = set()
         self._aged: dict[Question, _Aged] = {}
+        self._ageing: set[tuple[str, str]] = set()  # each read and field that age has changed in any twin
         self._latest: dict[Question, Replies] = {}  # of the originals
         self.undecided: set[Question] = set()
 
@@ -164,7 +169,11 @@ class Expiries:
     def add_replies(self, replies: Replies) -> None:
         question = replies.question
         if question.key in self._twin_keys:
-            self._aged.setdefault(question, _Aged([])).replies.append(replies)
+            earlier = self._aged.setdefault(question, _Aged([])).replies
+            for before, after in earlier[-1].by_node_with(replies) if earlier and self.must_declare else ():
+                paths = self._habits[question.read].varying(before, after)
+                self._ageing.update((question.read, field_of(path)) for path in paths)
+            earlier.append(replies)
         elif question in self._suspicions:
             self._latest[question] = replies
             for suspicion in self._suspicions[question]:
@@ -175,8 +184,13 @@ class Expiries:
                 self.undecided.discard(question)
 
     def _review(self, suspicion: _Suspicion, replies: Replies) -> None:
-        """Drop the differences that have disappeared again, because the object may merely have been loading."""
+        """Drop the differences that have disappeared again, because the object may merely have been loading.
+
+        After a further fault, another node may answer in place of the one that has the damage.
+        """
         if replies.late or not self._is_current(suspicion.before):
+            return
+        if self.must_declare and replies.errors and self._objects.has_fault_followed(suspicion.after.position):
             return
         lasting = {one.signature for one in self.mismatches(replies, suspicion.before)}
         if self._exists(replies):
@@ -187,19 +201,27 @@ class Expiries:
         return any(map(self._habits[replies.question.read].exists, replies.answers))
 
     def lacking_twins(self) -> list[str]:
-        """Return the objects of which no twin has accepted the same changes."""
-        have_same_changes = self._objects.have_same_changes
-        return [key for key in self.keys if not any(have_same_changes(one, key) for one in self._twins.get(key, ()))]
+        """Return the objects of which no twin has accepted the same changes at the same ages."""
+        return [key for key in self.keys if not any(self._is_punctual(one, key) for one in self._twins.get(key, ()))]
 
-    def unexplained(self) -> dict[str, int]:
-        """Return the twins that have not lost what their original has, each with the time at which it is old enough."""
-        due_ns: dict[str, int] = {}
+    def _is_punctual(self, twin: str, original: str) -> bool:
+        """A busy host may have delayed a change until after a deadline."""
+        if not self._objects.have_same_changes(twin, original):
+            return False
+        ages_ns = zip(self._objects.ages_ns(twin), self._objects.ages_ns(original), strict=True)
+        return all(abs(ours - theirs) <= ROUNDING_NS / 2 for ours, theirs in ages_ns)
+
+    def too_young(self) -> list[str]:
+        """Return the twins that have not lost what their original has, and have not been read at its age."""
+        keys = []
         for suspicion in chain.from_iterable(self._suspicions.values()):
             twins = self._faithful_twins(suspicion)
             if twins and self._unexcused(suspicion, twins):
-                for key in (twin.first.question.key for twin in twins):
-                    due_ns[key] = max(due_ns.get(key, 0), self._due_ns(key, suspicion))
-        return due_ns
+                keys += [one.last.question.key for one in twins if not self._is_old_enough(one, suspicion)]
+        return list(dict.fromkeys(keys))
+
+    def _is_old_enough(self, twin: _Aged, suspicion: _Suspicion) -> bool:
+        return twin.last.time_ns >= self._due_ns(twin.last.question.key, suspicion)
 
     def resting(self, now_ns: int) -> set[str]:
         """Return a twin of each lost object that was not read at this age, because a read may renew a deadline."""
@@ -233,9 +255,11 @@ class Expiries:
         if not twins:
             return False
         if findings := self._unexcused(suspicion, twins):
-            are_old_enough = all(one.last.time_ns >= self._due_ns(one.last.question.key, suspicion) for one in twins)
+            are_old_enough = all(self._is_old_enough(one, suspicion) for one in twins)
             has_further_changes = len(self._objects.changes(question.key)) > suspicion.changes  # So have the twins.
-            if has_further_changes or not (are_old_enough and (suspicion.is_confirmed or self.must_declare)):
+            is_punctual = any(self._is_punctual(one.last.question.key, question.key) for one in twins)
+            is_certain = is_punctual if self.must_declare else suspicion.is_confirmed
+            if has_further_changes or not (are_old_enough and is_certain):
                 return False
         conclusion.findings += findings
         if findings or self._exists(self._latest.get(question, suspicion.after)):
@@ -273,7 +297,9 @@ class Expiries:
     def _beyond(self, mismatch: Mismatch, twins: list[_Aged], age_ns: int) -> Mismatch | None:
         """Return the part of a mismatch that none of the twins explains, if there is any."""
         habits, paths = self._habits[mismatch.question.read], dict(mismatch.differences)
-        if not all(replies.answers for twin in twins for replies in (twin.first, twin.last)):
+        if self._is_altered(mismatch):
+            twins = list(self._alive_at(age_ns, twins, habits))
+        if not twins or not all(replies.answers for twin in twins for replies in (twin.first, twin.last)):
             return None
         has_appeared = not habits.exists(mismatch.expected)
         if any(habits.exists(twin.last.answers[0]) == has_appeared for twin in twins):
@@ -287,6 +313,22 @@ class Expiries:
             if all(is_among(path, unpredictable) or habits.is_ignored_over_time(path) for path in paths):
                 return None
         return replace(mismatch, differences=paths, is_beyond_expiry=True)
+
+    def _is_altered(self, mismatch: Mismatch) -> bool:
+        """Return whether an object has lost nothing, but differs in a field that age has changed in no twin."""
+        before, after, paths = mismatch.expected, mismatch.actual, mismatch.differences
+        if not self.must_declare or after is None or EXISTENCE in paths:
+            return False
+        has_lost_values = any(after.count(path) < before.count(path) for path in before.fields)
+        return not has_lost_values and self._ageing.isdisjoint((mismatch.question.read, field_of(at)) for at in paths)
+
+    def _alive_at(self, age_ns: int, twins: list[_Aged], habits: Habits) -> Iterator[_Aged]:
+        """Yield the twins that have not ended before this age, without their end, which explains no alteration."""
+        for twin in twins:
+            alive = twin.while_existing(habits)
+            same_age_ns = self._objects.changed_ns(twin.first.question.key) + age_ns
+            if alive == twin or (alive.replies and alive.last.time_ns >= same_age_ns):
+                yield alive
 
 
 def _are_alike(one: Mismatch, other: Mismatch) -> bool:

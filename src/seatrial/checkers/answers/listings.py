@@ -20,14 +20,14 @@ class Listings:
     """The reads without a key of one run.
 
     Attributes:
-        unlisted: The objects that may expire, and that such a read has stopped naming in a fault. Only their own reads
-            can be compared with those of a twin.
+        moved: The objects that may expire, and that such a read has begun or stopped naming in a fault. Only their own
+            reads can show whether it should name them.
     """
 
     def __init__(self, habits: Mapping[str, Habits], objects: Objects) -> None:
         self._habits = habits
         self._objects = objects
-        self.unlisted: dict[str, None] = {}
+        self.moved: dict[str, None] = {}
 
     def _steady(self, position: int) -> dict[str, bool]:
         steady = self._objects.steady_since(position)
@@ -51,14 +51,17 @@ class Listings:
         habits, steady = self._habits[replies.question.read], self._steady(earlier.position)
         if all(steady.values()):
             return list(rules.over_time(replies, earlier, habits))
-        if self._objects.last_at > earlier.position and not self._objects.has_fault_followed(earlier.position):
+        has_met_fault = self._objects.has_fault_followed(earlier.position)
+        if self._objects.last_at > earlier.position and not has_met_fault:
             return []
         unexpired = self._unexpired(earlier, survey)
+        if not has_met_fault:  # One may have expired since its own read. Only after a fault is that read repeated.
+            unexpired.difference_update(self.no_longer_named(replies, earlier))
         steady |= dict.fromkeys(unexpired, True)
         volatile = self._partly_volatile(earlier.position) if habits.must_declare else {}
         found = list(rules.of_named_objects(replies, earlier, habits, steady, volatile))
-        gone = self.no_longer_named(replies, earlier) if found else ()
-        return [replace(one, named=tuple(key for key in gone if key in unexpired)) for one in found]
+        moved = self._named_by_one(replies, earlier) if found else ()
+        return [replace(one, named=tuple(key for key in moved if key in unexpired)) for one in found]
 
     def _unexpired(self, earlier: Replies, survey: Mapping[Question, Replies]) -> set[str]:
         """Return the objects that may expire, but that the current survey has found."""
@@ -76,16 +79,28 @@ class Listings:
         before, after = (self._named_by(one, self._objects.keys) for one in (earlier, replies))
         return sorted(before - after)
 
+    def _named_by_one(self, replies: Replies, earlier: Replies) -> list[str]:
+        """Return the objects that only one of two answers names."""
+        gone = self.no_longer_named(replies, earlier)
+        return [*gone, *self.no_longer_named(earlier, replies)] if replies.answers else []
+
     def _named_by(self, replies: Replies, keys: Collection[str]) -> set[str]:
         return {key for _, key in rules.names_in(replies.answers[0], self._habits[replies.question.read], keys)}
 
-    def conclude(self, replies: Replies, earlier: Replies, survey: Mapping[Question, Replies]) -> bool:
-        """Note the objects that a check should also read. Return whether it has compared anything in these replies."""
+    def note_moved(self, replies: Replies, earlier: Replies, survey: Mapping[Question, Replies]) -> bool:
+        """Note the further objects that a check must read to judge these replies. Return whether there are any."""
+        if not self._objects.has_fault_followed(earlier.position):
+            return False
+        known = {*self.moved, *(question.key for question in survey)}
+        unread = [key for key in self._named_by_one(replies, earlier) if key not in known]
+        further = dict.fromkeys(key for key in unread if self._may_only_expire(key, earlier))
+        self.moved |= further
+        return bool(further)
+
+    def has_compared(self, earlier: Replies, survey: Mapping[Question, Replies]) -> bool:
+        """Return whether a check has compared anything with these replies."""
         steady = self._steady(earlier.position)
         if all(steady.values()):
             return True
-        if self._objects.has_fault_followed(earlier.position):
-            unread = set(self.no_longer_named(replies, earlier)).difference(question.key for question in survey)
-            self.unlisted |= dict.fromkeys(key for key in sorted(unread) if self._may_only_expire(key, earlier))
         compared = {key for key, is_steady in steady.items() if is_steady} | self._unexpired(earlier, survey)
         return bool(self._named_by(earlier, compared))

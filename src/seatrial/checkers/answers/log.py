@@ -111,7 +111,12 @@ class _Entry(Struct, frozen=True, omit_defaults=True, tag=str.lower):
 
 
 class Change(_Entry, frozen=True):
-    """A change that was acknowledged, or that may have taken effect. `texts` has the start of each generated text."""
+    """A change that was acknowledged, or that may have taken effect.
+
+    Attributes:
+        time_ns: The time at which it ended, `lasted_ns` after it was sent.
+        texts: The start of each generated text.
+    """
 
     operation: str
     key: str
@@ -119,6 +124,7 @@ class Change(_Entry, frozen=True):
     is_acknowledged: bool = True
     time_ns: int = 0
     texts: tuple[str, ...] = ()
+    lasted_ns: int = 0
 
 
 class Sent(_Entry, frozen=True):

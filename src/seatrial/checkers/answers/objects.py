@@ -165,6 +165,11 @@ class Objects:
     def expiring_since_ns(self, key: str) -> int:
         return self._of(key).expiring_since_ns
 
+    def ages_ns(self, key: str) -> list[int]:
+        """Return for each change of an object how long after the first that may have set a deadline it was sent."""
+        sent_ns = (change.time_ns - change.lasted_ns for change in self.changes(key))
+        return [max(0, time_ns - self.expiring_since_ns(key)) for time_ns in sent_ns]
+
     def changed_ns(self, key: str | None, position: float = math.inf) -> int:
         """Return the time of an object's last change before a position, or that of any object's for None.
 

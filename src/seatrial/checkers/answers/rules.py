@@ -86,7 +86,7 @@ class Mismatch:
         is_counter: Whether `expected` is the peak of a declared counter.
         is_beyond_expiry: Whether the object may expire, but its twins kept this at the same age.
         since: The position of the survey that gave `expected`, if that is an earlier answer.
-        named: The objects that a read without a key lacks, which must be read again with it, because they may expire.
+        named: The objects that a read without a key has lost or gained. They may expire, and so are read again with it.
         twins: Is set if `expected` is the answer of a twin.
     """
 

@@ -1,6 +1,7 @@
 """Finds the fields of the reads that return what the client wrote. No habit can explain a difference in those.
 
-Generated text identifies itself. A small number may equal a counter by chance, so it takes several objects.
+Generated text identifies itself. A small number may equal a counter by chance, so it takes several objects. Until
+then, a field is ruled out by several values that the client did not write, because it has only a few defaults.
 """
 
 from __future__ import annotations
@@ -47,6 +48,7 @@ class Written:
         self._last: dict[str, Change] = {}
         self._texts: set[str] = set()
         self._text_paths: set[tuple[str, str]] = set()
+        self._unwritten: defaultdict[tuple[str, str], set[str]] = defaultdict(set)  # by read and path
         self._latest: dict[Question, tuple[Change, _Observation]] = {}
         self._observed: Counter[Argument] = Counter()
         self._matched: defaultdict[tuple[str, str], defaultdict[Argument, Counter[str]]] = defaultdict(
@@ -75,6 +77,8 @@ class Written:
             observation.matches.extend((one, path, text) for one, text in arguments.items() if text in values)
             if self._texts and not self._texts.isdisjoint(map(_start_of, values)):
                 self._text_paths.add((read, path))
+            if len(unwritten := self._unwritten[read, path]) < DISTINCT_MIN:
+                unwritten.update(set(values) - self._values[question.key])
         self._latest[question] = change, observation
         self._count(observation, 1)
 
@@ -85,7 +89,9 @@ class Written:
             self._matched[argument[0], path][argument][text] += step
 
     def is_likely(self, read: str, path: str) -> bool:
-        """Return whether a field returned some argument for most objects so far, however few those are."""
+        """Return whether a field returned some argument for most objects so far, and few values of its own."""
+        if len(self._unwritten.get((read, path), ())) >= DISTINCT_MIN:
+            return self.is_certain(read, path)
         return (read, path) in self._text_paths or any(self._returned(read, path))
 
     def is_certain(self, read: str, path: str) -> bool:

@@ -39,6 +39,11 @@ def _projected(cpu_s: float, ended: int, running: int) -> float:
 
 def next_cohort(space: Space, campaign: Campaign, memory: Memory, *, is_large: bool = False) -> Trial | None:
     """Draw the next cohort and count it in `memory`, or return None if the search can have none."""
+    trial = _next_cohort(space, campaign, memory, is_large=is_large)
+    return replace(trial, skips_late_data=True) if trial and campaign.totals.cohorts else trial
+
+
+def _next_cohort(space: Space, campaign: Campaign, memory: Memory, *, is_large: bool) -> Trial | None:
     number = memory.cohorts or 0
     trial = cohort_trial(space, number, campaign.facts.unusable_nodes, is_large=is_large)
     if trial is None:

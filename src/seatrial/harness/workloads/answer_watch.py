@@ -76,6 +76,8 @@ class AnswerWatch:
         changes = [change for change in requests.changes if change.name in used] or requests.changes
         await self._survey(SurveyKind.UNTOUCHED, [], UNTOUCHED_S)
         first = changes[:1]
+        if self._comparison.policy is Policy.DECLARED and first and requests.reads:
+            await self._await_service(first)
         if self._comparison.has_cohort and (creators := await self._creators_among(changes)):
             requests.choice.creators, first = creators, creators[:1]
         # A change without a key comes first, because it could erase the results of the others.
@@ -98,10 +100,24 @@ class AnswerWatch:
             await self.watch(keys, REFRESH_S, CALIBRATION_S)
         await self.discard_old_keys(scripted)
 
+    async def _await_service(self, changes: Sequence[Operation]) -> None:
+        """Wait while a system that has just started refuses everything.
+
+        Reads may fail for every missing object, so only a change can show that the system serves.
+        """
+        deadline, key = self._now() + CALIBRATION_S, None
+        while all(one.missing is None for one in self._comparison.habits.values()) and self._now() < deadline:
+            key = key or self._requests.new_key()
+            await self._send(self._requests.for_new_object(key, changes, self._rng))
+            if self._log.accepting:
+                return
+            await self._log.pause(POLL_S_MIN)
+            await self._survey(SurveyKind.UNTOUCHED, [], UNTOUCHED_S)
+
     def _may_show_changes_late(self) -> bool:
         """Return whether the run must look for that. A fault could otherwise destroy data that no read has shown."""
         is_undeclared = not all(read.settles_within for read in self._requests.reads)
-        return self._comparison.policy is Policy.DECLARED and is_undeclared
+        return self._comparison.policy is Policy.DECLARED and is_undeclared and not self._requests.skips_late_data
 
     def changes_of(self, original: str, twin: str) -> list[Offer]:
         """Return the changes that an object may have received, as those of its twin."""

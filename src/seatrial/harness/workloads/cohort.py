@@ -6,7 +6,7 @@ Each episode adds new objects, which live through a few episodes. Their changes 
 from __future__ import annotations
 
 from collections import Counter, deque
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -55,6 +55,7 @@ class Member:
     uses: Uses = field(default_factory=Counter)
     may_overlap: bool = False
     was_changed: bool = False
+    has_stand_in: bool = False
     calls: Iterator[Call] | None = None
 
     @property
@@ -127,6 +128,21 @@ class Cohort:
 
     def _drawn(self) -> list[Member]:
         return [member for member in self.members if member.is_drawn]
+
+    def add_stand_ins(self, changes_of: Callable[[str], Sequence[Step]]) -> list[Member]:
+        """Add a new object for each drawn one that has such changes, and return them.
+
+        A change with an unknown outcome may take effect at any time, so its object need not survive a fault unchanged.
+        """
+        stand_ins = []
+        for member in self._drawn():
+            if not member.has_stand_in and (steps := changes_of(member.key)[: LONG_LENGTHS[0]]):
+                member.has_stand_in, key = True, self._requests.new_key()
+                script = deque(Step(step.operation, step.arguments, self.episode) for step in steps)
+                stand_ins.append(Member(key, self._rng.child(key), member.episodes, script))
+        self.members += stand_ins
+        self.size += len(stand_ins)
+        return stand_ins
 
     def plan_late_changes(self, *, spares_nodes: bool) -> None:
         """Choose the objects whose changes race with the fault, and those whose changes its target misses."""

@@ -102,7 +102,7 @@ class OperationLog:
             self.flush()
         await asyncio.sleep(seconds)
 
-    def completed(self, request: Request, completion: Completion, sent: Json = None) -> None:
+    def completed(self, request: Request, completion: Completion, sent: Json = None, lasted_ns: int = 0) -> None:
         """Log the end of a request. `sent` has its real arguments, such as the generated texts."""
         declared, key = self._declared[request.f], (request.key or "").removeprefix(PREFIX)
         is_ok = completion.type is OpType.OK
@@ -114,7 +114,7 @@ class OperationLog:
         if not declared.reads and completion.type is not OpType.FAIL:
             recorded = self._sourced[request.f].texts(request.value) if request.f in self._sourced else ()
             texts = (*_generated_texts(request.value, sent), *(text[:TEXT_PREFIX] for text in recorded))
-            self.add(Change(declared.name, key, request.value, is_ok, self.now_ns(), texts))
+            self.add(Change(declared.name, key, request.value, is_ok, self.now_ns(), texts, lasted_ns))
         if is_ok and not (declared.reads or declared.adds_read):
             self.accepting.add(request.node)
         if is_ok and declared.has_key:

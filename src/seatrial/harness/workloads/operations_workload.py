@@ -181,7 +181,7 @@ class _Session(Session):
 
     async def perform(self, request: Request) -> Completion:
         completion = Completion(type=OpType.INFO, error="cancelled")  # Such a change may still take effect.
-        perform, sent = super().perform, {}
+        perform, sent, began_ns = super().perform, {}, self.log.now_ns()
 
         async def send(resolved: Request) -> Completion:
             sent[resolved.f] = resolved.value
@@ -191,5 +191,5 @@ class _Session(Session):
             bare = replace(request, key=(request.key or "").removeprefix(PREFIX))
             completion = await self.resolver.perform(bare, send)
         finally:
-            self.log.completed(request, completion, sent.get(request.f))
+            self.log.completed(request, completion, sent.get(request.f), self.log.now_ns() - began_ns)
         return completion

@@ -16,11 +16,11 @@ from collections import defaultdict
 from collections.abc import AsyncIterator, Callable, Collection, Sequence
 from contextlib import asynccontextmanager, suppress
 from functools import partial
-from itertools import islice
-from operator import sub
+from itertools import compress, islice
 from typing import Final, NamedTuple
 
 from seatrial.checkers.answers.comparison import ATTEMPTS, WIDESPREAD_SHARE
+from seatrial.checkers.answers.expiries import ROUNDING_NS
 from seatrial.checkers.answers.habits import EXISTENCE
 from seatrial.checkers.answers.lives import UNREADABLE
 from seatrial.checkers.answers.log import (
@@ -42,7 +42,7 @@ from seatrial.env import Rng
 from seatrial.harness.workloads import twin_choice
 from seatrial.harness.workloads.answer_watch import PAUSE_S_MAX, POLL_S_MIN, AnswerWatch
 from seatrial.harness.workloads.base import Client
-from seatrial.harness.workloads.change_sender import ChangeSender, Offer
+from seatrial.harness.workloads.change_sender import ChangeSender, Offer, Schedule
 from seatrial.harness.workloads.operation_log import OperationLog
 from seatrial.harness.workloads.operation_requests import OperationRequests
 
@@ -269,15 +269,21 @@ class TwinExperiment:
 
     async def await_late_data(self, keys: Sequence[str]) -> None:
         """Watch a twin for each operation of these objects, if a fault may have destroyed data before it showed."""
-        if self._has_script or self._requests.watch_s or not self._may_hide_data():
+        is_known = self._requests.skips_late_data or self._requests.watch_s  # to the search, or to `doctor`
+        if self._has_script or is_known or not self._may_hide_data():
             return
+        if twins := await self.repeat_first_uses(keys):
+            await self._watch.watch(twins, LATE_DATA_S, AGREEMENT_S, self._may_hide_data)
+
+    async def repeat_first_uses(self, keys: Sequence[str]) -> list[str]:
+        """Make a short twin for each operation of these objects, which is read soon after it. Return their keys."""
         twins = []
         for original, count in twin_choice.first_uses(self._comparison.objects, keys):
             twin = self._twin_of(original)
-            twins.append(twin._replace(earlier=twin.earlier[:count]))
-        if twins:
-            await self._repeat(twins)
-            await self._watch.watch([twin.key for twin in twins], LATE_DATA_S, AGREEMENT_S, self._may_hide_data)
+            are_acknowledged = (one.is_acknowledged for one in self._comparison.objects.changes(original))
+            twins.append(twin._replace(earlier=list(compress(twin.earlier[:count], are_acknowledged))))
+        await self._repeat(twins)
+        return [twin.key for twin in twins]
 
     def _may_hide_data(self) -> bool:
         """Return whether a read may not have shown some data, and it is unknown how soon it shows a change."""
@@ -288,29 +294,32 @@ class TwinExperiment:
 
     @asynccontextmanager
     async def ageing(self) -> AsyncIterator[None]:
-        """Let twins of the objects that may have expired grow old during the block, which must inject no fault.
+        """Let twins of the objects that may have expired grow old. The block must inject no fault.
 
-        Then wait until each has lost what its original has, or is as old as that was.
+        Twins that must be seen at their originals' ages do so before the block. Any others save time by doing so in it.
         """
         expiries, objects = self._comparison.expiries, self._comparison.objects
         originals = sorted(expiries.keys, key=lambda key: len(objects.changes(key)))
         if expiries.must_declare:
             for _ in range(TWINNINGS_MAX):
-                await self._repeat_at_same_ages(expiries.lacking_twins() * TWINS_FOR_EXPIRY)
+                await self._repeat_at_same_ages(expiries.lacking_twins())
+                await self._await_ages()
         else:
             originals = originals[:EXPIRING_OBJECTS_MAX]
             await self._repeat([self._twin_for_expiry(key) for key in originals * TWINS_FOR_EXPIRY])
         yield
-        if not originals:
-            return
-        read_ns = 0
-        while waiting := [key for key, due_ns in expiries.unexplained().items() if due_ns > read_ns]:
-            await self._log.pause(POLL_S_MIN if read_ns else 0)
-            read_ns = self._log.now_ns()
-            resting = expiries.resting(read_ns)
+        if originals:
+            await self._await_ages()
+            await self._watch.read_again(originals)
+            self._log.add(TwinsEnded(is_complete=True, is_for_expiry=True))
+
+    async def _await_ages(self) -> None:
+        """Wait until each twin has lost what its original has, or is as old as that was."""
+        expiries, has_read = self._comparison.expiries, False
+        while waiting := expiries.too_young():
+            await self._log.pause(POLL_S_MIN if has_read else 0)
+            resting, has_read = expiries.resting(self._log.now_ns()), True
             await self._watch.read_twins([key for key in waiting if key not in resting], AGREEMENT_S)
-        await self._watch.read_again(originals)
-        self._log.add(TwinsEnded(is_complete=True, is_for_expiry=True))
 
     def _twin_for_expiry(self, original: str) -> _Twin:
         twin = self._twin_of(original)
@@ -318,21 +327,30 @@ class TwinExperiment:
         return twin
 
     async def _repeat_at_same_ages(self, originals: Sequence[str]) -> None:
-        """Make twins whose changes meet the same deadlines as those of their originals. All of them end together."""
+        """Make twins whose changes meet the same deadlines as those of their originals. All of them end together.
+
+        A system may round a deadline. So further twins begin in another part of a second, and get the changes after a
+        pause sooner or later.
+        """
         if not originals:
             return
-        objects = self._comparison.objects
-        twins = [self._twin_for_expiry(key) for key in originals]
-        began_ns = [objects.expiring_since_ns(key) for key in originals]
-        ended_ns = [objects.changes(key)[-1].time_ns for key in originals]
-        end_ns = self._log.now_ns() + max(map(sub, ended_ns, began_ns))
-        series: list[list[Offer]] = [[] for _ in range(WIDTH)]
-        for number, (original, twin) in enumerate(zip(originals, twins, strict=True)):
-            for offer, change in zip(twin.earlier, objects.changes(original), strict=True):
-                due_ns = end_ns - ended_ns[number] + max(change.time_ns, began_ns[number])
-                series[number % WIDTH].append(offer._replace(attempts=ATTEMPTS, due_ns=due_ns))
-        await self._sender.send([sorted(offers, key=lambda one: one.due_ns) for offers in series], WIDTH)
-        await self._watch.read_twins([twin.key for twin in twins], AGREEMENT_S)
+        schedules = []
+        for original in originals:
+            schedules.append(exact := self._schedule_of(original))
+            _, after_pause = exact.split()
+            shifts_ns = (-ROUNDING_NS, ROUNDING_NS) if after_pause else (0,)
+            schedules += [self._schedule_of(original, -ROUNDING_NS // 2).shifted(shift_ns) for shift_ns in shifts_ns]
+        end_ns = self._log.now_ns() - min(one.start_ns for one in schedules)
+        self._log.flush()
+        await self._sender.send_on_time([one._replace(start_ns=end_ns + one.start_ns) for one in schedules], WIDTH)
+        await self._watch.read_twins([one.offers[0].key for one in schedules], AGREEMENT_S)
+
+    def _schedule_of(self, original: str, end_ns: int = 0) -> Schedule:
+        """Return the changes of a new twin, at the same ages as those of its original."""
+        delays_ns = self._comparison.objects.ages_ns(original)
+        pairs = zip(self._twin_for_expiry(original).earlier, delays_ns, strict=True)
+        offers = [offer._replace(attempts=ATTEMPTS, delay_ns=delay_ns) for offer, delay_ns in pairs]
+        return Schedule(end_ns - delays_ns[-1], offers)
 
     # -- objects that were changed during or after a fault
 

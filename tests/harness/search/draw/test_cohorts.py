@@ -63,6 +63,13 @@ def test_cohorts_get_half_of_the_cpu_time_on_any_number_of_workers(running, is_d
     assert is_cohort_due(campaign, [Trial(objects=1)] * running) == is_due
 
 
+@pytest.mark.parametrize(("ended", "skips"), [(0, False), (1, True)])
+def test_a_search_waits_for_late_data_until_one_cohort_has_ended(ended, skips):
+    campaign = Campaign(kinds=(), totals=Totals(trials=ended, cohorts=ended))
+    (workload,) = Prepared.of(next_cohort(space_of(), campaign, Memory(system="etcd", cohorts=3))).workloads
+    assert workload.requests.skips_late_data == skips
+
+
 @pytest.mark.slow
 @pytest.mark.full
 def test_most_later_cohorts_avoid_the_sequence_of_a_crash_but_still_use_its_operations():

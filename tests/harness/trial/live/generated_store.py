@@ -89,6 +89,7 @@ class Case:
     seed: int = 1
     objects: int | None = None
     watch_s: float = 0
+    skips_late_data: bool = False
 
     @classmethod
     def drawn(cls, seed):
@@ -319,6 +320,7 @@ async def _run(store):
     workload = OperationsWorkload(kind=kind, open_http=LeanHttp, policy=policy_of(store.driver, case.edition, kind))
     if case.objects:
         workload.use_cohort(case.objects, ())
+    workload.requests.skips_late_data = case.skips_late_data
     if case.watch_s:
         workload.look_for_habits(case.watch_s)
     await workload.setup(nodes, timeout=5)

@@ -65,6 +65,28 @@ def test_each_habit_with_each_damage_gets_the_right_verdict(first):
 @pytest.mark.slow
 @pytest.mark.full
 @pytest.mark.parametrize(
+    "number",
+    [
+        pytest.param(1668, id="each object has a change that timed out"),
+        pytest.param(3990, id="so has each object that may expire"),
+        pytest.param(4168, id="a slow change delays the first read of doctor"),
+        pytest.param(2512, id="a counter equals an argument by chance"),
+        pytest.param(3145, id="a damaged object is about to expire"),
+        pytest.param(3738, id="it expires after its nodes have differed"),
+        pytest.param(3152, id="the damaged node answers only until the next fault"),
+        pytest.param(3157, id="a list names a dropped object that may expire"),
+        pytest.param(4709, id="a list lacks only retired objects that may expire"),
+        pytest.param(4211, id="an object that may expire is lost in a race"),
+    ],
+)
+def test_three_habits_together_hide_no_damage(number):
+    assert result_of(drawn(number))[1].served
+    assert not list(complaints_about(drawn(number)))
+
+
+@pytest.mark.slow
+@pytest.mark.full
+@pytest.mark.parametrize(
     ("habit", "line"),
     [
         ("refresh", "[operations.describe] settles_within = 2"),

@@ -13,6 +13,7 @@ from seatrial.api import Client, Failed
 from seatrial.assumptions import Edition
 from seatrial.harness.faults.registry import by_name
 from seatrial.harness.trial.judge.checking import Checks, judge
+from seatrial.harness.workloads.arguments import Arguments
 from seatrial.harness.workloads.operations import Operation
 
 
@@ -100,3 +101,60 @@ def test_only_a_fault_of_the_clocks_may_end_an_object_before_its_deadline(kind, 
     store = Tables(case_of("forgets"))
     store.fault, store.traits = kind, tuple(by_name(kind).traits)
     assert verdict_of(judge(record_of(store), Checks())) == result
+
+
+class Leases(Store):
+    """A sound store whose deadlines are whole seconds. It accepts changes that have no effect, and lists its leases."""
+
+    def __init__(self, case, delay_s=0.003):
+        super().__init__(case)
+        self.until, self.delay_s = {}, delay_s
+
+    def restart(self, episode):
+        """Keep everything."""
+
+    def _exists(self, key):
+        return now() < self.until.get(key, 0)
+
+    async def change(self, name, client, key, value):
+        await asyncio.sleep(self.delay_s)
+        if self._exists(key) != (name == "create"):
+            self.until[key] = math.floor(now()) + value["ttl"] if name != "keep" and "ttl" in value else math.inf
+
+    async def describe(self, client, key):
+        await asyncio.sleep(self.delay_s)
+        return {"kind": "lease"} if self._exists(key) else None
+
+    async def leases(self, client, key):
+        return sorted(filter(self._exists, self.until))
+
+    def client_class(self):
+        ttl = {"expires": True, "arguments": Arguments({"ttl": "optional 1|1..4"})}
+        changes = {"create": ttl, "renew": ttl, "keep": {}}
+        operations = [
+            *(Operation(name=name, send=method_of(partial(self.change, name)), **how) for name, how in changes.items()),
+            Operation(name="describe", send=method_of(self.describe), reads=True),
+            Operation(name="leases", send=method_of(self.leases), reads=True, has_key=False),
+        ]
+        return type("Leases", (Client,), {f"operation {one.name}": one for one in operations})
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("seed", "delay_s"),
+    [
+        pytest.param(110, 0.003, id="a twin's deadline is rounded in the other direction"),
+        pytest.param(0, 0.1, id="an object expires between its own read and the list"),
+    ],
+)
+def test_a_sound_store_with_short_leases_is_valid(seed, delay_s):
+    assert verdict_of(judge(record_of(Leases(case_of(objects=15, seed=seed), delay_s)), Checks())) == "VALID"
+
+
+@pytest.mark.slow
+def test_a_twin_whose_changes_came_late_proves_no_loss():
+    class Slowing(Leases):
+        def restart(self, episode):
+            self.delay_s = 0.7 if episode else self.delay_s
+
+    assert verdict_of(judge(record_of(Slowing(case_of(objects=6, seed=6))), Checks())) == "UNKNOWN"

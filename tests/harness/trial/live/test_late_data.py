@@ -80,8 +80,8 @@ def test_the_line_of_doctor_decides_between_late_and_lost_rows(late_s):
 
 
 def test_only_an_empty_field_of_a_read_without_a_declared_delay_is_worth_a_wait():
-    def has_waited(late_s, edition=Edition.V0_8, **read):
-        store = Tables(case_of(objects=6, edition=edition), late_s, **read)
+    def has_waited(late_s, edition=Edition.V0_8, *, is_later_cohort=False, **read):
+        store = Tables(case_of(objects=6, edition=edition, skips_late_data=is_later_cohort), late_s, **read)
         assert verdict_of(result_of(store)) == "VALID"
         return store.read_at - store.restarted_at > LATE_DATA_S
 
@@ -90,3 +90,32 @@ def test_only_an_empty_field_of_a_read_without_a_declared_delay_is_worth_a_wait(
     assert not has_waited(math.inf, settles_within=0.25)
     assert not has_waited(math.inf, ignore=["rows"])
     assert not has_waited(math.inf, Edition.V0_7)
+    assert not has_waited(math.inf, is_later_cohort=True)
+
+
+@pytest.mark.parametrize("late_s", [0.5, 1])
+def test_a_later_cohort_takes_no_late_row_for_damage(late_s):
+    result = result_of(Tables(case_of(objects=6, skips_late_data=True), late_s))
+    assert verdict_of(result) == "UNKNOWN"
+    assert "settles_within" in doubts_in(result)[0]
+
+
+@pytest.mark.parametrize(("damage", "verdict"), [("", "VALID"), ("empties", "INVALID")])
+def test_a_store_that_refuses_everything_after_each_start_is_tested_once_it_serves(damage, verdict):
+    class Warming(Tables):
+        restarted_at = None
+
+        def _require_warmth(self):
+            self.restarted_at = self.restarted_at or now()
+            if now() < self.restarted_at + 3:
+                raise Failed("starting")
+
+        async def change(self, *arguments):
+            self._require_warmth()
+            await super().change(*arguments)
+
+        async def describe(self, client, key):
+            self._require_warmth()
+            return await super().describe(client, key)
+
+    assert verdict_of(result_of(Warming(case_of(damage, objects=6), 0))) == verdict

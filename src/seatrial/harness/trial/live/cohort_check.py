@@ -8,9 +8,9 @@ from functools import partial
 from itertools import islice
 from typing import Final
 
-from seatrial.checkers.answers.log import Faulted, Policy
+from seatrial.checkers.answers.log import ChangeOutcome, Faulted, Policy
 from seatrial.checkers.answers.rules import Finding
-from seatrial.checkers.answers.sequences import Severity, Timing
+from seatrial.checkers.answers.sequences import Severity, Step, Timing
 from seatrial.env import Rng
 from seatrial.fault_traits import Trait
 from seatrial.harness.faults.upgrade_plans import UPGRADE
@@ -56,7 +56,7 @@ class CohortCheck:
         self._is_unread = False  # since the last fault
         self._absence_s = 0.0
         self._slows_links = False
-        self._unlisted: set[str] = set()  # that have been read
+        self._moved: set[str] = set()  # that have been read
         self._watch_s = workload.requests.watch_s
         self._racing: list[asyncio.Future[None]] = []
         self._missed: list[asyncio.Future[None]] = []
@@ -71,7 +71,7 @@ class CohortCheck:
             await self.discard_retired()
         self._episodes += 1
         self.cohort.grow(slows_links=slows_links)
-        await self._change()
+        await self._change(precedes_fault=True)
         self._slows_links = slows_links
         await (self._take_baseline() if self.cohort.is_small else self._read_changed())
         if slows_links:
@@ -160,7 +160,7 @@ class CohortCheck:
         if not self._episodes:
             self.cohort.grow()
         self.cohort.end()
-        await self._change()
+        await self._change(precedes_fault=False)
         await self._read_changed()
 
     async def discard_retired(self) -> None:
@@ -177,25 +177,40 @@ class CohortCheck:
         self._racing, self._missed = [], []
         self.cohort.episode = self._episodes
 
-    async def _change(self) -> None:
+    async def _change(self, *, precedes_fault: bool) -> None:
         sender = self._sender(Timing.BEFORE)
         await sender.send(self.cohort.due(Timing.BEFORE))
+        if precedes_fault and self._comparison.policy is Policy.DECLARED and not self.cohort.is_small:
+            await sender.send(self.cohort.add_stand_ins(self._changes_of_stand_in))
         await sender.send(self.cohort.keyless_changes())
+
+    def _changes_of_stand_in(self, key: str) -> list[Step]:
+        """Return an object's changes if the healthy cluster has left one in doubt, without those that would again."""
+        responses = self._comparison.twins.life(key).responses
+        in_doubt = (one for one in responses if one.outcome in (ChangeOutcome.UNKNOWN, ChangeOutcome.ERROR))
+        if not any(one.step.timing is Timing.BEFORE for one in in_doubt):
+            return []
+        slow = {operation for operation, _ in self._log.timed_out}
+        repeatable = (one.step for one in responses if one.outcome in (ChangeOutcome.ACCEPTED, ChangeOutcome.UNKNOWN))
+        return [step for step in repeatable if step.operation not in slow]
 
     async def _read_changed(self) -> None:
         """Check the objects before the fault, which could repair a replica, or do damage that seems normal."""
         await self._watch.settle()
         await self._check(list(filter(self._comparison.memory.is_unread, self.cohort.keys)))
-        watch_s, self._watch_s = self._watch_s, 0
-        await self._watch.watch(self.cohort.keys, watch_s, self._timeout)
+        await self._watch.read_again(self._expiring_keys())  # They may have been loading when they were last read.
+        if watch_s := self._watch_s:
+            self._watch_s = 0
+            fresh = await self._twins.repeat_first_uses(self.cohort.keys)
+            await self._watch.watch([*fresh, *self.cohort.keys], watch_s, self._timeout)
         self._retire()
 
     async def _check(self, keys: Sequence[str]) -> None:
         """Read these objects. Compare those that have not failed with twins, where only that can show damage."""
         await self._twins.check(keys)
-        if unlisted := [key for key in self._comparison.listings.unlisted if key not in self._unlisted]:
-            self._unlisted.update(unlisted)
-            await self._twins.check(unlisted)
+        while moved := [key for key in self._comparison.listings.moved if key not in self._moved]:
+            self._moved.update(moved)
+            await self._twins.check(moved)
         await self._compare_with_twins(keys)
 
     async def _compare_with_twins(self, keys: Sequence[str]) -> None:

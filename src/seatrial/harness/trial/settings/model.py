@@ -99,6 +99,7 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     objects: int | None = None  # the new objects that the workload `operations` changes before each episode
     sequences: tuple[ChangeSequence, ...] | None = None  # the changes of further objects, as a finding stores them
     avoided_sequences: tuple[ChangeSequence, ...] | None = None  # None of the `objects` gets all changes of one.
+    skips_late_data: bool | None = None  # written by a search: an earlier cohort has waited for data that shows late
     is_hasty: bool | None = None  # written by the shrinker: the nodes get too little time to agree for a finding
     fault_duration_s: tuple[float, float] | None = None  # shortest and longest; None: at most 3 s
     planner: Literal[1, 2] | None = None  # 1: one fault after another; 2: episodes (the default)

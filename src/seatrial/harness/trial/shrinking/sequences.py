@@ -273,4 +273,5 @@ def trial_with(trial: Trial, drafts: Sequence[Draft]) -> Trial:
         end = bisect_left(kept, draft.episodes)
         sequences.append(ChangeSequence(tuple(steps), end if end < len(kept) else None))
     plan = plan_of([episodes[number] for number in kept])
-    return with_plan(structs.replace(trial, objects=None, avoided_sequences=None, sequences=tuple(sequences)), plan)
+    trial = structs.replace(trial, objects=None, avoided_sequences=None, skips_late_data=None)
+    return with_plan(structs.replace(trial, sequences=tuple(sequences)), plan)
