@@ -43,12 +43,10 @@ http.server.HTTPServer((host, 8000), Handler).serve_forever()
 """
 
 
-@pytest.mark.slow
-@pytest.mark.full
-def test_doctor_prints_each_line_after_its_evidence(tmp_path, capsys, monkeypatch):
+def examine(store, tmp_path, capsys, monkeypatch):
     monkeypatch.setattr(habits, "SWEEP_S", 5)
     monkeypatch.setattr(habits, "OBJECTS", 3)
-    (tmp_path / "store.py").write_text(STORE)
+    (tmp_path / "store.py").write_text(store)
     (file := tmp_path / "store.toml").write_text(f"""
         name = "store"
         edition = "0.8"
@@ -61,8 +59,25 @@ def test_doctor_prints_each_line_after_its_evidence(tmp_path, capsys, monkeypatc
         operations.describe = {{ path = "/{{key}}" }}
     """)
     run_arguments(["doctor", "--system", str(file), "--env", "local", "--json"])
-    (lines,) = (text.splitlines() for text in json.loads(capsys.readouterr().out)["add"] if "operation" in text)
+    return json.loads(capsys.readouterr().out)
+
+
+@pytest.mark.slow
+@pytest.mark.full
+def test_doctor_prints_each_line_after_its_evidence(tmp_path, capsys, monkeypatch):
+    result = examine(STORE, tmp_path, capsys, monkeypatch)
+    (lines,) = (text.splitlines() for text in result["add"] if "operation" in text)
     heading, varying, ignore, late, settles = lines
     assert (heading, ignore) == ("# in the operation describe", 'ignore = ["served_at"]')
     assert varying.startswith("#   served_at differs") and late.startswith("#   limit differs (100 and 17)")
     assert settles.startswith("settles_within = ")
+
+
+@pytest.mark.slow
+@pytest.mark.full
+def test_a_difference_after_each_restart_is_one_line_and_no_failed_item(tmp_path, capsys, monkeypatch):
+    store = STORE.replace("time.time_ns()", "os.getpid()").replace("created + 3", "created")
+    result = examine(store, tmp_path, capsys, monkeypatch)
+    assert any(text.endswith('ignore = ["served_at"]') for text in result["add"])
+    assert (result["ready"], "check" in result) == (True, False)
+    assert "the checklist was not run" in result["note"][-1]

@@ -110,6 +110,7 @@ class Report:
         self._quiet = quiet
         self.has_formed = False
         self.has_stale_reads = False
+        self.lacks_exceptions = False  # that its edition requires
         self.has_one_server = False  # although the description does not say so
         self.workloads: tuple[str, ...] = ()  # those that replace the default ones
         self.settings: list[str] = []  # the lines that the description should get
@@ -159,7 +160,11 @@ def system_command(options: Mapping[str, Any], *, json: bool) -> int:
         _report_habits(prepared, RunDirectory(directory / "habits"), report)
         examined = directory / "trial"
         problems = _try_a_trial(trial, RunDirectory(examined), report)
-    if not problems:
+    if report.lacks_exceptions and not problems:  # Each item with a restart would show the same difference.
+        report.add(
+            "note", "the checklist was not run; run doctor again when you have added these lines or fixed the bug"
+        )
+    elif not problems:
         _report_checklist(options, trial, directory / "checklist", report)
     _report_settings(prepared, report)
     for problem in problems:
@@ -231,6 +236,7 @@ def _report_habits(prepared: Prepared, run: RunDirectory, report: Report) -> Non
     lines = proposals.all_lines(comparison)
     if lines:
         report.add("add", format_lines(lines))
+        report.lacks_exceptions = edition_of(prepared.driver).includes(Edition.V0_8)
     else:
         report.add("habits", "no exception is needed")
 
