@@ -527,11 +527,13 @@ class Comparison:
     def _suspect_missing(self, replies: Replies, habits: Habits) -> None:
         """Note a missing object that may expire, and that was changed after its last answer."""
         question, last = replies.question, self.memory.replies.get(replies.question)
+        if last and not habits.exists(last.answers[0]):  # A list may go on naming an object that has expired.
+            return
         if was_listed := question.key in self.listings.moved:  # So it did still exist after that change.
             self.expiries.undecided.add(question)
         if not habits.must_declare or "*" in habits.declared.volatile or replies.late:
             return
-        if last is None or not (habits.exists(last.answers[0]) and (was_listed or self._is_imitable_since(last))):
+        if last is None or not (was_listed or self._is_imitable_since(last)):
             return
         if mismatches := self.expiries.mismatches(replies, last):
             self.expiries.suspect(last, [self._finding(one) for one in mismatches])

@@ -158,3 +158,31 @@ def test_a_twin_whose_changes_came_late_proves_no_loss():
             self.delay_s = 0.7 if episode else self.delay_s
 
     assert verdict_of(judge(record_of(Slowing(case_of(objects=6, seed=6))), Checks())) == "UNKNOWN"
+
+
+@pytest.mark.slow
+def test_a_restart_may_list_an_expired_object_until_a_request_touches_it():
+    class Lazy(Leases):
+        touched = frozenset()
+
+        def restart(self, episode):
+            self.touched = frozenset()
+
+        def _exists(self, key):
+            if not (exists := super()._exists(key)):
+                self.touched = {*self.touched, key}
+            return exists
+
+        async def leases(self, client, key):
+            return sorted(key for key, until in self.until.items() if now() < until or key not in self.touched)
+
+        async def drop(self, client, key, value):
+            if not self._exists(key):
+                raise Failed("no such lease")
+            del self.until[key]
+
+        def client_class(self):
+            drop = Operation(name="drop", send=method_of(self.drop), resets=True, weight=0.1)
+            return type("Lazy", (super().client_class(),), {"operation drop": drop})
+
+    assert verdict_of(judge(record_of(Lazy(case_of(objects=12, seed=6))), Checks())) == "VALID"
