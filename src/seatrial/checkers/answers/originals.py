@@ -76,6 +76,16 @@ class Original:
         outcomes = {self.twins[0].responses[index].outcome for index in possible}
         return self.is_atomic and outcomes <= {ChangeOutcome.ACCEPTED}
 
+    def drop_doubtful_twins(self) -> None:
+        """Forget the twins in which a change that it accepted has an unknown effect, unless none would be left."""
+
+        def is_certain(twin: Life) -> bool:
+            pairs = zip(self.responses, twin.responses, strict=False)
+            outcomes = {theirs.outcome for ours, theirs in pairs if ours.outcome is ChangeOutcome.ACCEPTED}
+            return outcomes.isdisjoint((ChangeOutcome.UNKNOWN, ChangeOutcome.ERROR))
+
+        self.twins = list(filter(is_certain, self.twins)) or self.twins
+
     def excuse_refusals(self) -> None:
         """Treat the changes that it refused after the fault as uncertain. They must still not have wiped it."""
         later = enumerate(self.later_responses, self.baseline.changes)

@@ -100,6 +100,8 @@ class Twins:
     def learn(self) -> None:
         """Note the fields that differ although no fault lies between the objects' changes."""
         for original in self.originals.values():
+            if all(read.must_declare for read in self.reads.values()):
+                original.drop_doubtful_twins()
             first, *others = original.twins
             found = list(self.differences_before_fault(original)) if original.is_elder else []
             for other in others:

@@ -69,6 +69,7 @@ def test_each_habit_with_each_damage_gets_the_right_verdict(first):
     [
         pytest.param(1668, id="each object has a change that timed out"),
         pytest.param(3990, id="so has each object that may expire"),
+        pytest.param(2023, id="some twins lose a response"),
         pytest.param(4168, id="a slow change delays the first read of doctor"),
         pytest.param(2512, id="a counter equals an argument by chance"),
         pytest.param(3145, id="a damaged object is about to expire"),
