@@ -236,7 +236,7 @@ def of_named_objects(
     if not replies.answers:
         return
     expected, actual = earlier.answers[0], replies.answers[0]
-    names = [names_in(answer, habits, steady) for answer in (*earlier.answers, *replies.answers)]
+    names = _within_lists([names_in(answer, habits, steady) for answer in (*earlier.answers, *replies.answers)])
     before, after = names[: len(earlier.answers)], names[len(earlier.answers) :]
     if any(one != some[0] for some in (before, after) for one in some):  # The nodes disagree.
         return
@@ -266,6 +266,13 @@ def of_named_objects(
         since=earlier.position,
     )
     yield from _by_field(whole)
+
+
+def _within_lists(names: Sequence[Counter[tuple[str, str]]]) -> list[Counter[tuple[str, str]]]:
+    """Omit each field that names a single object, such as a cursor. A change of any other object can move it."""
+    objects = (Counter(path for path, _ in some) for some in names)
+    lists = {path for by_path in objects for path, count in by_path.items() if count > 1 or "*" in path}
+    return [Counter({(path, key): count for (path, key), count in some.items() if path in lists}) for some in names]
 
 
 def names_in(answer: Answer, habits: Habits, keys: Collection[str]) -> Counter[tuple[str, str]]:
