@@ -62,6 +62,13 @@ def from_order_on_nodes(replies: Replies, habits: Habits) -> None:
         habits.learn(Reason.VARIES, orders, "between nodes without a fault")
 
 
+def from_missing_object(replies: Replies, earlier: Replies, habits: Habits) -> None:
+    """Learn the fields that describe the server, such as its term. Before edition 0.8, those need no declaration."""
+    for mismatch in list(rules.over_time(replies, earlier, habits)):
+        if EXISTENCE not in mismatch.differences:
+            habits.learn(Reason.DRIFTS, mismatch.differences, "across a fault, even for an object that does not exist")
+
+
 def from_retry(older: Replies, newer: Replies, habits: Habits) -> None:
     """Learn the errors of a busy system, from two attempts at one question."""
     if newer.answers:

@@ -10,7 +10,7 @@ from seatrial.checkers.answers.habit_table import Reason
 from seatrial.checkers.answers.habits import EXISTENCE, Habits
 from seatrial.checkers.answers.learning import Ageing, Learner
 from seatrial.checkers.answers.listings import Listings
-from seatrial.checkers.answers.log import Question
+from seatrial.checkers.answers.log import UNUSED_KEY, Question
 from seatrial.checkers.answers.memory import Memory
 from seatrial.checkers.answers.objects import Objects
 from seatrial.checkers.answers.rules import ANSWER_CHANGED, Mismatch, Replies
@@ -83,7 +83,11 @@ class Unfaulted:
         """Learn from the replies about a watched object. Return the ways in which time alone has changed it."""
         question, habits = replies.question, self._habits[replies.question.read]
         earlier = self._memory.since_last_change(question)
-        if earlier is None or self._objects.has_fault_followed(earlier.position):
+        if earlier is None:
+            return []
+        if self._objects.has_fault_followed(earlier.position):
+            if question.key == UNUSED_KEY and habits.declared.has_key and not habits.is_strict:
+                learning.from_missing_object(replies, earlier, habits)
             return []
         if not (habits.declared.has_key or self._memory.is_unchanged_since(question, earlier.position)):
             return []

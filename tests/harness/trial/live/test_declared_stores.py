@@ -145,6 +145,19 @@ def test_before_the_edition_a_habit_is_a_warning_with_the_same_line():
     assert warning.message.endswith('add [operations.describe] ignore = ["hits"]')
 
 
+@pytest.mark.parametrize(
+    ("edition", "damage", "errors"),
+    [(Edition.V0_7, "", []), (Edition.V0_7, "loses-colour", ["colour"]), (Edition.V0_8, "", ["term"])],
+)
+def test_before_the_edition_a_restart_may_change_a_field_that_a_missing_object_has_too(edition, damage, errors):
+    class Enveloping(DeclaredStore):
+        async def describe(self, client, key):
+            return await super().describe(client, key) | {"term": self._restarts}
+
+    result = judge(record_of(Enveloping(case_of(damage, edition=edition))), Checks())
+    assert [signature.error.removeprefix("describe: ") for signature in result.problems] == errors
+
+
 @pytest.mark.parametrize(("damage", "error"), [("reorders", "describe: order"), ("list-lost", "shelves: shelves")])
 def test_order_and_reads_without_a_key_fail_only_under_the_edition(damage, error):
     assert verdict_of(result_of(case_of(damage))[0]) == "INVALID"
