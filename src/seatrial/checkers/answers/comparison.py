@@ -506,6 +506,7 @@ class Comparison:
         """Make the comparisons that edition 0.8 has added. Return the replies with which these count as compared."""
         question = replies.question
         if earlier and not habits.declared.has_key:
+            self.listings.note_check(earlier)
             for mismatch in () if habits.is_strict else self.memory.over_time(replies, earlier, self._survey.latest):
                 self._tolerate(self._finding(mismatch))
             return earlier if habits.is_strict and self.listings.has_compared(earlier, self._survey.latest) else None

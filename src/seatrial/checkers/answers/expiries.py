@@ -201,8 +201,17 @@ class Expiries:
         return any(map(self._habits[replies.question.read].exists, replies.answers))
 
     def lacking_twins(self) -> list[str]:
-        """Return the objects of which no twin has accepted the same changes at the same ages."""
-        return [key for key in self.keys if not any(self._is_punctual(one, key) for one in self._twins.get(key, ()))]
+        """Return the objects of which no twin has accepted the same changes at the same ages.
+
+        Each is repeated for every twin with a change in doubt, because that is likely to happen to the next ones too.
+        """
+        keys = []
+        for key in self.keys:
+            twins = self._twins.get(key, ())
+            if not any(self._is_punctual(twin, key) for twin in twins):
+                in_doubt = sum(not all(one.is_acknowledged for one in self._objects.changes(twin)) for twin in twins)
+                keys += [key] * (1 + in_doubt)
+        return keys
 
     def _is_punctual(self, twin: str, original: str) -> bool:
         """A busy host may have delayed a change until after a deadline."""

@@ -28,6 +28,7 @@ class Listings:
         self._habits = habits
         self._objects = objects
         self.moved: dict[str, None] = {}
+        self._is_comparable: dict[str, bool] = {}  # for each read that was answered before and after a fault
 
     def _steady(self, position: int) -> dict[str, bool]:
         steady = self._objects.steady_since(position)
@@ -96,6 +97,15 @@ class Listings:
         further = dict.fromkeys(key for key in unread if self._may_only_expire(key, earlier))
         self.moved |= further
         return bool(further)
+
+    def note_check(self, earlier: Replies) -> None:
+        if self._objects.has_fault_followed(earlier.position) and not self._is_comparable.get(earlier.question.read):
+            names_objects = bool(self._named_by(earlier, self._objects.keys))
+            self._is_comparable[earlier.question.read] = names_objects or self.is_whole(earlier)
+
+    def incomparable(self) -> list[str]:
+        """Return the reads whose answers name no key, and that met each fault while an object was not steady."""
+        return [read for read, is_comparable in self._is_comparable.items() if not is_comparable]
 
     def has_compared(self, earlier: Replies, survey: Mapping[Question, Replies]) -> bool:
         """Return whether a check has compared anything with these replies."""

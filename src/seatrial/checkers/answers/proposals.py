@@ -22,6 +22,10 @@ from seatrial.checkers.answers.rules import Mismatch
 
 _ID_STEP: Final = re.compile(r"(?<=\.)(\d+|[^.]*(\d{4}|\bn\d+|\{key\}\d)[^.]*)(?=\.|$)")
 _BARE_KEY: Final = re.compile(r"[\w-]+", re.ASCII)
+_INCOMPARABLE: Final = (
+    "it cannot be compared across a restart, because its answer has no object's {key}, "
+    "and some objects may expire or have a change in doubt"
+)
 
 
 class Proposal(NamedTuple):
@@ -66,6 +70,7 @@ def lines_of(proposals: Iterable[Proposal], declared: Mapping[str, Declaration])
 def all_lines(comparison: Comparison) -> list[Line]:
     """Return the lines for a run's habits, and for those of its findings that a sound system could have."""
     found = list(for_habits(comparison))
+    found += (Proposal(read, "volatile", "*", _INCOMPARABLE) for read in comparison.listings.incomparable())
     for findings in comparison.found.values():
         for finding in findings.values():
             when = "between nodes" if finding.mismatch.may_be_lag else "after a restart"

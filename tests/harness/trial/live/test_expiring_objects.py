@@ -11,6 +11,8 @@ from tests.harness.trial.live.test_declared_stores import case_of, verdict_of
 
 from seatrial.api import Client, Failed
 from seatrial.assumptions import Edition
+from seatrial.checkers.answers.proposals import all_lines
+from seatrial.checkers.operations import Operations
 from seatrial.harness.faults.registry import by_name
 from seatrial.harness.trial.judge.checking import Checks, judge
 from seatrial.harness.workloads.arguments import Arguments
@@ -186,3 +188,32 @@ def test_a_restart_may_list_an_expired_object_until_a_request_touches_it():
             return type("Lazy", (super().client_class(),), {"operation drop": drop})
 
     assert verdict_of(judge(record_of(Lazy(case_of(objects=12, seed=6))), Checks())) == "VALID"
+
+
+def test_twins_whose_changes_are_in_doubt_are_replaced_by_more():
+    class Failing(Tables):
+        has_restarted = False
+
+        def restart(self, episode):
+            self.has_restarted = True
+
+        async def change(self, name, client, key, value):
+            if self.has_restarted and name == "add" and self._rng.random() < 0.6:
+                raise RuntimeError("internal error")
+            await super().change(name, client, key, value)
+
+    assert verdict_of(judge(record_of(Failing(case_of(objects=6, seed=1))), Checks())) == "VALID"
+
+
+@pytest.mark.parametrize(
+    ("entry", "lines"),
+    [(str, []), (lambda key: int(key[1:]), ['[operations.leases] volatile = ["*"]'])],
+    ids=["key", "id"],
+)
+def test_doctor_excuses_a_list_that_no_cohort_can_compare(entry, lines):
+    class Listing(Leases):
+        async def leases(self, client, key):
+            return list(map(entry, await super().leases(client, key)))
+
+    record = record_of(Listing(case_of(watch_s=1)))
+    assert list(map(str, all_lines(Operations(record.observed.claims.operations).comparison))) == lines
