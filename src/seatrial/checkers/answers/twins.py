@@ -233,11 +233,17 @@ class Twins:
         return not any(twin_rules.counts_extra_elements(difference, one) for one in of_reads)
 
     def _is_wrong_outcome(self, original: Original, response: Responded, of_twin: Responded) -> bool:
-        if self._ignoring(original, response.step.operation)(ACCEPTANCE):
+        if self._ignoring(original, response.step.operation)(ACCEPTANCE) or self._has_known_damage(original):
             return False
         if response.outcome is ChangeOutcome.ACCEPTED:
             return of_twin.outcome is ChangeOutcome.REJECTED
         return of_twin.outcome is ChangeOutcome.ACCEPTED and original.life.still_refuses(response)
+
+    def _has_known_damage(self, original: Original) -> bool:
+        """Return whether a fault has altered what the client wrote to an object, which explains any other outcome."""
+        strict = ((read, habits) for read, habits in self.reads.items() if habits.is_strict)
+        disputed = ((habits, self._disputed.get(Question(read, original.key), ())) for read, habits in strict)
+        return any(any(map(habits.is_written, paths)) for habits, paths in disputed)
 
     def _impossible_answers(self, original: Original) -> Iterator[Difference]:
         twins = [*original.twins, *original.partial_twins]

@@ -10,6 +10,7 @@ from tests.harness.trial.live.test_declared_stores import case_of, doubts_in, ve
 
 from seatrial.api import Client, Failed
 from seatrial.assumptions import Edition
+from seatrial.checkers.answers.log import Retried
 from seatrial.checkers.answers.proposals import all_lines
 from seatrial.checkers.operations import Operations
 from seatrial.harness.trial.judge.checking import Checks, judge
@@ -119,3 +120,20 @@ def test_a_store_that_refuses_everything_after_each_start_is_tested_once_it_serv
             return await super().describe(client, key)
 
     assert verdict_of(result_of(Warming(case_of(damage, objects=6), 0))) == verdict
+
+
+@pytest.mark.slow
+def test_no_cohort_waits_for_an_object_to_accept_the_removal_of_a_row_that_it_has_lost():
+    class Removing(Tables):
+        async def remove(self, client, key, value):
+            if not self.tables.get(key, {}).get("rows"):
+                raise Failed("no such row")
+            self.tables[key]["rows"].pop()
+
+        def client_class(self):
+            remove = Operation(name="remove", send=method_of(self.remove), weight=0.5)
+            return type("Removing", (super().client_class(),), {"operation remove": remove})
+
+    record = record_of(Removing(case_of("empties", objects=15), 0))
+    assert "describe: rows" in [signature.error for signature in judge(record, Checks()).problems]
+    assert not any(isinstance(entry, Retried) for entry in record.observed.claims.operations.log)
