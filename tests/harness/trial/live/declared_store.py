@@ -39,8 +39,8 @@ OF_ALL_NODES = (*base.OF_ALL_NODES, "empties", "reorders", "list-lost", "loses-c
 DAMAGES = (*OF_ALL_NODES, *base.OF_ONE_NODE, *base.WITHOUT_A_FAULT)
 PAGE = 5
 OBJECTS = 3  # A larger cohort also has a long sequence, which costs more than all others.
-# These habits end many objects early, or keep their twins from imitating them, so that three objects prove nothing.
-OBJECTS_WITH = dict.fromkeys(("sheds", "declared-expiry", "undeclared-expiry"), 7)
+# These habits leave many objects in doubt, or end them early, so that damage to one of three objects proves nothing.
+OBJECTS_WITH = dict.fromkeys(("sheds", "lost-responses", "declared-expiry", "undeclared-expiry"), 7)
 
 
 def drawn(number):

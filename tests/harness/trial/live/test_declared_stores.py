@@ -69,7 +69,6 @@ def test_each_habit_with_each_damage_gets_the_right_verdict(first):
     [
         pytest.param(1668, id="each object has a change that timed out"),
         pytest.param(3990, id="so has each object that may expire"),
-        pytest.param(2023, id="some twins lose a response"),
         pytest.param(4168, id="a slow change delays the first read of doctor"),
         pytest.param(2512, id="a counter equals an argument by chance"),
         pytest.param(3145, id="a damaged object is about to expire"),
@@ -83,6 +82,12 @@ def test_each_habit_with_each_damage_gets_the_right_verdict(first):
 def test_three_habits_together_hide_no_damage(number):
     assert result_of(drawn(number))[1].served
     assert not list(complaints_about(drawn(number)))
+
+
+def test_a_twin_that_loses_a_response_is_replaced():
+    case = replace(drawn(2023), objects=3)
+    assert "lost-responses" in case.habits
+    assert verdict_of(result_of(case)[0]) == "INVALID"
 
 
 @pytest.mark.slow
