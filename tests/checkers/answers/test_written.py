@@ -2,8 +2,11 @@ import pytest
 
 from seatrial.checkers.answers.comparison import Comparison
 from seatrial.checkers.answers.fields import Answer
-from seatrial.checkers.answers.log import Change, Declaration, Policy, Question
+from seatrial.checkers.answers.log import Change, Declaration, Policy, Question, Reading
+from seatrial.checkers.answers.recurrences import is_excusable
+from seatrial.checkers.answers.rules import ANSWER_CHANGED, Mismatch, Replies
 from seatrial.checkers.answers.written import Written, constants_in
+from seatrial.checkers.problems import Signature
 from seatrial.harness.drivers.toml_operations import operations_client
 from seatrial.harness.drivers.toml_schema import OperationTable, SystemFile
 from seatrial.harness.workloads.operations import operations_of
@@ -51,3 +54,24 @@ def test_a_body_may_have_a_float_that_is_not_finite(number):
     written.add_answer(Question("object", "n1"), answer := Answer({"price": -1e-30}, "n1"))
     assert written.is_likely("object", "price")
     assert written.differ_in_fixed_float("price", answer, Answer({"price": 0.0}, "n1"))
+
+
+def test_a_column_counts_as_written_if_its_rows_are_in_a_table_by_their_ids():
+    written = Written()
+    for number in range(11, 16):
+        written.add_change(Change("add", key := f"n{number}", {"price": number}))
+        written.add_answer(Question("get", key), Answer({"rows": {str(number): {"price": number, "age": 0}}}, key))
+    assert written.is_certain("get", "rows.99.price")
+    assert not written.is_likely("get", "rows.99.age")
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "result"), [({"a": 1}, {}, False), ([1], [], False), (None, [], True), (1, {}, True)]
+)
+def test_no_line_excuses_a_list_or_a_table_that_has_been_emptied(before, after, result):
+    answers = {"expected": Answer({"tags": before}, "n1"), "actual": Answer({"tags": after}, "n1")}
+    replies = Replies(Reading(Question("get", "n1"), 0, ()), 0)
+    mismatch = Mismatch(
+        signature=Signature(ANSWER_CHANGED, "get"), replies=replies, differences={"tags": ""}, **answers
+    )
+    assert is_excusable(mismatch, None) == result

@@ -12,7 +12,7 @@ import re
 from collections import Counter
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
-from functools import cache, cached_property
+from functools import cache, cached_property, lru_cache
 from itertools import pairwise
 from typing import Final, TypeAlias
 
@@ -28,6 +28,7 @@ SHARED_CHARACTERS_MAX: Final = 30
 _JSON_NUMBER: Final = re.compile(r"-?\d{1,300}(\.\d+)?(e[+-]?\d+)?")
 _NUMBER: Final = re.compile(r'"?-?[\d.]+"?')
 _NUMBERED_STEP: Final = re.compile(r"(?<![^.])[^.\d]*\d[^.]*")
+_ID_STEP: Final = re.compile(r"(?<=\.)(\d+|[^.]*(\d{4}|\bn\d+|\{key\}\d)[^.]*)(?=\.|$)")
 
 
 @dataclass
@@ -132,6 +133,12 @@ def is_within(path: str, paths: Collection[str]) -> bool:
 def without_ids(path: str) -> str:
     """Replace each step that has a digit by `*`. It is usually an id, which another run would not repeat."""
     return _NUMBERED_STEP.sub("*", path)
+
+
+@lru_cache(maxsize=4096)
+def for_any_id(path: str) -> str:
+    """Replace only the steps that are surely ids by `*`, as an exception for this path would."""
+    return _ID_STEP.sub("*", path)
 
 
 def without_suffix(path: str) -> str:

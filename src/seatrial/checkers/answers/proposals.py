@@ -13,14 +13,13 @@ from collections.abc import Iterable, Iterator, Mapping
 from typing import Final, NamedTuple
 
 from seatrial.checkers.answers.comparison import Comparison
-from seatrial.checkers.answers.fields import ORDER, WHOLE, describe_differences
+from seatrial.checkers.answers.fields import ORDER, WHOLE, describe_differences, for_any_id
 from seatrial.checkers.answers.habit_table import Habit, Reason
 from seatrial.checkers.answers.habits import Habits
 from seatrial.checkers.answers.log import Declaration
 from seatrial.checkers.answers.recurrences import is_excusable
 from seatrial.checkers.answers.rules import Mismatch
 
-_ID_STEP: Final = re.compile(r"(?<=\.)(\d+|[^.]*(\d{4}|\bn\d+|\{key\}\d)[^.]*)(?=\.|$)")
 _BARE_KEY: Final = re.compile(r"[\w-]+", re.ASCII)
 _INCOMPARABLE: Final = (
     "it cannot be compared across a restart, because its answer has no object's {key}, "
@@ -107,7 +106,7 @@ def _for_field(habit: Habit, habits: Habits) -> Iterator[Proposal]:
 
 
 def _for_path(operation: str, path: str, evidence: str) -> Proposal:
-    path = _ID_STEP.sub("*", path)
+    path = for_any_id(path)
     if path.endswith(ORDER):
         return Proposal(operation, "unordered", path.removesuffix(ORDER) or WHOLE, evidence)
     return Proposal(operation, "ignore", path, evidence)

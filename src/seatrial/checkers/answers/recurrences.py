@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Final
 
-from seatrial.checkers.answers.fields import ORDER, field_of, is_of_whole_list
+from seatrial.checkers.answers.fields import ORDER, Answer, field_of, is_of_whole_list
 from seatrial.checkers.answers.habit_table import Reason
 from seatrial.checkers.answers.habits import EXISTENCE, HTTP_STATUS, Habits
 from seatrial.checkers.answers.log import Question
@@ -31,13 +31,18 @@ def is_excusable(mismatch: Mismatch, habits: Habits | None) -> bool:
     if actual is None or mismatch.is_counter or not {EXISTENCE, ACCEPTANCE, HTTP_STATUS}.isdisjoint(paths):
         return False
     for path in paths:
-        if mismatch.expected.count(path) != actual.count(path) and field_of(path) != path:
+        if mismatch.expected.count(path) != actual.count(path) and _has_elements(path, mismatch.expected, actual):
             return False
         if habits and not path.endswith(ORDER) and mismatch.signature.anomaly != LIST_REARRANGED:
             columns = [one for one in actual.fields if field_of(one) == field_of(path)]
             if any(map(habits.may_be_written, columns if is_of_whole_list(path) else [path])):
                 return False
     return True
+
+
+def _has_elements(path: str, *answers: Answer) -> bool:
+    """Return whether a path is within a list, or is that of a list or table which only one answer has empty."""
+    return field_of(path) != path or any(other.startswith(f"{path}.") for one in answers for other in one.fields)
 
 
 class Recurrences:

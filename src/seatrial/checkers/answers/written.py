@@ -14,7 +14,7 @@ from contextlib import suppress
 from itertools import chain
 from typing import Final, NamedTuple, TypeAlias
 
-from seatrial.checkers.answers.fields import Answer, Fields
+from seatrial.checkers.answers.fields import Answer, Fields, for_any_id
 from seatrial.checkers.answers.log import TEXT_PREFIX, Change, Declaration, Question
 from seatrial.history import Json
 
@@ -73,12 +73,15 @@ class Written:
             self._count(latest[1], -1)
         arguments = {(read, change.operation, name): text for name, text in _arguments_of(change).items()}
         observation = _Observation(list(arguments), [])
-        for path, values in answer.fields.items():
+        columns: defaultdict[str, set[str]] = defaultdict(set)  # Rows may be in a table by their ids.
+        for path, texts in answer.fields.items():
+            columns[for_any_id(path)].update(texts)
+        for path, values in columns.items():
             observation.matches.extend((one, path, text) for one, text in arguments.items() if text in values)
             if self._texts and not self._texts.isdisjoint(map(_start_of, values)):
                 self._text_paths.add((read, path))
             if len(unwritten := self._unwritten[read, path]) < DISTINCT_MIN:
-                unwritten.update(set(values) - self._values[question.key])
+                unwritten.update(values - self._values[question.key])
         self._latest[question] = change, observation
         self._count(observation, 1)
 
@@ -90,12 +93,14 @@ class Written:
 
     def is_likely(self, read: str, path: str) -> bool:
         """Return whether a field returned some argument for most objects so far, and few values of its own."""
+        path = for_any_id(path)
         if len(self._unwritten.get((read, path), ())) >= DISTINCT_MIN:
             return self.is_certain(read, path)
         return (read, path) in self._text_paths or any(self._returned(read, path))
 
     def is_certain(self, read: str, path: str) -> bool:
         """Return whether a field returns what the client wrote, beyond chance."""
+        path = for_any_id(path)
         return (read, path) in self._text_paths or any(len(one) >= DISTINCT_MIN for one in self._returned(read, path))
 
     def _returned(self, read: str, path: str) -> Iterator[Counter[str]]:
