@@ -268,7 +268,7 @@ class Expiries:
             has_further_changes = len(self._objects.changes(question.key)) > suspicion.changes  # So have the twins.
             is_punctual = any(self._is_punctual(one.last.question.key, question.key) for one in twins)
             is_certain = is_punctual if self.must_declare else suspicion.is_confirmed
-            if has_further_changes or not (are_old_enough and is_certain):
+            if has_further_changes or self._objects.has_overlap(question.key) or not (are_old_enough and is_certain):
                 return False
         conclusion.findings += findings
         if findings or self._exists(self._latest.get(question, suspicion.after)):

@@ -139,6 +139,10 @@ class Objects:
         ours, theirs = ([_request(change) for change in self.changes(one)] for one in (key, other))
         return ours == theirs
 
+    def has_overlap(self, key: str) -> bool:
+        """Return whether two of an object's changes may have taken effect in either order."""
+        return any(step.overlaps for step in self._of(key).steps.values())
+
     def keyless_changes(self, key: str) -> list[Change]:
         """Return the last request of each operation without a key that this object has met."""
         return [change for position, change in self._last_keyless.values() if position >= self._of(key).created_at]

@@ -54,6 +54,7 @@ class Member:
     to_draw: Counter[Timing] = field(default_factory=Counter)
     uses: Uses = field(default_factory=Counter)
     may_overlap: bool = False
+    has_overlapped: bool = False
     was_changed: bool = False
     has_stand_in: bool = False
     calls: Iterator[Call] | None = None
@@ -67,18 +68,27 @@ class Cohort:
     """The objects of one run. `objects` and `sequences` are those of its trial.
 
     Without either, the cohort is small, and sends nothing that a system without an edition might not expect.
+    If it `must_decide_expiries`, the changes of a drawn object that may expire never overlap.
     """
 
     def __init__(
-        self, requests: OperationRequests, rng: Rng, objects: int | None, sequences: Sequence[ChangeSequence]
+        self,
+        requests: OperationRequests,
+        rng: Rng,
+        objects: int | None,
+        sequences: Sequence[ChangeSequence],
+        *,
+        must_decide_expiries: bool = False,
     ) -> None:
         self.is_small = not (objects or sequences)
         self.episode = 0
         self.members = [self._scripted(key_of(number), one, rng) for number, one in enumerate(sequences)]
         self.size = len(self.members)  # It includes the retired objects, whose data the system may still hold.
         self._requests = requests
+        self._changes = requests.changes_by_name
         self._avoided = [uses_of(sequence.changes) for sequence in requests.avoided]
         self._rng = rng
+        self._must_decide_expiries = must_decide_expiries
         self._objects = FEW_OBJECTS if self.is_small else objects or 0
 
     @staticmethod
@@ -186,8 +196,17 @@ class Cohort:
             batch = [self._draw(member, timing)]
             if member.may_overlap and member.was_changed and member.rng.chance(OVERLAP_CHANCE):
                 batch.append(self._draw(member, timing, overlaps=True))
-            if self._admit(member, batch):
+            if self._stays_imitable(member, batch) and self._admit(member, batch):
                 yield batch
+
+    def _stays_imitable(self, member: Member, batch: Sequence[Step]) -> bool:
+        """Return false if the object would need a twin for its expiry, but have changes in an unknown order."""
+        overlaps = member.has_overlapped or len(batch) > 1
+        if self._must_decide_expiries and any(self._changes[step.operation].expires for step in batch):
+            member.may_overlap = member.has_overlapped
+            return not overlaps
+        member.has_overlapped = overlaps
+        return True
 
     def _admit(self, member: Member, batch: Sequence[Step]) -> bool:
         """Count these changes as the object's, unless they would complete an avoided sequence."""

@@ -15,6 +15,7 @@ from seatrial.checkers.answers.proposals import all_lines
 from seatrial.checkers.operations import Operations
 from seatrial.harness.faults.registry import by_name
 from seatrial.harness.trial.judge.checking import Checks, judge
+from seatrial.harness.workloads import change_choice, cohort
 from seatrial.harness.workloads.arguments import Arguments
 from seatrial.harness.workloads.operations import Operation
 
@@ -195,10 +196,10 @@ def test_twins_whose_changes_are_in_doubt_are_replaced_by_more():
         has_restarted = False
 
         def restart(self, episode):
-            self.has_restarted = True
+            self.has_restarted = episode > 0
 
         async def change(self, name, client, key, value):
-            if self.has_restarted and name == "add" and self._rng.random() < 0.6:
+            if self.has_restarted and name == "create" and int(key[1:]) % 16:
                 raise RuntimeError("internal error")
             await super().change(name, client, key, value)
 
@@ -217,3 +218,23 @@ def test_doctor_excuses_a_list_that_no_cohort_can_compare(entry, lines):
 
     record = record_of(Listing(case_of(watch_s=1)))
     assert list(map(str, all_lines(Operations(record.observed.claims.operations).comparison))) == lines
+
+
+class Overtaking(Leases):
+    """Of two changes that overlap, `keep` takes effect first, but responds last."""
+
+    async def change(self, name, client, key, value):
+        await asyncio.sleep(0 if name == "keep" else 0.01)
+        await super().change(name, client, key, {"ttl": 2} if name == "renew" else {})
+        await asyncio.sleep(0.05 if name == "keep" else 0)
+
+    def client_class(self):
+        kind = super().client_class()
+        create = replace(getattr(kind, "operation create"), expires=False)
+        return type("Overtaking", (kind,), {"operation create": create})
+
+
+def test_a_sound_store_is_valid_in_whichever_order_it_applies_overlapping_changes(monkeypatch):
+    monkeypatch.setattr(cohort, "OVERLAPPING_SHARE", 1)
+    monkeypatch.setattr(change_choice, "EXPIRING_CHANCE", 1)
+    assert verdict_of(judge(record_of(Overtaking(case_of(objects=6, seed=4))), Checks())) == "VALID"

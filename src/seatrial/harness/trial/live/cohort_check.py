@@ -41,7 +41,8 @@ class CohortCheck:
         self._comparison = workload.log.comparison
         self._rng = rng
         self._timeout = timeout
-        self.cohort = Cohort(self._requests, rng.child("cohort"), workload.objects, workload.sequences)
+        drawing = self._requests, rng.child("cohort"), workload.objects, workload.sequences
+        self.cohort = Cohort(*drawing, must_decide_expiries=self._comparison.expiries.must_declare)
         new_client = partial(workload.client, endpoints, 0, rng)
         self._sender = partial(CohortSender, self.cohort, self._requests, self._log, new_client, recorder)
         parts = self._watch, self._requests, self._log, new_client, rng.child("twins"), timeout
