@@ -149,7 +149,7 @@ class Expiries:
         changes, since_ns = self._objects.changes(question.key), self._objects.expiring_since_ns(question.key)
         if self.must_declare:
             since_ns = changes[-1].time_ns
-        age_ns = findings[0].mismatch.replies.time_ns - since_ns
+        age_ns = findings[0].mismatch.replies.ended_ns - since_ns
         late = [one for one in changes if one.time_ns > since_ns + SENDING_NS_MAX]
         if self.must_declare or (age_ns <= AGE_NS_MAX and not any(map(self._depends_on_deadlines, late))):
             suspicion = _Suspicion(before, findings, age_ns, bool(late), len(changes))
@@ -240,7 +240,7 @@ class Expiries:
             if not (twins and self._unexcused(suspicion, twins)):
                 continue
             twin = twins[-1].first.question.key
-            due_ns, unread_ns = self._due_ns(twin, suspicion), suspicion.after.time_ns - suspicion.before.time_ns
+            due_ns, unread_ns = self._due_ns(twin, suspicion), suspicion.after.ended_ns - suspicion.before.time_ns
             is_unread = self._objects.changed_ns(twin) + suspicion.age_ns - unread_ns <= now_ns < due_ns
             if is_unread and not self._exists(suspicion.after):
                 resting.add(twin)

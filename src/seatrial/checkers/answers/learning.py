@@ -8,7 +8,15 @@ from dataclasses import dataclass
 from typing import Final
 
 from seatrial.checkers.answers import rules
-from seatrial.checkers.answers.fields import ELEMENTS, ORDER, Answer, describe_differences, field_of, has_risen
+from seatrial.checkers.answers.fields import (
+    ELEMENTS,
+    ORDER,
+    Answer,
+    describe_differences,
+    field_of,
+    for_any_id,
+    has_risen,
+)
 from seatrial.checkers.answers.habit_table import Reason
 from seatrial.checkers.answers.habits import EXISTENCE, Habits
 from seatrial.checkers.answers.lives import general_error, is_same_error
@@ -129,7 +137,7 @@ class Learner:
     def _beyond_deadlines(self, ageing: Ageing, habits: Habits) -> Iterator[tuple[str, str]]:
         """Yield the differences that no deadline explains. That changes a field once, or makes it count down."""
         before, after = ageing.before, ageing.after
-        if ageing.has_lost_elements:  # This explains the others.
+        if ageing.has_lost_elements or self._has_refilled_page(ageing):  # This explains the others.
             return
         for path, text in ageing.differences.items():
             moved = self.moved.setdefault(Question(habits.declared.name, after.key), {})
@@ -137,6 +145,14 @@ class Learner:
             if place in moved and not (moved[place] and has_fallen):
                 yield path, text
             moved[place] = has_fallen
+
+    def _has_refilled_page(self, ageing: Ageing) -> bool:
+        """Return whether one value of the client has left a list, and another has taken its place."""
+        for path in (path for path in ageing.differences if "*" in for_any_id(path)):
+            old, new = (set(one.fields.get(path, ())) for one in (ageing.before, ageing.after))
+            if all(self._written.has_any(ageing.after.key, values) for values in (old - new, new - old)):
+                return True
+        return False
 
     def from_ageing(self, ageing: Ageing, habits: Habits) -> None:
         """Learn from an answer that may have changed, although its object has neither appeared nor disappeared."""

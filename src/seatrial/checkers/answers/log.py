@@ -165,11 +165,12 @@ class Survey(_Entry, frozen=True):
 
 
 class Reading(_Entry, frozen=True):
-    """The replies of all nodes to one question."""
+    """The replies of all nodes to one question. Its round began at `time_ns`, and it had them `lasted_ns` later."""
 
     question: Question
     time_ns: int
     replies: tuple[Reply, ...]
+    lasted_ns: int = 0
 
 
 class Surveyed(_Entry, frozen=True):

@@ -32,6 +32,7 @@ class Replies:
     """The replies of one reading. `position` is that of its survey in the log.
 
     Attributes:
+        time_ns, ended_ns: The times between which the nodes gave them.
         answers: One answer for each node that served the read itself.
         errors: The reply of each node that refused the read, or closed the connection.
         late: The reply of each node that ran out of time.
@@ -39,6 +40,7 @@ class Replies:
 
     def __init__(self, reading: Reading, position: int) -> None:
         self.question, self.time_ns, self.position = reading.question, reading.time_ns, position
+        self.ended_ns = reading.time_ns + reading.lasted_ns
         self.errors: dict[int | None, Reply] = {}
         self.late: dict[int | None, Reply] = {}
         by_node = {}

@@ -269,24 +269,26 @@ class AnswerWatch:
         """Ask every node once, and log the readings. Return the questions that timed out."""
         nodes, asked_ns = self._requests.nodes, self._log.now_ns()
         series = ([Request(DECLARED_READ + read, PREFIX + key, node=node) for read, key in questions] for node in nodes)
-        completions = await asyncio.gather(*(self._read(requests, request_s) for requests in series))
+        ended_ns = [asked_ns] * len(questions)
+        completions = await asyncio.gather(*(self._read(requests, request_s, ended_ns) for requests in series))
         by_node = dict(zip(nodes, map(iter, completions), strict=True))
         timed_out = set()
-        for question in questions:
+        for question, time_ns in zip(questions, ended_ns, strict=True):
             replies = [_reply(node, next(remaining, None)) for node, remaining in by_node.items()]
-            self._log.add(Reading(question, asked_ns, _merged(replies)))
+            self._log.add(Reading(question, asked_ns, _merged(replies), time_ns - asked_ns))
             if any(reply.failure is Failure.TIMED_OUT for reply in replies):
                 timed_out.add(question)
             await asyncio.sleep(0)  # Comparing many large answers must not stall the event loop.
         return timed_out
 
-    async def _read(self, requests: Sequence[Request], request_s: float) -> list[Completion]:
-        """Send the requests in order, up to the first that times out."""
+    async def _read(self, requests: Sequence[Request], request_s: float, ended_ns: list[int]) -> list[Completion]:
+        """Send the requests in order, up to the first that times out. Put the time of each one's end in `ended_ns`."""
         client, deadline = self._new_client(request_s), self._now() + ROUND_S_MAX
         completions = []
         try:
-            for request in requests:
+            for index, request in enumerate(requests):
                 completions.append(completion := await client.perform(request))
+                ended_ns[index] = self._log.now_ns()
                 if completion.timed_out or self._now() > deadline:
                     break
         finally:

@@ -238,3 +238,38 @@ def test_a_sound_store_is_valid_in_whichever_order_it_applies_overlapping_change
     monkeypatch.setattr(cohort, "OVERLAPPING_SHARE", 1)
     monkeypatch.setattr(change_choice, "EXPIRING_CHANCE", 1)
     assert verdict_of(judge(record_of(Overtaking(case_of(objects=6, seed=4))), Checks())) == "VALID"
+
+
+def test_an_object_may_expire_while_others_are_being_read():
+    class Slow(Tables):
+        slow_reads = 0
+
+        def restart(self, episode):
+            self.slow_reads = 0 if episode else 7
+
+        async def describe(self, client, key):
+            self.slow_reads -= 1
+            await asyncio.sleep(1.8 if self.slow_reads >= 0 else 0)
+            return await super().describe(client, key)
+
+    assert verdict_of(judge(record_of(Slow(case_of(objects=7))), Checks())) == "VALID"
+
+
+def test_a_row_that_expires_may_make_room_for_another_in_a_page():
+    class Paged(Tables):
+        async def change(self, name, client, key, value):
+            await super().change(name, client, key, value)
+            if name == "add":
+                rows = self.tables[key]["rows"]
+                rows[-1] = value, now() + len(rows)
+
+        async def describe(self, client, key):
+            table = await super().describe(client, key)
+            return table and {"rows": table["rows"][:1]}
+
+        def client_class(self):
+            kind = super().client_class()
+            add = replace(getattr(kind, "operation add"), expires=True, weight=9)
+            return type("Paged", (kind,), {"operation add": add})
+
+    assert verdict_of(judge(record_of(Paged(case_of(objects=6, watch_s=6, seed=0))), Checks())) == "VALID"
