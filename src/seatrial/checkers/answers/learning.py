@@ -128,11 +128,19 @@ class Learner:
         """Learn from an object that may expire, and that was watched for a while.
 
         Data may appear when a later deadline passes, such as that of a lock, but not when the object's life ends.
+        What the last change itself wrote has merely shown late.
         """
         first, *others = (change.operation for change in self._objects.changes(ageing.after.key))
         has_later_deadline = any(self._declared[name].expires for name in others if name != first)
-        if has_later_deadline or ageing.has_lost_elements or not self._learn_arrival(ageing, habits):
+        may_be_deadline = has_later_deadline and not self._has_shown_last_change(ageing, habits)
+        if may_be_deadline or ageing.has_lost_elements or not self._learn_arrival(ageing, habits):
             habits.learn(Reason.DRIFTS, dict(self._beyond_deadlines(ageing, habits)), ageing.circumstance)
+
+    def _has_shown_last_change(self, ageing: Ageing, habits: Habits) -> bool:
+        before, after = ageing.before, ageing.after
+        grown = (path for path in ageing.differences if after.count(path) > before.count(path))
+        new = (set(after.fields[at]).difference(before.fields.get(at, ())) for at in filter(habits.is_written, grown))
+        return ageing.age_s <= SETTLING_S_MAX and any(self._written.has_in_last_change(after.key, one) for one in new)
 
     def _beyond_deadlines(self, ageing: Ageing, habits: Habits) -> Iterator[tuple[str, str]]:
         """Yield the differences that no deadline explains. That changes a field once, or makes it count down."""

@@ -273,3 +273,22 @@ def test_a_row_that_expires_may_make_room_for_another_in_a_page():
             return type("Paged", (kind,), {"operation add": add})
 
     assert verdict_of(judge(record_of(Paged(case_of(objects=6, watch_s=6, seed=0))), Checks())) == "VALID"
+
+
+def test_doctor_notices_that_a_row_which_may_expire_shows_late():
+    class Late(Tables):
+        async def change(self, name, client, key, value):
+            await super().change(name, client, key, value["text"] if name == "add" else value)
+
+        async def describe(self, client, key):
+            table = self._table(key)
+            return table and {"rows": [value for value, until in table["rows"] if until - 2 < now() < until]}
+
+        def client_class(self):
+            kind = super().client_class()
+            add = replace(getattr(kind, "operation add"), expires=True, arguments=Arguments({"text": "text 20..20"}))
+            return type("Late", (kind,), {"operation add": add})
+
+    record = record_of(Late(case_of(objects=6, watch_s=2)))
+    lines = all_lines(Operations(record.observed.claims.operations).comparison)
+    assert [line.word for line in lines] == ["settles_within"]
