@@ -14,6 +14,7 @@ SUBJECTS = ("a", "b", "c")
 DURABLES = ("reader", "worker")
 COPY = "_copy"  # After a key, this names the stream's mirror.
 SAMPLED_MAX = 2  # messages from each end of a stream
+SETTLING_S = 0.1  # A server shows a change within milliseconds of its response. A mirror can take longer.
 WRONG_SEQUENCE = "wrong last sequence: "
 STREAM_SETTINGS = (
     *("subjects", "retention", "discard", "discard_new_per_subject", "compression", "description", "sealed"),
@@ -53,7 +54,7 @@ def sampled_sequences(state: Any) -> list[int]:
 
 
 class StreamReads(JetStreamClient):
-    @operation(reads=True, grows=["last_seq"])
+    @operation(reads=True, grows=["last_seq"], settles_within=SETTLING_S)
     async def stream(self, key: str) -> Any:
         if (info := await self.find("STREAM.INFO", key, {"subjects_filter": ">"})) is None:
             return None
@@ -61,7 +62,7 @@ class StreamReads(JetStreamClient):
         subjects = abridged(f"{name.rpartition('.')[2]}={count}" for name, count in counts)
         return stream_in(info) | {"subjects": subjects}
 
-    @operation(reads=True)
+    @operation(reads=True, settles_within=SETTLING_S)
     async def messages(self, key: str) -> Any:
         if (info := await self.find("STREAM.INFO", key, {"deleted_details": True})) is None:
             return None
@@ -94,7 +95,7 @@ class StreamReads(JetStreamClient):
             return int(sequence) if is_stated else last_seq
         raise RuntimeError("a message with a wrong expected sequence was accepted")
 
-    @operation(reads=True, after=["create-consumer"])
+    @operation(reads=True, after=["create-consumer"], settles_within=SETTLING_S)
     async def consumer_state(self, key: str) -> Any:
         """The positions in the stream are omitted, because a server may move them past messages that are gone."""
         answer = {}
@@ -108,7 +109,7 @@ class StreamReads(JetStreamClient):
                 }
         return answer or None
 
-    @operation(reads=True, grows=["last_seq"])
+    @operation(reads=True, grows=["last_seq"], settles_within=SETTLING_S)
     async def replica_state(self, key: str) -> Any:
         if replica := await self.local_replica(key):
             consumers = [consumer["name"] for consumer in replica.get("consumer_detail", ())]

@@ -6,6 +6,7 @@ Invariant: every method may be cancelled, and the log then shows how far it got.
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
@@ -172,7 +173,9 @@ class AnswerWatch:
                 await self._send(requests.request(resets[-1], key, self._rng) for key in old)
 
     async def settle(self) -> None:
-        await asyncio.sleep(SETTLE_S)
+        """Let the last changes show, unless the next survey waits for each read itself."""
+        if not (self._is_strict and self._comparison.has_cohort):
+            await asyncio.sleep(SETTLE_S)
 
     async def take_baseline(self, keys: Sequence[str]) -> None:
         """Read these retired keys once, so that the next check has answers to compare with. The load may go on."""
@@ -250,7 +253,8 @@ class AnswerWatch:
         """Wait until the answers must show the last changes."""
         due_ns = self._comparison.memory.settled_ns(questions)
         if self._is_strict:
-            changed_ns = max((self._comparison.objects.changed_ns(one.key) for one in questions), default=0)
+            undeclared = (one for one in questions if not self._comparison.declared[one.read].settles_within)
+            changed_ns = max((self._comparison.memory.changed_ns(one, math.inf) for one in undeclared), default=0)
             due_ns = max(due_ns, changed_ns and changed_ns + round(SETTLE_S * 1e9))
         if (remaining_ns := due_ns - self._log.now_ns()) > 0:
             await self._log.pause(remaining_ns / 1e9 + 0.001)

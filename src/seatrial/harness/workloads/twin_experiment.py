@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import defaultdict
-from collections.abc import AsyncIterator, Callable, Collection, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Sequence
 from contextlib import asynccontextmanager, suppress
 from functools import partial
 from itertools import compress, islice
@@ -40,7 +40,7 @@ from seatrial.checkers.answers.twins import TWINS_MIN
 from seatrial.checkers.problems import Signature
 from seatrial.env import Rng
 from seatrial.harness.workloads import twin_choice
-from seatrial.harness.workloads.answer_watch import PAUSE_S_MAX, POLL_S_MIN, AnswerWatch
+from seatrial.harness.workloads.answer_watch import PAUSE_S_MAX, PAUSE_S_MIN, POLL_S_MIN, AnswerWatch
 from seatrial.harness.workloads.base import Client
 from seatrial.harness.workloads.change_sender import ChangeSender, Offer, Schedule
 from seatrial.harness.workloads.operation_log import OperationLog
@@ -65,6 +65,7 @@ LATE_DATA_S: Final = 8.0  # With the time for sending and reading, this stays be
 PATIENT_S_MAX: Final = 120.0
 PATIENT_COHORT_S_MAX: Final = 20.0  # A cohort waits in real time, and may do so after each episode.
 SWEEP_S: Final = 65.0  # Many periodic tasks run once a minute.
+Work = Callable[[], Awaitable[None]]
 
 
 class _Twin(NamedTuple):
@@ -133,8 +134,11 @@ class TwinExperiment:
 
     # -- answers that have changed although no change was sent
 
-    async def check(self, keys: Sequence[str]) -> None:
-        """Read these objects. Decide each changed answer by twins, and by reading it again."""
+    async def check(self, keys: Sequence[str], meanwhile: Work | None = None) -> None:
+        """Read these objects. Decide each changed answer by twins, and by reading it again.
+
+        While the twins grow older, do the work `meanwhile`. They are then not read, so no habit can be timed.
+        """
         began_ns, is_first = self._log.now_ns(), True
         await self._watch.check(keys, self._timeout)
         while suspects := self._simplest_changed():
@@ -142,7 +146,7 @@ class TwinExperiment:
             if any(map(self._names_no_key, self._comparison.suspects())):  # A twin would change that answer.
                 await self._log.pause(self._pause_s(0, 0))
                 await self._watch.check([], self._timeout)
-            twins = await self._watch_twins(suspects)
+            twins = await self._watch_twins(suspects, meanwhile=meanwhile)
             if is_first:
                 await self._await_objects(len(keys), began_ns + self._timeout * 1e9)
                 is_first = False
@@ -172,7 +176,9 @@ class TwinExperiment:
         known = {one.question.key for one in suspects if one.signature in self._comparison.found}
         return [one for one in suspects if one.question.key not in known]
 
-    async def _watch_twins(self, keys: Sequence[str], keyless: Collection[Step] = ()) -> list[str]:
+    async def _watch_twins(
+        self, keys: Sequence[str], keyless: Collection[Step] = (), meanwhile: Work | None = None
+    ) -> list[str]:
         """Make twins of some objects, send these changes without a key, and watch the twins. Return their keys."""
         if self._requests.is_hasty:
             return []
@@ -192,6 +198,9 @@ class TwinExperiment:
         for step in keyless:
             await self._sender.send([[Offer(self._requests.new_key(), step, self._requests.nodes)]])
             await self._watch.read_twins(twins, AGREEMENT_S)
+        if pause_s and meanwhile:
+            await meanwhile()
+            pause_s = max(PAUSE_S_MIN, now_s + pause_s - self._log.now_ns() / 1e9)
         await self._watch.watch(twins, min(pause_s, WATCH_S_MIN), AGREEMENT_S)
         await self._watch.watch(twins, pause_s - WATCH_S_MIN, AGREEMENT_S, lambda: bool(comparison.suspects()))
         return twins

@@ -15,6 +15,7 @@ import msgspec
 
 from seatrial.api import Client, Driver, Evidence, Failed, Node
 from seatrial.assumptions import Edition
+from seatrial.checkers.answers.log import Policy
 from seatrial.checkers.problems import Signature
 from seatrial.env import RealClock, Rng
 from seatrial.harness.cluster.status import UP, NodeStatus
@@ -90,6 +91,7 @@ class Case:
     objects: int | None = None
     watch_s: float = 0
     skips_late_data: bool = False
+    policy: Policy | None = None
 
     @classmethod
     def drawn(cls, seed):
@@ -317,7 +319,8 @@ async def _run(store):
     case = store.case
     nodes = [Node(id=node) for node in range(1, case.nodes + 1)]
     kind = store.client_class()
-    workload = OperationsWorkload(kind=kind, open_http=LeanHttp, policy=policy_of(store.driver, case.edition, kind))
+    policy = case.policy or policy_of(store.driver, case.edition, kind)
+    workload = OperationsWorkload(kind=kind, open_http=LeanHttp, policy=policy)
     if case.objects:
         workload.use_cohort(case.objects, ())
     workload.requests.skips_late_data = case.skips_late_data

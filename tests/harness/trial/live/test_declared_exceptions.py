@@ -9,6 +9,8 @@ from tests.harness.trial.live.test_declared_stores import case_of, doubts_in, ve
 
 from seatrial.api import Failed
 from seatrial.assumptions import Edition
+from seatrial.checkers.answers.log import Policy
+from seatrial.checkers.problems import UNDECLARED_HABIT
 from seatrial.harness.trial.judge.checking import Checks, judge
 
 
@@ -90,3 +92,29 @@ def test_an_expiry_with_an_error_of_its_own_needs_only_its_line(lines, verdict):
     result = judged(Expiring(case_of(), lines))
     assert verdict_of(result) == verdict
     assert lines or "expires = true" in doubts_in(result)[0]
+
+
+@pytest.mark.parametrize(("damage", "verdict"), [("", "VALID"), ("resets-counter", "INVALID")])
+def test_a_named_system_only_warns_of_a_further_habit(damage, verdict):
+    result, _ = result_of(case_of(damage, "coarse-clock", policy=Policy.NAMED, objects=6))
+    assert verdict_of(result) == verdict
+    assert [warning.signature.anomaly for warning in result.warnings] == [UNDECLARED_HABIT]
+
+
+@pytest.mark.parametrize(("lines", "waits_s"), [((), 0.25), ((0.1,), 0.1), ((0.5,), 0.5)])
+def test_a_declared_settling_time_replaces_the_usual_one(lines, waits_s):
+    class Timing(DeclaredStore):
+        changed_at, shortest_s = None, 1e9
+
+        async def change(self, *arguments):
+            await super().change(*arguments)
+            self.changed_at = now()
+
+        async def describe(self, client, key):
+            if self._restarts and self._shelf(1, key):
+                self.shortest_s = min(self.shortest_s, now() - self.changed_at)
+            return await super().describe(client, key)
+
+    declared = [f"[operations.{read}] settles_within = {one}" for read in ("describe", "shelves") for one in lines]
+    assert verdict_of(judged(store := Timing(case_of(), declared))) == "VALID"
+    assert waits_s <= store.shortest_s < waits_s + 0.05

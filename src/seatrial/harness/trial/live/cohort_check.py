@@ -208,14 +208,17 @@ class CohortCheck:
 
     async def _check(self, keys: Sequence[str]) -> None:
         """Read these objects. Compare those that have not failed with twins, where only that can show damage."""
-        await self._twins.check(keys)
+        compare = partial(self._compare_with_twins, set(keys))
+        await self._twins.check(keys, compare if self._comparison.policy is Policy.NAMED else None)
         while moved := [key for key in self._comparison.listings.moved if key not in self._moved]:
             self._moved.update(moved)
             await self._twins.check(moved)
-        await self._compare_with_twins(keys)
+        await compare()
 
-    async def _compare_with_twins(self, keys: Sequence[str]) -> None:
-        sound = set(keys).difference(self._comparison.undecided_keys()) - self._comparison.failed_keys()
+    async def _compare_with_twins(self, remaining: set[str]) -> None:
+        """Take the objects that are known to be sound out of `remaining`, and compare those."""
+        sound = remaining.difference(self._comparison.undecided_keys()) - self._comparison.failed_keys()
+        remaining -= sound
         members = [member for member in self.cohort.members if member.key in sound]
         scripted = [member.key for member in members if not member.is_drawn]
         await self._twins.compare(scripted, [member.key for member in members if member.is_drawn])
@@ -273,6 +276,6 @@ class CohortCheck:
         ]
         await self._twins.check(keys)
         if self._comparison.objects.are_links_merely_slow:
-            await self._compare_with_twins(self.cohort.keys)
+            await self._compare_with_twins(set(self.cohort.keys))
         self._checked_keys = len(old) + len(new)
         requests.withholds_keyless = False
