@@ -137,7 +137,7 @@ def without_ids(path: str) -> str:
 
 @lru_cache(maxsize=4096)
 def for_any_id(path: str) -> str:
-    """Replace only the steps that are surely ids by `*`, as an exception for this path would."""
+    """Replace only the steps that are definitely ids by `*`, as an exception for this path would."""
     return _ID_STEP.sub("*", path)
 
 
