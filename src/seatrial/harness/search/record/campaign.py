@@ -425,7 +425,7 @@ class Campaign:
         if self.facts.large_values_refused and not self.passed:
             return "the system refused large values, and no other trial ran: use a longer --budget"
         if reads := self._uncompared_reads():
-            remedy = 'use a longer --budget, or set volatile = ["*"] in a read whose answer need not survive'
+            remedy = 'raise --budget or --repeat, or set volatile = ["*"] in a read whose answer need not survive'
             return f"no answer to {' or '.join(reads)} was compared across a fault: {remedy}"
         return "" if self.effective else "no fault took effect: use a longer --budget, or choose other --faults"
 
