@@ -84,6 +84,15 @@ async def cancel_and_wait(tasks: Iterable[asyncio.Future[Any]]) -> None:
             task.exception()  # otherwise asyncio logs it as never retrieved
 
 
+async def gather_or_cancel(works: Iterable[Awaitable[T]]) -> list[T]:
+    """Like `asyncio.gather`, but after an error or a cancellation, cancel the other works and wait until they end."""
+    tasks = [asyncio.ensure_future(work) for work in works]
+    try:
+        return await asyncio.gather(*tasks)
+    finally:
+        await cancel_and_wait(tasks)
+
+
 async def finish_all(works: Iterable[Awaitable[T]]) -> list[T]:
     """Like `asyncio.gather`, but raise the first error only once all the works have ended."""
     tasks = [asyncio.ensure_future(work) for work in works]

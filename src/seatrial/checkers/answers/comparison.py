@@ -497,8 +497,8 @@ class Comparison:
             self.vanished[question] = self.objects.episodes
         compared = self._compared_with(replies, habits, earlier)
         self.tally.add(replies, habits, compared, floors)
-        is_listing = earlier and habits.is_strict and not habits.declared.has_key
-        awaits_objects = earlier and is_listing and self.listings.note_moved(replies, earlier, survey.latest)
+        is_listing = habits.is_strict and not habits.declared.has_key
+        awaits_objects = is_listing and earlier and self.listings.note_moved(replies, earlier, survey.latest)
         if earlier is None or not (suspects or unconfirmed or awaits_objects):
             self.memory.keep(replies)
 

@@ -316,8 +316,7 @@ class Expiries:
         if mismatch.actual is not None and EXISTENCE not in paths:
             unpredictable = self._objects.unpredictable(mismatch.question.key)
             for twin in twins:
-                same_age_ns = self._objects.changed_ns(twin.first.question.key) + age_ns
-                explained = set(_explained_by(twin, mismatch, habits, same_age_ns))
+                explained = set(_explained_by(twin, mismatch, habits, self._time_at(age_ns, twin)))
                 paths = {path: text for path, text in paths.items() if path not in explained}
             if all(is_among(path, unpredictable) or habits.is_ignored_over_time(path) for path in paths):
                 return None
@@ -335,9 +334,12 @@ class Expiries:
         """Yield the twins that have not ended before this age, without their end, which explains no alteration."""
         for twin in twins:
             alive = twin.while_existing(habits)
-            same_age_ns = self._objects.changed_ns(twin.first.question.key) + age_ns
-            if alive == twin or (alive.replies and alive.last.time_ns >= same_age_ns):
+            if alive == twin or (alive.replies and alive.last.time_ns >= self._time_at(age_ns, twin)):
                 yield alive
+
+    def _time_at(self, age_ns: int, twin: _Aged) -> int:
+        """Return the time at which a twin has this age."""
+        return self._objects.changed_ns(twin.first.question.key) + age_ns
 
 
 def _are_alike(one: Mismatch, other: Mismatch) -> bool:

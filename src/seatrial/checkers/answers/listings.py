@@ -82,8 +82,10 @@ class Listings:
 
     def _named_by_one(self, replies: Replies, earlier: Replies) -> list[str]:
         """Return the objects that only one of two answers names."""
-        gone = self.no_longer_named(replies, earlier)
-        return [*gone, *self.no_longer_named(earlier, replies)] if replies.answers else []
+        if not replies.answers:
+            return []
+        before, after = (self._named_by(one, self._objects.keys) for one in (earlier, replies))
+        return [*sorted(before - after), *sorted(after - before)]
 
     def _named_by(self, replies: Replies, keys: Collection[str]) -> set[str]:
         return {key for _, key in rules.names_in(replies.answers[0], self._habits[replies.question.read], keys)}

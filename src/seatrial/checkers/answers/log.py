@@ -80,6 +80,10 @@ class ChangeOutcome(StrEnum):
     def may_have_effect(self) -> bool:
         return self not in (ChangeOutcome.REJECTED, ChangeOutcome.UNSENT)
 
+    @property
+    def is_in_doubt(self) -> bool:
+        return self in (ChangeOutcome.ERROR, ChangeOutcome.UNKNOWN)
+
 
 class Reply(Struct, frozen=True, omit_defaults=True):
     """An answer or an error, with the nodes that gave it. A node is None if the client hides it.

@@ -81,8 +81,8 @@ class Original:
 
         def is_certain(twin: Life) -> bool:
             pairs = zip(self.responses, twin.responses, strict=False)
-            outcomes = {theirs.outcome for ours, theirs in pairs if ours.outcome is ChangeOutcome.ACCEPTED}
-            return outcomes.isdisjoint((ChangeOutcome.UNKNOWN, ChangeOutcome.ERROR))
+            repeated = (theirs for ours, theirs in pairs if ours.outcome is ChangeOutcome.ACCEPTED)
+            return not any(one.outcome.is_in_doubt for one in repeated)
 
         self.twins = list(filter(is_certain, self.twins)) or self.twins
 

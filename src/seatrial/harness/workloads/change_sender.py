@@ -12,7 +12,7 @@ from seatrial.checkers.answers.sequences import Step
 from seatrial.harness.workloads.base import Client, Completion, Request
 from seatrial.harness.workloads.operation_log import OperationLog
 from seatrial.history import OpType
-from seatrial.lifetimes.cancellation import cancel_and_wait
+from seatrial.lifetimes.cancellation import gather_or_cancel
 
 RETRY_S: Final = 0.02
 PAUSE_NS_MIN: Final = 250_000_000
@@ -63,11 +63,7 @@ class ChangeSender:
     async def send(self, series: Sequence[Iterable[Offer]], width: int = 1) -> None:
         """Send each series in order, up to `width` of them at a time, and log the responses."""
         remaining = iter(series)
-        workers = [asyncio.ensure_future(self._work(remaining)) for _ in series[:width]]
-        try:
-            await asyncio.gather(*workers)
-        finally:
-            await cancel_and_wait(workers)
+        await gather_or_cancel(self._work(remaining) for _ in series[:width])
 
     async def _work(self, series: Iterator[Iterable[Offer]]) -> None:
         client = self._new_client()
@@ -101,11 +97,9 @@ class ChangeSender:
                 await send_all((one for one in first if one.delay_ns), began_ns)
             await send_all(rest, began_ns)
 
-        followers = [asyncio.ensure_future(follow(one)) for one in schedules]
         try:
-            await asyncio.gather(*followers)
+            await gather_or_cancel(map(follow, schedules))
         finally:
-            await cancel_and_wait(followers)
             await asyncio.gather(*(client.close() for client in idle))
 
     async def _await_time(self, time_ns: int) -> None:

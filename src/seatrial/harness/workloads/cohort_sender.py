@@ -18,7 +18,7 @@ from seatrial.harness.workloads.operation_requests import OperationRequests
 from seatrial.harness.workloads.recorder import Recorder
 from seatrial.harness.workloads.runner import attempt
 from seatrial.history import OpType
-from seatrial.lifetimes.cancellation import cancel_and_wait
+from seatrial.lifetimes.cancellation import gather_or_cancel
 
 WIDTH: Final = 8  # objects at a time
 DRAWING_S_MAX: Final = 15.0  # A slow system gets fewer changes in each episode.
@@ -64,11 +64,7 @@ class CohortSender:
     async def send(self, members: Sequence[Member]) -> None:
         remaining = iter(members)
         width = 1 if self.cohort.is_small and self.timing is Timing.BEFORE else WIDTH
-        workers = [asyncio.ensure_future(self._work(remaining)) for _ in members[:width]]
-        try:
-            await asyncio.gather(*workers)
-        finally:
-            await cancel_and_wait(workers)
+        await gather_or_cancel(self._work(remaining) for _ in members[:width])
 
     async def _work(self, members: Iterator[Member]) -> None:
         pair = [_Connection(self.new_client(), self.recorder.new_client()) for _ in range(2)]

@@ -221,7 +221,7 @@ def test_doctor_excuses_a_list_that_no_cohort_can_compare(entry, lines):
 
 
 class Overtaking(Leases):
-    """Of two changes that overlap, `keep` takes effect first, but responds last."""
+    """If `keep` overlaps another change, it takes effect first, but its response arrives last."""
 
     async def change(self, name, client, key, value):
         await asyncio.sleep(0 if name == "keep" else 0.01)

@@ -188,8 +188,7 @@ class CohortCheck:
     def _changes_of_stand_in(self, key: str) -> list[Step]:
         """Return an object's changes if the healthy cluster has left one in doubt, without those that would again."""
         responses = self._comparison.twins.life(key).responses
-        in_doubt = (one for one in responses if one.outcome in (ChangeOutcome.UNKNOWN, ChangeOutcome.ERROR))
-        if not any(one.step.timing is Timing.BEFORE for one in in_doubt):
+        if not any(one.outcome.is_in_doubt for one in responses if one.step.timing is Timing.BEFORE):
             return []
         slow = {operation for operation, _ in self._log.timed_out}
         repeatable = (one.step for one in responses if one.outcome in (ChangeOutcome.ACCEPTED, ChangeOutcome.UNKNOWN))
