@@ -22,7 +22,7 @@ from seatrial.harness.workloads.base import Client, Completion, Endpoint, Reques
 from seatrial.harness.workloads.kv_register import KvWorkload
 from seatrial.harness.workloads.recorder import Recorder
 from seatrial.history import Json, OpType
-from seatrial.lifetimes.cancellation import cancel_and_wait
+from seatrial.lifetimes.cancellation import gather_or_cancel
 
 KEYS_MIN: Final = 24
 KEYS_MAX: Final = 512
@@ -260,15 +260,12 @@ class Audit:
                 if request not in outcomes or self._is_fresh(request, outcomes[request]):
                     outcomes[request] = outcome
 
-        tasks = []
+        works = []
         for node in self._nodes:
             queue = [request for request in requests if request.node == node]
             count = 1 if len(queue) <= SPARE_KEYS else CLIENTS_PER_NODE * len(self._endpoints) // len(self._nodes)
-            tasks += [asyncio.ensure_future(work(node, number, queue)) for number in range(count)]
-        try:
-            await asyncio.gather(*tasks)
-        finally:
-            await cancel_and_wait(tasks)
+            works += [work(node, number, queue) for number in range(count)]
+        await gather_or_cancel(works)
         return outcomes
 
     async def _send(self, client: Client, request: Request) -> Completion:
