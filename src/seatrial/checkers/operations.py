@@ -182,6 +182,10 @@ class Operations:
         if self._survival(evidence).objection():
             allowed.add(ANSWER_CHANGED)
         doubts = [_not_decided(one) for one in self.comparison.undecided() if one.signature.anomaly not in allowed]
+        for signature, mismatch in self.comparison.unmended.items():
+            if signature.anomaly not in allowed and signature not in self.comparison.found:
+                summary = summary_of(mismatch)
+                doubts.append(f"not decided: {summary}, but the object expired before the nodes had to agree")
         if self.record.policy is Policy.DECLARED and ANSWER_CHANGED not in allowed:
             doubts += (one.text for one in self._undecided_expiries())
         return doubts

@@ -1,10 +1,12 @@
 """The objects that a page of a list must still name after other objects were changed."""
 
+from functools import partial
+
 import pytest
 from tests.checkers.answers.test_habits import habits_of
 
 from seatrial.checkers.answers.log import UNUSED_KEY, Question, Reading, Reply
-from seatrial.checkers.answers.rules import Replies, of_named_objects
+from seatrial.checkers.answers.rules import Replies, keys_in, of_named_objects
 
 STEADY = {"n2": False, "n3": True, "n4": True, "n5": True}
 
@@ -13,7 +15,8 @@ def differing_paths(before, after):
     earlier, later = (
         Replies(Reading(Question("get", UNUSED_KEY), 0, (Reply((1,), one),)), 0) for one in (before, after)
     )
-    found = of_named_objects(later, earlier, habits_of(has_key=False), STEADY, {})
+    names_in = partial(keys_in, habits=habits_of(has_key=False), keys=STEADY)
+    found = of_named_objects(later, earlier, names_in, STEADY, {})
     return [path for mismatch in found for path in mismatch.differences]
 
 

@@ -124,7 +124,8 @@ def test_an_id_that_the_server_chose_takes_the_place_of_the_key(tmp_path):
     """
     file = file_with(text, tmp_path)
     assert outcomes(file, partial(echo, 201))[1].value["got"] == "GET /t/201 "
-    assert [one.has_key for one in operations_of(TomlDriver(file).clients["operations"])] == [True, True, False]
+    declared = [one.declaration for one in operations_of(TomlDriver(file).clients["operations"])]
+    assert [(one.has_key, one.ids) for one in declared] == [(True, ("http_status",)), (True, ()), (False, ())]
 
 
 def test_a_search_sends_the_operations_beside_the_registers(tmp_path):

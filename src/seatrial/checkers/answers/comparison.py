@@ -13,7 +13,7 @@ from dataclasses import replace
 from typing import Final, NamedTuple
 
 from seatrial.checkers.answers import learning, rules
-from seatrial.checkers.answers.expiries import Expiries
+from seatrial.checkers.answers.expiries import LATENESS_NS, Expiries
 from seatrial.checkers.answers.habit_table import HabitTable, Reason
 from seatrial.checkers.answers.habits import EXISTENCE, HTTP_STATUS, Habits
 from seatrial.checkers.answers.learning import Learner
@@ -54,6 +54,7 @@ from seatrial.checkers.answers.rules import (
     Mismatch,
     Replies,
 )
+from seatrial.checkers.answers.server_ids import ServerIds
 from seatrial.checkers.answers.tally import Tally
 from seatrial.checkers.answers.twins import Twins
 from seatrial.checkers.answers.unfaulted import Unfaulted
@@ -84,6 +85,7 @@ class Comparison:
         tolerated: The findings that only edition 0.8 rejects, if the system has an earlier one.
         vanished: The objects that disappeared while a change was in doubt, with the number of episodes by then.
         relapses: A mismatch for each signature that disappeared during a check, and came back.
+        unmended: A mismatch for each signature that disappeared only with its object, before the nodes had to agree.
     """
 
     def __init__(
@@ -107,7 +109,7 @@ class Comparison:
         self.tally = Tally()
         self.twins = Twins(self.declared, self.habits, self.objects, self.table)
         self.expiries = Expiries(self.declared, self.habits, self.objects, must_declare=policy is Policy.DECLARED)
-        self.listings = Listings(self.habits, self.objects)
+        self.listings = Listings(self.habits, self.objects, ServerIds(self.habits, self.declared))
         self.memory = Memory(self.declared, self.habits, self.objects, self.listings)
         self.memory.is_alone = is_alone
         self.learner = Learner(self.declared, self.objects, self._written)
@@ -117,6 +119,7 @@ class Comparison:
         self.tolerated: dict[Signature, Finding] = {}
         self.vanished: dict[Question, int] = {}
         self.relapses: dict[Signature, Mismatch] = {}
+        self.unmended: dict[Signature, Mismatch] = {}
         self._position = 0
         self._decided: set[Signature] = set()  # Further mismatches with these are not worth any time.
         self._survey = OpenSurvey(Survey(SurveyKind.BASELINE, 0), 0)
@@ -155,6 +158,7 @@ class Comparison:
         match entry:
             case Responded():
                 self.twins.life(entry.key).responses.append(entry)
+                self.listings.ids.add_response(entry)
                 self.objects.add_request(entry.key, self._position)
             case Twinned(is_for_expiry=True):
                 self.expiries.add_twin(entry.key, entry.original)
@@ -287,8 +291,11 @@ class Comparison:
             survey.refused[question] = replies
         if habits.is_strict and 0 < survey.refusals[question] < ATTEMPTS:  # It teaches nothing, and is retried at once.
             return
-        if habits.must_declare and self._has_expired_in_dispute(replies, habits):
-            return
+        if habits.must_declare and self._has_just_expired(replies, habits):  # That mends no difference between nodes.
+            if survey.disputed_ns(question) >= survey.entry.patience_ns > 0:
+                return
+            if survey.disputed_ns(question) > LATENESS_NS:
+                survey.ended_by_expiry[question] = survey.latest[question]
         if habits.is_strict and not self.objects.has_met_fault(question.key):
             learning.from_order_on_nodes(replies, habits)
         moving = self._count_changes(survey.latest[question], replies) if question in survey.latest else set()
@@ -305,15 +312,12 @@ class Comparison:
             for signature in before.keys() - since_ns.keys():
                 survey.cleared_ns.setdefault(question, {}).setdefault(signature, reading.time_ns)
 
-    def _has_expired_in_dispute(self, replies: Replies, habits: Habits) -> bool:
-        """Return whether an object has expired after its nodes had differed for all their time. That mends nothing."""
-        survey, question = self._survey, replies.question
-        lasted_ns = [survey.lasted_ns(question, signature) for signature in survey.since_ns.get(question, ())]
-        has_lasted = bool(lasted_ns) and max(lasted_ns) >= survey.entry.patience_ns > 0
-        if not (has_lasted and self.objects.is_expiring(question.key)):
+    def _has_just_expired(self, replies: Replies, habits: Habits) -> bool:
+        """Return whether an object that may expire has disappeared since its last reading in this survey."""
+        last = self._survey.latest.get(replies.question)
+        if last is None or replies.late or not self.objects.is_expiring(replies.question.key):
             return False
-        did_exist = all(map(habits.exists, survey.latest[question].answers))
-        return did_exist and not any(map(habits.exists, replies.answers))
+        return any(map(habits.exists, last.answers)) and not any(map(habits.exists, replies.answers))
 
     def _may_be_busy(self, replies: Replies, habits: Habits) -> bool:
         """Return whether a refusal is unexpected. Followers may refuse every read, and some reads a missing object."""
@@ -397,6 +401,7 @@ class Comparison:
             habits.learn_node_names(one.answers for question, one in survey.latest.items() if question.read == read)
             if survey.entry.purpose is SurveyKind.CHECK and habits.restless:
                 habits.restless &= self._still_restless(habits)
+        self.listings.ids.add_survey(survey.latest)
         conclude = {
             SurveyKind.UNTOUCHED: self._learn_from_untouched,
             SurveyKind.CALIBRATION: self._learn_from_calibration,
@@ -414,6 +419,8 @@ class Comparison:
                     self.unfaulted.note_garbling(replies, earlier)
         for mismatch in self.unfaulted.take_garbled():
             self._add_finding(self._finding(mismatch))
+        for replies in survey.unmended():
+            self.unmended |= {one.signature: one for one in self._mismatches(replies, over_time=False)}
         for replies in survey.latest.values():
             self.expiries.add_replies(replies)
             self.recurrences.add_replies(replies)

@@ -107,7 +107,7 @@ class Learner:
 
     Attributes:
         watched: For each object that was watched without a fault, whether it expired.
-        moved: For the objects that may expire, each node and path that changed in a repetition, and whether it fell.
+        moved: For the objects that may expire, each node and path that has changed by itself, and to what it fell.
     """
 
     def __init__(self, declared: Mapping[str, Declaration], objects: Objects, written: Written) -> None:
@@ -115,7 +115,7 @@ class Learner:
         self._objects = objects
         self._written = written
         self.watched: dict[str, bool] = {}
-        self.moved: dict[Question, dict[tuple[int | None, str], bool]] = {}
+        self.moved: dict[Question, dict[tuple[int | None, str], list[float]]] = {}
 
     def from_repetition(self, ageing: Ageing, habits: Habits) -> None:
         """Learn from a request that was repeated at once."""
@@ -149,10 +149,10 @@ class Learner:
             return
         for path, text in ageing.differences.items():
             moved = self.moved.setdefault(Question(habits.declared.name, after.key), {})
-            place, has_fallen = (after.node, path), has_risen(path, after, before)
-            if place in moved and not (moved[place] and has_fallen):
+            place, lower = (after.node, path), after.numbers(path) if has_risen(path, after, before) else []
+            if place in moved and not (moved[place] and lower and lower != moved[place]):
                 yield path, text
-            moved[place] = has_fallen
+            moved[place] = lower
 
     def _has_refilled_page(self, ageing: Ageing) -> bool:
         """Return whether one value of the client has left a list, and another has taken its place."""

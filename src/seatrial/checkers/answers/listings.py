@@ -8,12 +8,15 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 from dataclasses import replace
+from functools import partial
 
 from seatrial.checkers.answers import rules
+from seatrial.checkers.answers.fields import Answer
 from seatrial.checkers.answers.habits import Habits
 from seatrial.checkers.answers.log import Question
 from seatrial.checkers.answers.objects import Objects
-from seatrial.checkers.answers.rules import Mismatch, Replies
+from seatrial.checkers.answers.rules import Mismatch, Names, Replies
+from seatrial.checkers.answers.server_ids import ServerIds
 
 
 class Listings:
@@ -24,9 +27,10 @@ class Listings:
             reads can show whether it should name them.
     """
 
-    def __init__(self, habits: Mapping[str, Habits], objects: Objects) -> None:
+    def __init__(self, habits: Mapping[str, Habits], objects: Objects, ids: ServerIds) -> None:
         self._habits = habits
         self._objects = objects
+        self.ids = ids
         self.moved: dict[str, None] = {}
         self._is_comparable: dict[str, bool] = {}  # for each read that was answered before and after a fault
 
@@ -60,7 +64,8 @@ class Listings:
             unexpired.difference_update(self.no_longer_named(replies, earlier))
         steady |= dict.fromkeys(unexpired, True)
         volatile = self._partly_volatile(earlier.position) if habits.must_declare else {}
-        found = list(rules.of_named_objects(replies, earlier, habits, steady, volatile))
+        names_in = partial(self._names_in, habits=habits)
+        found = list(rules.of_named_objects(replies, earlier, names_in, steady, volatile))
         moved = self._named_by_one(replies, earlier) if found else ()
         return [replace(one, named=tuple(key for key in moved if key in unexpired)) for one in found]
 
@@ -88,7 +93,15 @@ class Listings:
         return [*sorted(before - after), *sorted(after - before)]
 
     def _named_by(self, replies: Replies, keys: Collection[str]) -> set[str]:
-        return {key for _, key in rules.names_in(replies.answers[0], self._habits[replies.question.read], keys)}
+        return {
+            key for _, key in self._names_in(replies.answers[0], self._habits[replies.question.read]) if key in keys
+        }
+
+    def _names_in(self, answer: Answer, habits: Habits) -> Names:
+        names = rules.keys_in(answer, habits, self._objects.keys)
+        by_id = self.ids.names_in(answer, habits.declared.name)
+        names.update((path, key) for path, key in by_id if not habits.is_ignored_over_time(path))
+        return names
 
     def note_moved(self, replies: Replies, earlier: Replies, survey: Mapping[Question, Replies]) -> bool:
         """Note the further objects that a check must read to judge these replies. Return whether there are any."""

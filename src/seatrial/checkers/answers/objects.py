@@ -163,8 +163,11 @@ class Objects:
         return self._is_certain(key) and self._of(key).expiring_at != NEVER and not self._have_clocks_moved
 
     def _is_certain(self, key: str) -> bool:
-        own = self._of(key)
-        return max(own.unsettled_at, self._keyless.unsettled_at) < own.created_at
+        return self._of(key).unsettled_at == NEVER and not self.has_met_keyless_doubt(key)
+
+    def has_met_keyless_doubt(self, key: str) -> bool:
+        """Return whether a change without a key may still alter the object."""
+        return self._keyless.unsettled_at >= self._of(key).created_at
 
     def expiring_since_ns(self, key: str) -> int:
         return self._of(key).expiring_since_ns

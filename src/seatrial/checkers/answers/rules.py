@@ -10,7 +10,7 @@ from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import combinations
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, TypeAlias
 
 from seatrial.checkers.answers.fields import ELEMENTS, Answer, field_of, is_rearrangement, is_within
 from seatrial.checkers.answers.habits import EXISTENCE, HTTP_STATUS, Habits, is_among, listed
@@ -26,6 +26,7 @@ UNSTABLE_ANSWER: Final = "unstable-answer"
 LIST_REARRANGED: Final = "list-rearranged"
 FIELDS_MAX: Final = 8  # If more fields differ at once, they share one signature.
 _KEY: Final = re.compile(r"(?<![a-z])n\d+")
+Names: TypeAlias = Counter[tuple[str, str]]  # how often an answer names each object, by path and key
 
 
 class Replies:
@@ -226,7 +227,7 @@ def over_time(replies: Replies, earlier: Replies, habits: Habits, volatile: Coll
 def of_named_objects(
     replies: Replies,
     earlier: Replies,
-    habits: Habits,
+    names_in: Callable[[Answer], Names],
     steady: Mapping[str, bool],
     volatile: Mapping[str, Collection[str]],
 ) -> Iterator[Mismatch]:
@@ -238,15 +239,15 @@ def of_named_objects(
     if not replies.answers:
         return
     expected, actual = earlier.answers[0], replies.answers[0]
-    names = _within_lists([names_in(answer, habits, steady) for answer in (*earlier.answers, *replies.answers)])
+    names = _within_lists([names_in(answer) for answer in (*earlier.answers, *replies.answers)])
     before, after = names[: len(earlier.answers)], names[len(earlier.answers) :]
     if any(one != some[0] for some in (before, after) for one in some):  # The nodes disagree.
         return
     lost, gained, kept = before[0] - after[0], after[0] - before[0], before[0] & after[0]
 
-    def unexplained(moved: Counter[tuple[str, str]], opposite: Counter[tuple[str, str]]) -> list[tuple[str, str]]:
-        own = [(path, key) for path, key in moved if steady[key] and (path, key) not in kept]
-        return own if len(own) > sum(count for (_, key), count in opposite.items() if not steady[key]) else []
+    def unexplained(moved: Names, opposite: Names) -> list[tuple[str, str]]:
+        own = [(path, key) for path, key in moved if steady.get(key) and (path, key) not in kept]
+        return own if len(own) > sum(count for (_, key), count in opposite.items() if not steady.get(key)) else []
 
     lost_names, gained_names = unexplained(lost, gained), unexplained(gained, lost)
     unnamed = volatile.keys() - {key for _, key in after[0]}
@@ -270,16 +271,16 @@ def of_named_objects(
     yield from _by_field(whole)
 
 
-def _within_lists(names: Sequence[Counter[tuple[str, str]]]) -> list[Counter[tuple[str, str]]]:
+def _within_lists(names: Sequence[Names]) -> list[Names]:
     """Omit each field that names a single object, such as a cursor. A change of any other object can move it."""
     objects = (Counter(path for path, _ in some) for some in names)
     lists = {path for by_path in objects for path, count in by_path.items() if count > 1 or "*" in path}
     return [Counter({(path, key): count for (path, key), count in some.items() if path in lists}) for some in names]
 
 
-def names_in(answer: Answer, habits: Habits, keys: Collection[str]) -> Counter[tuple[str, str]]:
+def keys_in(answer: Answer, habits: Habits, keys: Collection[str]) -> Names:
     """Count the keys at each path. A key within a path is counted at the path with `*` in its place."""
-    names: Counter[tuple[str, str]] = Counter()
+    names: Names = Counter()
     for path, values in answer.fields.items():
         if not habits.is_ignored_over_time(path):
             path = path.replace("{key}", answer.key)

@@ -73,7 +73,7 @@ class Unfaulted:
                 self._learner.from_expiring(ageing, habits)
 
     def keys_to_repeat(self) -> list[str]:
-        """Return the objects whose answer changed in the repetition, either by a habit or because of a deadline."""
+        """Return the objects whose answer has changed by itself, either by a habit or because of a deadline."""
         moved = self._learner.moved.items()
         return [one.key for one, paths in moved if not all(self._habits[one.read].is_ignored(at) for _, at in paths)]
 

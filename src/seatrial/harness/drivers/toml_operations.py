@@ -67,10 +67,10 @@ def operations_client(system: SystemFile, base: type[Client] | None, problems: l
 def _with_ids_as_keys(operations: Sequence[Operation]) -> Iterator[Operation]:
     """Treat the id by which a read finds its object like {key}, in the requests that return it or use it."""
     ids = {field for one in operations if one.reads for field in one.fields}
-    creators = {field.operation for field in ids}
     for one in operations:
         uses_id = one.arguments is not None and not ids.isdisjoint(one.arguments.required_fields())
-        yield replace(one, has_key=True) if uses_id or one.name in creators else one
+        returned = sorted(field.path for field in ids if field.operation == one.name)
+        yield replace(one, has_key=True, ids=returned) if uses_id or returned else one
 
 
 def _operation(name: str, entry: OperationTable, system: SystemFile, base: type[Client] | None) -> Operation:

@@ -16,6 +16,7 @@ from typing import Final
 from msgspec import structs
 
 from seatrial.checkers.access import DECLARED_READ
+from seatrial.checkers.answers.comparison import ATTEMPTS
 from seatrial.checkers.answers.log import (
     PREFIX,
     UNUSED_KEY,
@@ -124,7 +125,8 @@ class AnswerWatch:
         """Return the changes that an object may have received, as those of its twin."""
         nodes = sorted(self._requests.nodes, key=lambda node: node not in self._log.accepting)
         changes = self._comparison.objects.changes(original)
-        return [Offer(twin, Step(change.operation, change.value), nodes) for change in changes]
+        attempts = ATTEMPTS if self._is_strict else 1  # The system may be busy.
+        return [Offer(twin, Step(change.operation, change.value), nodes, attempts) for change in changes]
 
     async def _send(self, requests: Iterable[Request]) -> None:
         def offers() -> Iterator[Offer]:

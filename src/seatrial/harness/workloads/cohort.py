@@ -5,6 +5,7 @@ Each episode adds new objects, which live through a few episodes. Their changes 
 
 from __future__ import annotations
 
+import math
 from collections import Counter, deque
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
@@ -56,7 +57,6 @@ class Member:
     may_overlap: bool = False
     has_overlapped: bool = False
     was_changed: bool = False
-    has_stand_in: bool = False
     calls: Iterator[Call] | None = None
 
     @property
@@ -90,10 +90,12 @@ class Cohort:
         self._rng = rng
         self._must_decide_expiries = must_decide_expiries
         self._objects = FEW_OBJECTS if self.is_small else objects or 0
+        # The objects that may get a stand-in, with the ends of their lives. The first are those of the calibration.
+        self._replaceable = dict.fromkeys(requests.keys[len(sequences) :] if objects else (), math.inf)
 
     @staticmethod
     def _scripted(key: str, sequence: ChangeSequence, rng: Rng) -> Member:
-        episodes = float("inf") if sequence.episodes is None else sequence.episodes
+        episodes = math.inf if sequence.episodes is None else sequence.episodes
         return Member(key, rng.child("script"), episodes, deque(sequence.changes))
 
     @property
@@ -111,7 +113,9 @@ class Cohort:
         long_objects = min(LONG_OBJECTS, objects // LONG_OBJECTS)
         if self._requests.choice.enabled or self._requests.source:
             self.size += objects
-            self.members += [self._new_member(is_long=number >= objects - long_objects) for number in range(objects)]
+            new = [self._new_member(is_long=number >= objects - long_objects) for number in range(objects)]
+            self.members += new
+            self._replaceable |= {member.key: member.episodes for member in new}
 
     def _new_member(self, *, is_long: bool) -> Member:
         key = self._requests.new_key()
@@ -140,16 +144,17 @@ class Cohort:
         return [member for member in self.members if member.is_drawn]
 
     def add_stand_ins(self, changes_of: Callable[[str], Sequence[Step]]) -> list[Member]:
-        """Add a new object for each drawn one that has such changes, and return them.
+        """Add a new object in place of each unscripted one that has such changes, and return them.
 
         A change with an unknown outcome may take effect at any time, so its object need not survive a fault unchanged.
         """
         stand_ins = []
-        for member in self._drawn():
-            if not member.has_stand_in and (steps := changes_of(member.key)[: LONG_LENGTHS[0]]):
-                member.has_stand_in, key = True, self._requests.new_key()
+        for original, episodes in list(self._replaceable.items()):
+            if episodes > self.episode and (steps := changes_of(original)[: LONG_LENGTHS[0]]):
+                key = self._requests.new_key()
+                self._replaceable[key] = self._replaceable.pop(original)
                 script = deque(Step(step.operation, step.arguments, self.episode) for step in steps)
-                stand_ins.append(Member(key, self._rng.child(key), member.episodes, script))
+                stand_ins.append(Member(key, self._rng.child(key), episodes, script))
         self.members += stand_ins
         self.size += len(stand_ins)
         return stand_ins
@@ -171,7 +176,7 @@ class Cohort:
             member.to_draw[Timing.DURING] = 1
 
     def keyless_changes(self) -> list[Member]:
-        """Return a stand-in for an object, which sends one change without a key in every other episode."""
+        """Return a member without an object, which sends one change without a key in every other episode."""
         if not (self._objects and self._requests.keyless) or self.episode % 2 == 0:
             return []
         change = self._rng.choice(self._requests.keyless)
@@ -236,6 +241,7 @@ class Cohort:
 
     def retire(self, failed: Collection[str]) -> None:
         """Drop the objects that have failed, and those whose life is over."""
+        self._replaceable = {key: episodes for key, episodes in self._replaceable.items() if key not in failed}
         sound = (member for member in self.members if member.key not in failed)
         self.members = [member for member in sound if member.script or member.episodes > self.episode]
 

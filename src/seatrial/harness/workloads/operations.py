@@ -32,6 +32,7 @@ class Operation:
         has_key: False if the request names no key, and so may concern all of them.
         adds_read: True for a recorded read. It is a step like a change, after which its object's read includes it.
         body: The body of its HTTP request, with the placeholders.
+        ids: The paths in its response of the ids by which the reads find the object.
     """
 
     name: str
@@ -52,6 +53,7 @@ class Operation:
     volatile: Sequence[str] = ()
     settles_within: float = 0
     body: str = ""
+    ids: Sequence[str] = ()
 
     def __post_init__(self) -> None:
         if not isinstance(self.weight, int | float) or not 0 < self.weight < math.inf:
@@ -124,6 +126,7 @@ class Operation:
             volatile=tuple(self.volatile),
             settles_within=self.settles_within,
             constants=constants_in(self.body),
+            ids=tuple(self.ids),
         )
 
 

@@ -1,11 +1,12 @@
 """Makes twins: new objects that get the changes of others, but no fault. `checkers.answers` compares the results.
 
-One experiment, `_repeat`, serves five questions:
+One experiment, `_repeat`, serves six questions:
 
 - `check`: would an answer that has changed in a fault also have changed without it?
 - `compare`: does an object that was changed during or after a fault behave like one that met none?
 - `ageing`: has an object merely expired?
 - `prepare_recurrence`: does an answer change again if its fault is repeated?
+- `watch_for_habits`: which answers change by themselves within a minute?
 - `await_late_data`: has a field stayed empty only because the faults came before its data showed?
 """
 
@@ -22,6 +23,7 @@ from typing import Final, NamedTuple
 from seatrial.checkers.answers.comparison import ATTEMPTS, WIDESPREAD_SHARE
 from seatrial.checkers.answers.expiries import ROUNDING_NS
 from seatrial.checkers.answers.habits import EXISTENCE
+from seatrial.checkers.answers.learning import SETTLING_S_MAX
 from seatrial.checkers.answers.lives import UNREADABLE
 from seatrial.checkers.answers.log import (
     UNUSED_KEY,
@@ -274,6 +276,30 @@ class TwinExperiment:
         await self._watch.read_again(twins, self._timeout)
         self._log.add(TwinsEnded(is_complete=True, is_for_recurrence=True))
 
+    # -- the habits that `doctor` looks for
+
+    async def watch_for_habits(self, keys: Sequence[str], seconds: float) -> None:
+        """Watch these objects, and a short twin for each of their operations.
+
+        A deadline passes only once, but a periodic task returns. So if an object that may expire changes by itself, it
+        gets its changes again, except those that set a deadline.
+        """
+        keys = [*await self._repeat_first_uses(keys), *keys]
+        changed = self._comparison.unfaulted.keys_to_repeat
+        end_s = self._log.now_ns() / 1e9 + seconds
+        rest_s = SETTLING_S_MAX  # An earlier change would hide how late a read without a key shows the first ones.
+        while (remaining_s := end_s - self._log.now_ns() / 1e9) > 2 * rest_s:
+            await self._watch.watch(keys, rest_s, self._timeout)
+            if series := [self._without_deadlines(key) for key in changed() if key in keys]:
+                await self._sender.send(series, WIDTH)
+                await self._watch.read_twins(keys, self._timeout)
+            rest_s *= 2
+        await self._watch.watch(keys, remaining_s, self._timeout)
+
+    def _without_deadlines(self, key: str) -> list[Offer]:
+        offers = self._watch.changes_of(key, key)
+        return [one for one in offers if not self._comparison.declared[one.step.operation].expires]
+
     # -- data that no read has shown
 
     async def await_late_data(self, keys: Sequence[str]) -> None:
@@ -281,10 +307,10 @@ class TwinExperiment:
         is_known = self._requests.skips_late_data or self._requests.watch_s  # to the search, or to `doctor`
         if self._has_script or is_known or not self._may_hide_data():
             return
-        if twins := await self.repeat_first_uses(keys):
+        if twins := await self._repeat_first_uses(keys):
             await self._watch.watch(twins, LATE_DATA_S, AGREEMENT_S, self._may_hide_data)
 
-    async def repeat_first_uses(self, keys: Sequence[str]) -> list[str]:
+    async def _repeat_first_uses(self, keys: Sequence[str]) -> list[str]:
         """Make a short twin for each operation of these objects, which is read soon after it. Return their keys."""
         twins = []
         for original, count in twin_choice.first_uses(self._comparison.objects, keys):
@@ -358,7 +384,7 @@ class TwinExperiment:
         """Return the changes of a new twin, at the same ages as those of its original."""
         delays_ns = self._comparison.objects.ages_ns(original)
         pairs = zip(self._twin_for_expiry(original).earlier, delays_ns, strict=True)
-        offers = [offer._replace(attempts=ATTEMPTS, delay_ns=delay_ns) for offer, delay_ns in pairs]
+        offers = [offer._replace(delay_ns=delay_ns) for offer, delay_ns in pairs]
         return Schedule(end_ns - delays_ns[-1], offers)
 
     # -- objects that were changed during or after a fault

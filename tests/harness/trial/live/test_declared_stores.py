@@ -18,6 +18,7 @@ from seatrial.checkers.operations import Operations
 from seatrial.checkers.problems import UNDECLARED_HABIT, OmissionKind
 from seatrial.harness.trial.judge.checking import Checks, judge
 from seatrial.harness.workloads.arguments import Arguments
+from seatrial.harness.workloads.twin_experiment import SWEEP_S
 
 STORES = int(os.environ.get("SEATRIAL_TEST_STORES", len(HABITS) * len(DAMAGES)))
 SLICE = 100
@@ -77,6 +78,8 @@ def test_each_habit_with_each_damage_gets_the_right_verdict(first):
         pytest.param(3157, id="a list names a dropped object that may expire"),
         pytest.param(4709, id="a list lacks only retired objects that may expire"),
         pytest.param(4211, id="an object that may expire is lost in a race"),
+        pytest.param(4691, id="a change without a key leaves every object in doubt"),
+        pytest.param(5251, id="the only damaged object is one of the calibration, and in doubt"),
     ],
 )
 def test_three_habits_together_hide_no_damage(number):
@@ -108,6 +111,37 @@ def test_a_twin_that_loses_a_response_is_replaced():
 )
 def test_doctor_proposes_the_narrowest_line(habit, line):
     assert lines_for((habit,), 1) == ((line,) if line else ())
+
+
+@pytest.mark.slow
+@pytest.mark.full
+@pytest.mark.parametrize("seed", range(1, 4))
+@pytest.mark.parametrize("habits", [(), ("sheds",)])
+@pytest.mark.parametrize(("is_periodic", "fields"), [(True, ['["stale"]']), (False, [])], ids=["task", "deadline"])
+def test_doctor_tells_a_periodic_task_from_a_deadline_if_every_object_may_expire(is_periodic, fields, habits, seed):
+    class Ageing(DeclaredStore):
+        def _answer(self, node, key, shelf):
+            is_stale = now() // 7 > shelf["changed_at"] // 7 if is_periodic else now() > shelf["created_at"] + 7
+            return super()._answer(node, key, shelf) | {"stale": int(not is_stale)}
+
+    record = record_of(Ageing(case_of("", "optional-ttl", *habits, objects=20, watch_s=SWEEP_S, seed=seed)))
+    assert [line.value for line in all_lines(Operations(record.observed.claims.operations).comparison)] == fields
+
+
+@pytest.mark.parametrize(
+    ("damage", "habits", "verdict"),
+    [("one-loses-item", (), "UNKNOWN"), ("", (), "VALID"), ("", ("lagging",), "VALID")],
+)
+def test_an_expiry_does_not_mend_a_difference_between_nodes(damage, habits, verdict):
+    class Brief(DeclaredStore):
+        def _apply(self, node, name, key, value, receiver):
+            super()._apply(node, name, key, value, receiver)
+            if (shelf := self._shelf(node, key)) and now() > 1001:  # Those of the calibration last.
+                shelf["until"] = shelf["created_at"] + 6
+
+    result = judge(record_of(Brief(case_of(damage, "optional-ttl", *habits, nodes=2))), Checks())
+    assert verdict_of(result) == verdict
+    assert all("expired before the nodes had to agree" in doubt for doubt in doubts_in(result))
 
 
 def test_an_undeclared_habit_is_unknown_and_the_other_fields_are_still_checked():

@@ -180,19 +180,22 @@ class CohortCheck:
 
     async def _change(self, *, precedes_fault: bool) -> None:
         sender = self._sender(Timing.BEFORE)
-        await sender.send(self.cohort.due(Timing.BEFORE))
-        if precedes_fault and self._comparison.policy is Policy.DECLARED and not self.cohort.is_small:
-            await sender.send(self.cohort.add_stand_ins(self._changes_of_stand_in))
-        await sender.send(self.cohort.keyless_changes())
+        needs_stand_ins = precedes_fault and self._comparison.policy is Policy.DECLARED and not self.cohort.is_small
+        for members in (partial(self.cohort.due, Timing.BEFORE), self.cohort.keyless_changes):
+            await sender.send(members())
+            if needs_stand_ins:
+                await sender.send(self.cohort.add_stand_ins(self._changes_of_stand_in))
 
     def _changes_of_stand_in(self, key: str) -> list[Step]:
-        """Return an object's changes if the healthy cluster has left one in doubt, without those that would again."""
-        responses = self._comparison.twins.life(key).responses
-        if not any(one.outcome.is_in_doubt for one in responses if one.step.timing is Timing.BEFORE):
+        """Return an object's changes if the healthy cluster has left it in doubt, without those that would again."""
+        comparison = self._comparison
+        responses = comparison.twins.life(key).responses
+        has_own_doubt = any(one.outcome.is_in_doubt for one in responses if one.step.timing is Timing.BEFORE)
+        if not (has_own_doubt or comparison.objects.has_met_keyless_doubt(key)):
             return []
         slow = {operation for operation, _ in self._log.timed_out}
-        repeatable = (one.step for one in responses if one.outcome in (ChangeOutcome.ACCEPTED, ChangeOutcome.UNKNOWN))
-        return [step for step in repeatable if step.operation not in slow]
+        steps = (one.step for one in responses if one.outcome in (ChangeOutcome.ACCEPTED, ChangeOutcome.UNKNOWN))
+        return [step for step in steps if comparison.declared[step.operation].has_key and step.operation not in slow]
 
     async def _read_changed(self) -> None:
         """Check the objects before the fault, which could repair a replica, or do damage that seems normal."""
@@ -201,8 +204,7 @@ class CohortCheck:
         await self._watch.read_again(self._expiring_keys())  # They may have been loading when they were last read.
         if watch_s := self._watch_s:
             self._watch_s = 0
-            fresh = await self._twins.repeat_first_uses(self.cohort.keys)
-            await self._watch.watch([*fresh, *self.cohort.keys], watch_s, self._timeout)
+            await self._twins.watch_for_habits(self.cohort.keys, watch_s)
         self._retire()
 
     async def _check(self, keys: Sequence[str]) -> None:
