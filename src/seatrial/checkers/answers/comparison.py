@@ -85,7 +85,7 @@ class Comparison:
         tolerated: The findings that only edition 0.8 rejects, if the system has an earlier one.
         vanished: The objects that disappeared while a change was in doubt, with the number of episodes by then.
         relapses: A mismatch for each signature that disappeared during a check, and came back.
-        unmended: A mismatch for each signature that disappeared only with its object, before the nodes had to agree.
+        unmended: A mismatch for each signature that disappeared only with its object, before its time was over.
     """
 
     def __init__(
@@ -291,7 +291,7 @@ class Comparison:
             survey.refused[question] = replies
         if habits.is_strict and 0 < survey.refusals[question] < ATTEMPTS:  # It teaches nothing, and is retried at once.
             return
-        if habits.must_declare and self._has_just_expired(replies, habits):  # That mends no difference between nodes.
+        if self._has_just_expired(replies, habits):  # That mends nothing.
             if survey.disputed_ns(question) >= survey.entry.patience_ns > 0:
                 return
             if survey.disputed_ns(question) > LATENESS_NS:
@@ -302,7 +302,7 @@ class Comparison:
         survey.latest[question] = replies
         before = survey.since_ns.get(question, {})
         since_ns = survey.since_ns[question] = dict(before) if replies.late else {}
-        for mismatch in self._mismatches(replies, over_time=False):
+        for mismatch in self._disputes(replies):
             is_catching_up = bool(mismatch.differences) and moving.issuperset(mismatch.differences)
             is_new = is_catching_up or mismatch.signature not in before
             since_ns[mismatch.signature] = reading.time_ns if is_new else before[mismatch.signature]
@@ -312,12 +312,24 @@ class Comparison:
             for signature in before.keys() - since_ns.keys():
                 survey.cleared_ns.setdefault(question, {}).setdefault(signature, reading.time_ns)
 
+    def _is_checked_for_expiry(self, question: Question) -> bool:
+        is_check = self._survey.entry.purpose is SurveyKind.CHECK
+        return is_check and self.policy is Policy.DECLARED and self.objects.is_expiring(question.key)
+
     def _has_just_expired(self, replies: Replies, habits: Habits) -> bool:
-        """Return whether an object that may expire has disappeared since its last reading in this survey."""
+        """Return whether an object that may expire has disappeared since its last reading in this check."""
         last = self._survey.latest.get(replies.question)
-        if last is None or replies.late or not self.objects.is_expiring(replies.question.key):
+        if last is None or not self._is_checked_for_expiry(replies.question):
             return False
-        return any(map(habits.exists, last.answers)) and not any(map(habits.exists, replies.answers))
+        return replies.say_missing(habits) and not last.say_missing(habits)
+
+    def _disputes(self, replies: Replies) -> list[Mismatch]:
+        """Return the mismatches that get time to disappear. An object that may expire may be loading like any other."""
+        question, habits = replies.question, self.habits[replies.question.read]
+        disputes = self._mismatches(replies, over_time=False)
+        if self._is_checked_for_expiry(question) and not (replies.answers or replies.say_missing(habits)):
+            disputes += rules.failed_reads(replies, self.memory.replies.get(question), habits)
+        return disputes
 
     def _may_be_busy(self, replies: Replies, habits: Habits) -> bool:
         """Return whether a refusal is unexpected. Followers may refuse every read, and some reads a missing object."""
@@ -332,11 +344,12 @@ class Comparison:
         """Return the paths that have changed on any node, except those that do so all the time."""
         habits = self.habits[newer.question.read]
         changed: set[str] = set()
+        may_lose_objects = habits.must_declare and not (habits.declared.has_key or self.listings.is_whole(older))
         for before, after in older.by_node_with(newer):
             for path, text in habits.varying(before, after).items():
                 changed.add(path)
                 self._survey.changes[newer.question, after.node, path] += 1
-                if self._survey.changes[newer.question, after.node, path] > CHANGES_MAX:
+                if self._survey.changes[newer.question, after.node, path] > CHANGES_MAX and not may_lose_objects:
                     is_check = self._survey.entry.purpose is SurveyKind.CHECK
                     habits.note_constant_change(path, text, may_be_damage=is_check)
         return changed - habits.restless
@@ -420,7 +433,7 @@ class Comparison:
         for mismatch in self.unfaulted.take_garbled():
             self._add_finding(self._finding(mismatch))
         for replies in survey.unmended():
-            self.unmended |= {one.signature: one for one in self._mismatches(replies, over_time=False)}
+            self.unmended |= {one.signature: one for one in self._disputes(replies)}
         for replies in survey.latest.values():
             self.expiries.add_replies(replies)
             self.recurrences.add_replies(replies)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from dataclasses import dataclass, field
 
-from seatrial.checkers.answers.log import Question, Survey, SurveyKind
+from seatrial.checkers.answers.log import Question, Survey
 from seatrial.checkers.answers.rules import Replies
 from seatrial.checkers.problems import Signature
 
@@ -22,7 +22,7 @@ class OpenSurvey:
         cleared_ns: For each question, when each of its mismatches disappeared.
         refusals: How often in a row each question has been refused, if it may be worth another attempt.
         refused: The last replies to each question, if some of them were errors.
-        ended_by_expiry: The last replies about each object that expired after its nodes had differed for some time.
+        ended_by_expiry: The last replies about each object that expired while a mismatch had lasted for some time.
     """
 
     entry: Survey
@@ -48,8 +48,6 @@ class OpenSurvey:
 
     def unmended(self) -> list[Replies]:
         """Return those of `ended_by_expiry` after which no other mismatch disappeared, as it would with mere lag."""
-        if self.entry.purpose is not SurveyKind.CHECK:
-            return []
         others = (times for question, times in self.cleared_ns.items() if question not in self.ended_by_expiry)
         mended_ns = max((time_ns for times in others for time_ns in times.values()), default=0)
         return [replies for replies in self.ended_by_expiry.values() if replies.time_ns >= mended_ns]

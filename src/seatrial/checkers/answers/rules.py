@@ -61,6 +61,11 @@ class Replies:
     def failures(self) -> dict[int | None, Reply]:
         return self.late | self.errors
 
+    def say_missing(self, habits: Habits) -> bool:
+        """Return whether no node has the object. Errors say that only if the read fails for every missing object."""
+        is_answered = bool(self.answers) or habits.missing is None
+        return is_answered and not (self.late or any(map(habits.exists, self.answers)))
+
     def by_node_with(self, newer: Replies) -> list[tuple[Answer, Answer]]:
         """Return the older and the newer answer of each node that has given both."""
         before = {answer.node: answer for answer in self.answers}

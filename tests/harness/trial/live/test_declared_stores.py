@@ -11,6 +11,7 @@ import pytest
 from tests.harness.trial.live.declared_store import DAMAGES, HABITS, DeclaredStore, drawn, lines_for, result_of
 from tests.harness.trial.live.generated_store import Case, method_of, now, record_of
 
+from seatrial.api import Failed
 from seatrial.assumptions import Edition
 from seatrial.checkers.answers.proposals import all_lines
 from seatrial.checkers.counts import CountKind, total
@@ -141,7 +142,22 @@ def test_an_expiry_does_not_mend_a_difference_between_nodes(damage, habits, verd
 
     result = judge(record_of(Brief(case_of(damage, "optional-ttl", *habits, nodes=2))), Checks())
     assert verdict_of(result) == verdict
-    assert all("expired before the nodes had to agree" in doubt for doubt in doubts_in(result))
+    assert all("expired before it had to recover" in doubt for doubt in doubts_in(result))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", [1, 7])
+@pytest.mark.parametrize(("loading_s", "verdict"), [(3, "VALID"), (1000, "INVALID")])
+def test_an_object_that_may_expire_gets_time_to_load_while_others_leave_the_list(loading_s, verdict, seed):
+    class Loading(DeclaredStore):
+        def _answer(self, node, key, shelf):
+            if shelf["created_at"] < self._restarted_at > now() - loading_s:
+                raise Failed("the shelf is loading")
+            return super()._answer(node, key, shelf)
+
+    assert (
+        verdict_of(judge(record_of(Loading(case_of("", "optional-ttl", objects=12, seed=seed))), Checks())) == verdict
+    )
 
 
 def test_an_undeclared_habit_is_unknown_and_the_other_fields_are_still_checked():
