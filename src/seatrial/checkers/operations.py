@@ -185,7 +185,7 @@ class Operations:
         for signature, mismatch in self.comparison.unmended.items():
             if signature.anomaly not in allowed and signature not in self.comparison.found:
                 summary = summary_of(mismatch)
-                doubts.append(f"not decided: {summary}, but the object expired before it had to recover")
+                doubts.append(f"not decided: {summary}, and this may have ended only because the data expired")
         if self.record.policy is Policy.DECLARED and ANSWER_CHANGED not in allowed:
             doubts += (one.text for one in self._undecided_expiries())
         return doubts

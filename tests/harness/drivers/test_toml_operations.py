@@ -128,6 +128,18 @@ def test_an_id_that_the_server_chose_takes_the_place_of_the_key(tmp_path):
     assert [(one.has_key, one.ids) for one in declared] == [(True, ("http_status",)), (True, ()), (False, ())]
 
 
+def test_the_id_of_a_row_does_not_name_its_object(tmp_path):
+    text = """[operations]
+    create = { method = "POST", path = "/t" }
+    add = { method = "POST", path = "/t/{t}/rows", arguments = { t = "{create.id}" } }
+    tag = { method = "POST", path = "/tags/{key}" }
+    row = { path = "/t/{t}/rows/{id}", arguments = { t = "{create.id}", id = "{add.id}" } }
+    tagged = { path = "/tags/{key}/{id}", arguments = { id = "{tag.id}" } }
+    """
+    operations = operations_of(TomlDriver(file_with(text, tmp_path)).clients["operations"])
+    assert [one.name for one in operations if one.ids] == ["create"]
+
+
 def test_a_search_sends_the_operations_beside_the_registers(tmp_path):
     space = Space.of({"system": str(file_with(HTTP, tmp_path)), "environment": "local", "faults": ("kill",), "seed": 1})
     assert space.trial(1).workloads == ("kv", "operations")

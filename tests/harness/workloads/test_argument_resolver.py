@@ -2,12 +2,14 @@
 
 import asyncio
 from collections import defaultdict
+from dataclasses import replace
 from itertools import count
 
 import httpx
 import pytest
 
 from seatrial.api import Client, Failed, Node, Request, Rng, abridged, operation
+from seatrial.harness.workloads.operations import operations_of
 from seatrial.harness.workloads.operations_workload import OperationsWorkload
 from seatrial.history import OpType
 
@@ -137,3 +139,21 @@ def test_abridged_answers_are_short_and_stay_distinct():
     assert len(texts) == len(values)
     assert max(map(len, texts)) < 50
     assert abridged({"a": 1, "b": {8, 0}}) == abridged({"b": {0, 8}, "a": 1})
+
+
+@pytest.mark.parametrize(("expires", "found"), [(True, None), (False, 7)])
+def test_an_object_that_may_have_expired_gives_up_an_id_that_another_has_got(expires, found):
+    class Reusing(Client):
+        logs = ids = None
+
+        @operation(expires=expires)
+        async def create(self, key, value):
+            return {"id": 7}
+
+        @operation(reads=True, arguments={"id": "{create.id}"})
+        async def find(self, key, id):
+            return id
+
+    Reusing.create = replace(operations_of(Reusing)[0], ids=["id"])
+    creations, reads = ([(key, *step) for key in ("n2", "n3")] for step in (("do:create", 1), ("ask:find", None)))
+    assert [one.value for one in outcomes(*creations, *reads, kind=Reusing)[2:]] == [found, 7]

@@ -85,7 +85,7 @@ class Comparison:
         tolerated: The findings that only edition 0.8 rejects, if the system has an earlier one.
         vanished: The objects that disappeared while a change was in doubt, with the number of episodes by then.
         relapses: A mismatch for each signature that disappeared during a check, and came back.
-        unmended: A mismatch for each signature that disappeared only with its object, before its time was over.
+        unmended: A mismatch for each signature that may have disappeared only by an expiry, before its time was over.
     """
 
     def __init__(
@@ -291,18 +291,21 @@ class Comparison:
             survey.refused[question] = replies
         if habits.is_strict and 0 < survey.refusals[question] < ATTEMPTS:  # It teaches nothing, and is retried at once.
             return
-        if self._has_just_expired(replies, habits):  # That mends nothing.
-            if survey.disputed_ns(question) >= survey.entry.patience_ns > 0:
-                return
-            if survey.disputed_ns(question) > LATENESS_NS:
-                survey.ended_by_expiry[question] = survey.latest[question]
+        is_expiry = self._may_end_dispute_by_expiry(replies, habits)
+        if is_expiry and survey.longest_ns(question) >= survey.entry.patience_ns > 0:  # That mends nothing.
+            return
         if habits.is_strict and not self.objects.has_met_fault(question.key):
             learning.from_order_on_nodes(replies, habits)
         moving = self._count_changes(survey.latest[question], replies) if question in survey.latest else set()
+        disputes = self._disputes(replies)
+        if disputes:
+            survey.disputed_from_ns.setdefault(question, reading.time_ns)
+        elif not replies.late:
+            survey.end_dispute(replies, LATENESS_NS + habits.settling_ns, is_expiry=is_expiry)
         survey.latest[question] = replies
         before = survey.since_ns.get(question, {})
         since_ns = survey.since_ns[question] = dict(before) if replies.late else {}
-        for mismatch in self._disputes(replies):
+        for mismatch in disputes:
             is_catching_up = bool(mismatch.differences) and moving.issuperset(mismatch.differences)
             is_new = is_catching_up or mismatch.signature not in before
             since_ns[mismatch.signature] = reading.time_ns if is_new else before[mismatch.signature]
@@ -312,22 +315,25 @@ class Comparison:
             for signature in before.keys() - since_ns.keys():
                 survey.cleared_ns.setdefault(question, {}).setdefault(signature, reading.time_ns)
 
-    def _is_checked_for_expiry(self, question: Question) -> bool:
-        is_check = self._survey.entry.purpose is SurveyKind.CHECK
-        return is_check and self.policy is Policy.DECLARED and self.objects.is_expiring(question.key)
-
-    def _has_just_expired(self, replies: Replies, habits: Habits) -> bool:
-        """Return whether an object that may expire has disappeared since its last reading in this check."""
-        last = self._survey.latest.get(replies.question)
-        if last is None or not self._is_checked_for_expiry(replies.question):
+    def _may_age(self, replies: Replies) -> bool:
+        """Return whether these replies are those of a check under edition 0.8, and may change by an expiry."""
+        if self.policy is not Policy.DECLARED or self._survey.entry.purpose is not SurveyKind.CHECK:
             return False
-        return replies.say_missing(habits) and not last.say_missing(habits)
+        has_key = self.declared[replies.question.read].has_key
+        return self.objects.is_expiring(replies.question.key) if has_key else not self.listings.is_whole(replies)
+
+    def _may_end_dispute_by_expiry(self, replies: Replies, habits: Habits) -> bool:
+        """Return whether the mismatches of a question have disappeared, although no node has gained anything."""
+        if replies.late or replies.question not in self._survey.disputed_from_ns or not self._may_age(replies):
+            return False
+        return not (replies.has_more_than(self._survey.latest[replies.question], habits) or self._disputes(replies))
 
     def _disputes(self, replies: Replies) -> list[Mismatch]:
         """Return the mismatches that get time to disappear. An object that may expire may be loading like any other."""
         question, habits = replies.question, self.habits[replies.question.read]
         disputes = self._mismatches(replies, over_time=False)
-        if self._is_checked_for_expiry(question) and not (replies.answers or replies.say_missing(habits)):
+        may_be_loading = habits.declared.has_key and habits.missing is not None and not replies.answers
+        if may_be_loading and self._may_age(replies):
             disputes += rules.failed_reads(replies, self.memory.replies.get(question), habits)
         return disputes
 
@@ -344,7 +350,7 @@ class Comparison:
         """Return the paths that have changed on any node, except those that do so all the time."""
         habits = self.habits[newer.question.read]
         changed: set[str] = set()
-        may_lose_objects = habits.must_declare and not (habits.declared.has_key or self.listings.is_whole(older))
+        may_lose_objects = not habits.declared.has_key and self._may_age(older)
         for before, after in older.by_node_with(newer):
             for path, text in habits.varying(before, after).items():
                 changed.add(path)

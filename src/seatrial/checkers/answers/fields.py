@@ -22,6 +22,7 @@ Fields: TypeAlias = Mapping[str, list[str]]  # path -> the JSON text of each val
 WHOLE: Final = "."
 ELEMENTS: Final = "[]"  # After a list's path, this names the way in which its values are grouped into elements.
 ORDER: Final = "[order]"  # After a list's path, this names the order of its elements.
+BLANK: Final = frozenset({"null", '""', "[]", "{}", "0", '"0"', '"[]"'})
 FLOAT_TOLERANCE: Final = 1e-12
 SHOWN_FIELDS_MAX: Final = 4
 SHARED_CHARACTERS_MAX: Final = 30
@@ -66,6 +67,10 @@ class Answer:
 
     def count(self, path: str) -> int:
         return len(self.fields.get(path, ()))
+
+    def filled(self, path: str) -> int:
+        """Return the number of values at a path that are not blank."""
+        return sum(value not in BLANK for value in self.fields.get(path, ()))
 
     def counter(self, path: str) -> int | None:
         """Return the largest integer at a path, or None if it has none. JSON may quote large integers."""

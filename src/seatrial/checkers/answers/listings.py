@@ -1,7 +1,8 @@
 """Compares the answers to a read without a key, which may concern every object.
 
 The whole answer is compared if every object is *steady*: it cannot have changed in between. Otherwise, only the names
-of the steady objects are. An object of which only some fields are volatile must at least still be named.
+of the steady objects are, and if no change was sent, also their entries and their order. An object that may expire must
+keep its name and its place while it exists. One of which only some fields are volatile must at least still be named.
 """
 
 from __future__ import annotations
@@ -11,12 +12,14 @@ from dataclasses import replace
 from functools import partial
 
 from seatrial.checkers.answers import rules
+from seatrial.checkers.answers.entries import Entries
 from seatrial.checkers.answers.fields import Answer
 from seatrial.checkers.answers.habits import Habits
-from seatrial.checkers.answers.log import Question
+from seatrial.checkers.answers.log import UNUSED_KEY, Question
 from seatrial.checkers.answers.objects import Objects
 from seatrial.checkers.answers.rules import Mismatch, Names, Replies
 from seatrial.checkers.answers.server_ids import ServerIds
+from seatrial.history import Json
 
 
 class Listings:
@@ -49,12 +52,12 @@ class Listings:
 
     def is_whole(self, earlier: Replies) -> bool:
         """Return whether the whole answer must be as it was."""
-        return all(self._steady(earlier.position).values())
+        return self._objects.is_settled(UNUSED_KEY) and all(self._steady(earlier.position).values())
 
     def mismatches(self, replies: Replies, earlier: Replies, survey: Mapping[Question, Replies]) -> list[Mismatch]:
         """Return the differences from earlier replies. `survey` has the replies to the other questions by now."""
-        habits, steady = self._habits[replies.question.read], self._steady(earlier.position)
-        if all(steady.values()):
+        habits = self._habits[replies.question.read]
+        if self.is_whole(earlier):
             return list(rules.over_time(replies, earlier, habits))
         has_met_fault = self._objects.has_fault_followed(earlier.position)
         if self._objects.last_at > earlier.position and not has_met_fault:
@@ -62,12 +65,27 @@ class Listings:
         unexpired = self._unexpired(earlier, survey)
         if not has_met_fault:  # One may have expired since its own read. Only after a fault is that read repeated.
             unexpired.difference_update(self.no_longer_named(replies, earlier))
-        steady |= dict.fromkeys(unexpired, True)
+        steady = self._steady(earlier.position) | dict.fromkeys(unexpired, True)
         volatile = self._partly_volatile(earlier.position) if habits.must_declare else {}
         names_in = partial(self._names_in, habits=habits)
-        found = list(rules.of_named_objects(replies, earlier, names_in, steady, volatile))
+        found = list(rules.of_named_objects(replies, earlier, names_in, steady, volatile, self.ids.name_of))
+        if not found and habits.must_declare and replies.answers and self._objects.last_at < earlier.position:
+            return self._of_entries(replies, earlier, {key for key, is_so in steady.items() if is_so}, unexpired)
         moved = self._named_by_one(replies, earlier) if found else ()
         return [replace(one, named=tuple(key for key in moved if key in unexpired)) for one in found]
+
+    def _of_entries(self, replies: Replies, earlier: Replies, kept: set[str], expiring: set[str]) -> list[Mismatch]:
+        """Compare the entries of the `kept` objects that both answers name, but only the places of `expiring` ones."""
+        habits = self._habits[replies.question.read]
+        kept = self._named_by(earlier, kept) & self._named_by(replies, kept)
+
+        def keys_in(value: Json) -> set[str]:
+            return {key for _, key in self._names_in(Answer(value, UNUSED_KEY), habits)}
+
+        part_of = Entries(keys_in, self.ids.name_of, kept, expiring).part_of
+        found = rules.over_time(replies.showing(part_of), earlier.showing(part_of), habits)
+        expected, actual, named = earlier.answers[0], replies.answers[0], sorted(kept & expiring)
+        return [replace(one, replies=replies, expected=expected, actual=actual, named=named) for one in found]
 
     def _unexpired(self, earlier: Replies, survey: Mapping[Question, Replies]) -> set[str]:
         """Return the objects that may expire, but that the current survey has found."""
@@ -124,8 +142,8 @@ class Listings:
 
     def has_compared(self, earlier: Replies, survey: Mapping[Question, Replies]) -> bool:
         """Return whether a check has compared anything with these replies."""
-        steady = self._steady(earlier.position)
-        if all(steady.values()):
+        if self.is_whole(earlier):
             return True
+        steady = self._steady(earlier.position)
         compared = {key for key, is_steady in steady.items() if is_steady} | self._unexpired(earlier, survey)
         return bool(self._named_by(earlier, compared))

@@ -44,7 +44,8 @@ class Memory:
 
     def earlier(self, question: Question) -> Replies | None:
         """Return the replies that the next ones must equal, if there are any."""
-        return self.before(question) if self._objects.is_settled(question.key) else None
+        is_listing = not self._declared[question.read].has_key  # `listings` knows which of its objects are settled.
+        return self.before(question) if is_listing or self._objects.is_settled(question.key) else None
 
     def before(self, question: Question) -> Replies | None:
         """Return the replies that the next ones must equal, unless the object has expired or is in doubt."""

@@ -22,7 +22,9 @@ class OpenSurvey:
         cleared_ns: For each question, when each of its mismatches disappeared.
         refusals: How often in a row each question has been refused, if it may be worth another attempt.
         refused: The last replies to each question, if some of them were errors.
-        ended_by_expiry: The last replies about each object that expired while a mismatch had lasted for some time.
+        disputed_from_ns: For each question with mismatches, since when it has had any without a break.
+        recovered_ns: The last time at which the mismatches of a question ended in a way that no expiry explains.
+        ended_by_expiry: The last replies that had a lasting mismatch, for the questions for which an expiry does.
     """
 
     entry: Survey
@@ -35,19 +37,30 @@ class OpenSurvey:
     cleared_ns: dict[Question, dict[Signature, int]] = field(default_factory=dict)
     refusals: Counter[Question] = field(default_factory=Counter)
     refused: dict[Question, Replies] = field(default_factory=dict)
-    ended_by_expiry: dict[Question, Replies] = field(default_factory=dict)
+    disputed_from_ns: dict[Question, int] = field(default_factory=dict)
+    recovered_ns: int = 0
+    ended_by_expiry: list[Replies] = field(default_factory=list)
     has_met_change: bool = False
 
     def lasted_ns(self, question: Question, signature: Signature) -> int:
         now_ns = self.latest[question].time_ns
         return now_ns - self.since_ns[question].get(signature, now_ns)
 
-    def disputed_ns(self, question: Question) -> int:
+    def longest_ns(self, question: Question) -> int:
         """Return for how long the oldest of a question's mismatches has lasted."""
         return max((self.lasted_ns(question, signature) for signature in self.since_ns[question]), default=0)
 
+    def end_dispute(self, replies: Replies, lateness_ns: int, *, is_expiry: bool) -> None:
+        """Note replies without a mismatch. One node may remove expired data `lateness_ns` after another."""
+        from_ns = self.disputed_from_ns.pop(replies.question, None)
+        if from_ns is None:
+            return
+        last = self.latest[replies.question]
+        if not is_expiry:
+            self.recovered_ns = replies.time_ns
+        elif last.time_ns - from_ns > lateness_ns:
+            self.ended_by_expiry.append(last)
+
     def unmended(self) -> list[Replies]:
-        """Return those of `ended_by_expiry` after which no other mismatch disappeared, as it would with mere lag."""
-        others = (times for question, times in self.cleared_ns.items() if question not in self.ended_by_expiry)
-        mended_ns = max((time_ns for times in others for time_ns in times.values()), default=0)
-        return [replies for replies in self.ended_by_expiry.values() if replies.time_ns >= mended_ns]
+        """Return those of `ended_by_expiry` that outlasted every recovery, so that mere lag does not explain them."""
+        return [replies for replies in self.ended_by_expiry if replies.time_ns >= self.recovered_ns]

@@ -22,7 +22,7 @@ from seatrial.checkers.answers.rules import Mismatch
 
 _BARE_KEY: Final = re.compile(r"[\w-]+", re.ASCII)
 _INCOMPARABLE: Final = (
-    "it cannot be compared across a restart, because its answer does not list the objects, "
+    "it cannot be compared across a restart, because no list of keys or ids was recognized in its answer, "
     "and some objects may expire or have a change in doubt"
 )
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 import re
 from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from copy import copy
 from dataclasses import dataclass, field, replace
 from itertools import combinations
 from typing import Final, NamedTuple, TypeAlias
@@ -17,6 +18,7 @@ from seatrial.checkers.answers.habits import EXISTENCE, HTTP_STATUS, Habits, is_
 from seatrial.checkers.answers.log import Change, Failure, Peak, Question, Reading, Reply
 from seatrial.checkers.answers.sequences import ChangeSequence, Severity
 from seatrial.checkers.problems import Signature
+from seatrial.history import Json
 
 DIFFERENT_ANSWERS: Final = "different-answers"
 UNREPLICATED_CHANGE: Final = "unreplicated-change"
@@ -61,10 +63,19 @@ class Replies:
     def failures(self) -> dict[int | None, Reply]:
         return self.late | self.errors
 
-    def say_missing(self, habits: Habits) -> bool:
-        """Return whether no node has the object. Errors say that only if the read fails for every missing object."""
-        is_answered = bool(self.answers) or habits.missing is None
-        return is_answered and not (self.late or any(map(habits.exists, self.answers)))
+    def has_more_than(self, older: Replies, habits: Habits) -> bool:
+        """Return whether a node has gained the object, or any values in it. An expiry does not do that."""
+        before = {answer.node: answer for answer in older.answers if habits.exists(answer)}
+        return any(
+            one.node not in before or any(one.filled(path) > before[one.node].filled(path) for path in one.fields)
+            for one in filter(habits.exists, self.answers)
+        )
+
+    def showing(self, part_of: Callable[[Json], Json]) -> Replies:
+        """Return the same replies with only a part of each answer."""
+        replies = copy(self)
+        replies.answers = [replace(answer, value=part_of(answer.value)) for answer in self.answers]
+        return replies
 
     def by_node_with(self, newer: Replies) -> list[tuple[Answer, Answer]]:
         """Return the older and the newer answer of each node that has given both."""
@@ -94,7 +105,7 @@ class Mismatch:
         is_counter: Whether `expected` is the peak of a declared counter.
         is_beyond_expiry: Whether the object may expire, but its twins kept this at the same age.
         since: The position of the survey that gave `expected`, if that is an earlier answer.
-        named: The objects that a read without a key has lost or gained. They may expire, and so are read again with it.
+        named: The objects that a read without a key has lost, gained or moved. They may expire, and so are read again.
         twins: Is set if `expected` is the answer of a twin.
     """
 
@@ -235,6 +246,7 @@ def of_named_objects(
     names_in: Callable[[Answer], Names],
     steady: Mapping[str, bool],
     volatile: Mapping[str, Collection[str]],
+    name_of: Callable[[str], str] = str,
 ) -> Iterator[Mismatch]:
     """Yield the differences in the objects that a read without a key names, although some objects are not steady.
 
@@ -261,8 +273,8 @@ def of_named_objects(
         lost_names += dropped
     found = {}
     for path in dict.fromkeys(path for path, _ in (*lost_names, *gained_names)):
-        sides = (listed([key for at, key in some if at == path]) or "absent" for some in (lost_names, gained_names))
-        found[path] = " and ".join(sides)
+        sides = ([name_of(key) for at, key in some if at == path] for some in (lost_names, gained_names))
+        found[path] = " and ".join(listed(side) or "absent" for side in sides)
     whole = Mismatch(
         signature=_signature(ANSWER_CHANGED, replies),
         replies=replies,

@@ -1,7 +1,7 @@
 """Recognizes the objects in the answer to a read without a key, if the server assigns their ids.
 
-A small number may be the id of anything. A list therefore counts as a list of objects only after one survey has found
-the same objects in it as through their own reads.
+A small number may be the id of anything. A list therefore counts as a list of objects only once it has agreed with a
+survey of their own reads: it had the newest object, no missing one, and no id that the server had never returned.
 """
 
 from __future__ import annotations
@@ -27,7 +27,8 @@ class ServerIds:
         self._habits = habits
         self._declared = declared
         self._id_names = tuple(path.rpartition(".")[2].lower() for one in declared.values() for path in one.ids)
-        self._keys: dict[str, str] = {}  # by id
+        self._returned: dict[str, int] = {}  # the time at which a response last had each id
+        self._keys: dict[str, str] = {}  # by id, until the server may give that to another object
         self._ids: dict[str, list[str]] = {}  # by key
         self._lost_ids = 0  # because the change that returns one had an unknown outcome
         self._preexisting: dict[tuple[str, str], set[str]] = {}  # by read and path
@@ -42,6 +43,7 @@ class ServerIds:
         self._lost_ids += bool(declared.ids) and response.outcome.is_in_doubt
         if declared.ids and response.outcome is ChangeOutcome.ACCEPTED:
             self._ids[key] = [str(id) for path in declared.ids for id in values_at(response.value, path)]
+            self._returned |= dict.fromkeys(self._ids[key], response.time_ns)
             self._keys |= dict.fromkeys(self._ids[key], key)
 
     def add_survey(self, survey: Mapping[Question, Replies]) -> None:
@@ -58,22 +60,29 @@ class ServerIds:
                 self._add_listing(read, replies.answers[0], existing, asked)
 
     def _add_listing(self, read: str, answer: Answer, existing: set[str], asked: set[str]) -> None:
-        """Note each of its lists that agrees with a survey which has asked for most of the listed objects."""
+        """Note each of its lists that agrees with a survey which has found most of the listed objects."""
         by_path = defaultdict(set)
         for path, id in _possible_ids(answer.value, ""):
             by_path[path].add(id)
+        newest = max(sorted(existing), key=self._returned.__getitem__, default=None)
         for path, ids in by_path.items():
-            if not self._keys:
+            if not self._returned:
                 self._preexisting[read, path] = ids
             listed = ids.difference(self._preexisting.get((read, path), ()))
-            agrees = listed & asked == existing and len(listed - self._keys.keys()) <= self._lost_ids
-            if agrees and len(existing) >= max(EXISTING_MIN, len(listed) / 2) and not self._may_be_positions(path, ids):
+            if newest not in listed or self._may_be_positions(path, ids):
+                continue
+            agrees = listed & asked <= existing and len(listed - self._returned.keys()) <= self._lost_ids
+            if agrees and len(listed & existing) >= max(EXISTING_MIN, len(listed) / 2):
                 self._lists.add((read, path))
 
     def _may_be_positions(self, path: str, values: set[str]) -> bool:
         """Until an object is deleted, its id may equal its position."""
         has_no_gap = any(values == set(map(str, range(first, first + len(values)))) for first in (0, 1))
         return has_no_gap and not path.lower().endswith(("*", *self._id_names))
+
+    def name_of(self, key: str) -> str:
+        """Return an object's id, or else its key."""
+        return next(iter(self._ids.get(key, ())), key)
 
     def names_in(self, answer: Answer, read: str) -> Iterator[tuple[str, str]]:
         """Yield the path and the key of each listed object. One whose key is unknown keeps its id."""
@@ -83,13 +92,19 @@ class ServerIds:
 
 
 def _possible_ids(value: Json, prefix: str) -> Iterator[tuple[str, str]]:
-    """Yield the keys of each table, and the elements of each list or their fields, each with its path."""
+    """Yield the keys of each table, and the values within each list, each with its path."""
     if isinstance(value, dict):
         for name, inner in value.items():
             yield f"{prefix}*", name
             yield from _possible_ids(inner, f"{prefix}{name}.")
     for element in value if isinstance(value, list) else ():
-        if isinstance(element, dict):
-            yield from ((f"{prefix}*.{name}", str(one)) for name, one in element.items() if isinstance(one, str | int))
-        else:
-            yield f"{prefix}*", str(element)
+        yield from _values_in(element, f"{prefix}*")
+
+
+def _values_in(value: Json, path: str) -> Iterator[tuple[str, str]]:
+    """An inner list is omitted, because its elements are parts of an object."""
+    if isinstance(value, dict):
+        for name, inner in value.items():
+            yield from _values_in(inner, f"{path}.{name}")
+    elif isinstance(value, str | int):
+        yield path, str(value)

@@ -4,9 +4,8 @@ from __future__ import annotations
 
 from collections import defaultdict
 
-from seatrial.checkers.answers.fields import Answer, is_within
+from seatrial.checkers.answers.fields import BLANK, Answer, is_within
 from seatrial.checkers.answers.habits import Habits
-from seatrial.checkers.answers.twin_rules import BLANK
 
 
 class Shown:

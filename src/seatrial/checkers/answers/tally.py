@@ -8,12 +8,11 @@ from collections.abc import Callable, Iterator, Sequence
 from itertools import accumulate
 from typing import Final, NamedTuple
 
-from seatrial.checkers.answers.fields import without_ids
+from seatrial.checkers.answers.fields import BLANK, without_ids
 from seatrial.checkers.answers.habits import HTTP_STATUS, Habits, not_compared
 from seatrial.checkers.answers.log import Failure, Peak, Question
 from seatrial.checkers.answers.rules import Replies
 from seatrial.checkers.answers.shown import Shown
-from seatrial.checkers.answers.twin_rules import BLANK
 from seatrial.checkers.counts import Count, CountKind
 from seatrial.checkers.problems import Omission
 

@@ -7,14 +7,13 @@ from collections.abc import Callable, Collection, Iterator, Sequence
 from itertools import product
 from typing import Final, NamedTuple
 
-from seatrial.checkers.answers.fields import ORDER, Answer, are_rounded, differences, without_ids
+from seatrial.checkers.answers.fields import BLANK, ORDER, Answer, are_rounded, differences, without_ids
 from seatrial.checkers.answers.habits import EXISTENCE
 from seatrial.checkers.answers.lives import MISSING, UNREADABLE, without_key
 from seatrial.checkers.answers.log import ChangeOutcome, Responded
 
 ACCEPTANCE: Final = "the acceptance"  # This takes the place of a path.
 BELOW: Final = "**"  # As the last step of a path, this stands for all fields below the others.
-BLANK: Final = frozenset({"null", '""', "[]", "{}", "0", '"0"', '"[]"'})
 _DIGITS: Final = re.compile(r"\d{1,40}")
 IsIgnored = Callable[[str], bool]
 

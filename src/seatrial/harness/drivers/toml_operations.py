@@ -67,10 +67,13 @@ def operations_client(system: SystemFile, base: type[Client] | None, problems: l
 def _with_ids_as_keys(operations: Sequence[Operation]) -> Iterator[Operation]:
     """Treat the id by which a read finds its object like {key}, in the requests that return it or use it."""
     ids = {field for one in operations if one.reads for field in one.fields}
+    unique = {field for one in operations if one.reads and not one.has_key for field in one.fields}
     for one in operations:
         uses_id = one.arguments is not None and not ids.isdisjoint(one.arguments.required_fields())
-        returned = sorted(field.path for field in ids if field.operation == one.name)
-        yield replace(one, has_key=True, ids=returned) if uses_id or returned else one
+        returns_id = any(field.operation == one.name for field in ids)
+        # A change that needs an id itself returns that of a part, such as a row, which other objects may have too.
+        paths = () if uses_id else sorted(field.path for field in unique if field.operation == one.name)
+        yield replace(one, has_key=True, ids=paths) if uses_id or returns_id else one
 
 
 def _operation(name: str, entry: OperationTable, system: SystemFile, base: type[Client] | None) -> Operation:

@@ -66,6 +66,8 @@ class Resolver:
         fields = {field for one in self._by_f.values() for field in one.fields}
         self._remembered = [one for one in sorted(fields) if one.operation not in self._reads]
         self._ids = {field for one in self._reads.values() for field in one.fields}  # Each names an object.
+        self._expiring = {one.name for one in self._by_f.values() if one.expires}
+        self._owners: dict[tuple[Field, str], _Memory] = {}  # of each id that the server has assigned
         self._memories: defaultdict[str | None, _Memory] = defaultdict(_Memory)
 
     def declare(self, change: Operation) -> None:
@@ -114,7 +116,17 @@ class Resolver:
         for one in self._remembered:
             if one.operation == operation.name and completion.type is OpType.OK:
                 memory.values[one] += values_at(completion.value, one.path)
+                if one.path in operation.ids:
+                    self._take_ids(one, memory)
         return completion
+
+    def _take_ids(self, id: Field, memory: _Memory) -> None:
+        """An object that may have expired stops using an id that the server has now given to this one."""
+        for value in map(str, memory.values[id]):
+            former, self._owners[id, value] = self._owners.get((id, value), memory), memory
+            has_id = value in map(str, former.values[id])
+            if former is not memory and has_id and any(former.sent[name] for name in self._expiring):
+                del former.values[id]
 
     async def _resolved(self, operation: Operation, request: Request, send: Perform) -> Request:
         if operation.arguments is None:

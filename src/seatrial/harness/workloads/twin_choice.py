@@ -6,13 +6,13 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
-from seatrial.checkers.answers.fields import Answer, field_of
+from seatrial.checkers.answers.fields import BLANK, Answer, field_of
 from seatrial.checkers.answers.habits import EXISTENCE
 from seatrial.checkers.answers.lives import without_key
 from seatrial.checkers.answers.log import ChangeOutcome
 from seatrial.checkers.answers.objects import Objects
 from seatrial.checkers.answers.originals import Original
-from seatrial.checkers.answers.twin_rules import ACCEPTANCE, BLANK, Difference, between_answers, is_possible, size_at
+from seatrial.checkers.answers.twin_rules import ACCEPTANCE, Difference, between_answers, is_possible, size_at
 from seatrial.checkers.answers.twins import Twins
 from seatrial.env import Rng
 

@@ -142,7 +142,7 @@ def test_an_expiry_does_not_mend_a_difference_between_nodes(damage, habits, verd
 
     result = judge(record_of(Brief(case_of(damage, "optional-ttl", *habits, nodes=2))), Checks())
     assert verdict_of(result) == verdict
-    assert all("expired before it had to recover" in doubt for doubt in doubts_in(result))
+    assert all("ended only because the data expired" in doubt for doubt in doubts_in(result))
 
 
 @pytest.mark.slow
@@ -158,6 +158,51 @@ def test_an_object_that_may_expire_gets_time_to_load_while_others_leave_the_list
     assert (
         verdict_of(judge(record_of(Loading(case_of("", "optional-ttl", objects=12, seed=seed))), Checks())) == verdict
     )
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("behind_s", "verdict"), [(0, "VALID"), (3, "VALID"), (1000, "UNKNOWN")])
+def test_the_expiry_of_a_row_does_not_mend_a_difference_between_nodes(behind_s, verdict):
+    class Leasing(DeclaredStore):
+        def _answer(self, node, key, shelf):
+            is_behind = node == 2 and shelf["created_at"] < self._restarted_at > now() - behind_s
+            leases = [] if is_behind or now() > shelf["created_at"] + 7 else ["a"]
+            return super()._answer(node, key, shelf) | {"leases": leases}
+
+    assert verdict_of(judge(record_of(Leasing(case_of("", "optional-ttl", nodes=2))), Checks())) == verdict
+
+
+@pytest.mark.parametrize(
+    ("habit", "damage", "errors"),
+    [
+        ("optional-ttl", "", []),
+        ("optional-ttl", "order", ["shelves: shelves"]),
+        ("declared-expiry", "", []),
+        ("declared-expiry", "field", ["shelves: shelves"]),
+    ],
+)
+def test_a_list_keeps_its_order_and_its_entries_although_some_objects_may_expire(habit, damage, errors):
+    class Summarizing(DeclaredStore):
+        async def shelves(self, client, key):
+            keys, fault = (await super().shelves(client, key))["shelves"], damage if self._restarts else ""
+            entries = [{"key": one, "size": 0 if fault == "field" else 2} for one in keys]
+            return {"shelves": entries[:: -1 if fault == "order" else 1], "total": len(keys)}
+
+    result = judge(record_of(Summarizing(case_of("", habit, objects=6))), Checks())
+    assert ([signature.error for signature in result.problems], doubts_in(result)) == (errors, [])
+
+
+@pytest.mark.parametrize(("damage", "verdict"), [("", "VALID"), ("list-lost", "INVALID")])
+def test_a_list_is_still_compared_after_a_change_without_a_key_is_in_doubt(damage, verdict):
+    class Interrupting(DeclaredStore):
+        async def change(self, name, client, key, value):
+            await super().change(name, client, key, value)
+            if name == "compact":
+                raise ConnectionResetError
+
+    result = judge(record_of(Interrupting(case_of(damage, "compaction", episode=1))), Checks())
+    assert verdict_of(result) == verdict
+    assert total(result.established, CountKind.READS_COMPARED, "shelves")
 
 
 def test_an_undeclared_habit_is_unknown_and_the_other_fields_are_still_checked():

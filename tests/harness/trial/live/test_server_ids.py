@@ -1,5 +1,6 @@
 """A list of the ids that a server assigns is compared although some objects may expire or have a change in doubt."""
 
+import re
 from dataclasses import replace
 from itertools import count
 
@@ -14,6 +15,8 @@ from seatrial.harness.trial.judge.checking import Checks, judge
 FORMS = {
     "numbers": lambda ids: ids,
     "rows": lambda ids: [{"rank": rank, "shelf_id": id} for rank, id in enumerate(ids, 1)],
+    "nested": lambda ids: [{"metadata": {"uid": id}, "rows": [{"id": 1}]} for id in ids],
+    "only some": lambda ids: [id for id in ids if id % 5],
     "table": lambda ids: {str(id): {"size": 2} for id in ids},
     "newest first": lambda ids: ids[::-1][:12],
     "beside older ones": lambda ids: [9001, 9002, *ids],
@@ -66,3 +69,10 @@ def test_a_list_must_keep_the_ids_of_the_objects_that_exist(form, damage, verdic
 )
 def test_other_numbers_are_not_taken_for_ids(form):
     assert outcome_of(Numbering(case_of("", "optional-ttl", objects=6), form)) == ("VALID", ["shelves"])
+
+
+@pytest.mark.parametrize("form", ["numbers", "rows"])
+def test_a_finding_shows_the_ids(form):
+    store = Numbering(case_of("list-lost", "optional-ttl", objects=6), FORMS[form])
+    (problem,) = judge(record_of(store), Checks()).problems.values()
+    assert re.search(r"differs \((\d+, )+\d+", problem.message)
