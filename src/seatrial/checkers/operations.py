@@ -183,7 +183,8 @@ class Operations:
             allowed.add(ANSWER_CHANGED)
         doubts = [_not_decided(one) for one in self.comparison.undecided() if one.signature.anomaly not in allowed]
         for signature, mismatch in self.comparison.unmended.items():
-            if signature.anomaly not in allowed and signature not in self.comparison.found:
+            is_decided = signature in self.comparison.found or self.comparison.expiries.explains_errors(mismatch)
+            if signature.anomaly not in allowed and not is_decided:
                 summary = summary_of(mismatch)
                 doubts.append(f"not decided: {summary}, and this may have ended only because the data expired")
         if self.record.policy is Policy.DECLARED and ANSWER_CHANGED not in allowed:

@@ -43,7 +43,7 @@ from seatrial.checkers.answers.log import (
 )
 from seatrial.checkers.answers.memory import Memory
 from seatrial.checkers.answers.objects import Objects
-from seatrial.checkers.answers.open_survey import OpenSurvey
+from seatrial.checkers.answers.open_survey import Ending, OpenSurvey
 from seatrial.checkers.answers.recurrences import Recurrences
 from seatrial.checkers.answers.rules import (
     ANSWER_CHANGED,
@@ -291,8 +291,8 @@ class Comparison:
             survey.refused[question] = replies
         if habits.is_strict and 0 < survey.refusals[question] < ATTEMPTS:  # It teaches nothing, and is retried at once.
             return
-        is_expiry = self._may_end_dispute_by_expiry(replies, habits)
-        if is_expiry and survey.longest_ns(question) >= survey.entry.patience_ns > 0:  # That mends nothing.
+        ending = self._ending_of_dispute(replies, habits)
+        if ending is Ending.EXPIRY and survey.longest_ns(question) >= survey.entry.patience_ns > 0:  # It mends nothing.
             return
         if habits.is_strict and not self.objects.has_met_fault(question.key):
             learning.from_order_on_nodes(replies, habits)
@@ -301,7 +301,7 @@ class Comparison:
         if disputes:
             survey.disputed_from_ns.setdefault(question, reading.time_ns)
         elif not replies.late:
-            survey.end_dispute(replies, LATENESS_NS + habits.settling_ns, is_expiry=is_expiry)
+            survey.end_dispute(replies, LATENESS_NS + habits.settling_ns, ending)
         survey.latest[question] = replies
         before = survey.since_ns.get(question, {})
         since_ns = survey.since_ns[question] = dict(before) if replies.late else {}
@@ -320,13 +320,19 @@ class Comparison:
         if self.policy is not Policy.DECLARED or self._survey.entry.purpose is not SurveyKind.CHECK:
             return False
         has_key = self.declared[replies.question.read].has_key
-        return self.objects.is_expiring(replies.question.key) if has_key else not self.listings.is_whole(replies)
+        return self.objects.is_expiring(replies.question.key) if has_key else self.listings.may_age()
 
-    def _may_end_dispute_by_expiry(self, replies: Replies, habits: Habits) -> bool:
-        """Return whether the mismatches of a question have disappeared, although no node has gained anything."""
-        if replies.late or replies.question not in self._survey.disputed_from_ns or not self._may_age(replies):
-            return False
-        return not (replies.has_more_than(self._survey.latest[replies.question], habits) or self._disputes(replies))
+    def _ending_of_dispute(self, replies: Replies, habits: Habits) -> Ending:
+        """Return the cause, if these replies no longer have the mismatches of the last ones."""
+        if replies.question not in self._survey.disputed_from_ns or not self._may_age(replies):
+            return Ending.RECOVERY
+        last = self._survey.latest[replies.question]
+        if replies.late or self._disputes(replies) or replies.has_more_than(last, habits):
+            return Ending.RECOVERY
+        if not habits.declared.has_key:
+            return Ending.EXPIRY if self.listings.has_lost_disputed(last, replies) else Ending.UNCLEAR
+        paths = [path for one in self._disputes(last) for path in one.differences]
+        return Ending.RECOVERY if paths and replies.has_majority_kept(last, paths) else Ending.EXPIRY
 
     def _disputes(self, replies: Replies) -> list[Mismatch]:
         """Return the mismatches that get time to disappear. An object that may expire may be loading like any other."""

@@ -15,6 +15,7 @@ from seatrial.checkers.answers import rules
 from seatrial.checkers.answers.drawn import has_reference
 from seatrial.checkers.answers.fields import Answer, are_rounded, field_of, has_risen, is_of_whole_list
 from seatrial.checkers.answers.habits import EXISTENCE, Habits, is_among
+from seatrial.checkers.answers.lives import general_error
 from seatrial.checkers.answers.log import Change, Declaration, Question
 from seatrial.checkers.answers.objects import Objects
 from seatrial.checkers.answers.rules import Finding, Mismatch, Replies
@@ -199,6 +200,12 @@ class Expiries:
 
     def _exists(self, replies: Replies) -> bool:
         return any(map(self._habits[replies.question.read].exists, replies.answers))
+
+    def explains_errors(self, mismatch: Mismatch) -> bool:
+        """Return whether twins have failed in the same way without a fault, as they may while they are removed."""
+        aged = (one for question, one in self._aged.items() if question.read == mismatch.question.read)
+        seen = {general_error(reply.error) for twin in aged for one in twin.replies for reply in one.errors.values()}
+        return bool(mismatch.errors) and all(general_error(reply.error) in seen for reply in mismatch.errors.values())
 
     def lacking_twins(self) -> list[str]:
         """Return the objects of which no twin has accepted the same changes at the same ages.

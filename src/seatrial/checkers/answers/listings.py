@@ -7,6 +7,7 @@ keep its name and its place while it exists. One of which only some fields are v
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Collection, Mapping
 from dataclasses import replace
 from functools import partial
@@ -75,17 +76,31 @@ class Listings:
         return [replace(one, named=tuple(key for key in moved if key in unexpired)) for one in found]
 
     def _of_entries(self, replies: Replies, earlier: Replies, kept: set[str], expiring: set[str]) -> list[Mismatch]:
-        """Compare the entries of the `kept` objects that both answers name, but only the places of `expiring` ones."""
+        """Compare the entries that both answers have for the `kept` objects. Of `expiring` ones, compare the order."""
         habits = self._habits[replies.question.read]
-        kept = self._named_by(earlier, kept) & self._named_by(replies, kept)
+        entries = Entries(lambda value: self._keys_in(Answer(value, UNUSED_KEY), habits))
+        before, after = (entries.count(one.answers[0].value) for one in (earlier, replies))
+        kept = {key for key in kept if before[key] == after[key] > 0}
 
-        def keys_in(value: Json) -> set[str]:
-            return {key for _, key in self._names_in(Answer(value, UNUSED_KEY), habits)}
+        def compared_part(key: str, entry: Json) -> Json:
+            if key not in kept:
+                return None
+            return self.ids.name_of(key) if key in expiring else entry
 
-        part_of = Entries(keys_in, self.ids.name_of, kept, expiring).part_of
-        found = rules.over_time(replies.showing(part_of), earlier.showing(part_of), habits)
-        expected, actual, named = earlier.answers[0], replies.answers[0], sorted(kept & expiring)
-        return [replace(one, replies=replies, expected=expected, actual=actual, named=named) for one in found]
+        newer, older = (one.showing(lambda value: entries.rewrite(value, compared_part)) for one in (replies, earlier))
+        named = sorted(kept & expiring)
+        return [replace(one, replies=replies, named=named) for one in rules.over_time(newer, older, habits)]
+
+    def may_age(self) -> bool:
+        return any(map(self._objects.is_expiring, self._objects.keys))
+
+    def has_lost_disputed(self, older: Replies, newer: Replies) -> bool:
+        """Return whether an object that may expire, and that only some nodes named, but not a minority, is gone."""
+        habits = self._habits[newer.question.read]
+        votes = Counter(key for answer in older.answers for key in self._keys_in(answer, habits))
+        remaining = {key for answer in newer.answers for key in self._keys_in(answer, habits)}
+        disputed = (key for key, count in votes.items() if len(older.answers) / 2 <= count < len(older.answers))
+        return any(key not in remaining and self._objects.is_expiring(key) for key in disputed)
 
     def _unexpired(self, earlier: Replies, survey: Mapping[Question, Replies]) -> set[str]:
         """Return the objects that may expire, but that the current survey has found."""
@@ -111,9 +126,10 @@ class Listings:
         return [*sorted(before - after), *sorted(after - before)]
 
     def _named_by(self, replies: Replies, keys: Collection[str]) -> set[str]:
-        return {
-            key for _, key in self._names_in(replies.answers[0], self._habits[replies.question.read]) if key in keys
-        }
+        return {key for key in self._keys_in(replies.answers[0], self._habits[replies.question.read]) if key in keys}
+
+    def _keys_in(self, answer: Answer, habits: Habits) -> set[str]:
+        return {key for _, key in self._names_in(answer, habits)}
 
     def _names_in(self, answer: Answer, habits: Habits) -> Names:
         names = rules.keys_in(answer, habits, self._objects.keys)

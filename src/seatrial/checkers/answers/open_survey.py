@@ -4,10 +4,19 @@ from __future__ import annotations
 
 from collections import Counter
 from dataclasses import dataclass, field
+from enum import Enum, auto
 
 from seatrial.checkers.answers.log import Question, Survey
 from seatrial.checkers.answers.rules import Replies
 from seatrial.checkers.problems import Signature
+
+
+class Ending(Enum):
+    """The causes for which the mismatches of a question can disappear."""
+
+    RECOVERY = auto()
+    EXPIRY = auto()  # The data that one node lacked may have expired on the others.
+    UNCLEAR = auto()
 
 
 @dataclass(slots=True)
@@ -50,15 +59,15 @@ class OpenSurvey:
         """Return for how long the oldest of a question's mismatches has lasted."""
         return max((self.lasted_ns(question, signature) for signature in self.since_ns[question]), default=0)
 
-    def end_dispute(self, replies: Replies, lateness_ns: int, *, is_expiry: bool) -> None:
+    def end_dispute(self, replies: Replies, lateness_ns: int, ending: Ending) -> None:
         """Note replies without a mismatch. One node may remove expired data `lateness_ns` after another."""
         from_ns = self.disputed_from_ns.pop(replies.question, None)
         if from_ns is None:
             return
         last = self.latest[replies.question]
-        if not is_expiry:
+        if ending is Ending.RECOVERY:
             self.recovered_ns = replies.time_ns
-        elif last.time_ns - from_ns > lateness_ns:
+        elif ending is Ending.EXPIRY and last.time_ns - from_ns > lateness_ns:
             self.ended_by_expiry.append(last)
 
     def unmended(self) -> list[Replies]:

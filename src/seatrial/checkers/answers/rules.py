@@ -71,6 +71,12 @@ class Replies:
             for one in filter(habits.exists, self.answers)
         )
 
+    def has_majority_kept(self, older: Replies, paths: Collection[str]) -> bool:
+        """Return whether most nodes have the values that they had at these paths, so that the others have caught up."""
+        pairs = older.by_node_with(self)
+        kept = sum(all(before.without_key(at) == after.without_key(at) for at in paths) for before, after in pairs)
+        return kept > len(pairs) / 2
+
     def showing(self, part_of: Callable[[Json], Json]) -> Replies:
         """Return the same replies with only a part of each answer."""
         replies = copy(self)

@@ -93,8 +93,10 @@ class Unfaulted:
             return []
         drifts = self._memory.over_time(replies, earlier, survey)
         changed = {path: text for one in drifts for path, text in one.differences.items()}
-        after = (replies.answers or earlier.answers)[0]
-        ageing = Ageing(earlier.answers[0], after, changed, self._age_s(replies, earlier))
+        before, after = earlier.answers[0], (replies.answers or earlier.answers)[0]
+        if drifts and drifts[0].actual:  # Only a part of a list may have been compared.
+            before, after = drifts[0].expected, drifts[0].actual
+        ageing = Ageing(before, after, changed, self._age_s(replies, earlier))
         if not habits.declared.has_key:
             self._learner.from_listing(ageing, habits, self._listings.no_longer_named(replies, earlier))
         elif EXISTENCE in changed or learning.is_refused_as_missing(replies, habits, survey):

@@ -205,6 +205,55 @@ def test_a_list_is_still_compared_after_a_change_without_a_key_is_in_doubt(damag
     assert total(result.established, CountKind.READS_COMPARED, "shelves")
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("read", ["describe", "shelves"])
+def test_a_node_that_comes_to_agree_with_the_majority_has_caught_up(read):
+    class Syncing(DeclaredStore):
+        async def describe(self, client, key):
+            return self._with_state("describe", client, await super().describe(client, key))
+
+        async def shelves(self, client, key):
+            return self._with_state("shelves", client, await super().shelves(client, key))
+
+        def _with_state(self, name, client, answer):
+            is_syncing = name == read and client.node.id == 3 and now() < self._restarted_at + 5
+            return answer if "error" in answer else answer | {"state": "syncing" if is_syncing else "ready"}
+
+    assert verdict_of(judge(record_of(Syncing(case_of("", "optional-ttl", nodes=3))), Checks())) == "VALID"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("cause", "verdict"), [("removal", "VALID"), ("restart", "UNKNOWN")])
+def test_a_read_may_fail_until_its_object_is_gone_only_if_that_of_a_twin_does(cause, verdict):
+    class Removing(DeclaredStore):
+        def _answer(self, node, key, shelf):
+            shelf["until"] = shelf["created_at"] + 7
+            if now() > shelf["created_at"] + 1.2 if cause == "removal" else shelf["created_at"] < self._restarted_at:
+                raise Failed("unavailable")
+            return super()._answer(node, key, shelf)
+
+    assert verdict_of(judge(record_of(Removing(case_of("", "optional-ttl"))), Checks())) == verdict
+
+
+@pytest.mark.slow
+@pytest.mark.full
+@pytest.mark.parametrize(
+    ("entries_of", "lines"),
+    [
+        (lambda keys: [{"shard": 0, "keys": keys[::2]}, {"shard": 1, "keys": keys[1::2]}], []),
+        (lambda keys: [{"rank": rank, "key": key} for rank, key in enumerate(keys)], ['["shelves.*.rank"]']),
+    ],
+    ids=["groups", "positions"],
+)
+def test_the_expiry_of_one_object_may_move_the_entries_of_others(entries_of, lines):
+    class Arranging(DeclaredStore):
+        async def shelves(self, client, key):
+            return {"shelves": entries_of((await super().shelves(client, key))["shelves"])}
+
+    record = record_of(Arranging(case_of("", "declared-expiry", objects=12, watch_s=SWEEP_S)))
+    assert [line.value for line in all_lines(Operations(record.observed.claims.operations).comparison)] == lines
+
+
 def test_an_undeclared_habit_is_unknown_and_the_other_fields_are_still_checked():
     result, _ = result_of(case_of("", "hits"))
     assert verdict_of(result) == "UNKNOWN"
