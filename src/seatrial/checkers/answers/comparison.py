@@ -301,7 +301,7 @@ class Comparison:
         if disputes:
             survey.disputed_from_ns.setdefault(question, reading.time_ns)
         elif not replies.late:
-            survey.end_dispute(replies, LATENESS_NS + habits.settling_ns, ending)
+            survey.end_dispute(replies, LATENESS_NS + habits.settling_ns, ending or Ending.RECOVERY)
         survey.latest[question] = replies
         before = survey.since_ns.get(question, {})
         since_ns = survey.since_ns[question] = dict(before) if replies.late else {}
@@ -322,12 +322,13 @@ class Comparison:
         has_key = self.declared[replies.question.read].has_key
         return self.objects.is_expiring(replies.question.key) if has_key else self.listings.may_age()
 
-    def _ending_of_dispute(self, replies: Replies, habits: Habits) -> Ending:
-        """Return the cause, if these replies no longer have the mismatches of the last ones."""
-        if replies.question not in self._survey.disputed_from_ns or not self._may_age(replies):
-            return Ending.RECOVERY
+    def _ending_of_dispute(self, replies: Replies, habits: Habits) -> Ending | None:
+        """Return the cause if the question had mismatches, its answer may age, and these replies have none."""
+        was_disputed = replies.question in self._survey.disputed_from_ns
+        if not (was_disputed and self._may_age(replies)) or replies.late or self._disputes(replies):
+            return None
         last = self._survey.latest[replies.question]
-        if replies.late or self._disputes(replies) or replies.has_more_than(last, habits):
+        if replies.has_more_than(last, habits):
             return Ending.RECOVERY
         if not habits.declared.has_key:
             return Ending.EXPIRY if self.listings.has_lost_disputed(last, replies) else Ending.UNCLEAR

@@ -92,10 +92,11 @@ class Listings:
         return [replace(one, replies=replies, named=named) for one in rules.over_time(newer, older, habits)]
 
     def may_age(self) -> bool:
+        """Return whether any object may expire."""
         return any(map(self._objects.is_expiring, self._objects.keys))
 
     def has_lost_disputed(self, older: Replies, newer: Replies) -> bool:
-        """Return whether an object that may expire, and that only some nodes named, but not a minority, is gone."""
+        """Return whether an object that a minority of the nodes lacked may have expired on the others since then."""
         habits = self._habits[newer.question.read]
         votes = Counter(key for answer in older.answers for key in self._keys_in(answer, habits))
         remaining = {key for answer in newer.answers for key in self._keys_in(answer, habits)}

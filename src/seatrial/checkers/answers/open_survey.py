@@ -16,7 +16,7 @@ class Ending(Enum):
 
     RECOVERY = auto()
     EXPIRY = auto()  # The data that one node lacked may have expired on the others.
-    UNCLEAR = auto()
+    UNCLEAR = auto()  # A list's entries agree again, which an expiry or a recovery may have caused.
 
 
 @dataclass(slots=True)
@@ -33,7 +33,7 @@ class OpenSurvey:
         refused: The last replies to each question, if some of them were errors.
         disputed_from_ns: For each question with mismatches, since when it has had any without a break.
         recovered_ns: The last time at which the mismatches of a question ended in a way that no expiry explains.
-        ended_by_expiry: The last replies that had a lasting mismatch, for the questions for which an expiry does.
+        ended_by_expiry: The last replies of each lasting mismatch that an expiry may have ended.
     """
 
     entry: Survey
