@@ -185,8 +185,7 @@ class Operations:
         for signature, mismatch in self.comparison.unmended.items():
             is_decided = signature in self.comparison.found or self.comparison.expiries.explains_errors(mismatch)
             if signature.anomaly not in allowed and not is_decided:
-                summary = summary_of(mismatch)
-                doubts.append(f"not decided: {summary}, and this may have ended only because the data expired")
+                doubts.append(_ended_by_expiry(mismatch))
         if self.record.policy is Policy.DECLARED and ANSWER_CHANGED not in allowed:
             doubts += (one.text for one in self._undecided_expiries())
         return doubts
@@ -319,6 +318,14 @@ class Operations:
 
 def _not_decided(mismatch: Mismatch) -> str:
     return f"not decided: {summary_of(mismatch)}, but the run could not confirm or refute that"
+
+
+def _ended_by_expiry(mismatch: Mismatch) -> str:
+    difference = summary_of(mismatch) if mismatch.errors else f"the nodes disagreed on {summary_of(mismatch)}"
+    return (
+        f"not decided: {difference}, and this may have ended only because the data expired; "
+        "to decide it, draw some TTLs that are longer than --convergence-timeout"
+    )
 
 
 def _was_accepted_again(operation: str, evidence: Evidence) -> bool:
