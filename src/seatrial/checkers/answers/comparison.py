@@ -197,7 +197,8 @@ class Comparison:
             has_time = replies.time_ns - survey.entry.time_ns < survey.entry.patience_ns
             is_disputed = any(self._needs_time(question, signature) for signature in survey.since_ns[question])
             has_just_cleared = replies.time_ns in survey.cleared_ns.get(question, {}).values()  # It may be luck.
-            if is_disputed or has_just_cleared or (has_time and (replies.late or self._serves_nothing(replies))):
+            is_unanswered = bool(replies.late) or self._serves_nothing(replies)
+            if is_disputed or has_just_cleared or (has_time and is_unanswered):
                 pending.append(question)
         return pending
 

@@ -273,7 +273,7 @@ def is_rearrangement(
     """
     columns = {path: values for path, values in one.fields.items() if field_of(path) == name and not is_ignored(path)}
     roles = {path for path, values in columns.items() if _are_roles(values)}
-    positions = {path for path in columns if all(_are_positions(side.fields.get(path, [])) for side in (one, other))}
+    positions = {path for path in columns if all(are_positions(side.fields.get(path, [])) for side in (one, other))}
     rest = [values for path, values in columns.items() if path not in positions]
     is_lone_number = len(rest) == 1 and all(map(_NUMBER.fullmatch, rest[0]))
     if not is_strict:
@@ -289,7 +289,7 @@ def _are_roles(values: list[str]) -> bool:
     return set(values) <= {"true", "false"} or (are_words and len(set(values)) < len(values))
 
 
-def _are_positions(values: list[str]) -> bool:
+def are_positions(values: list[str]) -> bool:
     return any(values == list(map(str, range(first, first + len(values)))) for first in (0, 1))
 
 

@@ -149,8 +149,10 @@ class Learner:
             return
         for path, text in ageing.differences.items():
             moved = self.moved.setdefault(Question(habits.declared.name, after.key), {})
-            place, lower = (after.node, path), after.numbers(path) if has_risen(path, after, before) else []
-            if place in moved and not (moved[place] and lower and lower != moved[place]):
+            place = after.node, path
+            lower = after.numbers(path) if has_risen(path, after, before) else []
+            counts_down = moved.get(place) and lower and lower != moved[place]
+            if place in moved and not counts_down:
                 yield path, text
             moved[place] = lower
 

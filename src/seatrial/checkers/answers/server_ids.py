@@ -10,14 +10,14 @@ from collections import defaultdict
 from collections.abc import Iterator, Mapping
 from typing import Final
 
-from seatrial.checkers.answers.fields import Answer
+from seatrial.checkers.answers.fields import Answer, are_positions
 from seatrial.checkers.answers.habits import Habits
 from seatrial.checkers.answers.log import ChangeOutcome, Declaration, Question, Responded
 from seatrial.checkers.answers.rules import Replies
 from seatrial.history import Json
 from seatrial.inputs.json_paths import values_at
 
-EXISTING_MIN: Final = 2
+EXISTING_MIN: Final = 2  # A list with a single number agrees with an id too easily.
 
 
 class ServerIds:
@@ -77,7 +77,7 @@ class ServerIds:
 
     def _may_be_positions(self, path: str, values: set[str]) -> bool:
         """Until an object is deleted, its id may equal its position."""
-        has_no_gap = any(values == set(map(str, range(first, first + len(values)))) for first in (0, 1))
+        has_no_gap = are_positions(sorted(values, key=lambda text: (len(text), text)))
         return has_no_gap and not path.lower().endswith(("*", *self._id_names))
 
     def name_of(self, key: str) -> str:

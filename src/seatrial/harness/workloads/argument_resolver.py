@@ -123,7 +123,8 @@ class Resolver:
     def _take_ids(self, id: Field, memory: _Memory) -> None:
         """An object that may have expired stops using an id that the server has now given to this one."""
         for value in map(str, memory.values[id]):
-            former, self._owners[id, value] = self._owners.get((id, value), memory), memory
+            former = self._owners.get((id, value), memory)
+            self._owners[id, value] = memory
             has_id = value in map(str, former.values[id])
             if former is not memory and has_id and any(former.sent[name] for name in self._expiring):
                 del former.values[id]
