@@ -17,6 +17,7 @@ class Edition(StrEnum):
     BASE = "0.6"  # for a system that declares none; proof of harm belongs here, even if its check is new
     V0_7 = "0.7"
     V0_8 = "0.8"
+    V0_9 = "0.9"
 
     @classmethod
     def newest(cls) -> Edition:

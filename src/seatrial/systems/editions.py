@@ -5,7 +5,7 @@ from typing import Any
 
 from seatrial.api import Driver
 
-EDITIONS = ("0.7", "0.8")  # Any other value, such as "enterprise", describes the system itself.
+EDITIONS = ("0.7", "0.8", "0.9")  # Any other value, such as "enterprise", describes the system itself.
 
 
 def clients_with(operations: type, driver: Driver, named: type[Driver]) -> Any:

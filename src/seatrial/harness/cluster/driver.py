@@ -165,7 +165,7 @@ class Driver:
     A node is the process that `start` describes and all of its descendants, including those that daemonize.
     """
 
-    # "0.8" enables the checks and requests of that edition. A class that extends a named system must set it too.
+    # "0.9" enables the checks and requests of that edition. A class that extends a named system must set it too.
     edition: str | None
     # Port name -> port number. Nodes communicate over the port `peer`.
     ports: Mapping[str, int] = {"peer": 7000}

@@ -160,7 +160,7 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     @property
     def has_earlier_operations(self) -> bool:
         """Whether a new trial of its named system would get other operations."""
-        return self.operations_edition not in (None, self.newest_operations_edition, Edition.newest().value)
+        return self.operations_edition not in (None, self.newest_operations_edition, Edition.V0_8.value)
 
     @property
     def has_search_requests(self) -> bool:
