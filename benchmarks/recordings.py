@@ -7,10 +7,10 @@ from collections.abc import Callable, Iterator
 from itertools import count, islice
 from pathlib import Path
 
-from seatrial.harness.workloads.recorded.file import FORMAT, VERSION, Header, HttpExchange, RespExchange, line_of_row
-from seatrial.harness.workloads.recorded.http_slices import Rules, http_slices_of
-from seatrial.harness.workloads.recorded.library import Understanding
-from seatrial.harness.workloads.recorded.resp_slices import resp_slices_of
+from seatrial.harness.operations.recorded.file import FORMAT, VERSION, Header, HttpExchange, RespExchange, line_of_row
+from seatrial.harness.operations.recorded.http_slices import Rules, http_slices_of
+from seatrial.harness.operations.recorded.library import Understanding
+from seatrial.harness.operations.recorded.resp_slices import resp_slices_of
 
 REQUESTS = 100_000
 

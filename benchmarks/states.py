@@ -48,7 +48,7 @@ main()
 
 def counting_source(checkout: Path, scratch: Path) -> Path:
     """Return a directory with the package of a checkout that counts its objects."""
-    if (checkout / "src/seatrial/harness/workloads/cohort.py").exists():
+    if any(checkout.glob("src/seatrial/harness/*/cohort.py")):
         return checkout / "src"
     copy = Path(shutil.copytree(checkout / "src", scratch / "src"))
     text = (copy / WATCH).read_text()

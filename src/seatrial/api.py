@@ -12,9 +12,9 @@ from seatrial.harness.cluster.driver_calls import request as http_request
 from seatrial.harness.cluster.node import Address, Node
 from seatrial.harness.faults.base import Effect, Fault
 from seatrial.harness.faults.targets import Target
+from seatrial.harness.operations.declaration import operation
 from seatrial.harness.proxy.messages.format import MessageFormat
 from seatrial.harness.workloads.base import Request
-from seatrial.harness.workloads.operations import operation
 from seatrial.harness.workloads.user_client import Client, Failed
 from seatrial.harness.workloads.user_workload import Workload
 from seatrial.text.abridging import abridged

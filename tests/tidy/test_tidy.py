@@ -53,7 +53,7 @@ MAY_IMPORT = {
     "harness.cluster": "harness.cluster.node harness.proxy",
     "harness.cluster.node": "",
     "harness.drivers": "harness.cluster harness.environments.containers harness.drivers.packages harness.workloads "
-    "harness.proxy.messages.format",
+    "harness.operations harness.proxy.messages.format",
     "harness.drivers.compose": "harness.output.assertion_files harness.cluster harness.environments.containers "
     "harness.environments.local harness.drivers harness.drivers.packages harness.proxy harness.output.rundir "
     "harness.workloads",
@@ -84,6 +84,7 @@ MAY_IMPORT = {
     "harness.drivers.registry harness.environments.spawn harness.trial harness.workloads checkers "
     "harness.environments.exact.sharing",
     "harness.faults": "harness.proxy harness.cluster harness.workloads.kafka",
+    "harness.operations": "harness.cluster.node harness.workloads checkers",
     "harness.output.assertion_files": "harness.output.rundir",
     "harness.output.explain": "harness.cluster.status harness.faults.base harness.faults.process "
     "harness.output.report.summary harness.output.report.life checkers",
@@ -93,7 +94,8 @@ MAY_IMPORT = {
     "harness.output.rundir": "",
     "harness.output.view": "harness.output.report harness.output.rundir",
     "harness.proxy": "harness.environments.local.subreaper",
-    "harness.recorder": "harness.cluster harness.drivers harness.environments.local harness.workloads",
+    "harness.recorder": "harness.cluster harness.drivers harness.environments.local harness.workloads "
+    "harness.operations",
     "harness.scripted": "harness.cluster harness.faults.base harness.workloads checkers sim.case",
     "harness.search": "harness.cluster harness.environments.exact harness.faults harness.output.record_file "
     "harness.drivers.registry harness.output.report harness.output.rundir harness.trial checkers "
@@ -101,7 +103,7 @@ MAY_IMPORT = {
     "harness.trial": "harness.output.assertion_files harness.cluster harness.environments.exact "
     "harness.drivers.registry harness.environments.registry harness.output.explain harness.faults "
     "harness.environments.local harness.output.report harness.output.rundir harness.output.record_file "
-    "harness.environments.simulated harness.drivers harness.workloads checkers sim",
+    "harness.environments.simulated harness.drivers harness.workloads harness.operations checkers sim",
     "harness.trial.runners.repeat": "harness checkers",
     "harness.trial.runners.shared_host": "harness checkers",
     "harness.trial.runners.benches": "harness checkers",
@@ -111,6 +113,7 @@ MAY_IMPORT = {
     "harness.trial.runners.shrink_command": "harness checkers",
     "harness.workloads": "harness.cluster.node harness.workloads.program checkers",
     "harness.workloads.program": "harness.cluster.node",
+    "harness.workloads.registry": "harness.cluster.node harness.workloads harness.operations checkers",
 }
 # The packages of harness.search. Each imports only those before it, and the modules beside them may import all.
 SEARCH_ORDER = ("draw", "findings", "checklist", "work", "record", "present")
@@ -130,7 +133,7 @@ STANDARD_LIBRARY_ONLY = {
 # Each of these third-party packages is confined to the listed modules.
 STANDS_IN = {
     "jinja2": {"harness.output.report.html"},
-    "hiredis": {"harness.workloads.resp.connection", "harness.recorder.resp_tap"},
+    "hiredis": {"harness.operations.resp.connection", "harness.recorder.resp_tap"},
     "click": {"cli.parser", "inputs.click_commands"},
     "prometheus_client": {"server.metrics", "harness.proxy.metrics"},
     "uvloop": {"server.process", "harness.proxy.process"},

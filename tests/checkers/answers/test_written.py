@@ -9,7 +9,7 @@ from seatrial.checkers.answers.written import Written, constants_in
 from seatrial.checkers.problems import Signature
 from seatrial.harness.drivers.toml_operations import operations_client
 from seatrial.harness.drivers.toml_schema import OperationTable, SystemFile
-from seatrial.harness.workloads.operations import operations_of
+from seatrial.harness.operations.declaration import operations_of
 
 
 def test_a_float_in_a_recorded_body_counts_as_written():

@@ -18,7 +18,7 @@ import httpx
 import pytest
 
 from seatrial.api import Address, Client, Failed, Node, Request, Rng
-from seatrial.harness.workloads.etcd.operations import EtcdOperations
+from seatrial.harness.operations.etcd.operations import EtcdOperations
 from seatrial.harness.workloads.user_client import Session
 from seatrial.history import OpType
 from seatrial.inputs.plugins import PlainError

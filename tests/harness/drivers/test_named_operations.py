@@ -12,7 +12,7 @@ import pytest
 from seatrial.api import Address, Node, Request, Rng
 from seatrial.assumptions import Edition
 from seatrial.harness.drivers.registry import by_name
-from seatrial.harness.workloads.operations_workload import OperationsWorkload
+from seatrial.harness.operations.operations_workload import OperationsWorkload
 from seatrial.history import OpType
 
 

@@ -10,8 +10,8 @@ import pytest
 
 from seatrial.api import Node, Request, Rng
 from seatrial.harness.drivers.toml_driver import TomlDriver
+from seatrial.harness.operations.declaration import operations_of
 from seatrial.harness.search.draw.trials import Space
-from seatrial.harness.workloads.operations import operations_of
 from seatrial.harness.workloads.registry import by_names
 from seatrial.history import OpType
 

@@ -5,7 +5,7 @@ import pytest
 
 from seatrial.checkers.answers.sequences import ChangeSequence, Step
 from seatrial.harness.drivers.toml_driver import TomlDriver
-from seatrial.harness.workloads.operations_workload import OperationsWorkload
+from seatrial.harness.operations.operations_workload import OperationsWorkload
 
 BASE = 'name = "s"\nedition = "0.8"\ncommand = ["true"]\nports = { peer = 7000 }\n'
 HTTP = 'endpoints = { http = "http://{peer_address}" }\n[recording]\nfile = "requests.jsonl"\nobject = "/{key}"\n'

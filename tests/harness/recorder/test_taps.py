@@ -6,12 +6,12 @@ from base64 import b64encode
 import pytest
 
 from seatrial.harness.cluster.node import Address
+from seatrial.harness.operations.recorded.file import MESSAGE_BYTES_MAX, HttpExchange, line_of_row, rows_of
+from seatrial.harness.operations.resp.connection import packed
 from seatrial.harness.recorder.credentials import Credentials
 from seatrial.harness.recorder.http_tap import HttpTap
 from seatrial.harness.recorder.relay import Recorder
 from seatrial.harness.recorder.resp_tap import RespTap
-from seatrial.harness.workloads.recorded.file import MESSAGE_BYTES_MAX, HttpExchange, line_of_row, rows_of
-from seatrial.harness.workloads.resp.connection import packed
 
 
 def fed(tap, requests, responses, size):

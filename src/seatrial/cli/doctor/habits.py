@@ -23,6 +23,8 @@ from seatrial.harness.faults.episodes import Episode, beyond_budget, plan_of
 from seatrial.harness.faults.generators.rebuilds import DOWN_US
 from seatrial.harness.faults.plan import Load, PlannedFault
 from seatrial.harness.faults.targets import Target
+from seatrial.harness.operations.operations_workload import NAME, OperationsWorkload
+from seatrial.harness.operations.twin_experiment import SWEEP_S, WATCH_S_MAX
 from seatrial.harness.output.report.console import Console
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.search.draw.cohorts import COHORTS
@@ -30,8 +32,6 @@ from seatrial.harness.trial.runners.dispatch import run_in_environment
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.trial.settings.planned import with_plan
 from seatrial.harness.trial.settings.prepared import Prepared
-from seatrial.harness.workloads.operations_workload import NAME, OperationsWorkload
-from seatrial.harness.workloads.twin_experiment import SWEEP_S, WATCH_S_MAX
 
 OBJECTS: Final = 40  # for each restart
 RESTARTS: Final = ("terminate", "kill")

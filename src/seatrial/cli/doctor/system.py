@@ -57,6 +57,7 @@ from seatrial.harness.environments.local.netns.client import unavailable as with
 from seatrial.harness.environments.registry import SIMULATED, real_environment_for
 from seatrial.harness.environments.spawn import spawn_cluster
 from seatrial.harness.faults.plan import FaultPlan
+from seatrial.harness.operations.operations_workload import OperationsWorkload
 from seatrial.harness.output.report.console import Console
 from seatrial.harness.output.report.summary import CheckerSummary, RunSummary
 from seatrial.harness.output.rundir import RunDirectory
@@ -77,7 +78,6 @@ from seatrial.harness.trial.settings.sizing import declared_workloads, with_oper
 from seatrial.harness.trial.settings.table import option_text
 from seatrial.harness.workloads.base import Workload
 from seatrial.harness.workloads.kv_register import KvWorkload
-from seatrial.harness.workloads.operations_workload import OperationsWorkload
 from seatrial.harness.workloads.recorder import Recorder
 from seatrial.harness.workloads.runner import run_final, run_workload
 from seatrial.history import Op, OpType

@@ -28,8 +28,8 @@ from seatrial.harness.cluster.errors import CannotRunHere
 from seatrial.harness.cluster.node import Address, Node
 from seatrial.harness.drivers.packages import installer
 from seatrial.harness.drivers.packages.package_managers import pip_command
-from seatrial.harness.workloads.etcd.base_operations import BaseOperations
-from seatrial.harness.workloads.etcd.operations import TIMEOUTS, EtcdOperations
+from seatrial.harness.operations.etcd.base_operations import BaseOperations
+from seatrial.harness.operations.etcd.operations import TIMEOUTS, EtcdOperations
 from seatrial.inputs.suggestions import unknown_name_message
 
 CURRENT = "3.7.5"

@@ -9,11 +9,11 @@ from pathlib import Path
 from typing import Final
 
 from seatrial.harness.drivers.toml_schema import ClientTable, HttpRequest, SystemFile
+from seatrial.harness.operations.resp.client import RespClient
+from seatrial.harness.operations.resp.connection import Login
 from seatrial.harness.workloads.described_client import FORMS, DescribedClient, RequestTemplate
 from seatrial.harness.workloads.program_client import program_client
 from seatrial.harness.workloads.registry import found
-from seatrial.harness.workloads.resp.client import RespClient
-from seatrial.harness.workloads.resp.connection import Login
 from seatrial.harness.workloads.user_client import Client
 from seatrial.inputs.plugins import file_of
 from seatrial.inputs.suggestions import unknown_name_message

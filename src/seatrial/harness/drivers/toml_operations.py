@@ -17,8 +17,9 @@ from seatrial.assumptions import Edition
 from seatrial.harness.cluster.driver_calls import TIMEOUT_STATUSES
 from seatrial.harness.drivers.toml_client import KEY_PLACEHOLDERS, VALUE_PLACEHOLDERS, unknown_placeholders
 from seatrial.harness.drivers.toml_schema import ClientTable, OperationTable, SystemFile
+from seatrial.harness.operations.arguments import Arguments
+from seatrial.harness.operations.declaration import Operation, operations_of, reference_errors, response_of, sender_of
 from seatrial.harness.workloads import program
-from seatrial.harness.workloads.arguments import Arguments
 from seatrial.harness.workloads.described_client import (
     FORMS,
     PLACEHOLDER,
@@ -29,7 +30,6 @@ from seatrial.harness.workloads.described_client import (
     text_of,
 )
 from seatrial.harness.workloads.kv_api import read_error
-from seatrial.harness.workloads.operations import Operation, operations_of, reference_errors, response_of, sender_of
 from seatrial.harness.workloads.program_client import ProgramClient
 from seatrial.harness.workloads.user_client import Client, Failed
 from seatrial.history import Json

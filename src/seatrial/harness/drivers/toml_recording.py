@@ -13,12 +13,12 @@ from msgspec import structs
 from seatrial.assumptions import Edition
 from seatrial.harness.drivers.toml_operations import Responses
 from seatrial.harness.drivers.toml_schema import ClientTable, OperationTable, RecordingTable, SystemFile
+from seatrial.harness.operations.declaration import operations_of
+from seatrial.harness.operations.recorded.http_slices import Rules
+from seatrial.harness.operations.recorded.http_source import HttpSource
+from seatrial.harness.operations.resp.source import RespSource
+from seatrial.harness.operations.sources import READ, Settings, Source, with_source
 from seatrial.harness.workloads.described_client import DescribedClient
-from seatrial.harness.workloads.operations import operations_of
-from seatrial.harness.workloads.recorded.http_slices import Rules
-from seatrial.harness.workloads.recorded.http_source import HttpSource
-from seatrial.harness.workloads.resp.source import RespSource
-from seatrial.harness.workloads.sources import READ, Settings, Source, with_source
 from seatrial.harness.workloads.user_client import Client
 
 OF_REQUESTS: Final = ("path", "method", "json", "body", "arguments", "after", "weight")  # The source decides these.

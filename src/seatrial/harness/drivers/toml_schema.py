@@ -15,10 +15,10 @@ from seatrial.assumptions import Edition
 from seatrial.harness.cluster.driver import OPERATIONS, TOTAL_CRASHES, Companion, Failpoints
 from seatrial.harness.cluster.spec import NODES_MAX
 from seatrial.harness.drivers.packages.installer import Packages
+from seatrial.harness.operations.recorded.http_source import KIND
+from seatrial.harness.operations.resp.commands import NAME
+from seatrial.harness.operations.sources import READ
 from seatrial.harness.proxy.messages.format import MessageFormat
-from seatrial.harness.workloads.recorded.http_source import KIND
-from seatrial.harness.workloads.resp.commands import NAME
-from seatrial.harness.workloads.sources import READ
 from seatrial.inputs.durations import seconds
 from seatrial.inputs.files import read_settings, toml_of
 from seatrial.inputs.structs import parse_struct

@@ -9,8 +9,8 @@ from contextlib import suppress
 from functools import lru_cache
 from typing import Final
 
-from seatrial.harness.workloads.recorded import http_values
-from seatrial.harness.workloads.recorded.http_values import Value
+from seatrial.harness.operations.recorded import http_values
+from seatrial.harness.operations.recorded.http_values import Value
 
 REDACTED: Final = "REDACTED"
 _SECRET: Final = re.compile(

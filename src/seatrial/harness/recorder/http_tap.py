@@ -13,8 +13,8 @@ from typing import Final
 import h11
 import httpx
 
+from seatrial.harness.operations.recorded.file import MESSAGE_BYTES_MAX, HttpExchange
 from seatrial.harness.recorder.credentials import Credentials
-from seatrial.harness.workloads.recorded.file import MESSAGE_BYTES_MAX, HttpExchange
 
 # These describe the connection or the client, and not the request.
 NOT_REPLAYED: Final = frozenset(

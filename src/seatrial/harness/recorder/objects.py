@@ -7,9 +7,9 @@ from collections.abc import Sequence
 from typing import Final
 from urllib.parse import unquote
 
-from seatrial.harness.workloads.recorded.file import HttpExchange
-from seatrial.harness.workloads.recorded.http_slices import KEY, creations_by, is_accepted_change, objection_to
-from seatrial.harness.workloads.recorded.http_values import segments_of
+from seatrial.harness.operations.recorded.file import HttpExchange
+from seatrial.harness.operations.recorded.http_slices import KEY, creations_by, is_accepted_change, objection_to
+from seatrial.harness.operations.recorded.http_values import segments_of
 
 PATHS_MAX: Final = 6
 SHARE_MIN: Final = 0.02  # of the requests at the most frequent path

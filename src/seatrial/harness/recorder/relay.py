@@ -13,10 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from seatrial.harness.cluster.node import Address
-from seatrial.harness.recorder.credentials import Credentials
-from seatrial.harness.recorder.http_tap import HttpTap
-from seatrial.harness.recorder.resp_tap import Answered, KeyFinder, RespTap
-from seatrial.harness.workloads.recorded.file import (
+from seatrial.harness.operations.recorded.file import (
     FILE_BYTES_MAX,
     FORMAT,
     VERSION,
@@ -24,6 +21,9 @@ from seatrial.harness.workloads.recorded.file import (
     HttpExchange,
     line_of_row,
 )
+from seatrial.harness.recorder.credentials import Credentials
+from seatrial.harness.recorder.http_tap import HttpTap
+from seatrial.harness.recorder.resp_tap import Answered, KeyFinder, RespTap
 from seatrial.lifetimes.cancellation import cancel_and_wait
 
 READ_BYTES: Final = 64 << 10

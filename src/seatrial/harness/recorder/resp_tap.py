@@ -9,10 +9,10 @@ from contextlib import suppress
 from typing import Any, Final, NamedTuple
 
 from seatrial.harness.cluster.node import Address
-from seatrial.harness.workloads.recorded.file import MESSAGE_BYTES_MAX, RespExchange
-from seatrial.harness.workloads.resp.commands import NAME, Description
-from seatrial.harness.workloads.resp.connection import INCOMPLETE, Connection, Login, is_error, new_parser
-from seatrial.harness.workloads.resp.words import line_of
+from seatrial.harness.operations.recorded.file import MESSAGE_BYTES_MAX, RespExchange
+from seatrial.harness.operations.resp.commands import NAME, Description
+from seatrial.harness.operations.resp.connection import INCOMPLETE, Connection, Login, is_error, new_parser
+from seatrial.harness.operations.resp.words import line_of
 from seatrial.inputs.plugins import PlainError
 
 ID_BYTES_MAX: Final = 100

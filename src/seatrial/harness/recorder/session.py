@@ -19,12 +19,12 @@ from seatrial.harness.drivers.toml_client import login_of
 from seatrial.harness.drivers.toml_schema import SystemFile, load
 from seatrial.harness.environments.local.cluster import ProcessCluster
 from seatrial.harness.environments.local.primary import primary_of
+from seatrial.harness.operations.recorded.file import FILE_BYTES_MAX
+from seatrial.harness.operations.resp.commands import describe
+from seatrial.harness.operations.resp.connection import Connection
 from seatrial.harness.recorder.relay import Recorder
 from seatrial.harness.recorder.resp_tap import KeyFinder
 from seatrial.harness.recorder.summary import summary_of
-from seatrial.harness.workloads.recorded.file import FILE_BYTES_MAX
-from seatrial.harness.workloads.resp.commands import describe
-from seatrial.harness.workloads.resp.connection import Connection
 from seatrial.inputs.plugins import PlainError
 from seatrial.text.terminal import printable
 from seatrial.text.wording import plural

@@ -11,11 +11,11 @@ from typing import Final
 
 from seatrial.harness.drivers.toml_recording import omitted_in, rules_of
 from seatrial.harness.drivers.toml_schema import SystemFile
+from seatrial.harness.operations.recorded.file import HttpExchange, rows_of
+from seatrial.harness.operations.recorded.http_slices import http_slices_of
+from seatrial.harness.operations.recorded.resp_slices import resp_slices_of
+from seatrial.harness.operations.recorded.summary import summary_rows
 from seatrial.harness.recorder.objects import object_paths
-from seatrial.harness.workloads.recorded.file import HttpExchange, rows_of
-from seatrial.harness.workloads.recorded.http_slices import http_slices_of
-from seatrial.harness.workloads.recorded.resp_slices import resp_slices_of
-from seatrial.harness.workloads.recorded.summary import summary_rows
 
 LABEL_WIDTH: Final = 10
 

@@ -11,6 +11,8 @@ from seatrial.assumptions import Edition
 from seatrial.checkers.base import Checker
 from seatrial.checkers.txn.levels import canonical
 from seatrial.checkers.weak_registers import REGISTER_LEVELS
+from seatrial.harness.operations.declaration import operations_of
+from seatrial.harness.operations.operations_workload import OperationsWorkload, policy_of
 from seatrial.harness.workloads import gossip
 from seatrial.harness.workloads.bad_answers import TolerantWorkload
 from seatrial.harness.workloads.bank import Bank
@@ -24,8 +26,6 @@ from seatrial.harness.workloads.kafka.log import LogWorkload, ReadFrom
 from seatrial.harness.workloads.kafka.transactions import TransactionsWorkload
 from seatrial.harness.workloads.kv_register import SET, KvWorkload
 from seatrial.harness.workloads.list_append import Txn
-from seatrial.harness.workloads.operations import operations_of
-from seatrial.harness.workloads.operations_workload import OperationsWorkload, policy_of
 from seatrial.harness.workloads.program import split_command
 from seatrial.harness.workloads.program_client import program_client
 from seatrial.harness.workloads.queues import Queue, Stream

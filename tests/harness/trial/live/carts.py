@@ -11,6 +11,7 @@ from seatrial.env import RealClock, Rng
 from seatrial.harness.faults.episodes import Episode, plan_of
 from seatrial.harness.faults.plan import FaultPlan, Load, PlannedFault
 from seatrial.harness.faults.targets import Target
+from seatrial.harness.operations.operations_workload import OperationsWorkload
 from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.trial.judge.result import Result
 from seatrial.harness.trial.live.collected import Collected
@@ -19,7 +20,6 @@ from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.trial.settings.planned import with_plan
 from seatrial.harness.trial.shrinking.attempts import Attempt
 from seatrial.harness.workloads.lean_http import LeanHttp
-from seatrial.harness.workloads.operations_workload import OperationsWorkload
 from seatrial.harness.workloads.recorder import Recorder
 from seatrial.history import FaultEvent
 from seatrial.sim import simulate

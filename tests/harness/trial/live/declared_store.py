@@ -15,10 +15,10 @@ from seatrial.api import Client, Failed
 from seatrial.assumptions import Edition
 from seatrial.checkers.answers.proposals import all_lines
 from seatrial.checkers.operations import Operations
+from seatrial.harness.operations.arguments import Arguments
+from seatrial.harness.operations.declaration import Operation, operations_of
+from seatrial.harness.operations.twin_experiment import SWEEP_S
 from seatrial.harness.trial.judge.checking import Checks, judge
-from seatrial.harness.workloads.arguments import Arguments
-from seatrial.harness.workloads.operations import Operation, operations_of
-from seatrial.harness.workloads.twin_experiment import SWEEP_S
 
 HABITS = (
     *base.HABITS,

@@ -19,6 +19,8 @@ from seatrial.checkers.answers.log import Policy
 from seatrial.checkers.problems import Signature
 from seatrial.env import RealClock, Rng
 from seatrial.harness.cluster.status import UP, NodeStatus
+from seatrial.harness.operations.declaration import Operation
+from seatrial.harness.operations.operations_workload import OperationsWorkload, policy_of
 from seatrial.harness.trial.judge.checking import Checks, judge
 from seatrial.harness.trial.judge.run_record import Observations, RunRecord
 from seatrial.harness.trial.live.checks import LiveChecks, When
@@ -26,8 +28,6 @@ from seatrial.harness.trial.live.collected import Collected
 from seatrial.harness.trial.live.context import RunContext
 from seatrial.harness.trial.live.status_poller import StatusPoll
 from seatrial.harness.workloads.lean_http import LeanHttp
-from seatrial.harness.workloads.operations import Operation
-from seatrial.harness.workloads.operations_workload import OperationsWorkload, policy_of
 from seatrial.harness.workloads.recorder import Recorder
 from seatrial.history import FaultEvent
 from seatrial.sim import simulate

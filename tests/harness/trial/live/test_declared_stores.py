@@ -17,9 +17,9 @@ from seatrial.checkers.answers.proposals import all_lines
 from seatrial.checkers.counts import CountKind, total
 from seatrial.checkers.operations import Operations
 from seatrial.checkers.problems import UNDECLARED_HABIT, OmissionKind
+from seatrial.harness.operations.arguments import Arguments
+from seatrial.harness.operations.twin_experiment import SWEEP_S
 from seatrial.harness.trial.judge.checking import Checks, judge
-from seatrial.harness.workloads.arguments import Arguments
-from seatrial.harness.workloads.twin_experiment import SWEEP_S
 
 STORES = int(os.environ.get("SEATRIAL_TEST_STORES", len(HABITS) * len(DAMAGES)))
 SLICE = 100

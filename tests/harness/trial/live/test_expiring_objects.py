@@ -14,10 +14,10 @@ from seatrial.assumptions import Edition
 from seatrial.checkers.answers.proposals import all_lines
 from seatrial.checkers.operations import Operations
 from seatrial.harness.faults.registry import by_name
+from seatrial.harness.operations import change_choice, cohort
+from seatrial.harness.operations.arguments import Arguments
+from seatrial.harness.operations.declaration import Operation
 from seatrial.harness.trial.judge.checking import Checks, judge
-from seatrial.harness.workloads import change_choice, cohort
-from seatrial.harness.workloads.arguments import Arguments
-from seatrial.harness.workloads.operations import Operation
 
 
 class Tables(Store):

@@ -13,9 +13,9 @@ from seatrial.assumptions import Edition
 from seatrial.checkers.answers.log import Retried
 from seatrial.checkers.answers.proposals import all_lines
 from seatrial.checkers.operations import Operations
+from seatrial.harness.operations.declaration import Operation
+from seatrial.harness.operations.twin_experiment import LATE_DATA_S
 from seatrial.harness.trial.judge.checking import Checks, judge
-from seatrial.harness.workloads.operations import Operation
-from seatrial.harness.workloads.twin_experiment import LATE_DATA_S
 
 
 class Tables(Store):

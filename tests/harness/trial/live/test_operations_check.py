@@ -15,10 +15,10 @@ from seatrial.checkers.problems import OmissionKind
 from seatrial.env import RealClock, Rng
 from seatrial.harness.cluster.driver import NoAnswer
 from seatrial.harness.cluster.driver_calls import ask, fetch
+from seatrial.harness.operations.operations_workload import OperationsWorkload
 from seatrial.harness.trial.live.collected import Collected
 from seatrial.harness.trial.live.operations_check import OperationsCheck
 from seatrial.harness.workloads.lean_http import LeanHttp
-from seatrial.harness.workloads.operations_workload import OperationsWorkload
 from seatrial.harness.workloads.recorder import Recorder
 from seatrial.history import FaultEvent, History
 from seatrial.sim import simulate

@@ -14,9 +14,9 @@ from tests.harness.trial.live.journals import DAMAGES, HABITS, Journals, Journal
 from seatrial.api import Failed, operation
 from seatrial.checkers.answers.log import Policy, Twinned
 from seatrial.checkers.answers.sequences import ChangeSequence, Step, Timing
+from seatrial.harness.operations.operation_requests import key_of
 from seatrial.harness.trial.shrinking.attempts import Bench
 from seatrial.harness.trial.shrinking.sequences import cases_of, is_explained, shrink_sequences
-from seatrial.harness.workloads.operation_requests import key_of
 
 STORES = int(os.environ.get("SEATRIAL_TEST_STORES", "200")) // 10
 CREATE, FLAG = Step("create", {}), Step("flag", {})

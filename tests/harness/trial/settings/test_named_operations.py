@@ -6,6 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from seatrial.checkers.problems import Harm
+from seatrial.harness.operations.sources import Sourced
 from seatrial.harness.search.draw.cohorts import cohort_trial
 from seatrial.harness.search.draw.trials import Space
 from seatrial.harness.search.findings.stored_findings import StoredCause, StoredFinding
@@ -15,7 +16,6 @@ from seatrial.harness.trial.settings.named_operations import driver_of
 from seatrial.harness.trial.settings.resolver import resolve
 from seatrial.harness.trial.shrinking.reproduction import Reproduction
 from seatrial.harness.trial.shrinking.sequences import changes_of
-from seatrial.harness.workloads.sources import Sourced
 
 ETCD = {"system": "etcd", "workloads": ("operations",)}
 CAUSE = StoredCause(harm=Harm.DATA, anomaly="answer-changed")

@@ -3,8 +3,8 @@
 from tests.harness.trial.live.carts import Carts
 
 from seatrial.checkers.answers.sequences import Step
+from seatrial.harness.operations.declaration import operations_of
 from seatrial.harness.trial.shrinking.sequence_edits import Draft, simpler_drafts
-from seatrial.harness.workloads.operations import operations_of
 
 ADD = Step("add", {"price": 90, "wrapped": True})
 

@@ -14,12 +14,12 @@ from seatrial.checkers.answers.sequences import Severity, Step, Timing
 from seatrial.env import Rng
 from seatrial.fault_traits import Trait
 from seatrial.harness.faults.upgrade_plans import UPGRADE
+from seatrial.harness.operations.cohort import Cohort
+from seatrial.harness.operations.cohort_sender import CohortSender
+from seatrial.harness.operations.operations_workload import OperationsWorkload
+from seatrial.harness.operations.twin_experiment import TwinExperiment
 from seatrial.harness.workloads.base import Endpoint
-from seatrial.harness.workloads.cohort import Cohort
-from seatrial.harness.workloads.cohort_sender import CohortSender
-from seatrial.harness.workloads.operations_workload import OperationsWorkload
 from seatrial.harness.workloads.recorder import Recorder
-from seatrial.harness.workloads.twin_experiment import TwinExperiment
 from seatrial.history import FaultEvent
 from seatrial.lifetimes.cancellation import cancel_and_wait
 

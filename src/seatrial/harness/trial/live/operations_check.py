@@ -26,10 +26,10 @@ from seatrial.harness.faults.operations import UNANSWERED, has_timed_out
 from seatrial.harness.faults.plan import SECOND_US, FaultPlan, PlannedFault
 from seatrial.harness.faults.registry import by_name
 from seatrial.harness.faults.targets import Target
+from seatrial.harness.operations.operations_workload import OperationsWorkload
 from seatrial.harness.trial.live.cohort_check import CohortCheck
 from seatrial.harness.trial.live.collected import Collected
 from seatrial.harness.workloads.base import Endpoint, Request, Workload
-from seatrial.harness.workloads.operations_workload import OperationsWorkload
 from seatrial.history import FaultEvent, OpType
 
 PAUSE_S: Final = 0.1

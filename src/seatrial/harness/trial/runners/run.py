@@ -34,6 +34,7 @@ from seatrial.harness.faults.generators.plain import has_many_writes
 from seatrial.harness.faults.plan import PlannedFault, parse_kinds
 from seatrial.harness.faults.registry import by_name
 from seatrial.harness.faults.targets import Target
+from seatrial.harness.operations.operations_workload import OperationsWorkload
 from seatrial.harness.output.record_file import FileHistory, RecordFile
 from seatrial.harness.output.report.console import Console
 from seatrial.harness.output.rundir import RecordWriter, RunDirectory, client_log_of, writing
@@ -70,7 +71,6 @@ from seatrial.harness.trial.settings.sizing import (
     with_generated,
 )
 from seatrial.harness.workloads.base import Endpoint, Workload
-from seatrial.harness.workloads.operations_workload import OperationsWorkload
 from seatrial.harness.workloads.recorder import Recorder
 from seatrial.history import Assertion, FaultEvent, History, Json, Op, StatusSample
 from seatrial.lifetimes import cancellation

@@ -13,10 +13,10 @@ from msgspec.structs import replace
 
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.drivers import registry as systems
+from seatrial.harness.operations.resp.source import RespSource
+from seatrial.harness.operations.sources import with_source
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.workloads.registry import Settings
-from seatrial.harness.workloads.resp.source import RespSource
-from seatrial.harness.workloads.sources import with_source
 from seatrial.harness.workloads.user_client import Client
 
 

@@ -18,6 +18,7 @@ from seatrial.harness.environments.local.cluster import ProcessCluster
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.faults.registry import by_name
 from seatrial.harness.faults.roles import unknown_service
+from seatrial.harness.operations.operations_workload import OperationsWorkload
 from seatrial.harness.trial.settings.deletions import allow_deletions
 from seatrial.harness.trial.settings.episode_load import enable_probes
 from seatrial.harness.trial.settings.model import BadTrial, Trial
@@ -26,7 +27,6 @@ from seatrial.harness.trial.settings.sizing import has_digests, plan_for, worklo
 from seatrial.harness.workloads.base import Workload
 from seatrial.harness.workloads.kv_register import FEW_LAST_KEYS, KvWorkload
 from seatrial.harness.workloads.lean_http import LeanHttp, SpareConnections
-from seatrial.harness.workloads.operations_workload import OperationsWorkload
 from seatrial.harness.workloads.registry import by_names, check_at_level, set_load
 from seatrial.harness.workloads.user_workload import UserWorkload
 from seatrial.inputs import plugins

@@ -10,11 +10,11 @@ from seatrial.checkers.answers.log import Faulted, Sent
 from seatrial.checkers.answers.sequences import Step
 from seatrial.checkers.operations import OperationsRecord
 from seatrial.checkers.problems import Signature
+from seatrial.harness.operations.declaration import Operation
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.trial.shrinking.attempts import Attempt, Limits, Steps
 from seatrial.harness.trial.shrinking.sequence_edits import Draft, simpler_drafts
 from seatrial.harness.trial.shrinking.sequences import changes_of, trial_with
-from seatrial.harness.workloads.operations import Operation
 
 
 def bisect_cohort(trial: Trial, record: OperationsRecord, signature: Signature, limits: Limits) -> Steps[list[Attempt]]:

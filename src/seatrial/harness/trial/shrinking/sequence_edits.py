@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 from msgspec import structs
 
 from seatrial.checkers.answers.sequences import ChangeSequence, Step, Timing
-from seatrial.harness.workloads.operations import Operation
+from seatrial.harness.operations.declaration import Operation
 from seatrial.history import Json
 
 SHORT: Final = 9  # A longer sequence first loses whole stretches.

@@ -21,14 +21,14 @@ from seatrial.harness.faults.episodes import FAILOVERS, Episode, episodes_of, is
 from seatrial.harness.faults.operations import Maintenance
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.faults.targets import Target
+from seatrial.harness.operations.declaration import Operation
+from seatrial.harness.operations.operation_requests import key_of
+from seatrial.harness.operations.operations_workload import OperationsWorkload
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.trial.settings.planned import with_plan
 from seatrial.harness.trial.settings.prepared import Prepared
 from seatrial.harness.trial.shrinking.attempts import Attempt, Bench, Limits, Steps
 from seatrial.harness.trial.shrinking.sequence_edits import SHORT, Draft, Edit, simpler_drafts
-from seatrial.harness.workloads.operation_requests import key_of
-from seatrial.harness.workloads.operations import Operation
-from seatrial.harness.workloads.operations_workload import OperationsWorkload
 
 ROUNDS_MAX: Final = 10
 ROUNDS_FOR_VALUES: Final = 2  # So many rounds in a row may pass without a shorter sequence.

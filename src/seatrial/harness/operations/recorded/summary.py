@@ -1,0 +1,40 @@
+"""Describes the objects and the kinds of request that a search finds in a recording."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+from textwrap import fill
+from typing import Final
+
+from seatrial.harness.operations.recorded.library import Understanding
+from seatrial.harness.operations.sources import Row
+from seatrial.text.wording import plural
+
+TEXT_WIDTH: Final = 68
+NO_OBJECTS: Final = 'none was found; under [recording], set `object` to the path of one, such as "/tables/{key}"'
+
+
+def summary_rows(path: Path, found: Understanding, objects: Sequence[str] | None = None) -> Iterator[Row]:
+    """`objects` are the paths of the objects. A recording of RESP has none."""
+    is_http = objects is not None
+    yield Row("recorded", f"{plural(found.requests, 'request')} in {path}")
+    place = f" at {', '.join(objects)}" if objects else ""
+    yield Row("objects", f"{found.objects:,}{place}" if found.objects or not is_http else NO_OBJECTS)
+    for label, counts in (("changes", found.changes), ("reads", found.reads)):
+        if counts:
+            yield Row(label, _with_counts(counts) if is_http else _names(counts))
+    if found.omitted:
+        yield Row("omitted", "\n".join(f"{count:,} that {reason}" for reason, count in found.omitted.most_common()))
+
+
+def _with_counts(counts: Counter[str]) -> str:
+    width = max(map(len, counts))
+    return "\n".join(f"{kind:{width}}  {count:6,}" for kind, count in counts.most_common())
+
+
+def _names(counts: Counter[str]) -> str:
+    """No line ends within the name of a subcommand."""
+    names = ", ".join(name.replace(" ", "\0") for name in sorted(counts))
+    return fill(names, TEXT_WIDTH, break_on_hyphens=False).replace("\0", " ")
