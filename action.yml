@@ -52,7 +52,7 @@ runs:
         mkdir -p "$RUNNER_TEMP/seatrial-bin"
         ln -sf "$RUNNER_TEMP/seatrial-venv/bin/seatrial" "$RUNNER_TEMP/seatrial-bin/"
         echo "$RUNNER_TEMP/seatrial-bin" >> "$GITHUB_PATH"
-        name='from seatrial.harness.environments.exact.build import engine_name; print(engine_name())'
+        name='from seatrial.engine.build import engine_name; print(engine_name())'
         echo "engine=$("$RUNNER_TEMP/seatrial-venv/bin/python" -I -c "$name")" >> "$GITHUB_OUTPUT"
     - id: namespaces
       name: Allow the user namespaces that exact replay requires

@@ -15,8 +15,8 @@ import tempfile
 from collections.abc import Sequence
 from pathlib import Path
 
-from seatrial.harness.environments.exact.build import built
-from seatrial.harness.environments.exact.recording import Recording
+from seatrial.engine.build import built
+from seatrial.engine.recording import Recording
 
 
 def cpu_s() -> float:

@@ -13,7 +13,7 @@ from contextlib import chdir, redirect_stdout
 from pathlib import Path
 
 from seatrial.cli.parser import run_arguments
-from seatrial.harness.environments.exact.template import templates
+from seatrial.engine.template import templates
 from seatrial.harness.output.rundir import RunDirectory
 
 ROOT = Path(__file__).resolve().parents[1]

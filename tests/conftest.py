@@ -76,8 +76,8 @@ def _collect_clients():
 @pytest.fixture(scope="session")
 def engine():
     """The path of the exact engine. The test is skipped if this host cannot run it."""
-    from seatrial.harness.environments.exact.availability import unavailable
-    from seatrial.harness.environments.exact.build import built
+    from seatrial.engine.availability import unavailable
+    from seatrial.engine.build import built
 
     if reason := unavailable():
         pytest.skip(reason)

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from seatrial.cli.tested_build import build_of
+from seatrial.engine.recording import Launch, Recording
 from seatrial.harness.cluster.driver import Driver
-from seatrial.harness.environments.exact.recording import Launch, Recording
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.settings.checkout import store_places
 from seatrial.harness.trial.settings.model import Trial

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from seatrial.harness.environments.exact.build import engine_name
+from seatrial.engine.build import engine_name
 
 yaml = pytest.importorskip("yaml")
 ROOT = Path(__file__).resolve().parents[2]

@@ -91,7 +91,7 @@ def test_the_longest_pattern_decides_and_matches_whole_names(test, expected):
     ("path", "expected"),
     [
         ("src/seatrial/harness/explore/run.py", {"explore"}),
-        ("tests/harness/environments/exact/test_bundle.py", {"engine-replay"}),
+        ("tests/engine/test_bundle.py", {"engine-replay"}),
         ("tests/harness/environments/exact/conftest.py", {"engine", "engine-replay"}),
         ("CHANGELOG.md", set()),
     ],

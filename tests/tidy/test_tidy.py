@@ -23,7 +23,7 @@ DOCUMENTS = sorted([*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md")])
 
 # These modules import nothing else from the project, and every package may import them.
 SHARED = {"env", "marks", "inputs", "text", "lifetimes", "exit_status", "history", "former_names"}
-SHARED |= {"assumptions", "fault_traits", "http_guard", "idle_leader"}
+SHARED |= {"assumptions", "fault_traits", "http_guard", "idle_leader", "cache", "errors", "frames"}
 # Allowed imports, keyed by package. The longest matching key applies, and a package may always import itself.
 MAY_IMPORT = {
     **dict.fromkeys(SHARED, ""),
@@ -32,17 +32,18 @@ MAY_IMPORT = {
     "http_guard": "inputs.addresses",
     "inputs": "text",
     "__main__": "cli.launcher",
-    "cli": "scenario applications simtest harness checkers sim server",
+    "cli": "scenario applications simtest harness checkers engine sim server",
     "cli.launcher": "cli.parser server harness.proxy",
     "cli.zoo": "harness.environments.local harness.drivers.packages harness.drivers harness.trial "
     "harness.output.report",
-    "pytest_plugin": "scenario simtest.mutants harness checkers sim",
+    "pytest_plugin": "scenario simtest.mutants harness engine checkers sim",
     "api": "harness checkers",
     "systems": "api",
     "scenario": "applications harness checkers sim",
     "applications": "harness checkers",
     "simtest": "harness checkers sim server",
     "checkers": "",
+    "engine": "checkers.base",
     "sim": "",
     "server": "",
     "server.kafka": "server.state",
@@ -65,15 +66,15 @@ MAY_IMPORT = {
     "harness.environments.containers": "harness.cluster harness.drivers.packages",
     "harness.environments.exact": "harness.cluster harness.environments.local harness.drivers.packages "
     "harness.drivers.registry harness.environments.spawn harness.drivers harness.workloads.lean_http "
-    "checkers.base sim.shim",
-    "harness.environments.exact.trial": "harness.environments.exact harness.trial harness.cluster harness.faults "
-    "harness.output.explain "
+    "checkers.base engine",
+    "harness.environments.exact.trial": "engine harness.environments.exact harness.trial harness.cluster "
+    "harness.faults harness.output.explain "
     "harness.drivers.registry harness.output.report harness.output.rundir harness.workloads "
     "checkers",
     "harness.environments.local": "harness.output.assertion_files harness.cluster harness.proxy "
     "harness.output.rundir harness.environments.containers harness.environments.local.subreaper harness.drivers",
     "harness.environments.local.subreaper": "",
-    "harness.environments.registry": "harness.cluster harness.drivers.registry harness.environments",
+    "harness.environments.registry": "engine harness.cluster harness.drivers.registry harness.environments",
     "harness.environments.simulated": "harness.cluster harness.proxy harness.drivers harness.workloads server sim",
     "harness.environments.simulated.trial": "harness.environments.simulated harness.trial "
     "harness.environments.registry harness.output.report harness.output.rundir checkers sim",
@@ -82,7 +83,7 @@ MAY_IMPORT = {
     "harness.explore": "harness.cluster harness.environments.local harness.output.report harness.output.rundir "
     "harness.drivers harness.environments.local.subreaper harness.drivers.packages harness.workloads.program "
     "harness.drivers.registry harness.environments.spawn harness.trial harness.workloads checkers "
-    "harness.environments.exact.sharing",
+    "engine.sharing",
     "harness.faults": "harness.proxy harness.cluster harness.workloads.kafka",
     "harness.operations": "harness.cluster.node harness.workloads checkers",
     "harness.output.assertion_files": "harness.output.rundir",
@@ -97,14 +98,14 @@ MAY_IMPORT = {
     "harness.recorder": "harness.cluster harness.drivers harness.environments.local harness.workloads "
     "harness.operations",
     "harness.scripted": "harness.cluster harness.faults.base harness.workloads checkers sim.case",
-    "harness.search": "harness.cluster harness.environments.exact harness.faults harness.output.record_file "
+    "harness.search": "harness.cluster engine harness.environments.exact harness.faults harness.output.record_file "
     "harness.drivers.registry harness.output.report harness.output.rundir harness.trial checkers "
     "harness.environments.registry",
-    "harness.trial": "harness.output.assertion_files harness.cluster harness.environments.exact "
+    "harness.trial": "harness.output.assertion_files harness.cluster engine harness.environments.exact "
     "harness.drivers.registry harness.environments.registry harness.output.explain harness.faults "
     "harness.environments.local harness.output.report harness.output.rundir harness.output.record_file "
     "harness.environments.simulated harness.drivers harness.workloads harness.operations checkers sim",
-    "harness.trial.runners.repeat": "harness checkers",
+    "harness.trial.runners.repeat": "harness checkers engine",
     "harness.trial.runners.shared_host": "harness checkers",
     "harness.trial.runners.benches": "harness checkers",
     "harness.trial.runners.register_trial": "harness checkers",

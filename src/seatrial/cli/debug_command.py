@@ -18,14 +18,14 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from seatrial.checkers.problems import PROCESS_CRASHED, Signature
+from seatrial.engine import messages
+from seatrial.engine.blocks.symbols import add_go_symbols
+from seatrial.engine.execution import Execution
+from seatrial.engine.inspector import CannotInspect, Inspector, gdb_command, inspecting
+from seatrial.engine.pcap import write_pcap
+from seatrial.engine.recording import Recording
+from seatrial.engine.template import templates
 from seatrial.exit_status import print_error
-from seatrial.harness.environments.exact import messages
-from seatrial.harness.environments.exact.blocks.symbols import add_go_symbols
-from seatrial.harness.environments.exact.execution import Execution
-from seatrial.harness.environments.exact.inspector import CannotInspect, Inspector, gdb_command, inspecting
-from seatrial.harness.environments.exact.pcap import write_pcap
-from seatrial.harness.environments.exact.recording import Recording
-from seatrial.harness.environments.exact.template import templates
 from seatrial.harness.environments.exact.trial.run import ExactRun, first_crash, has_postponed, lacks_tracing
 from seatrial.harness.environments.exact.trial.stored import read_trial
 from seatrial.harness.output.report.console import Console

@@ -9,11 +9,11 @@ from typing import Final
 
 import msgspec
 
+from seatrial.engine import trust
+from seatrial.engine.bundle import Bundle
+from seatrial.engine.recording import Recording
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.drivers.older_build import PROGRAM_OPTION
-from seatrial.harness.environments.exact import trust
-from seatrial.harness.environments.exact.bundle import Bundle
-from seatrial.harness.environments.exact.recording import Recording
 from seatrial.harness.environments.exact.trial.stored import changed_own_files
 from seatrial.harness.output.report.summary import load_summary
 from seatrial.harness.output.rundir import RunDirectory

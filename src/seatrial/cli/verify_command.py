@@ -18,10 +18,10 @@ from msgspec import structs
 
 from seatrial.checkers.problems import OF_STATUSES, Problem, Signature
 from seatrial.cli.tested_build import Build, build_of, with_old_program
+from seatrial.engine.template import templates
 from seatrial.env import RealClock
 from seatrial.exit_status import EXIT_STATUS, INTERRUPTED, error_object, print_error
 from seatrial.harness.drivers import registry as systems
-from seatrial.harness.environments.exact.template import templates
 from seatrial.harness.environments.exact.trial.replay import bench_of_bundle
 from seatrial.harness.output.report.summary import MalformedVerdict, RunSummary, load_summary
 from seatrial.harness.output.rundir import RunDirectory

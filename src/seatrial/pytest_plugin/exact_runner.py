@@ -13,11 +13,11 @@ from typing import Final
 
 import pytest
 
+from seatrial.engine.execution import ORDER, WORK_DIRECTORY, Settings
+from seatrial.engine.recording import Recording
 from seatrial.harness.cluster.errors import CannotRunHere
 from seatrial.harness.drivers import registry
-from seatrial.harness.environments.exact.execution import ORDER, WORK_DIRECTORY, Settings
 from seatrial.harness.environments.exact.launcher import Launcher
-from seatrial.harness.environments.exact.recording import Recording
 from seatrial.inputs.plugins import file_of
 from seatrial.pytest_plugin.settings import ClusterRequest
 

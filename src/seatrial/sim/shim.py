@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import ctypes
 import hashlib
-import os
 import shutil
 import subprocess
 import sys
@@ -17,6 +16,8 @@ import tempfile
 from importlib.resources import files
 from pathlib import Path
 from typing import Final, Protocol
+
+from seatrial.cache import cache_directory
 
 # The layout of `seatrial_shim` in shim.c.
 ACTIVE: Final = 0
@@ -41,10 +42,6 @@ class ShimUnavailable(Exception):
 
 def source() -> bytes:
     return files("seatrial.sim").joinpath("shim.c").read_bytes()
-
-
-def cache_directory() -> Path:
-    return Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "seatrial"
 
 
 def built(directory: Path | None = None) -> Path:

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from seatrial.harness.environments.exact.execution import PREPARED, WORK_DIRECTORY
+from seatrial.engine.execution import PREPARED, WORK_DIRECTORY
 
 ROWS = runpy.run_path(str(Path(__file__).with_name("table.py")))["ROWS"]
 EPISODES = {"at-rest": "{} of all nodes at rest", "idle": "{} of all idle nodes"}

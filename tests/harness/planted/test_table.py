@@ -10,10 +10,10 @@ from tests.harness.planted.table import HERE, ROWS
 from tests.harness.planted.trials import assert_search, assert_verdict, write_trial
 
 from seatrial.cli.parser import run_arguments
+from seatrial.engine.execution import WORK_DIRECTORY, Settings
+from seatrial.engine.template import templates
 from seatrial.harness.drivers import registry
-from seatrial.harness.environments.exact.execution import WORK_DIRECTORY, Settings
 from seatrial.harness.environments.exact.launcher import Launcher
-from seatrial.harness.environments.exact.template import templates
 from seatrial.harness.environments.exact.trial.run import RARE_COLLECTIONS
 from seatrial.harness.environments.registry import EXACT
 from seatrial.harness.output.rundir import RunDirectory

@@ -6,7 +6,7 @@ import pytest
 from tests.harness.search.simulated import SimulatedPool, loses_after_kill, search_in, sound
 
 from seatrial.checkers.problems import Doubt, DoubtKind
-from seatrial.harness.environments.exact.departures import ENGINE
+from seatrial.engine.departures import ENGINE
 from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.search.coordinator import CannotSearch
 from seatrial.harness.search.draw.trials import Space

@@ -8,11 +8,11 @@ import pytest
 
 from seatrial.checkers.base import Validity, Verdict
 from seatrial.checkers.stops import unspecified
+from seatrial.engine.departures import Departures
 from seatrial.env import RealClock
 from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.errors import NodeExited
 from seatrial.harness.drivers import registry
-from seatrial.harness.environments.exact.departures import Departures
 from seatrial.harness.output.report.console import Console
 from seatrial.harness.output.report.summary import load_summary
 from seatrial.harness.output.rundir import RunDirectory

@@ -7,16 +7,9 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from seatrial.errors import CannotRunHere as CannotRunHere
+from seatrial.errors import ClusterError as ClusterError
 from seatrial.harness.cluster.fatal_errors import cause_of_exit
-
-
-class ClusterError(Exception):
-    """A cluster operation failed for a reason outside the harness, such as the host or a node."""
-
-
-class CannotRunHere(ClusterError):
-    """This host cannot run what was requested. The message says what to install or change."""
-
 
 Unavailable = CannotRunHere  # the name in earlier releases
 

@@ -13,11 +13,11 @@ from enum import IntEnum
 from itertools import islice
 from typing import Final, NamedTuple
 
+from seatrial.frames import Frame
 from seatrial.harness.cluster.logs import LINE_MAX, cause_in, complaint_in
 from seatrial.harness.cluster.stack_traces import (
     TRACEBACK,
     TRACEBACK_LINKS,
-    Frame,
     frame_of_error,
     frame_of_message,
     line_of_message,

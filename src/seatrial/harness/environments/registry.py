@@ -100,7 +100,7 @@ class Exact(Local):
     has_engine = True
 
     def unavailable(self) -> str | None:
-        from seatrial.harness.environments.exact.availability import unavailable
+        from seatrial.engine.availability import unavailable
 
         return super().unavailable() or unavailable()
 

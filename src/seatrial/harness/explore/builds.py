@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from seatrial.harness.environments.exact.sharing import CODE_FILES, ELF, KEYED, keyed_digest
+from seatrial.engine.sharing import CODE_FILES, ELF, KEYED, keyed_digest
 from seatrial.harness.environments.local.linux.seccomp_confinement import OUTSIDE, Observation
 from seatrial.harness.explore.bench import Bench
 from seatrial.harness.explore.subject import Subject

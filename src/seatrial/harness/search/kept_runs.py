@@ -12,7 +12,7 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Final
 
-from seatrial.harness.environments.exact.template import templates
+from seatrial.engine.template import templates
 from seatrial.harness.environments.exact.trial.run import has_postponed, lacks_tracing
 from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.output.rundir import RunDirectory

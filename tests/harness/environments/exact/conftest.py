@@ -1,16 +1,6 @@
-import shutil
-import subprocess
-from pathlib import Path
-
 import pytest
 
-from seatrial.harness.environments.exact.blocks.cache import disassembling, table_directory
-from seatrial.harness.environments.exact.control import Request
-from seatrial.harness.environments.exact.execution import Settings, execute
-from seatrial.harness.environments.exact.surroundings import shares
-from seatrial.harness.environments.exact.template import templates
-
-PROGRAMS = Path(__file__).with_name("programs")
+from seatrial.engine.template import templates
 
 
 @pytest.fixture(scope="module")
@@ -18,34 +8,3 @@ def one_template(engine):
     """Keep the template from one run in this process to the next."""
     with templates.kept():
         yield
-
-
-@pytest.fixture(scope="session")
-def conformance(engine, tmp_path_factory):
-    program = tmp_path_factory.mktemp("programs") / "conformance"
-    compiler = shutil.which("cc") or shutil.which("gcc") or shutil.which("clang")
-    subprocess.run([compiler, "-O1", "-pthread", "-o", program, PROGRAMS / "conformance.c", "-lrt"], check=True)
-    return str(program)
-
-
-@pytest.fixture(scope="session")
-def as_node(engine, tmp_path_factory):
-    """A function that runs a command as a node, with breakpoints, and returns the execution and its output."""
-    starter = tmp_path_factory.mktemp("programs") / "as_node"
-    numbers = [f"-D{request.name}={request.value}" for request in Request]
-    subprocess.run(["cc", *numbers, "-o", starter, PROGRAMS / "as_node.c"], check=True)
-
-    def run(*command, preempt=True, stacks=False, seed=1, engine=engine, failure="", **more):
-        mode = "stacks" if stacks else "preempt" if preempt else "watch"
-        arguments = list(map(str, [starter, table_directory(), mode, *command]))
-        lines = []
-        with disassembling() as channel:
-            environment = {"PATH": "/usr/bin:/bin"}
-            settings = Settings(
-                seed=seed, shares=shares(arguments), environment=environment, disassembler=channel, **more
-            )
-            execution = execute(arguments, settings, output=lines.append, engine=engine)
-        assert execution.failure == failure
-        return execution, b"".join(lines).decode()
-
-    return run

@@ -4,8 +4,8 @@ import pytest
 
 from seatrial.checkers.base import Evidence
 from seatrial.checkers.problems import Harm
-from seatrial.harness.cluster.stack_traces import CHANNEL, CONDITION, LOCK, Frame
-from seatrial.harness.environments.exact.stacks import Occasion, Stack, Thread, waiters_of
+from seatrial.engine.stacks import Occasion, Stack, Thread, waiters_of
+from seatrial.frames import CHANNEL, CONDITION, LOCK, Frame
 from seatrial.harness.search.findings.stored_findings import StoredCause, StoredFinding
 from seatrial.harness.trial.judge.checking import Checks, judge
 from seatrial.harness.trial.judge.conditions import Claims

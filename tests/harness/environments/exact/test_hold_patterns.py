@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from seatrial.harness.environments.exact.coverage import Block, Coverage, Hold, ProgramCoverage
+from seatrial.engine.coverage import Block, Coverage, Hold, ProgramCoverage
 from seatrial.harness.environments.exact.trial.holds import (
     Place,
     Window,

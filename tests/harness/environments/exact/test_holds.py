@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 from tests import warm
 
-from seatrial.harness.environments.exact import control
-from seatrial.harness.environments.exact.execution import Settings, execute
+from seatrial.engine import control
+from seatrial.engine.execution import Settings, execute
 from seatrial.harness.environments.local.machine_faults import machine_lacks
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.trial.settings.model import BadTrial, Trial

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from seatrial.harness.environments.exact.recording import Recording
+from seatrial.engine.recording import Recording
 from seatrial.harness.environments.exact.trial.flow import read_flow
 from seatrial.harness.environments.exact.trial.run import ExactRun
 from seatrial.harness.output.explain.life.inquiry import Inquiry

@@ -12,7 +12,7 @@ import pytest
 from tests import warm
 from tests.harness import in_process
 
-from seatrial.harness.environments.exact.coverage import Coverage
+from seatrial.engine.coverage import Coverage
 
 pytestmark = [pytest.mark.slow, pytest.mark.full, pytest.mark.usefixtures("one_template")]
 
@@ -37,7 +37,7 @@ def seatrial(directory, command, *more):
 @pytest.fixture(scope="module")
 def checkout(tmp_path_factory):
     directory = tmp_path_factory.mktemp("shelf")
-    shutil.copy(Path(__file__).with_name("programs") / "shelf.c", directory)
+    shutil.copy(Path(__file__).parents[3] / "engine/programs/shelf.c", directory)
     subprocess.run(["cc", "-w", "-g", "-pthread", "-o", "shelf", "shelf.c"], cwd=directory, check=True)
     (directory / "shelf.toml").write_text(SYSTEM)
     (directory / "plan.toml").write_text(PLAN)

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 import seatrial
-from seatrial.harness.environments.exact.execution import PRIVATE, Settings, execute
+from seatrial.engine.execution import PRIVATE, Settings, execute
 from seatrial.harness.environments.local.linux.disk_faults import DiskCalls, unavailable
 from seatrial.harness.environments.local.persistence import PAGE, Mode, Tree, surviving
 from seatrial.harness.environments.local.process import Processes

@@ -9,12 +9,12 @@ import msgspec
 import pytest
 
 from seatrial.cli.debug_command import find_moment
+from seatrial.engine import trust
+from seatrial.engine.bundle import ENGINE, Bundle, Entry, Manifest, digest_of
+from seatrial.engine.execution import Execution
+from seatrial.engine.messages import EXCERPT_MESSAGES, around, read_capture
+from seatrial.engine.recording import CHECKPOINT_NS, Launch, Recording, fingerprint
 from seatrial.harness.cluster.errors import NodeExited
-from seatrial.harness.environments.exact import trust
-from seatrial.harness.environments.exact.bundle import ENGINE, Bundle, Entry, Manifest, digest_of
-from seatrial.harness.environments.exact.execution import Execution
-from seatrial.harness.environments.exact.messages import EXCERPT_MESSAGES, around, read_capture
-from seatrial.harness.environments.exact.recording import CHECKPOINT_NS, Launch, Recording, fingerprint
 from seatrial.harness.environments.exact.trial.replay import decisive_count
 from seatrial.harness.environments.exact.trial.stored import (
     has_bundled_system,

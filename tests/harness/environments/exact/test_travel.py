@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 from tests import warm
 
-from seatrial.harness.environments.exact.bundle import ENGINE, Bundle
-from seatrial.harness.environments.exact.execution import ORDER, PREPARED
-from seatrial.harness.environments.exact.recording import Recording
+from seatrial.engine.bundle import ENGINE, Bundle
+from seatrial.engine.execution import ORDER, PREPARED
+from seatrial.engine.recording import Recording
 from seatrial.harness.output.report.html import render
 from seatrial.harness.output.rundir import RunDirectory
 

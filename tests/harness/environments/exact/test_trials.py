@@ -10,7 +10,7 @@ import pytest
 from tests import warm
 from tests.harness import in_process
 
-from seatrial.harness.environments.exact.recording import Recording
+from seatrial.engine.recording import Recording
 from seatrial.harness.environments.exact.trial.run import identity_of
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.settings.model import Trial

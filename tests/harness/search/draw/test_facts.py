@@ -7,8 +7,8 @@ from msgspec import structs
 from tests.harness.search.simulated import SimulatedPool, search_in
 
 from seatrial.checkers.problems import Signature
+from seatrial.engine.departures import ENGINE
 from seatrial.env import Rng
-from seatrial.harness.environments.exact.departures import ENGINE
 from seatrial.harness.output.report.summary import CheckerSummary, RunSummary
 from seatrial.harness.search.draw.facts import Facts
 from seatrial.harness.search.findings.item_outcome import ItemOutcome, ItemState

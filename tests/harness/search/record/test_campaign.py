@@ -8,8 +8,8 @@ from tests.harness.search.made_up import BASE, accepting, failure, finished, sea
 
 from seatrial.checkers.counts import Count, CountKind
 from seatrial.checkers.problems import Omission, OmissionKind
+from seatrial.engine.coverage import Coverage, ProgramCoverage
 from seatrial.env import Rng
-from seatrial.harness.environments.exact.coverage import Coverage, ProgramCoverage
 from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.search.findings.log_lines import LoggedError
 from seatrial.harness.search.work.purposes import Retry

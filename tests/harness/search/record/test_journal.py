@@ -9,7 +9,7 @@ from tests.harness.search.simulated import BASE, SimulatedPool, accepted_loss, b
 
 from seatrial.checkers.problems import Signature
 from seatrial.checkers.recovery_audit import ACKNOWLEDGED_BY, AUDIT
-from seatrial.harness.environments.exact.coverage import Coverage, ProgramCoverage
+from seatrial.engine.coverage import Coverage, ProgramCoverage
 from seatrial.harness.output.report.summary import CheckerSummary
 from seatrial.harness.search import resuming
 from seatrial.harness.search.findings.stored_findings import encode_findings

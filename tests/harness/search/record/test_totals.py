@@ -3,7 +3,7 @@
 import pytest
 from tests.harness.search.made_up import finished, searched
 
-from seatrial.harness.environments.exact.coverage import Coverage, ProgramCoverage
+from seatrial.engine.coverage import Coverage, ProgramCoverage
 
 
 def reaching(offset, path="/store", build="a", **more):

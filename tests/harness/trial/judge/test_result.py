@@ -6,9 +6,9 @@ import pytest
 
 from seatrial.checkers.base import Anomaly, Evidence, Validity, Verdict
 from seatrial.checkers.problems import DoubtKind, Problem, Signature
+from seatrial.engine.departures import Departures
 from seatrial.harness.cluster.errors import NodeExited
 from seatrial.harness.drivers.registry import by_name
-from seatrial.harness.environments.exact.departures import Departures
 from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.output.report.synopsis import synopsis
 from seatrial.harness.output.rundir import RunDirectory

@@ -5,7 +5,7 @@ from tests.harness.trial.judge.records import SECOND
 
 from seatrial.assumptions import Edition
 from seatrial.checkers.base import Evidence
-from seatrial.harness.environments.exact.loops import Loop, verdict_of_loops
+from seatrial.engine.loops import Loop, verdict_of_loops
 from seatrial.harness.trial.judge.checking import Checks, judge
 from seatrial.harness.trial.judge.run_record import EnvironmentRecord, Observations, RunRecord
 from seatrial.history import History, Op, OpType

@@ -4,7 +4,7 @@ import platform
 
 import pytest
 
-from seatrial.harness.environments.exact.coverage import Coverage, ProgramCoverage
+from seatrial.engine.coverage import Coverage, ProgramCoverage
 from seatrial.harness.trial.runners.coverage_command import (
     coverage_command,
     coverage_field,

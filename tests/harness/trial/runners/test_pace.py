@@ -4,7 +4,7 @@ import pytest
 
 from seatrial.checkers.base import Anomaly, Validity, Verdict
 from seatrial.checkers.problems import Doubt, DoubtKind
-from seatrial.harness.environments.exact.departures import ENGINE, Departures
+from seatrial.engine.departures import ENGINE, Departures
 from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.trial.judge.result import Result
 from seatrial.harness.trial.runners.pace import why_unsuited

@@ -37,7 +37,7 @@ def test_a_finding_is_verified_and_its_old_program_runs_from_the_bundle(tmp_path
     (tmp_path / "store.toml").write_text(
         f'name = "s"\ncommand = {json.dumps(command)}\nports.peer = 7000\nendpoints.http = "http://{{peer_address}}"'
     )
-    source = HARNESS / "environments/exact/programs/deny.c"
+    source = HARNESS.parent / "engine/programs/deny.c"
     subprocess.run(["cc", "-DDENIED=SYS_unshare", "-o", deny, source], check=True)
     seatrial("run --system store.toml --env exact --nodes 1 --faults none --duration 1s --seed 1 --out found")
     assert seatrial("verify found", deny)["answer"] == "still fails"

@@ -8,8 +8,9 @@ from dataclasses import replace
 from itertools import pairwise
 from typing import Final
 
+from seatrial.frames import Frame
 from seatrial.harness.cluster.logs import COMPLAINT
-from seatrial.harness.cluster.stack_traces import GO_FRAME, RUST_FRAME, RUST_PANIC, Frame, frame_of
+from seatrial.harness.cluster.stack_traces import GO_FRAME, RUST_FRAME, RUST_PANIC, frame_of
 from seatrial.harness.cluster.traces.trace import MESSAGE_LINES_MAX, Trace, end_of_message, own_frame
 
 _GO_PANIC: Final = re.compile(r"(?:panic|fatal error): ")

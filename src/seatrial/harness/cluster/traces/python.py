@@ -7,7 +7,8 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import Final
 
-from seatrial.harness.cluster.stack_traces import PYTHON_FRAME, TRACEBACK, TRACEBACK_LINKS, Frame, frame_of
+from seatrial.frames import Frame
+from seatrial.harness.cluster.stack_traces import PYTHON_FRAME, TRACEBACK, TRACEBACK_LINKS, frame_of
 from seatrial.harness.cluster.traces.trace import MESSAGE_LINES_MAX, Trace, end_of_message, headline_of, own_frame
 
 HEADINGS: Final = (TRACEBACK, f"Exception Group {TRACEBACK}")

@@ -7,7 +7,8 @@ from collections.abc import Iterator, Sequence
 from itertools import groupby
 from typing import Final, NamedTuple
 
-from seatrial.harness.cluster.stack_traces import JAVA_FRAME, Frame, frame_of
+from seatrial.frames import Frame
+from seatrial.harness.cluster.stack_traces import JAVA_FRAME, frame_of
 from seatrial.harness.cluster.traces.trace import MESSAGE_LINES_MAX, Trace, headline_of, own_frame
 
 JAVA_CAUSE: Final = "Caused by: "

@@ -7,7 +7,8 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from seatrial.harness.cluster.stack_traces import Frame, error_template
+from seatrial.frames import Frame
+from seatrial.harness.cluster.stack_traces import error_template
 
 MESSAGE_LINES_MAX: Final = 60
 # A line that begins like this is not a further line of a message.

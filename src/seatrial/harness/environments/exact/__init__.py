@@ -1,1 +1,1 @@
-"""Runs unmodified programs so that one seed always gives the same execution. `engine/` holds the C source."""
+"""A cluster of processes under the engine, with the harness that runs beside it."""

@@ -12,6 +12,9 @@ from typing import Any, Final
 
 import httpx
 
+from seatrial.engine.blocks.cache import table_directory
+from seatrial.engine.control import Request, control
+from seatrial.engine.execution import OMITTED_FAULTS, PREPARED, WORK_DIRECTORY
 from seatrial.env import Rng
 from seatrial.harness.cluster.connectivity import Link
 from seatrial.harness.cluster.driver import Driver
@@ -22,10 +25,7 @@ from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.drivers import registry
 from seatrial.harness.drivers.toml_schema import compile_schema
 from seatrial.harness.environments.exact import preparation
-from seatrial.harness.environments.exact.blocks.cache import table_directory
-from seatrial.harness.environments.exact.control import Request, control
 from seatrial.harness.environments.exact.cues import CueWatch
-from seatrial.harness.environments.exact.execution import OMITTED_FAULTS, PREPARED, WORK_DIRECTORY
 from seatrial.harness.environments.exact.lean_transport import LeanClient, LeanTransport
 from seatrial.harness.environments.exact.links import ExactLinks, bytes_by_link, pack_address, unix_bypasses
 from seatrial.harness.environments.exact.machines import ExactMachines

@@ -1,4 +1,4 @@
-"""The harness's side of `engine/cues.c`, which reports the messages, log lines and syncs that end a node's silence."""
+"""The harness's side of the engine's `cues.c`, which reports the messages, log lines and syncs that end a silence."""
 
 from __future__ import annotations
 
@@ -9,8 +9,8 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import Final
 
+from seatrial.engine.control import Request, control
 from seatrial.harness.cluster.cues import Cue, CueKind, Cues
-from seatrial.harness.environments.exact.control import Request, control
 
 RECORD: Final = struct.Struct("3I244s")
 RECORDS_PER_READ: Final = 64

@@ -1,4 +1,4 @@
-"""The harness's side of `engine/call_rules.c` and `engine/sites.c`, which stop a node's threads before their calls."""
+"""The harness's side of the engine's `call_rules.c` and `sites.c`, which stop a node's threads before their calls."""
 
 from __future__ import annotations
 
@@ -10,8 +10,8 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Final
 
+from seatrial.engine.control import Request, control
 from seatrial.harness.cluster.machine_faults import SITE_KINDS, HeldCall, HeldThread
-from seatrial.harness.environments.exact.control import Request, control
 
 RULE: Final = struct.Struct("4Q16s4096s4096s")
 DESCRIPTION_BYTES: Final = 512

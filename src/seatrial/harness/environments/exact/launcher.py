@@ -10,15 +10,16 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
+from seatrial.engine import packing, trust
+from seatrial.engine.blocks.cache import disassembling
+from seatrial.engine.build import built, require_platform, short_digest
+from seatrial.engine.bundle import ENGINE, OBJECTS, Bundle
+from seatrial.engine.execution import ORDER, PREPARED, Execution, Settings, execute
+from seatrial.engine.recording import Launch, Recording, fingerprint
+from seatrial.engine.sharing import Sharing
+from seatrial.engine.template import templates
 from seatrial.harness.cluster.driver import Driver
-from seatrial.harness.environments.exact import packing, preparation, surroundings, trust
-from seatrial.harness.environments.exact.blocks.cache import disassembling
-from seatrial.harness.environments.exact.build import built, require_platform, short_digest
-from seatrial.harness.environments.exact.bundle import ENGINE, OBJECTS, Bundle
-from seatrial.harness.environments.exact.execution import ORDER, PREPARED, Execution, Settings, execute
-from seatrial.harness.environments.exact.recording import Launch, Recording, fingerprint
-from seatrial.harness.environments.exact.sharing import Sharing
-from seatrial.harness.environments.exact.template import templates
+from seatrial.harness.environments.exact import preparation, surroundings
 
 
 class Launcher:

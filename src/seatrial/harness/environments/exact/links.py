@@ -12,10 +12,10 @@ from ipaddress import IPv4Address
 from itertools import permutations
 from typing import Final
 
+from seatrial.engine.control import LinkCounter, LinkSetting, Request, control
 from seatrial.harness.cluster.connectivity import Cuts, Link
 from seatrial.harness.cluster.links import CLIENTS, RESUME, SEVERING, SHARE, LinkFault, Links, count
 from seatrial.harness.cluster.node import Address, Node
-from seatrial.harness.environments.exact.control import LinkCounter, LinkSetting, Request, control
 
 CLIENTS_END: Final = 255  # the engine's number for the clients' end of a link
 EVIDENCE: Final = {

@@ -11,6 +11,7 @@ from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from pathlib import Path
 from typing import Final, Literal
 
+from seatrial.engine.control import DiskSetting, Request, control
 from seatrial.env import Rng
 from seatrial.harness.cluster.file_corruption import Damage, damaged
 from seatrial.harness.cluster.machine_faults import (
@@ -24,7 +25,6 @@ from seatrial.harness.cluster.machine_faults import (
     PowerCut,
 )
 from seatrial.harness.environments.exact import holds
-from seatrial.harness.environments.exact.control import DiskSetting, Request, control
 from seatrial.harness.environments.exact.power import lose_writes
 from seatrial.lifetimes.cancellation import finish_all
 

@@ -1,4 +1,4 @@
-"""Starts a node below `engine/subreaper.c`, and asks the engine for its processes.
+"""Starts a node below `engine/native/subreaper.c`, and asks the engine for its processes.
 
 A fork of the harness, and a look at /proc, each cost more under the engine than many requests do.
 """
@@ -13,8 +13,8 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
+from seatrial.engine.control import Request, control
 from seatrial.harness.cluster.errors import CannotRunHere
-from seatrial.harness.environments.exact.control import Request, control
 from seatrial.harness.environments.local.node_tree import NodeTree, read_main_pid
 from seatrial.harness.environments.local.process import Processes
 from seatrial.harness.environments.local.process_tree import ProcessInfo

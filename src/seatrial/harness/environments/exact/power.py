@@ -11,11 +11,11 @@ from enum import IntEnum
 from pathlib import Path
 from typing import IO, Final, NamedTuple
 
-from seatrial.harness.environments.exact.control import Request, control
+from seatrial.engine.control import Request, control
 from seatrial.harness.environments.local.persistence import PAGE, File, Operation, pages_of
 from seatrial.harness.environments.local.unsynced import UnsyncedFile, writable
 
-# These three are defined in `engine/power.c`.
+# These three are defined in `engine/native/power.c`.
 LAST_SYNC: Final = struct.Struct("Q")
 HEADER: Final = struct.Struct("7Q")
 Kind = IntEnum("Kind", "WRITE DURABLE_WRITE TRUNCATION", start=0)

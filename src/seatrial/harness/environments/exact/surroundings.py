@@ -15,17 +15,15 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-import seatrial
+from seatrial.cache import cache_directory
+from seatrial.engine.build import short_digest
+from seatrial.engine.cache_lock import making
+from seatrial.engine.execution import HOME
+from seatrial.engine.sharing import INHERITED, PACKAGE
 from seatrial.harness.cluster.errors import CannotRunHere
 from seatrial.harness.drivers.packages import installer
 from seatrial.harness.environments.exact import bytecode_reuse
-from seatrial.harness.environments.exact.build import short_digest
-from seatrial.harness.environments.exact.cache_lock import making
-from seatrial.harness.environments.exact.execution import HOME
-from seatrial.sim.shim import cache_directory
 
-# The variables through which programs and libraries are found.
-INHERITED: Final = ("PATH", "PYTHONPATH", "LD_LIBRARY_PATH", "CLASSPATH", "JAVA_HOME", "NODE_PATH", "SEATRIAL_ETCD")
 FIXED: Final = {
     "HOME": HOME,
     "USER": "nobody",
@@ -35,7 +33,6 @@ FIXED: Final = {
     "PYTHONHASHSEED": "0",
     "PYTHONDONTWRITEBYTECODE": "1",
 }
-PACKAGE: Final = Path(seatrial.__file__).parent
 COMPILE_TIMEOUT_S: Final = 300
 
 

@@ -9,9 +9,9 @@ from typing import Final
 import msgspec
 
 from seatrial.checkers.problems import Doubt, DoubtKind, Harm, Problem
+from seatrial.engine.coverage import Coverage
+from seatrial.engine.departures import ENGINE
 from seatrial.harness.cluster.logs import LINE_MAX, message_of
-from seatrial.harness.environments.exact.coverage import Coverage
-from seatrial.harness.environments.exact.departures import ENGINE
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.output.report.summary import RunSummary, Story
 from seatrial.harness.output.rundir import RunDirectory

@@ -19,7 +19,7 @@ from msgspec import structs
 
 from seatrial.checkers.problems import Signature
 from seatrial.checkers.recovery_audit import ACKNOWLEDGED_BY
-from seatrial.harness.environments.exact.coverage import Coverage
+from seatrial.engine.coverage import Coverage
 from seatrial.harness.output.report.summary import RunSummary, Story
 from seatrial.harness.search.checklist.items import PlannedItem
 from seatrial.harness.search.findings.examination import Examination

@@ -10,7 +10,7 @@ from typing import Final
 from msgspec import structs
 
 from seatrial.checkers.counts import Count, added_up
-from seatrial.harness.environments.exact.coverage import Coverage
+from seatrial.engine.coverage import Coverage
 from seatrial.harness.search.record.journal import Ran
 from seatrial.harness.search.record.result import Situations
 

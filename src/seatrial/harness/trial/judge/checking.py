@@ -35,10 +35,11 @@ from seatrial.checkers.problems import (
 from seatrial.checkers.raft_invariants import RaftInvariants
 from seatrial.checkers.replica_equality import ReplicaEquality
 from seatrial.checkers.stops import Stop, StopKind
+from seatrial.engine.departures import ENGINE
+from seatrial.frames import LOCK, Waiters
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.cluster.errors import NodeExited
-from seatrial.harness.cluster.stack_traces import LOCK, CrashSite, Waiters
-from seatrial.harness.environments.exact.departures import ENGINE
+from seatrial.harness.cluster.stack_traces import CrashSite
 from seatrial.harness.trial.judge.causes import with_causes
 from seatrial.harness.trial.judge.conditions import ASSUMPTIONS, Assessment, Claims, assess
 from seatrial.harness.trial.judge.cross_check import (

@@ -18,13 +18,10 @@ from seatrial.assumptions import Assumption, Check, Edition
 from seatrial.checkers.assumed import with_advice
 from seatrial.checkers.problems import THREAD_DIED, Omission, OmissionKind, Problem, Signature
 from seatrial.fault_traits import Trait
+from seatrial.frames import Frame
 from seatrial.harness.cluster.errors import NodeExited
 from seatrial.harness.cluster.logs import LINE_MAX
-from seatrial.harness.cluster.stack_traces import (
-    PROGRAMMING_ERROR,
-    Frame,
-    error_template,
-)
+from seatrial.harness.cluster.stack_traces import PROGRAMMING_ERROR, error_template
 from seatrial.harness.cluster.traces.trace import error_of_signature
 from seatrial.harness.faults.registry import FAULTS
 from seatrial.harness.output.explain.timing import RECORDING_NS

@@ -15,10 +15,11 @@ from seatrial.assumptions import Edition
 from seatrial.checkers.base import Evidence, Verdict
 from seatrial.checkers.problems import Omission, Problem
 from seatrial.checkers.stops import Stop, unspecified
+from seatrial.engine.departures import Departures
+from seatrial.frames import Waiters
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.cluster.errors import NodeExited
-from seatrial.harness.cluster.stack_traces import CrashSite, Waiters
-from seatrial.harness.environments.exact.departures import Departures
+from seatrial.harness.cluster.stack_traces import CrashSite
 from seatrial.harness.output.rundir import RunDirectory, write_whole, writing
 from seatrial.harness.trial.judge.conditions import Claims
 from seatrial.harness.trial.judge.expectations import Expectations

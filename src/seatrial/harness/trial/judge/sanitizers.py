@@ -16,7 +16,8 @@ from pathlib import Path, PurePosixPath
 from typing import Final, NamedTuple
 
 from seatrial.checkers.base import Anomaly, Validity, Verdict
-from seatrial.harness.cluster.stack_traces import Frame, error_template
+from seatrial.frames import Frame
+from seatrial.harness.cluster.stack_traces import error_template
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.judge.run_record import EnvironmentRecord
 from seatrial.harness.trial.judge.thread_logs import LOGS, lines_with

@@ -18,9 +18,9 @@ from seatrial.checkers.problems import Doubt, DoubtKind
 from seatrial.checkers.registry import by_model
 from seatrial.checkers.stops import Stop, StopKind
 from seatrial.checkers.weak_registers import REGISTER_LEVELS
+from seatrial.engine import departures
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.drivers import registry as systems
-from seatrial.harness.environments.exact import departures
 from seatrial.harness.output import assertion_files
 from seatrial.harness.output.report.loading import read_records
 from seatrial.harness.output.report.summary import CheckerSummary, RunSummary, load_summary

@@ -11,14 +11,9 @@ from itertools import islice, pairwise
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from seatrial.frames import Frame
 from seatrial.harness.cluster.fatal_errors import TRACE_LINE_MAX
-from seatrial.harness.cluster.stack_traces import (
-    PYTHON_FRAME,
-    TRACEBACK_LINKS,
-    Frame,
-    frame_of,
-    frame_of_error,
-)
+from seatrial.harness.cluster.stack_traces import PYTHON_FRAME, TRACEBACK_LINKS, frame_of, frame_of_error
 from seatrial.harness.cluster.traces.panics import rust_traces
 from seatrial.harness.cluster.traces.python import python_traces
 from seatrial.harness.cluster.traces.thrown import JAVA_CAUSE, thrown_traces

@@ -12,11 +12,11 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
+from seatrial.engine.blocks.elf import MALFORMED
+from seatrial.engine.coverage import COVERAGE, Coverage
 from seatrial.exit_status import print_error
 from seatrial.harness.drivers.programs import OPTION as PROGRAM_OPTION
 from seatrial.harness.drivers.registry import is_named
-from seatrial.harness.environments.exact.blocks.elf import MALFORMED
-from seatrial.harness.environments.exact.coverage import COVERAGE, Coverage
 from seatrial.harness.environments.registry import ENVIRONMENTS
 from seatrial.harness.output.report.summary import CoverageSummary
 from seatrial.harness.trial.settings.model import Trial
@@ -26,7 +26,7 @@ from seatrial.text.terminal import printable_line
 from seatrial.text.wording import plural
 
 if TYPE_CHECKING:
-    from seatrial.harness.environments.exact.blocks.lines import SourceCoverage
+    from seatrial.engine.blocks.lines import SourceCoverage
 
 FUNCTIONS_LISTED: Final = 10
 # The machine code that a command examines without being asked. 100 kB take a second or two.
@@ -91,7 +91,7 @@ def _load_source_coverage(
     """
     coverage = functools.reduce(Coverage.merged, _stored_in(directory))
     try:
-        from seatrial.harness.environments.exact.blocks.lines import SourceCoverage
+        from seatrial.engine.blocks.lines import SourceCoverage
     except ModuleNotFoundError as error:
         raise BadTrial(
             f"coverage requires the package {error.name}, which is installed only on Linux on x86-64"

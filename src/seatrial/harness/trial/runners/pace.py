@@ -1,6 +1,6 @@
 """Says whether a run shows that the engine does not suit its system, and measures the CPU time of runs.
 
-The engine itself measures the pace of a run (`environments/exact/engine/pace.c`).
+The engine itself measures the pace of a run (`engine/native/pace.c`).
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from contextlib import suppress
 import psutil
 
 from seatrial.checkers.problems import DoubtKind
-from seatrial.harness.environments.exact.departures import ENGINE
+from seatrial.engine.departures import ENGINE
 from seatrial.harness.output.report.summary import RunSummary
 
 

@@ -25,11 +25,11 @@ from typing import Any, Final, Protocol
 from msgspec.structs import asdict, replace
 
 from seatrial.checkers.operations import Operations
+from seatrial.engine.bundle import Bundle
+from seatrial.engine.coverage import Coverage
+from seatrial.engine.departures import ENGINE
 from seatrial.env import RealClock
 from seatrial.exit_status import EXIT_STATUS, INTERRUPTED, print_error
-from seatrial.harness.environments.exact.bundle import Bundle
-from seatrial.harness.environments.exact.coverage import Coverage
-from seatrial.harness.environments.exact.departures import ENGINE
 from seatrial.harness.environments.local.footprint import Footprint
 from seatrial.harness.output.report.console import Console, Progress
 from seatrial.harness.output.report.summary import RunSummary

@@ -20,7 +20,7 @@ from dataclasses import dataclass
 from multiprocessing.connection import Connection, Pipe, wait
 from typing import IO, Any, Final, Generic, NoReturn, TypeVar
 
-from seatrial.harness.environments.exact.template import templates
+from seatrial.engine.template import templates
 from seatrial.harness.trial.runners.process_pool import init_worker
 
 Result = TypeVar("Result")

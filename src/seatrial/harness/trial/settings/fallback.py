@@ -70,8 +70,8 @@ def for_this_host(trial: Trial) -> tuple[Trial, str]:
 
 def _may_use_bundled_engine(trial: Trial) -> bool:
     """Return whether the trial has a bundle, and this host cannot build an engine with which to probe itself."""
-    from seatrial.harness.environments.exact.build import built  # Real processes do not need these modules.
-    from seatrial.harness.environments.exact.bundle import Bundle
+    from seatrial.engine.build import built  # Real processes do not need these modules.
+    from seatrial.engine.bundle import Bundle
 
     if trial.recording is None or trial.bundle is False:
         return False

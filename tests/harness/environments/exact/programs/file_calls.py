@@ -84,7 +84,7 @@ def run_in_engine(scripts):
     """Run each script as a node with a slow disk, and cut its power."""
     from pathlib import Path
 
-    from seatrial.harness.environments.exact.control import DiskSetting, Request, control
+    from seatrial.engine.control import DiskSetting, Request, control
     from seatrial.harness.environments.exact.power import lose_writes
 
     for number, script in enumerate(scripts):

@@ -17,11 +17,11 @@ from seatrial.checkers.catch_up import CatchUp
 from seatrial.checkers.problems import NO_RECOVERY
 from seatrial.checkers.raft_invariants import RaftInvariants
 from seatrial.checkers.replica_equality import ReplicaEquality
-from seatrial.harness.environments.exact.blocks.functions import Origin
-from seatrial.harness.environments.exact.blocks.sources import Location, Sources
-from seatrial.harness.environments.exact.coverage import Block, Coverage, Hold, ProgramCoverage
-from seatrial.harness.environments.exact.execution import ErrorExit
-from seatrial.harness.environments.exact.loops import Place as Place
+from seatrial.engine.blocks.functions import Origin
+from seatrial.engine.blocks.sources import Location, Sources
+from seatrial.engine.coverage import Block, Coverage, Hold, ProgramCoverage
+from seatrial.engine.execution import ErrorExit
+from seatrial.engine.loops import Place as Place
 from seatrial.harness.output.explain.hangs import HANG_NS, first_hung_request
 from seatrial.harness.output.report.summary import AnomalySummary, Explanation, RunSummary, Step, load_summary
 from seatrial.harness.output.rundir import RunDirectory

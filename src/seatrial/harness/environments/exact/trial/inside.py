@@ -18,11 +18,11 @@ from typing import Final, Literal, TypeAlias
 import msgspec
 
 from seatrial.checkers.stops import Stop
+from seatrial.engine.control import Request, control
+from seatrial.engine.execution import ORDER, WORK_DIRECTORY
 from seatrial.exit_status import explain
 from seatrial.harness.environments.exact.cluster import fill_caches
-from seatrial.harness.environments.exact.control import Request, control
 from seatrial.harness.environments.exact.event_loop import new_event_loop
-from seatrial.harness.environments.exact.execution import ORDER, WORK_DIRECTORY
 from seatrial.harness.environments.exact.links import unix_bypasses
 from seatrial.harness.output.report.console import Console, Progress
 from seatrial.harness.output.rundir import RunDirectory, client_log_of

@@ -10,10 +10,10 @@ from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
-from seatrial.harness.environments.exact.coverage import Coverage
-from seatrial.harness.environments.exact.execution import Execution, Settings
+from seatrial.engine.coverage import Coverage
+from seatrial.engine.execution import Execution, Settings
+from seatrial.engine.stacks import parse_frames
 from seatrial.harness.environments.exact.launcher import Launcher
-from seatrial.harness.environments.exact.stacks import parse_frames
 from seatrial.harness.environments.exact.trial.flow import read_flow
 from seatrial.harness.environments.exact.trial.holds import Place, describe_blocks
 from seatrial.harness.output.explain.life.events import CannotFollow, Event, Kind

@@ -13,11 +13,11 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final, TextIO
 
+from seatrial.engine import trust
+from seatrial.engine.bundle import Bundle
+from seatrial.engine.execution import OMITTED_FAULTS
+from seatrial.engine.recording import Recording
 from seatrial.harness.cluster.errors import CannotRunHere
-from seatrial.harness.environments.exact import trust
-from seatrial.harness.environments.exact.bundle import Bundle
-from seatrial.harness.environments.exact.execution import OMITTED_FAULTS
-from seatrial.harness.environments.exact.recording import Recording
 from seatrial.harness.environments.exact.trial.run import ExactRun
 from seatrial.harness.output.report.console import Console
 from seatrial.harness.output.report.html import render

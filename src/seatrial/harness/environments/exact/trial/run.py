@@ -26,21 +26,21 @@ import msgspec
 from seatrial.checkers.base import Validity, Verdict
 from seatrial.checkers.problems import Signature
 from seatrial.checkers.stops import unspecified
+from seatrial.engine import messages
+from seatrial.engine.bundle import Bundle, can_trap_cpuid
+from seatrial.engine.coverage import Block, Coverage
+from seatrial.engine.execution import SPIN_S, WORK_DIRECTORY, ErrorExit, Execution, Settings
+from seatrial.engine.loops import endless, verdict_of_loops
+from seatrial.engine.recording import Recording
+from seatrial.engine.stacks import Occasion, Symbols, crashed_frame, waiters_of
+from seatrial.engine.template import templates
 from seatrial.env import RealClock
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.cluster.errors import CannotRunHere, NodeExited
 from seatrial.harness.cluster.stack_traces import CrashSite
 from seatrial.harness.drivers import registry as systems
 from seatrial.harness.environments.exact import cluster as exact_cluster
-from seatrial.harness.environments.exact import messages
-from seatrial.harness.environments.exact.bundle import Bundle, can_trap_cpuid
-from seatrial.harness.environments.exact.coverage import Block, Coverage
-from seatrial.harness.environments.exact.execution import SPIN_S, WORK_DIRECTORY, ErrorExit, Execution, Settings
 from seatrial.harness.environments.exact.launcher import BundleLauncher, Launcher
-from seatrial.harness.environments.exact.loops import endless, verdict_of_loops
-from seatrial.harness.environments.exact.recording import Recording
-from seatrial.harness.environments.exact.stacks import Occasion, Symbols, crashed_frame, waiters_of
-from seatrial.harness.environments.exact.template import templates
 from seatrial.harness.environments.exact.trial import inside as exact_inside
 from seatrial.harness.environments.exact.trial.holds import Places, describe_blocks, explanations_of
 from seatrial.harness.environments.exact.trial.inside import MARK, OUTCOME, InsideResults, Message, Order

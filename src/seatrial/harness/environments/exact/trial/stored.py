@@ -9,10 +9,10 @@ from typing import Any, Final
 
 import msgspec
 
-from seatrial.harness.environments.exact import trust
-from seatrial.harness.environments.exact.build import short_digest
-from seatrial.harness.environments.exact.bundle import Bundle
-from seatrial.harness.environments.exact.recording import Recording
+from seatrial.engine import trust
+from seatrial.engine.build import short_digest
+from seatrial.engine.bundle import Bundle
+from seatrial.engine.recording import Recording
 from seatrial.harness.trial.settings.earlier_releases import upgraded
 from seatrial.harness.trial.settings.model import BadTrial, Trial
 from seatrial.inputs.files import PACKAGE, text_of

@@ -1,0 +1,34 @@
+"""Finds out whether this host can run the engine, by running a small program under it."""
+
+from __future__ import annotations
+
+from functools import cache
+from typing import Final
+
+from seatrial.engine.execution import Settings, execute
+from seatrial.errors import CannotRunHere
+
+# For the pipe, the engine must also follow a fork and borrow a descriptor.
+COMMAND: Final = ("/bin/sh", "-c", "echo line | read line")
+NOT_PREPARED: Final = 125  # The first process exits with this status if it cannot configure itself (native/launch.c).
+
+
+@cache
+def unavailable() -> str | None:
+    """Return what the host lacks or denies and how to allow it, or None. The engine is compiled unless it is cached."""
+    try:
+        execution = execute(COMMAND, Settings(seed=0))
+    except CannotRunHere as error:
+        return str(error)
+    except OSError as error:
+        return f"the engine cannot be started: {error}; set XDG_CACHE_HOME to a directory that allows programs"
+    if execution.failure:
+        return execution.failure
+    if execution.status == NOT_PREPARED:
+        return (
+            "the engine needs 8 MiB of stack and the system calls personality, close_range and seccomp, and one of "
+            "them is denied; raise `ulimit -Hs`, or start the container with --privileged"
+        )
+    if execution.status:
+        return f"{COMMAND[0]} ended with status {execution.status} under the engine"
+    return None

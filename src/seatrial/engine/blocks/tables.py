@@ -1,0 +1,128 @@
+"""Chooses the places of a program's breakpoints, and encodes them as the table that `native/blocks.h` describes."""
+
+from __future__ import annotations
+
+import re
+import struct
+from collections.abc import Iterator
+from enum import IntFlag
+from typing import Final
+
+from seatrial.engine.blocks.decoding import Decoded, decode, slot_of_stub
+from seatrial.engine.blocks.elf import MALFORMED, Elf, Function
+from seatrial.engine.blocks.functions import Origin, Program
+
+HEADER: Final = struct.Struct("16s")
+ENTRY: Final = struct.Struct("<II8s")
+STUB_BYTES: Final = 16
+WRAPPER_BYTES_MAX: Final = 200  # A function this small that synchronizes counts as a lock operation itself.
+WRAPPER_DEPTH: Final = 3
+SYNCHRONIZING_NAMES: Final = re.compile(
+    r"(?i:mutex|rwlock|condvar|atomic)|lock_guard|(unique|scoped|shared)_lock|condition_variable|4mpsc"
+    r"|^(pthread_(cond|spin)|sem|mtx|cnd)_|^(internal/)?sync\.|^runtime\.(chansend|chanrecv|closechan|select)"
+)
+# The encodings of cpuid, and of rdrand or rdseed.
+HOST_OPCODES: Final = re.compile(rb"\x0f(\xa2|\xc7[\xf0-\xff])")
+SELF_CHECK: Final = b"FIPS integrity test failed"  # BoringSSL and AWS-LC then compare a hash of their code in memory.
+
+
+class Trait(IntFlag):
+    NEAR_SYNC = 1
+    OWN_CODE = 2
+    EMULATED = 4
+    PAUSE = 8
+
+
+def table_of(content: bytes) -> bytes:
+    """Encode the places in an ELF file at which the engine may set breakpoints, as a table.
+
+    The table of an interpreter holds only the name of its language. That of a file that cannot be parsed is empty, so
+    that it runs without breakpoints.
+    """
+    try:
+        program = Program(content)
+        if language := program.interpreted_language:
+            return HEADER.pack(language.encode())
+        entries = []
+        for address, traits in sorted(find_blocks(program).items()):
+            offset = program.elf.offset_of(address)
+            original_code = content[offset : offset + 8]
+            entries.append(ENTRY.pack(offset, traits, original_code))
+    except MALFORMED:
+        entries = []
+    return HEADER.pack(b"") + b"".join(entries)
+
+
+def find_blocks(program: Program) -> dict[int, int]:
+    """Return the `Trait` flags of each address that gets a breakpoint.
+
+    In a language's runtime, only the instructions that the engine must emulate, such as cpuid, get one.
+    """
+    # Breakpoints change the code, so they are unsafe if the loader patches it or the program verifies its hash.
+    if program.elf.has_relocated_code or SELF_CHECK in program.elf.content:
+        return {}
+    blocks: dict[int, int] = {}
+    decoded: dict[Function, Decoded] = {}
+    for function in program.functions:
+        code = program.elf.code_of(function)
+        is_runtime = program.origin_of(function) is Origin.RUNTIME
+        if is_runtime and not HOST_OPCODES.search(code):  # Without these bytes, it has nothing to emulate.
+            continue
+        disassembly = decode(code, function.start)
+        blocks |= dict.fromkeys(disassembly.host_instructions, Trait.EMULATED.value)
+        if not is_runtime:
+            disassembly.instructions.clear()  # They are not needed, and would take gigabytes for a large program.
+            decoded[function] = disassembly
+    synchronizing = _synchronizing_targets(program, decoded)
+    for function, disassembly in decoded.items():
+        is_users_code = program.origin_of(function) is Origin.OWN  # as opposed to a library's
+        origin_flag = Trait.OWN_CODE.value if is_users_code else 0
+        traits = dict.fromkeys(disassembly.blocks, origin_flag)
+        traits |= dict.fromkeys(_near_sync(disassembly, synchronizing), origin_flag | Trait.NEAR_SYNC.value)
+        traits |= dict.fromkeys(disassembly.pauses, Trait.PAUSE.value)
+        # An emulated instruction keeps EMULATED as its only trait.
+        blocks |= {address: flags for address, flags in traits.items() if address not in disassembly.host_instructions}
+    return blocks
+
+
+def _near_sync(found: Decoded, synchronizing: set[int]) -> Iterator[int]:
+    """Yield the addresses just before and after each atomic instruction and each call that locks or waits."""
+    yield from found.around_atomics
+    for call in found.calls:
+        if call.target not in synchronizing:
+            continue
+        yield call.address
+        if call.next_address in found.blocks:  # Otherwise it is not certain to be code, so it gets no breakpoint.
+            yield call.next_address
+
+
+def _synchronizing_targets(program: Program, decoded: dict[Function, Decoded]) -> set[int]:
+    """Return the addresses of the functions, stubs and slots through which a program locks, unlocks or waits."""
+    targets = _synchronizing_imports(program.elf, decoded)
+    targets |= {function.start for function in program.functions if SYNCHRONIZING_NAMES.search(function.name)}
+    # A small function that synchronizes is a wrapper, and counts too. Each round finds one more layer of wrappers.
+    small = {function.start: found for function, found in decoded.items() if _is_small(function)}
+    for _ in range(WRAPPER_DEPTH):
+        targets |= {start for start, found in small.items() if any(_near_sync(found, targets))}
+    return targets
+
+
+def _synchronizing_imports(elf: Elf, decoded: dict[Function, Decoded]) -> set[int]:
+    """Return the addresses through which a program calls the imported functions that lock, unlock or wait.
+
+    Such a call uses a slot that holds the function's address, or a stub in .plt that jumps through the slot.
+    """
+    targets = {slot for slot, name in elf.imports().items() if SYNCHRONIZING_NAMES.search(name)}
+    called = {call.target for found in decoded.values() for call in found.calls}
+    for address in called:
+        section = elf.code_section_at(address)
+        if section is None or not section.name.startswith(".plt"):
+            continue
+        stub = elf.code_of(Function(address, address + STUB_BYTES))
+        if slot_of_stub(stub, address) in targets:
+            targets.add(address)
+    return targets
+
+
+def _is_small(function: Function) -> bool:
+    return function.end - function.start <= WRAPPER_BYTES_MAX

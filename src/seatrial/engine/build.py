@@ -1,0 +1,97 @@
+"""Compiles the engine on first use, and caches it under the digest of its source."""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import platform
+import re
+import shutil
+import subprocess
+import sys
+import tempfile
+from collections.abc import Sequence
+from concurrent.futures import ThreadPoolExecutor
+from functools import cache, partial
+from pathlib import Path
+from typing import Final
+
+from seatrial.cache import cache_directory
+from seatrial.engine.cache_lock import making
+from seatrial.errors import CannotRunHere
+
+SOURCES: Final = Path(__file__).with_name("native")
+BUILD_TIMEOUT_S: Final = 300
+FLAGS: Final = ("-O1",)  # The engine spends its time in the kernel, so -O2 would only take longer to compile.
+# These parts run inside the sandbox, so they are compiled without the flags that a caller adds.
+PART_FLAGS: Final = ("-O2", "-nostdlib", "-fno-stack-protector", "-Wl,--build-id=none")
+SHARED: Final = ("-fPIC", "-shared")
+PARTS: Final = {
+    "vdso": (*SHARED, f"-T{SOURCES}/vdso.lds", "-Wl,--hash-style=both,-soname=linux-vdso.so.1"),
+    "preload": SHARED,
+    "subreaper": ("-static", "-ffreestanding", "-fno-builtin"),
+}
+
+
+def short_digest(content: bytes) -> str:
+    return hashlib.sha256(content).hexdigest()[:16]
+
+
+@cache
+def source_digest() -> str:
+    return short_digest(b"".join(path.name.encode() + b"\0" + path.read_bytes() for path in sorted(SOURCES.iterdir())))
+
+
+def require_platform() -> None:
+    if (sys.platform, platform.machine()) != ("linux", "x86_64"):
+        raise CannotRunHere(f"the engine requires Linux on x86-64, and this is {sys.platform} on {platform.machine()}")
+
+
+def engine_name(flags: Sequence[str] = FLAGS) -> str:
+    """Return the name of the engine's file in the cache. The GitHub action uses it as the key of its own cache."""
+    return f"engine-{source_digest()}-{short_digest(' '.join(flags).encode())[:4]}"
+
+
+def built(flags: Sequence[str] = FLAGS) -> Path:
+    """Return the path of the engine, and compile it with `flags` unless it is cached. Raises CannotRunHere."""
+    require_platform()
+    engine = cache_directory() / "exact" / engine_name(flags)
+    if engine.exists():
+        return engine
+    try:
+        engine.parent.mkdir(parents=True, exist_ok=True)
+        with making(engine), tempfile.TemporaryDirectory(dir=engine.parent) as scratch:
+            if not engine.exists():
+                _compile(Path(scratch), flags).replace(engine)
+    except (OSError, subprocess.TimeoutExpired) as error:
+        raise CannotRunHere(f"the engine cannot be built in {engine.parent}: {error}") from error
+    return engine
+
+
+def _compile(scratch: Path, flags: Sequence[str]) -> Path:
+    compiler = shutil.which("cc") or shutil.which("gcc") or shutil.which("clang")
+    if compiler is None:
+        raise CannotRunHere("there is no C compiler; install one (cc, gcc or clang)")
+    if sys.stderr.isatty():
+        print("compiling the exact engine, which is needed only once …", file=sys.stderr, flush=True)
+
+    def run(*arguments: str | Path) -> str:
+        command = [compiler, "-std=gnu11", "-pipe", "-Wall", "-Wextra", *map(str, arguments)]
+        done = subprocess.run(command, cwd=scratch, capture_output=True, text=True, timeout=BUILD_TIMEOUT_S)
+        if done.returncode != 0:
+            raise CannotRunHere(f"{compiler} failed: {done.stderr.strip()[-4000:]}")
+        return done.stdout
+
+    calls = re.findall(r"#define __NR_(\w+) (\d+)", run("-E", "-dM", SOURCES / "engine.h"))
+    (scratch / "call_names.inc").write_text("".join(f'[{number}] = "{name}",\n' for name, number in calls))
+    for name, more in PARTS.items():
+        run(*PART_FLAGS, *more, "-o", f"{name}.bin", SOURCES / f"{name}.c")
+    sources = sorted(path for path in SOURCES.glob("*.c") if path.stem not in PARTS)
+    with ThreadPoolExecutor(len(os.sched_getaffinity(0))) as pool:
+        list(pool.map(partial(run, *flags, "-I.", "-c"), sources))
+    # A static engine also runs on hosts with another C library, to which a bundle may take it.
+    has_static_library = Path(run("-print-file-name=libc.a").strip()).is_absolute()
+    if has_static_library and "-fsanitize" not in " ".join(flags):
+        flags = [*flags, "-static"]
+    run(*flags, "-o", "engine", *(f"{source.stem}.o" for source in sources))
+    return scratch / "engine"

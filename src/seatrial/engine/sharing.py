@@ -1,0 +1,189 @@
+"""Decides which of the files that a run has read may leave the host with it.
+
+Invariant: a run directory holds neither the content nor a guessable hash of any other file, or of a user's variable.
+"""
+
+from __future__ import annotations
+
+import base64
+import hashlib
+import hmac
+import os
+import re
+import secrets
+import site
+import stat
+import sys
+import tempfile
+from collections.abc import Iterable
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from seatrial.cache import cache_directory
+
+# The variables through which programs and libraries are found.
+INHERITED: Final = ("PATH", "PYTHONPATH", "LD_LIBRARY_PATH", "CLASSPATH", "JAVA_HOME", "NODE_PATH", "SEATRIAL_ETCD")
+PACKAGE: Final = Path(__file__).parents[1]
+INCLUDE: Final = "SEATRIAL_BUNDLE_INCLUDE"
+KEYED: Final = "keyed:"
+SYSTEM_FILES: Final = re.compile(r"/(usr|lib\w*|s?bin|opt|nix|snap|etc|var/lib)/")
+DISTRIBUTION_LIBRARIES: Final = re.compile(r"(/usr)?/lib\w*/")
+PACKAGE_FILES: Final = re.compile(r"/(site-packages|dist-packages|node_modules)/")
+CODE_FILES: Final = re.compile(r"\.(py|pyc|js|jar|class|rb|beam)$")
+INSTALLATION: Final = re.compile(r"(?P<prefix>.*)/(s?bin|lib\w*)/[^/]+")
+SHARED_BY_APPLICATIONS: Final = (".config", ".local", ".local/share", ".cache")  # These are in the home directory.
+# These are withheld even from a checkout or an installation.
+CREDENTIALS: Final = re.compile(
+    r"""/\.(ssh|gnupg|aws|azure|kube|docker|config/(gcloud|gh)|password-store)/
+    | /(\.(netrc|pgpass|my\.cnf|npmrc|pypirc|git-credentials|vault-token|envrc|env(\.[^/]+)?))$
+    | /credentials(\.json|\.toml)?$
+    | /\.git/config$ | /\.m2/settings[^/]*\.xml$
+    | ^/etc/(g?shadow|ssl/private/|ssh/ssh_host_)""",
+    re.VERBOSE,
+)
+# The header must be followed by key material, because libraries that parse keys contain it too. In source code,
+# each line of a key may be a string of its own.
+PRIVATE_KEY: Final = re.compile(
+    rb"""PRIVATE KEY( BLOCK)?-----([\s"',+]|\\[rn])+([A-Za-z0-9+/]{40}|Proc-Type: 4,ENCRYPTED\s)"""
+)
+KEY_FILE_BYTES_MAX: Final = 1 << 20
+KEY_STORES: Final = (".p12", ".pfx", ".jks", ".keytab")
+ELF: Final = b"\x7fELF"
+
+
+class Sharing:
+    """The rule for one run.
+
+    Args:
+        own_paths: The files that describe the trial, and its directory. Their checkouts are shared.
+        opened: The paths that the run has opened. The programs among them show where software is installed.
+    """
+
+    def __init__(self, own_paths: Iterable[Path], opened: Iterable[str]) -> None:
+        self._home = Path.home().resolve()
+        # Files may be shared from three groups of directories. The first is those that the user has listed.
+        self._included = _paths_in(INCLUDE)
+        # The second is the directories and repositories that hold the trial's files.
+        self._checkouts = [root for path in own_paths for root in self._checkout_of(path.resolve())]
+        # The third is installed software: Python, the programs that ran, and the entries of variables such as PATH.
+        python_directories: tuple[str | Path, ...] = (
+            sys.prefix,
+            sys.base_prefix,
+            site.getusersitepackages(),
+            PACKAGE,
+            cache_directory(),
+        )
+        prefixes = _installation_prefixes(opened)
+        self._installations = [Path(directory).resolve() for directory in python_directories]
+        self._installations += [Path(prefix).resolve() for prefix in prefixes]
+        self._installations += [path for variable in INHERITED for path in _paths_in(variable)]
+
+    def _checkout_of(self, path: Path) -> list[Path]:
+        """Return the roots that are shared with a trial's file: the path, its directory, and its git repository."""
+        directory = path if path.is_dir() else path.parent
+        repository = next(
+            (parent for parent in (directory, *directory.parents) if os.access(parent / ".git", os.F_OK)), None
+        )
+        return [path, directory, repository or directory]
+
+    def _is_in(self, path: Path, roots: Iterable[Path]) -> bool:
+        """Return whether a path is at or below one of the roots.
+
+        A root that holds all kinds of files, such as /tmp or ~/.config, does not count.
+        """
+        too_general = {Path("/"), Path("/tmp"), *(self._home / name for name in SHARED_BY_APPLICATIONS)}
+        if path.is_relative_to(self._home):  # A file in the home directory needs a root that is narrower than that.
+            too_general |= {self._home, *self._home.parents}
+        specific_roots = set(roots) - too_general
+        return any(ancestor in specific_roots for ancestor in (path, *path.parents))
+
+    def allows(self, name: str) -> bool:
+        """Return whether the file at a path may be copied into a bundle, which may leave this host."""
+        path = Path(os.path.realpath(name))
+        # The paths in SEATRIAL_BUNDLE_INCLUDE are shared on the user's request, even if they hold credentials.
+        if any(path.is_relative_to(included) for included in self._included):
+            return True
+        if CREDENTIALS.search(name) or CREDENTIALS.search(str(path)):  # For a link, check both it and its target.
+            return False
+        # No replay can do without these, so they are shared even if they hold a key. The bundle then names them.
+        if CODE_FILES.search(str(path)) or self._is_in(path, self._checkouts) or _is_program(str(path)):
+            return True
+        if not (PACKAGE_FILES.search(str(path)) or self._is_installed(path)):
+            return False
+        content = _start_of(path, KEY_FILE_BYTES_MAX)
+        return not holds_key(path, content) or _came_with_wheel(path, content)
+
+    def _is_installed(self, path: Path) -> bool:
+        """Return whether a file is a world-readable one of the system, or belongs to a program's installation."""
+        is_of_system = SYSTEM_FILES.match(str(path)) and not path.is_relative_to(self._home)
+        if is_of_system and _mode_of(path) & stat.S_IROTH:
+            return True
+        return self._is_in(path, self._installations)
+
+
+def _installation_prefixes(opened: Iterable[str]) -> set[str]:
+    """Return the directories in which the opened programs are installed, such as /opt/etcd for /opt/etcd/bin/etcd."""
+    prefixes = set()
+    for path in opened:
+        if not INSTALLATION.fullmatch(path) or not _is_program(path):
+            continue
+        resolved = INSTALLATION.fullmatch(os.path.realpath(path))  # For a link, the target's installation counts.
+        if resolved and resolved["prefix"]:  # The prefix is empty for a path such as /bin/sh.
+            prefixes.add(resolved["prefix"])
+    return prefixes
+
+
+def keyed_digest(content: bytes) -> str:
+    """Return a digest that only this user, on this host, can compare with a guess."""
+    path = cache_directory() / "exact" / "digest-key"
+    if not path.exists():
+        path.parent.mkdir(parents=True, exist_ok=True)
+        with tempfile.NamedTemporaryFile(dir=path.parent, buffering=0) as file, suppress(FileExistsError):
+            file.write(secrets.token_bytes(32))
+            path.hardlink_to(file.name)  # This fails if a concurrent run was first, whose key is then used.
+    return KEYED + hmac.new(path.read_bytes(), content, "sha256").hexdigest()[:16]
+
+
+def _paths_in(variable: str) -> list[Path]:
+    return [Path(each).resolve() for each in os.environ.get(variable, "").split(os.pathsep) if each]
+
+
+def _mode_of(path: Path) -> int:
+    try:
+        return path.stat().st_mode
+    except OSError:
+        return 0
+
+
+def _start_of(path: Path, size: int) -> bytes:
+    if not stat.S_ISREG(_mode_of(path)) or not os.access(path, os.R_OK):
+        return b""
+    with path.open("rb") as file:
+        return file.read(size)
+
+
+def _is_program(path: str) -> bool:
+    """Return whether a file is an ELF file or an executable script."""
+    start = _start_of(Path(path), len(ELF))
+    return start == ELF or (start.startswith(b"#!") and os.access(path, os.X_OK))
+
+
+def holds_key(path: Path, content: bytes) -> bool:
+    """Return whether a file is a key store, or contains a private key in the PEM format.
+
+    The keys in the distribution's libraries, such as GnuTLS, are public test data.
+    """
+    if content.startswith(ELF) and DISTRIBUTION_LIBRARIES.match(str(path)):
+        return False
+    return path.suffix in KEY_STORES or PRIVATE_KEY.search(content) is not None
+
+
+def _came_with_wheel(path: Path, content: bytes) -> bool:
+    """Return whether a Python package has installed this content, as libraries do with their test keys."""
+    packages = PACKAGE_FILES.search(str(path))
+    if packages is None:
+        return False
+    records = Path(str(path)[: packages.end()]).glob("*.dist-info/RECORD")
+    digest = base64.urlsafe_b64encode(hashlib.sha256(content).digest()).rstrip(b"=")
+    return any(digest in record.read_bytes() for record in records if os.access(record, os.R_OK))

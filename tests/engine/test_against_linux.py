@@ -1,0 +1,140 @@
+"""Programs get the same results from the engine as from the kernel, or the engine names what it did not do."""
+
+import os
+import shutil
+import socket
+import stat
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from seatrial.engine.execution import PRIVATE, Settings, execute
+
+pytestmark = [pytest.mark.slow, pytest.mark.full]
+
+PROGRAMS = Path(__file__).with_name("programs")
+PYTHON = [sys.executable, "-I", "-S"]
+TOPICS = ["tcp", "udp", "packets", "unix", "binding", "connecting", "files", "polling", "timers", "signals"]
+# The result of each case, and the virtual seconds that it takes.
+CUT_CONNECTIONS = {
+    "user_timeout": "ETIMEDOUT 1.4",
+    "idle_with_user_timeout": "b'x' 1.0",
+    "full_window": "ETIMEDOUT 1.4",
+    "keepalive": "ETIMEDOUT 4.0",
+    "keepalive_after_peer_gave_up": "ECONNRESET 2.0",
+    "linger": "None 1.0",
+    "all_retries": "ETIMEDOUT 925.0",
+}
+
+
+def under_engine(engine, *arguments, shared=(), seed=1, **settings):
+    needed = [PROGRAMS, Path(sys.prefix), Path(sys.base_prefix), *shared]
+    shares = sorted({str(path) for path in needed if path.parts[1] in PRIVATE})
+    lines = []
+    command = [*PYTHON, *map(str, arguments)]
+    execution = execute(command, Settings(seed=seed, shares=shares, **settings), output=lines.append, engine=engine)
+    output = b"".join(lines).decode()
+    assert (execution.failure, execution.status) == ("", 0), output[-2000:]
+    return execution, output
+
+
+def on_linux(directory, *arguments):
+    directory.mkdir()
+    one_cpu = ["taskset", "--cpu-list", str(min(os.sched_getaffinity(0)))]  # See `settle` in generated_calls.py.
+    command = [*one_cpu, "unshare", "--user", "--map-root-user", "--net", *PYTHON, *map(str, arguments)]
+    return subprocess.run(command, cwd=directory, stdout=subprocess.PIPE, text=True, timeout=600, check=True).stdout
+
+
+@pytest.mark.skipif(not shutil.which("unshare"), reason="unshare is not installed")
+@pytest.mark.skipif(not Path("/proc/net/if_inet6").exists(), reason="this kernel has no IPv6")
+@pytest.mark.parametrize("count", [15, pytest.param(1000, marks=pytest.mark.timeout(900))])
+@pytest.mark.parametrize("topic", TOPICS)
+def test_generated_calls_have_the_same_results(topic, count, engine, tmp_path):
+    program = [PROGRAMS / "generated_calls.py", topic]
+    actual = under_engine(engine, *program, 0, count)[1].strip().split("\n\n")
+    expected = on_linux(tmp_path / "all", *program, 0, count).strip().split("\n\n")
+    assert len(actual) == len(expected) == count
+    for seed in range(count):
+        assert actual[seed] == expected[seed]
+
+
+@pytest.mark.parametrize("case", CUT_CONNECTIONS)
+def test_tcp_gives_up_when_its_options_say_so(case, engine):
+    assert under_engine(engine, PROGRAMS / "cut_connections.py", case)[1].strip() == CUT_CONNECTIONS[case]
+
+
+@pytest.mark.parametrize("case", [case for case in CUT_CONNECTIONS if case != "all_retries"])
+def test_linux_gives_up_with_the_same_results(case):
+    output = subprocess.check_output([*PYTHON, PROGRAMS / "cut_connections.py", case], text=True, timeout=120)
+    assert output.split()[0] == CUT_CONNECTIONS[case].split()[0]
+
+
+def test_what_the_engine_does_not_carry_out_is_named(engine):
+    code = """if True:
+        import contextlib, os, socket
+        with socket.socket() as tcp:
+            tcp.setsockopt(socket.SOL_TCP, socket.TCP_NODELAY, 1)
+            tcp.setsockopt(socket.SOL_SOCKET, socket.SO_RCVLOWAT, 8)
+            tcp.setsockopt(socket.SOL_SOCKET, socket.SO_RCVLOWAT, 9)
+            tcp.setsockopt(socket.SOL_TCP, 19, 1)
+            with contextlib.suppress(OSError): tcp.send(b"x", socket.MSG_OOB)
+            with contextlib.suppress(OSError): os.listxattr(".")
+    """
+    departures = under_engine(engine, "-c", code)[0].departures
+    options = ["setsockopt with SO_RCVLOWAT", "setsockopt with option 19 of level 6"]
+    assert departures.refused == [*options, "sendto with MSG_OOB"]
+    assert departures.absent == ["listxattr"]
+
+
+def test_the_hosts_sockets_and_pipes_are_out_of_reach(engine, tmp_path, monkeypatch):
+    code = f"""if True:
+        import os, socket
+        os.symlink({str(tmp_path)!r}, "link")
+        os.symlink("/proc/self/fd/%d" % os.open("link", os.O_PATH), "indirect")
+        for place in ("link", "indirect"):
+            for attempt in (
+                lambda: socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM).connect(place + "/socket"),
+                lambda: socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM).sendto(b"x", place + "/socket"),
+                lambda: os.open(place + "/pipe", os.O_RDWR),
+            ):
+                try: attempt()
+                except PermissionError: print("denied")
+    """
+    monkeypatch.chdir(tmp_path)
+    os.mkfifo("pipe")
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as server:
+        server.bind("socket")
+        execution, output = under_engine(engine, "-c", code, shared=[tmp_path])
+    assert output.split() == ["denied"] * 6
+    assert "connect with a Unix socket of the host" in execution.departures.refused
+
+
+def test_every_way_to_read_the_random_device_follows_the_seed(engine):
+    code = """if True:
+        import os
+        device, buffer, (reader, writer) = os.open("/dev/urandom", os.O_RDONLY), bytearray(8), os.pipe()
+        os.preadv(device, [buffer], 0)
+        os.sendfile(writer, device, 0, 8)
+        print(os.pread(device, 8, 0).hex(), buffer.hex(), os.read(reader, 8).hex())
+    """
+    first, again, other = (under_engine(engine, "-c", code, seed=seed)[1].split() for seed in (1, 1, 2))
+    assert first == again
+    assert not set(first) & set(other)
+
+
+def test_a_large_directory_is_listed_in_order_while_its_entries_are_removed(engine):
+    code = """if True:
+        import os
+        names = [f"{number * 7 % 400:0200}" for number in range(400)]
+        for name in names: os.mknod(name)
+        assert [os.unlink(entry) or entry.name for entry in os.scandir()] == sorted(names)
+    """
+    under_engine(engine, "-c", code)
+
+
+def test_sleep_takes_no_cpu_time_and_files_keep_their_modes(engine, tmp_path):
+    code = "import os, time; os.mknod('log', 0o640); time.sleep(9); assert 0 < time.process_time() < 1"
+    under_engine(engine, "-c", code, files_out=tmp_path)
+    assert stat.S_IMODE((tmp_path / "log").stat().st_mode) == 0o640

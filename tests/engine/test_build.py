@@ -1,0 +1,28 @@
+import sys
+
+import pytest
+
+from seatrial.engine import build
+from seatrial.errors import CannotRunHere
+
+
+@pytest.fixture
+def broken_compiler(tmp_path, monkeypatch):
+    try:
+        build.require_platform()
+    except CannotRunHere as reason:
+        pytest.skip(str(reason))
+    compiler = tmp_path / "cc"
+    compiler.write_text("#!/bin/sh\necho 'no stdio.h' >&2\nexit 1\n")
+    compiler.chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path))
+    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
+
+
+@pytest.mark.usefixtures("broken_compiler")
+@pytest.mark.parametrize("is_terminal", [True, False])
+def test_a_terminal_is_told_of_the_compilation_and_its_error_is_shown(is_terminal, capsys, monkeypatch):
+    monkeypatch.setattr(sys.stderr, "isatty", lambda: is_terminal)
+    with pytest.raises(CannotRunHere, match=r"cc failed: no stdio\.h"):
+        build.built()
+    assert ("compiling the exact engine" in capsys.readouterr().err) == is_terminal

@@ -1,0 +1,79 @@
+"""The source lines of a program's instructions are those that gdb shows."""
+
+import json
+import os
+import shutil
+import subprocess
+from pathlib import Path
+
+import pytest
+
+pytest.importorskip("iced_x86", reason="the disassembler is installed only on x86-64")
+
+from seatrial.engine.blocks.decoding import decode
+from seatrial.engine.blocks.functions import Origin
+from seatrial.engine.blocks.sources import Location, Sources
+
+PROGRAMS = Path(__file__).with_name("programs")
+SAMPLE = 1500
+LIBRARY_USER = """#include <algorithm>
+#include <vector>
+#include "twice.h"
+int main(int count, char **) {
+    std::vector<int> numbers{3, twice(count), 1};
+    std::sort(numbers.begin(), numbers.end());
+    return numbers[1];
+}
+"""
+BUILDS = [
+    "gcc -w -g -pthread races.c",
+    "gcc -w -g -O2 -gz -pthread races.c",
+    "g++ -g main.cpp",
+    "g++ -g -O2 main.cpp",
+    "g++ -gdwarf-4 -O2 -ffunction-sections -Wl,--gc-sections main.cpp",
+    pytest.param("rustc --edition 2021 -g -O races.rs", marks=pytest.mark.external),
+    pytest.param("go build races.go", marks=pytest.mark.external),
+]
+
+
+def lines_in_gdb(program, addresses):
+    script = program.with_name("lines.py")
+    script.write_text(
+        f"import json\nplaces = map(gdb.find_pc_line, {addresses})\n"
+        "print(json.dumps([(place.symtab.fullname() if place.symtab else '', place.line) for place in places]))"
+    )
+    done = subprocess.run(["gdb", "-nx", "-batch", "-x", script, program], capture_output=True, text=True, check=True)
+    return [Location("", file, line) for file, line in json.loads(done.stdout.splitlines()[-1])]
+
+
+@pytest.mark.slow
+@pytest.mark.full
+@pytest.mark.parametrize("build", BUILDS)
+def test_lines_agree_with_gdb(tmp_path, build):
+    *command, source = build.split()
+    for tool in (command[0], "gdb"):
+        if not shutil.which(tool):
+            pytest.skip(f"{tool} is not installed")
+    for file in PROGRAMS.glob("races.*"):
+        shutil.copy(file, tmp_path)
+    (tmp_path / "main.cpp").write_text(LIBRARY_USER)
+    (tmp_path / "twice.h").write_text("inline int twice(int number) {\n    return 2 * number;\n}\n")
+    subprocess.run([*command, "-o", "program", source], cwd=tmp_path, check=True)
+    sources = Sources(tmp_path / "program")
+    program, elf = sources.program, sources.program.elf
+    functions = [function for function in program.functions if program.origin_of(function) is not Origin.RUNTIME]
+    if command[0] == "rustc":  # Most of its code is the standard library's.
+        functions = [function for function in functions if "races" in function.name]
+    addresses = [at for function in functions for at in decode(elf.code_of(function), function.start).instructions]
+    addresses = addresses[:: 1 + len(addresses) // SAMPLE]
+    ours = sources.locate_offsets(map(elf.offset_of, addresses))
+    compared = 0
+    for address, theirs in zip(addresses, lines_in_gdb(tmp_path / "program", addresses), strict=True):
+        location = ours[elf.offset_of(address)]
+        if theirs.file.startswith(str(tmp_path)):
+            assert (os.path.normpath(location.file), location.line) == (theirs.file, theirs.line), hex(address)
+            compared += 1
+        elif location.file.startswith(str(tmp_path)):  # It must be the user's call of inlined library code.
+            assert "-O" in build or command[0] == "go", hex(address)
+            assert location.line <= len(Path(location.file).read_text().splitlines()), hex(address)
+    assert compared > 10
