@@ -57,6 +57,10 @@ class WithEdition(Driver):
     edition = "0.7"
 
 
+class WithWholeChecklist(Driver):
+    edition = "0.9"
+
+
 class SimulatedPool:
     """Workers and their clock. A run takes 1 to 3 s unless it `hangs`, and `spoils` may replace its result."""
 

@@ -1,19 +1,27 @@
 """The order of a search's runs, and how they share the workers."""
 
+import math
 from itertools import groupby
+from pathlib import Path
 
 import pytest
 from tests.harness.search.simulated import (
     SimulatedPool,
     WithEdition,
+    WithWholeChecklist,
     accepted_loss,
     loses_after_kill,
     ran_in,
     search_in,
+    sound,
 )
 from tests.harness.trial.shrinking.pretend import LOST
 
 from seatrial.checkers.problems import Signature
+from seatrial.harness.cluster.additions import limit_to_named
+from seatrial.harness.search.checklist.opening import SEED_STEP
+from seatrial.harness.search.findings.examination import examine
+from seatrial.harness.search.present.last_screen import last_screen
 from seatrial.harness.search.work.purposes import Drawn, Item, Study
 
 
@@ -51,18 +59,81 @@ def purposes_in(root):
     return [kind for kind, _ in groupby(type(ran.purpose) for ran in ran_in(root))]
 
 
-@pytest.mark.slow
-def test_each_kind_of_trial_is_tried_before_a_finding_is_followed_up(tmp_path):
-    search_in(tmp_path / "a", SimulatedPool(loses_after_kill), budget_s=10)
-    assert purposes_in(tmp_path / "a")[:4] == [Item, Drawn, Study, Drawn]
+def pool_of(driver, rule=sound, *, item_s=5):
+    """Return one worker, on which an item takes `item_s`, and any other run a second."""
+    pool = SimulatedPool(rule)
+    pool.driver = driver
+    pool.seconds_of = lambda job: item_s if job.seed >= SEED_STEP and job.examine is not examine else 1
+    return pool
+
+
+def named():
+    limit_to_named(driver := WithWholeChecklist(), "etcd")
+    return driver
+
+
+def without_time(result):
+    return [item.name for item in result.checklist if item.had_no_time]
 
 
 @pytest.mark.slow
-def test_a_finding_waits_for_no_trial_in_the_second_half_of_the_time_limit(tmp_path):
-    pool = SimulatedPool(loses_after_kill)
-    pool.seconds_of = lambda job: 60 if (job.seed, job.place) == (2_000_000, "retry-2") else 1
-    (finding,) = search_in(tmp_path / "a", pool, budget_s=100, limit_s=100).findings
-    assert purposes_in(tmp_path / "a")[:3] == [Item, Study, Drawn] and finding.is_minimal
+@pytest.mark.parametrize("limit_s", [math.inf, 100])
+def test_with_edition_0_9_every_item_precedes_the_first_trial_and_the_findings(limit_s, tmp_path):
+    result = search_in(tmp_path / "a", pool_of(WithWholeChecklist(), loses_after_kill), budget_s=10, limit_s=limit_s)
+    assert purposes_in(tmp_path / "a")[:4] == [Item, Drawn, Study, Drawn] and not without_time(result)
+
+
+@pytest.mark.slow
+def test_without_a_limit_no_account_ends_a_checklist_that_must_run_whole(tmp_path):
+    result = search_in(tmp_path / "a", pool_of(WithWholeChecklist(), item_s=200), budget_s=10)
+    assert (result.validity, without_time(result)) == ("VALID", [])
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("driver", [WithEdition(), named()])
+def test_otherwise_the_first_trial_follows_a_quarter_and_the_other_items_precede_findings(driver, tmp_path):
+    pool = pool_of(driver, loses_after_kill, item_s=8)
+    search_in(tmp_path / "a", pool, budget_s=130, limit_s=130)
+    assert purposes_in(tmp_path / "a")[:4] == [Item, Drawn, Item, Study]
+    assert [type(ran.purpose) for ran in ran_in(tmp_path / "a")].index(Drawn) == 4
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("driver", "validity"),
+    [
+        (WithWholeChecklist(), "UNKNOWN"),
+        (named(), "VALID"),
+        (WithEdition(), "VALID"),
+    ],
+)
+def test_items_without_time_are_counted_and_prevent_valid_only_with_edition_0_9(driver, validity, tmp_path):
+    result = search_in(tmp_path / "a", pool_of(driver, item_s=10), budget_s=40, limit_s=40)
+    screen, limit_s = " ".join(last_screen("store", result).split()), result.sufficient_time_limit_s
+    assert result.validity == validity and screen.endswith(f"; {len(without_time(result))} items had no time")
+    assert f"use --time-limit {limit_s // 60}m" in screen
+    again = search_in(tmp_path / "b", pool_of(driver, item_s=10), budget_s=limit_s, limit_s=limit_s)
+    assert (again.validity, without_time(again), again.sufficient_time_limit_s) == ("VALID", [], 0)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("budget_s", "validity"), [(8, "UNKNOWN"), (2, "VALID")])
+def test_a_short_budget_excludes_the_checklist_but_a_short_limit_does_not(budget_s, validity, tmp_path):
+    assert search_in(tmp_path / "a", pool_of(WithWholeChecklist()), budget_s=budget_s, limit_s=8).validity == validity
+
+
+@pytest.mark.slow
+def test_a_finding_that_got_no_time_keeps_the_script_of_its_item(tmp_path):
+    result = search_in(tmp_path / "a", pool_of(WithWholeChecklist(), loses_after_kill), budget_s=20, limit_s=20)
+    (finding,) = result.findings
+    assert result.validity == "INVALID" and purposes_in(tmp_path / "a") == [Item] and min(finding.seeds) > SEED_STEP
+    assert "use --time-limit" in last_screen("store", result) and Path(finding.run_directory).is_dir()
+
+
+@pytest.mark.slow
+def test_failing_fast_does_not_wait_for_the_checklist(tmp_path):
+    result = search_in(tmp_path / "a", pool_of(WithWholeChecklist(), loses_after_kill), budget_s=60, fails_fast=True)
+    assert purposes_in(tmp_path / "a") == [Item, Study] and result.trials == 2 and not without_time(result)
 
 
 @pytest.mark.slow

@@ -48,6 +48,7 @@ def run_checklist(checklist: Checklist, facts: Facts, space: Space, root: Path) 
             tried.add(item.name)
             replays = {item.name: dict.fromkeys(of_item.signatures, run.summary.replay)}
             yield from (shown for shown in checklist.shown(replays) if shown.name == item.name)
+    checklist.exclude(opening.excluded)
     checklist.end()
     yield from (shown for shown in checklist.shown({}) if shown.name not in tried)
 

@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any
 
 from seatrial.assumptions import Edition
+from seatrial.harness.cluster.additions import limit_to_named
 from seatrial.harness.cluster.driver import LOG_EVENTS, Driver, LinkStyle, message_format_of
 from seatrial.harness.cluster.driver_edition import edition_of, require_known_edition, uses_itself
 from seatrial.harness.cluster.errors import CannotRunHere
@@ -277,6 +278,7 @@ def _named(kind: type[Driver], system: str, version: str | None, options: Mappin
     """Return the driver of a named system. Its class has no edition, so that a user's subclass inherits none."""
     driver = programs.create(kind, system, version, options)
     driver.edition = Edition.newest()
+    limit_to_named(driver, system)
     return driver
 
 

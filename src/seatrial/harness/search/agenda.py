@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
+from dataclasses import replace
 from typing import Final
 
 from msgspec import structs
@@ -45,7 +46,6 @@ class Agenda:
         self._memory = memory
         self._workers = workers
         self._fails_fast = fails_fast
-        self._item_phase = Phase.OPENING if state.accounts.has_own_opening else Phase.FOLLOWING_UP
         self._drawn = 0  # the trials that `--repeat` counts
         self._cohort_sizes: set[int] = set()  # their numbers of nodes
         self._has_cohorts = True
@@ -64,12 +64,10 @@ class Agenda:
             return [self._worst_finding]
         if self._is_finding_leader:
             return []
-        # Each kind of trial is tried once, the cheapest first. Those before the first drawn trial always run.
-        opening: list[Source] = [self._early_item, self._first_cohort, self._first_trial, self._cohort_with_replicas]
-        answers = [self._finding, *opening] if self._accounts.is_half_over else [*opening, self._finding]
-        # Without an account of their own, late items must not take the time that a finding may need.
-        rest = [self._late_item, self._trial] if self._accounts.has_own_opening else [self._trial, self._late_item]
-        return [self._retry, *answers, *rest]
+        # Editions differ only in the checklist's share of the time, within which an item is early.
+        opening: list[Source] = [self._early_item, self._first_cohort, self._first_trial, self._late_item]
+        further: list[Source] = [self._cohort_with_replicas, self._item_again, self._trial]
+        return [self._retry, *opening, self._finding, *further]
 
     @property
     def is_failing_fast(self) -> bool:
@@ -86,6 +84,14 @@ class Agenda:
         if any(task.phase in (Phase.OPENING, Phase.DECIDING) for task in self._state.running):
             return True
         return not self._drawn or (self._opening.has_quick_trials and self._accounts.has_time(Phase.OPENING))
+
+    @property
+    def is_on_checklist(self) -> bool:
+        return any(isinstance(task.purpose, Item) for task in self._state.running)
+
+    @property
+    def excluded_items(self) -> Mapping[str, str]:
+        return self._opening.excluded
 
     def note_end(self, task: Task, seconds: float) -> None:
         if isinstance(task.purpose, Cohort):
@@ -122,32 +128,29 @@ class Agenda:
         return is_running and not self._state.campaign.facts.knows(Topic.LEADER)
 
     def _early_item(self) -> Task | None:
-        """Items that share the time of findings get half of it before the drawn trials."""
-        phase = self._item_phase
-        kept_s = 0 if self._accounts.has_own_opening else HALF * self._accounts.allowed_s(phase)
-        if self._accounts.left_s(phase) <= kept_s:
-            return None
-        return self._item_task(self._opening.next_quick_trial(self._state.space))
+        return self._next_item() if self._accounts.is_checklists_turn else None
 
     def _late_item(self) -> Task | None:
-        """Return an item that has waited, or a further trial of an item that lacks evidence."""
-        accounts, space = self._accounts, self._state.space
-        has_time = accounts.has_time(self._item_phase)
-        if has_time and (item := self._opening.next_quick_trial(space)):
-            return self._item_task(item)
-        may_continue = accounts.left_in_all_s > 0 if accounts.has_own_opening else has_time
-        if not may_continue or any(isinstance(task.purpose, Item) for task in self._state.running):
+        """The items that the checklist's share has left over may use the rest of `--time-limit`."""
+        return self._next_item() if self._accounts.has_limit else None
+
+    def _next_item(self) -> Task | None:
+        return self._item_task(self._opening.next_quick_trial(self._state.space), self._accounts.phase_of_items)
+
+    def _item_again(self) -> Task | None:
+        """Return a further trial of an item that lacks evidence."""
+        if self._accounts.left_in_all_s <= 0 or self.is_on_checklist:
             return None
-        item = self._opening.further_trial(space)
+        item = self._opening.further_trial(self._state.space)
         if item and item.has_many_writes:
             self._state.note("writing until a snapshot is seen")
-        return self._item_task(item)
+        return self._item_task(item, Phase.OPENING)
 
-    def _item_task(self, item: ItemTrial | None) -> Task | None:
+    def _item_task(self, item: ItemTrial | None, phase: Phase) -> Task | None:
         if item is None:
             return None
         trial = structs.replace(item.trial, deletions=item.trial.deletions or self._state.campaign.facts.deletions)
-        return Task(trial, Item(item.name), self._item_phase)
+        return Task(trial, Item(item.name), phase)
 
     def _first_cohort(self) -> Task | None:
         if self._runs is not None or self._cohort_sizes:
@@ -199,5 +202,8 @@ class Agenda:
     def _drawn_trial(self, *, decides: bool = False) -> Task:
         number = self._memory.drawn
         self._drawn += 1
-        trial = next_trial(self._state.space, self._state.campaign, self._memory)
+        space, campaign = self._state.space, self._state.campaign
+        if decides and not campaign.has_hit_usual_size:  # The first seed of a resumed search may have another size.
+            space = replace(space, fixed={*space.fixed, "nodes"})
+        trial = next_trial(space, campaign, self._memory)
         return Task(trial, Drawn(number), Phase.DRAWING, decides=decides)

@@ -12,6 +12,8 @@ from itertools import count
 from pathlib import Path
 from typing import Final
 
+from msgspec import structs
+
 from seatrial.assumptions import Edition
 from seatrial.harness.cluster.driver_edition import edition_of
 from seatrial.harness.output.rundir import RunDirectory
@@ -36,7 +38,7 @@ from seatrial.harness.search.state import SearchState
 from seatrial.harness.search.work.accounts import Accounts
 from seatrial.harness.search.work.purposes import Cohort, Comparison, Control, Drawn, Item, Probe, Retry, Study
 from seatrial.harness.search.work.tasks import Phase, Task
-from seatrial.harness.search.work.time_limit import OutOfTime, TimeLimit
+from seatrial.harness.search.work.time_limit import OutOfTime, TimeLimit, sufficient_limit_s
 from seatrial.harness.trial.runners.finished import Finished
 from seatrial.harness.trial.runners.repeat import TRIES, Job, Pool, Repeats, abandoned
 
@@ -64,13 +66,14 @@ class Coordinator:
         host_cpu_s: Callable[[], float] = lambda: 0,
         fails_fast: bool = False,
     ) -> None:
-        began = _beginning_of(space, repeats, earlier)
+        began = _beginning_of(space, repeats, earlier, limit)
         self.campaign = Campaign.of(began, earlier.totals)
         self.reports = Reports(self.campaign, began, root, len(earlier.memory.rounds))
         self.accounts = Accounts(
             limit,
             repeats.budget_s,
             has_edition=edition_of(space.driver) is not Edition.BASE,
+            needs_checklist=any(item.is_required for item in began.checklist),
             has_checklist=any(not item.obstacle for item in began.checklist),
             has_cohorts=repeats.runs is None and may_have_cohorts(space),
             stored=len(earlier.stored),
@@ -85,6 +88,7 @@ class Coordinator:
         self._jobs: dict[Task, Job] = {}  # those that are running
         self._places = (f"retry-{number}" for number in count(1))
         self._longest_s = 0.0  # of a run that has ended
+        self._items_s: list[float] = []  # the durations of the items' runs
         self._announced: set[str] = set()
         self._has_new_explanations = False
         self._host_cpu_s = host_cpu_s
@@ -118,9 +122,19 @@ class Coordinator:
                     if ended:
                         self._take(*ended)
         except OutOfTime:
-            return self._end_at_limit()
+            return self._with_open_items(self._end_at_limit())
         self._remove_unfinished_runs()
-        return Ended(has_failed_fast=self._agenda.is_failing_fast)
+        return self._with_open_items(Ended(has_failed_fast=self._agenda.is_failing_fast))
+
+    def _with_open_items(self, ended: Ended) -> Ended:
+        """Add why some items have had no trial, and the time that the others would have needed."""
+        excluded, checklist, now_s = dict(self._agenda.excluded_items), self.campaign.checklist, self._limit.spent_s
+        unfinished = set(checklist.pending).difference(excluded)
+        if ended.has_failed_fast or checklist.accepts_no_write or not unfinished:
+            return structs.replace(ended, excluded_items=excluded)
+        cut_s = [now_s - task.began_s for task in self._state.running if isinstance(task.purpose, Item)]
+        limit_s = sufficient_limit_s(now_s, [*self._items_s, *cut_s], len(unfinished), len(self._state.running))
+        return structs.replace(ended, excluded_items=excluded, sufficient_limit_s=limit_s)
 
     def conclude(self, ended: Ended) -> SearchResult:
         """Write the final reports. Raises OSError."""
@@ -179,6 +193,8 @@ class Coordinator:
         del self._jobs[task]
         seconds = self._limit.spent_s - task.began_s
         self._longest_s = max(self._longest_s, seconds)
+        if isinstance(task.purpose, Item):
+            self._items_s.append(seconds)
         agenda.note_end(task, seconds)
         replaced_by = agenda.controls.queue_stand_in(task, run)
         is_probe = isinstance(task.purpose, Probe)
@@ -264,14 +280,13 @@ class Coordinator:
     def _tick(self) -> None:
         if self._limit.spent_s >= self._saved_s + SAVE_EVERY_S:
             self._save()
-        is_on_checklist = any(isinstance(task.purpose, Item) for task in self._jobs)
         status = Status(
             spent_s=self._limit.spent_s,
             left_s=self.accounts.ends_within_s(is_opening=self._agenda.is_opening),
             totals=self.campaign.totals,
             accounts=self.accounts,
             running=self._jobs,
-            checklist=self.campaign.shown_checklist() if is_on_checklist else (),
+            checklist=self.campaign.shown_checklist() if self._agenda.is_on_checklist else (),
             findings=[first.title for first, *_ in self.campaign.findings.grouped()],
         )
         self._progress.show(status)
@@ -283,7 +298,8 @@ def _is_awaited_by_follow_up(task: Task) -> bool:
     return is_deciding or isinstance(task.purpose, Study)
 
 
-def _beginning_of(space: Space, repeats: Repeats, earlier: Earlier) -> Began:
+def _beginning_of(space: Space, repeats: Repeats, earlier: Earlier, limit: TimeLimit) -> Began:
+    obstacle = why_no_checklist(space, repeats, limit.left_s)
     return Began(
         id=uuid.uuid4().hex,
         driver=space.driver.name,
@@ -295,6 +311,6 @@ def _beginning_of(space: Space, repeats: Repeats, earlier: Earlier) -> Began:
         earlier=[journal.began.id for journal in earlier.journals],
         stored=earlier.stored,
         given=earlier.given,
-        checklist=planned_items(space, space.base.seed + earlier.memory.drawn, why_no_checklist(repeats)),
+        checklist=planned_items(space, space.base.seed + earlier.memory.drawn, obstacle),
         facts=first_facts(space),
     )

@@ -12,6 +12,7 @@ from seatrial.engine.coverage import Coverage, ProgramCoverage
 from seatrial.env import Rng
 from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.search.findings.log_lines import LoggedError
+from seatrial.harness.search.record.journal import Ended
 from seatrial.harness.search.work.purposes import Retry
 from seatrial.harness.trial.runners.finished import Finished
 from seatrial.harness.trial.settings.model import Trial
@@ -103,6 +104,37 @@ def test_a_size_is_unusable_only_if_it_is_unusual_and_has_never_run(order):
     for run in [finished(), not_started][::order]:
         campaign.add(Trial(nodes=5), run, is_usual_size=False)
     assert campaign.shortcoming() == "1 of 4 trials had no verdict"
+
+
+def crashed_at_start():
+    run = finished(failure(name="process-crashed"), faults={}, doubt="no load", cause="process-crashed")
+    return replace(run, summary=structs.replace(run.summary, stats={"ok": 0}))
+
+
+@pytest.mark.parametrize(
+    ("usual", "later", "validity"),
+    [([finished()], [], "VALID"), ([finished()], [finished()], "INVALID"), ([], [], "INVALID")],
+    ids=["asserted", "another trial of that size served", "the usual size never served"],
+)
+def test_a_crash_before_the_load_is_no_finding_only_if_the_size_explains_it(usual, later, validity):
+    campaign = searched(*usual)
+    for run in (crashed_at_start(), *later):
+        campaign.add(Trial(nodes=5), run, is_usual_size=False)
+    campaign.record(Ended())
+    assert campaign.result().validity == validity
+    assert ("--nodes 5: the <b>message</b>" in summary_of(campaign)) is not bool(later)
+
+
+def test_a_crash_before_the_load_is_a_finding_at_the_usual_size():
+    assert searched(finished(), crashed_at_start()).result().validity == "INVALID"
+
+
+def test_valid_needs_a_fault_that_took_effect_on_a_cluster_of_the_usual_size():
+    campaign = searched(finished(faults={}))
+    campaign.add(Trial(nodes=1), finished(), is_usual_size=False)
+    assert campaign.result().validity == "UNKNOWN" and "usual size" in campaign.shortcoming()
+    campaign.add(BASE, finished())
+    assert campaign.result().validity == "VALID"
 
 
 def test_each_omission_of_a_trial_is_printed(tmp_path):

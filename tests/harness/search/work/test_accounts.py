@@ -23,7 +23,8 @@ KINDS = ["kill", "pause", "cut", "reset"]
     ("budget_s", "limit_s", "options", "end", "following_up_s"),
     [
         (20, math.inf, {}, "for at most 88 s", 60),
-        (20, math.inf, {"has_checklist": True}, "for at most 88 s", 60),
+        (20, math.inf, {"has_checklist": True}, "for at most 3 min", 60),
+        (20, math.inf, {"has_checklist": True, "needs_checklist": True}, "for at most 3 min after the checklist", 60),
         (20, math.inf, {"has_checklist": True, "has_edition": True}, "for at most 7 min", 60),
         (20, math.inf, {"stored": 2}, "for at most 4 min", 60),
         (600, math.inf, {}, "for at most 21 min", 600),
@@ -74,7 +75,7 @@ def test_a_generated_search_ends_within_its_printed_time_plus_the_runs_that_have
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("driver", "items", "end_s"), [(Driver(), 3, 100), (WithEdition(), 5, 150)])
-def test_only_an_edition_gives_the_checklist_time_of_its_own(driver, items, end_s, tmp_path):
+def test_without_a_limit_an_edition_gives_the_checklist_more_time(driver, items, end_s, tmp_path):
     pool = SimulatedPool()
     pool.driver, pool.seconds_of = driver, lambda job: 25
     result = search_in(tmp_path / "out", pool, budget_s=10)

@@ -46,12 +46,16 @@ class ItemRun:
 
 
 class PlannedItem(msgspec.Struct, frozen=True, kw_only=True):
-    """An item at the start of a search. Its trials have `seed`, unless there is an `obstacle` to any."""
+    """An item at the start of a search. Its trials have `seed`, unless there is an `obstacle` to any.
+
+    If it `is_required`, a search that has had no time for it is not VALID.
+    """
 
     name: str
     title: str
     seed: int
     obstacle: str = ""
+    is_required: bool = False
 
 
 class ShownItem(msgspec.Struct, frozen=True, kw_only=True):
@@ -63,6 +67,7 @@ class ShownItem(msgspec.Struct, frozen=True, kw_only=True):
     detail: str
     is_accepted: bool = False  # whether it has failed only with accepted findings
     has_stalled: bool = False  # whether writes stopped while a node was away, which the system may intend
+    had_no_time: bool = False
     replay: str = ""  # of the finding that has failed it, or else of one that it refers to
     cpu_s: float = 0.0
 
@@ -127,14 +132,34 @@ class Checklist:
             return False
         return any(signature in other.signatures and is_less(other.effects, run.effects) for _, other in runs)
 
+    def exclude(self, reasons: Mapping[str, str]) -> None:
+        """Note the items that have turned out not to apply, each with the reason."""
+        for name, reason in reasons.items():
+            self._settle(name, ItemOutcome(ItemState.NOT_TESTED, reason))
+
     def end(self, problem: str = "") -> None:
         """Note that no more runs follow. `problem` is the reason why the search ended early, if it did."""
-        reason = f"the search ended before its trial did: {problem}" if problem else OUT_OF_TIME
         if self.accepts_no_write:
-            reason = NO_WRITE
-        for item in self.items:
-            if self.outcome_of(item.name).state is ItemState.PENDING:
-                self.add(item.name, ItemRun(outcome_without=lambda _: ItemOutcome(ItemState.NOT_TESTED, reason)))
+            outcome = ItemOutcome(ItemState.NOT_TESTED, NO_WRITE)
+        elif problem:
+            outcome = ItemOutcome(ItemState.NOT_TESTED, f"the search ended before its trial did: {problem}")
+        else:
+            outcome = ItemOutcome(ItemState.NOT_TESTED, OUT_OF_TIME, lack=Lack.TIME)
+        for name in self.pending:
+            self._settle(name, outcome)
+
+    def _settle(self, name: str, outcome: ItemOutcome) -> None:
+        self.add(name, ItemRun(outcome_without=lambda _: outcome))
+
+    @property
+    def pending(self) -> list[str]:
+        names = dict.fromkeys(item.name for item in self.items)
+        return [name for name in names if self.outcome_of(name).state is ItemState.PENDING]
+
+    @property
+    def missed(self) -> set[str]:
+        """The required items for which there was no time."""
+        return {item.name for item in self.items if item.is_required and self.outcome_of(item.name).lack is Lack.TIME}
 
     def shown(self, replays: Mapping[str, Mapping[Signature, str]]) -> list[ShownItem]:
         """Return each item once. `replays` has its problems that are not accepted, each with its finding's command."""
@@ -152,6 +177,7 @@ class Checklist:
                     detail=outcome.detail,
                     is_accepted=outcome.state is ItemState.FAILED and not own,
                     has_stalled=outcome.has_stalled,
+                    had_no_time=outcome.lack is Lack.TIME,
                     replay=reported[worst] if worst else "",
                     cpu_s=round(self.cpu_s[name], 1),
                 )

@@ -11,6 +11,7 @@ from typing import Final, NamedTuple
 from msgspec import structs
 
 from seatrial.assumptions import Edition
+from seatrial.harness.cluster.additions import Addition, additions_of
 from seatrial.harness.cluster.driver_edition import edition_of
 from seatrial.harness.faults.episodes import Episode, Scope, plan_of
 from seatrial.harness.faults.generators.plain import (
@@ -67,14 +68,20 @@ def planned_items(space: Space, first_seed: int, obstacle: str = "") -> list[Pla
             title=item.title_for(scope.setting),
             seed=first_seed + number * SEED_STEP,
             obstacle=obstacle or _obstacle_to(name, scope),
+            is_required=Addition.WHOLE_CHECKLIST in additions_of(space.driver),
         )
         for number, (name, item) in enumerate(items_of(scope.setting.edition).items(), start=1)
     ]
 
 
-def why_no_checklist(repeats: Repeats) -> str:
-    """Return why a search has only drawn trials, each of which tests more than an item does, or ""."""
-    if repeats.runs is not None or (repeats.budget_s or 0) < BUDGET_S_MIN:
+def why_no_checklist(space: Space, repeats: Repeats, limit_s: float) -> str:
+    """Return why a search has only drawn trials, each of which tests more than an item does, or "".
+
+    A short `--time-limit` is also the budget by default, but does not excuse a checklist that must run whole.
+    """
+    budget_s = repeats.budget_s or 0
+    is_only_limited = budget_s >= limit_s and Addition.WHOLE_CHECKLIST in additions_of(space.driver)
+    if repeats.runs is not None or (budget_s < BUDGET_S_MIN and not is_only_limited):
         return f"the checklist requires a --budget of at least {BUDGET_S_MIN:.0f}s, and no --repeat"
     return ""
 
@@ -102,9 +109,14 @@ def with_evidence(job: Job, name: str, space: Space) -> Job:
 
 
 class Opening:
-    """The trials that a checklist has yet to start. Only a search that `is_long` sends thousands of writes."""
+    """The trials that a checklist has yet to start. Only a search that `is_long` sends thousands of writes.
+
+    Attributes:
+        excluded: The items whose scenarios have become impossible since they were planned, each with the reason.
+    """
 
     def __init__(self, checklist: Checklist, facts: Facts, budget_s: float = 0, *, is_long: bool = False) -> None:
+        self.excluded: dict[str, str] = {}
         self._checklist = checklist
         self._facts = facts
         self._budget_s = budget_s
@@ -137,7 +149,9 @@ class Opening:
         self._started[name] += 1
         try:
             return ItemTrial(name, trial_of(item, space, scenario, has_sole_writer=self._facts.has_known_leader))
-        except Impossible:  # For example, the search has moved to an environment without its fault.
+        except Impossible as reason:  # For example, the search has moved to an environment without its fault.
+            if self._started[name] == 1:
+                self.excluded[name] = str(reason)
             return None
 
     def _election(self, space: Space) -> ItemTrial | None:

@@ -26,6 +26,16 @@ USUAL_FAILOVER_S: Final = 1.0
 TRIALS_TO_TRUST_ENGINE: Final = 12
 
 
+def has_reached_load(run: RunSummary) -> bool:
+    """Return whether a cluster got as far as serving a request, refusing a large value, or being hit by a fault."""
+    has_served = run.acknowledged or run.has_stopped_for(StopKind.LARGE_VALUES_REFUSED)
+    return run.was_checked and bool(has_served or run.faults.injected)
+
+
+def why_not_started(run: RunSummary) -> str:
+    return run.problems[0].message if run.problems else run.reason
+
+
 class Facts:
     """The facts of one search, or of several that are merged.
 
@@ -53,11 +63,11 @@ class Facts:
             del self._known[Topic.DELETIONS]
 
     def add_trial(self, trial: Trial, summary: RunSummary, *, is_usual_size: bool = True) -> None:
-        if summary.was_checked:
+        if not (is_usual_size or has_reached_load(summary)):
+            self._failed_starts.setdefault(trial.nodes, why_not_started(summary))
+        elif summary.was_checked:
             self.checked[trial.nodes] += 1
             self._engine_trials += trial.runs_in.has_engine
-        elif not is_usual_size:
-            self._failed_starts.setdefault(trial.nodes, summary.reason)
         if trial.nodes > 1 and not (trial.plan or trial.faults or self.knows(Topic.LEADER)):
             self._add_writers(summary)
         if summary.has_stopped_for(StopKind.LARGE_VALUES_REFUSED):
@@ -113,7 +123,7 @@ class Facts:
 
     @property
     def unusable_nodes(self) -> dict[int, str]:
-        """The unusual numbers of nodes with which the system has never started, each with the reason."""
+        """The unusual numbers of nodes with which no trial has reached its load, each with the reason."""
         return {nodes: reason for nodes, reason in self._failed_starts.items() if not self.checked[nodes]}
 
     @property

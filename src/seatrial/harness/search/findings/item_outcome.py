@@ -31,6 +31,7 @@ class Lack(StrEnum):
     RESTART = "restart"  # Another problem ended the trial before a snapshot was loaded.
     WRITES = "writes"  # They stalled while a node was away.
     ANY_WRITE = "any write"  # The cluster has not accepted a single one.
+    TIME = "time"  # No trial of the item ended before the search did.
     POWER = "power"  # Only the journals of release 0.7.0 have this.
     OWN_FAULT = "own fault"  # Its problems followed the outage of a further node, which may have been the leader.
 

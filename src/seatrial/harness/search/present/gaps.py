@@ -25,7 +25,7 @@ STALLED: Final = (
 
 def has_run(checklist: Sequence[ShownItem]) -> bool:
     """Return false if one reason has prevented all items."""
-    return len({item.detail for item in checklist}) > 1
+    return len({item.detail for item in checklist}) > 1 or any(item.had_no_time for item in checklist)
 
 
 def with_shared_reasons(checklist: Iterable[ShownItem]) -> list[ShownItem]:
@@ -77,9 +77,18 @@ def count_of_not_tested(result: SearchResult) -> str:
     return " and ".join(parts)
 
 
+def limit_for_checklist(result: SearchResult) -> str:
+    """Return how to give all items time, or "" if they have had it."""
+    if not (result.sufficient_time_limit_s and any(item.had_no_time for item in result.checklist)):
+        return ""
+    return f"use --time-limit {result.sufficient_time_limit_s // 60}m for the whole checklist"
+
+
 def best_setting(result: SearchResult) -> str:
     """Return the one change that would test the most. What makes each trial see more comes before more trials."""
     has_file = result.system.endswith(".toml")
+    if advice := limit_for_checklist(result):
+        return advice
     if any(fact.topic is Topic.EDITION and fact.value not in (None, Edition.newest()) for fact in result.facts):
         return f"add {Edition.newest().line} to the system's file or driver, which enables the newest checks"
     if result.checklist and not has_run(result.checklist):

@@ -15,7 +15,14 @@ from typing import Final
 from seatrial.checkers.counts import describe_counts
 from seatrial.checkers.problems import Harm
 from seatrial.harness.search.findings.item_outcome import ItemState
-from seatrial.harness.search.present.gaps import best_setting, count_of_not_tested, has_run, not_tested, warnings_of
+from seatrial.harness.search.present.gaps import (
+    best_setting,
+    count_of_not_tested,
+    has_run,
+    limit_for_checklist,
+    not_tested,
+    warnings_of,
+)
 from seatrial.harness.search.record.result import SearchResult, ShownFinding
 from seatrial.text.ending import GAP, ROWS_MAX, Step, next_steps, row, rows
 from seatrial.text.names import registry
@@ -48,7 +55,9 @@ def last_screen(system: str, result: SearchResult) -> str:
 def verdict_of(system: str, result: SearchResult) -> Paragraph:
     found = plural(len(result.findings), "finding")
     time = f"{result.wall_s:,.0f} s" if result.wall_s else f"{result.cpu_s:,.0f} CPU s"
-    return row(result.validity, f"{system}: {found} in {plural(result.trials, 'trial')}, {time}")
+    missed = sum(item.had_no_time for item in result.checklist)
+    no_time = f"; {plural(missed, 'item')} had no time" if missed else ""
+    return row(result.validity, f"{system}: {found} in {plural(result.trials, 'trial')}, {time}{no_time}")
 
 
 def _headings(findings: Sequence[ShownFinding]) -> list[Heading]:
@@ -123,7 +132,9 @@ def _abridged(text: str) -> str:
 def _causes(result: SearchResult) -> Iterator[Paragraph]:
     """Yield why a search is UNKNOWN. Beside a finding, that is only a note."""
     if result.validity != "UNKNOWN":
-        if result.reason:
+        if result.validity == "INVALID" and (advice := limit_for_checklist(result)):
+            yield row("note", advice)
+        elif result.reason:
             yield row("note", result.reason, keep=1, rank=ENTRIES)
         return
     yield row("cause", _abridged(result.reason))

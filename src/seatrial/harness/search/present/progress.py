@@ -44,7 +44,9 @@ class Status:
     checklist: Sequence[ShownItem] = ()
 
     def headline(self) -> str:
-        after = " after this trial" if any(map(self.accounts.is_unbounded, self.running)) else ""
+        unbounded = list(filter(self.accounts.is_unbounded, self.running))
+        is_on_checklist = any(isinstance(task.purpose, Item) and task.phase is Phase.DECIDING for task in unbounded)
+        after = " after the checklist" if is_on_checklist else " after this trial" if unbounded else ""
         parts = [f"at most {duration(self.left_s)} left{after}"] if self.left_s < math.inf else []
         parts += [plural(self.totals.trials, "trial")]
         parts += [plural(self.totals.elections, "election")] if self.totals.elections else []

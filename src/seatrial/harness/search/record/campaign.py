@@ -27,7 +27,7 @@ from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.search.checklist.item_runs import item_run
 from seatrial.harness.search.checklist.items import Checklist, ShownItem
-from seatrial.harness.search.draw.facts import Facts
+from seatrial.harness.search.draw.facts import Facts, has_reached_load, why_not_started
 from seatrial.harness.search.findings.effects import like
 from seatrial.harness.search.findings.examination import Examination, doubts_of
 from seatrial.harness.search.findings.finding_set import Finding, FindingSet, Tunable, tunables_of
@@ -39,7 +39,7 @@ from seatrial.harness.search.record.directory import remove_run
 from seatrial.harness.search.record.journal import Began, Decided, Ended, EntryTried, Moved, Ran, Record, Spent, Studied
 from seatrial.harness.search.record.result import SearchResult, ShownFinding, ShownGroup, Verified
 from seatrial.harness.search.record.totals import Totals
-from seatrial.harness.search.work.purposes import Comparison, Control, Drawn, Item, NewTrial, Probe, Purpose
+from seatrial.harness.search.work.purposes import Comparison, Control, Drawn, Item, NewTrial, Probe, Purpose, Retry
 from seatrial.harness.trial.judge.participation import Attendance
 from seatrial.harness.trial.runners.finished import Finished
 from seatrial.harness.trial.runners.pace import why_unsuited
@@ -105,6 +105,10 @@ def attempt_of(trial: Trial, run: Finished) -> Attempt:
     return Attempt(trial, run.summary, examination_of(run).events)
 
 
+def _attempt_in(ran: Ran) -> Attempt:
+    return attempt_of(ran.trial, Finished(ran.summary, ran.cpu_s, ran.examination))
+
+
 def counts_as_trial(purpose: Purpose, run: RunSummary) -> bool:
     """Return whether a run's doubts count. A comparison without a verdict has not cleared its failure."""
     return isinstance(purpose, NewTrial) or (isinstance(purpose, Comparison) and is_unfinished(run))
@@ -137,7 +141,11 @@ class Campaign:
     edition_warnings: dict[str, str] = field(default_factory=dict)  # the first message of each anomaly or habit
     exceptions: dict[str, Group] = field(default_factory=dict)
     _doubts: dict[tuple[int | None, Hashable], Group] = field(default_factory=dict)  # with any unusual size
+    has_hit_usual_size: bool = False  # whether a fault has taken effect in a finished trial of that size
     _has_drawn_trial: bool = False
+    _has_served_at_usual_size: bool = False
+    _failed_starts: dict[int, Ran] = field(default_factory=dict)  # by size: the first, whose failures do not count yet
+    _sufficient_limit_s: int = 0
     _established: set[tuple[CountKind, str]] = field(default_factory=set)
     _attendance: Attendance = field(default_factory=Attendance)  # in the trials of the usual size
     _unvouched: list[Attempt] = field(default_factory=list)  # the failures after a call that the engine refused
@@ -243,7 +251,11 @@ class Campaign:
                 self.cut_by_limit += record.cut
                 self.cut_repeats += record.cut_repeats
                 self.has_failed_fast |= record.has_failed_fast
+                self._sufficient_limit_s = max(self._sufficient_limit_s, record.sufficient_limit_s)
+                self.checklist.exclude(record.excluded_items)
                 self.checklist.end(record.problem or (FAILED_FAST if record.has_failed_fast else ""))
+                if not self._has_served_at_usual_size:
+                    self._count_failed_starts(list(self._failed_starts))
 
     def _apply_study(self, study: Studied) -> None:
         for finding in list(self.findings):
@@ -256,9 +268,17 @@ class Campaign:
                     story=study.story,
                 )
 
+    def _may_be_unusable(self, ran: Ran) -> bool:
+        """Return whether the search has chosen a run's size, and no cluster of that size has reached its load."""
+        is_chosen = not (ran.is_usual_size or isinstance(ran.purpose, Retry))
+        return is_chosen and not (has_reached_load(ran.summary) or self.facts.checked[ran.trial.nodes])
+
     def _apply_run(self, ran: Ran) -> None:
-        run = Finished(ran.summary, ran.cpu_s, ran.examination)
-        example, failures = attempt_of(ran.trial, run), ran.examination.failures
+        may_be_unusable = self._may_be_unusable(ran)
+        if may_be_unusable and ran.examination.failures:  # A system may assert its number of nodes.
+            self._failed_starts.setdefault(ran.trial.nodes, ran)
+            ran = structs.replace(ran, examination=structs.replace(ran.examination, failures=[]))
+        example, failures = _attempt_in(ran), ran.examination.failures
         self.totals.add(ran)
         self.routine.update(ran.examination.routine)
         for fact in ran.facts:
@@ -268,7 +288,10 @@ class Campaign:
             if ran.summary.was_checked and why_unsuited(ran.summary):
                 self._unvouched = [*self._unconfirmed, example]
         has_failed_item = bool(failures and ran.examination.item)
-        if isinstance(ran.purpose, Item) and (has_failed_item or not ran.is_attempt):
+        if isinstance(ran.purpose, Item) and may_be_unusable and not ran.is_attempt:
+            reason = f"the system does not run with {ran.trial.nodes} nodes: {why_not_started(ran.summary):.300}"
+            self.checklist.exclude({ran.purpose.name: reason})
+        elif isinstance(ran.purpose, Item) and (has_failed_item or not ran.is_attempt):
             of_item = item_run(ran.summary, ran.examination, ran.trial.nodes)
             self.checklist.add(ran.purpose.name, of_item, ran.cpu_s)
             self.facts.add_failover(of_item.failover_s)
@@ -282,8 +305,20 @@ class Campaign:
             self.facts.add_trial(ran.trial, ran.summary, is_usual_size=ran.is_usual_size)
             if ran.is_usual_size:
                 self._attendance.add(ran.summary.not_tested, ran.summary.established)
-            self._record_outcome(example, ran)
-        for failure in failures:
+                self._has_served_at_usual_size |= has_reached_load(ran.summary)
+                self.has_hit_usual_size |= any(ran.summary.faults.bit.values())
+            self._record_outcome(example, ran, may_be_unusable=may_be_unusable)
+        self._add_failures(ran)
+        self._count_failed_starts([nodes for nodes in self._failed_starts if self.facts.checked[nodes]])
+
+    def _count_failed_starts(self, sizes: Sequence[int]) -> None:
+        """Make findings of the failures that a wrong number of nodes does not explain after all."""
+        for nodes in sizes:
+            self._add_failures(self._failed_starts.pop(nodes))
+
+    def _add_failures(self, ran: Ran) -> None:
+        example = _attempt_in(ran)
+        for failure in ran.examination.failures:
             was_new = self.findings.is_new(failure.problem.signature)
             finding = self.findings.add(failure, example, self.totals.cpu_s)
             has_seed = bool(finding.seeds) or (was_new and finding in self.findings.undecided())
@@ -306,7 +341,7 @@ class Campaign:
             group = self._group(error.name, f"{error.text} ({error.place})", example)
             _add_to(self.exceptions.setdefault(template_of(error.text), group), group)
 
-    def _record_outcome(self, example: Attempt, run: Ran) -> None:
+    def _record_outcome(self, example: Attempt, run: Ran, *, may_be_unusable: bool) -> None:
         """Count a trial as passed, or record why it has not passed. A problem excuses only the doubts it caused."""
         trial, doubts = example.trial, doubts_of(run.summary)
         documented = [problem for problem in run.summary.problems if problem.documented]
@@ -324,8 +359,7 @@ class Campaign:
         if not unexplained or run.summary.has_stopped_for(StopKind.LARGE_VALUES_REFUSED):
             return
         reason = "; ".join(doubt.text for doubt in unexplained)
-        size_that_may_not_start = None if run.is_usual_size or run.summary.was_checked else trial.nodes
-        key = size_that_may_not_start, frozenset(map(_identity_of, unexplained))
+        key = trial.nodes if may_be_unusable else None, frozenset(map(_identity_of, unexplained))
         group = self._group("unknown", reason, example)
         _add_to(self._doubts.setdefault(key, group), group)
 
@@ -373,7 +407,8 @@ class Campaign:
     def examples(self) -> list[Attempt]:
         set_aside = (run for finding in self.findings for run in finding.set_aside)
         keepers: list[Finding | Group] = [*self.findings, *set_aside, *self._doubts.values(), *self.exceptions.values()]
-        return [*(keeper.example for keeper in keepers), *self._unconfirmed]
+        failed_starts = map(_attempt_in, self._failed_starts.values())
+        return [*(keeper.example for keeper in keepers), *self._unconfirmed, *failed_starts]
 
     @property
     def _unconfirmed(self) -> list[Attempt]:
@@ -402,8 +437,8 @@ class Campaign:
             return ""  # It has left out the trials on purpose.
         if absence := self._attendance.shortcoming():
             return absence
-        if self.doubts:
-            return f"{sum(len(group.seeds) for group in self.doubts)} of {self.trials} trials had no verdict"
+        if reasons := [*self._unfinished_work()]:
+            return "; ".join(reasons)
         if self.cut_by_limit and not self._has_drawn_trial:
             return "no random trial ended in time: use a longer --time-limit"
         avoided = self._avoided_for_accepted()
@@ -427,7 +462,18 @@ class Campaign:
         if reads := self._uncompared_reads():
             remedy = 'raise --budget or --repeat, or set volatile = ["*"] in a read whose answer need not survive'
             return f"no answer to {' or '.join(reads)} was compared across a fault: {remedy}"
-        return "" if self.effective else "no fault took effect: use a longer --budget, or choose other --faults"
+        if not self.effective:
+            return "no fault took effect: use a longer --budget, or choose other --faults"
+        if not self.has_hit_usual_size:
+            return "no fault took effect on a cluster of the usual size: use a longer --time-limit or --budget"
+        return ""
+
+    def _unfinished_work(self) -> Iterator[str]:
+        if self.doubts:
+            yield f"{sum(len(group.seeds) for group in self.doubts)} of {self.trials} trials had no verdict"
+        if missed := self.checklist.missed:
+            remedy = f"use --time-limit {self._sufficient_limit_s // 60}m"
+            yield f"{plural(len(missed), 'item')} of the checklist had no time: {remedy}"
 
     def _uncompared_reads(self) -> list[str]:
         reads = (one.subject for one, _ in self.omissions.values() if one.kind is OmissionKind.READ)
@@ -533,6 +579,7 @@ class Campaign:
             reason=reason,
             findings=findings,
             checklist=self.shown_checklist(),
+            sufficient_time_limit_s=self._sufficient_limit_s,
             accepted=accepted,
             no_longer_seen=[one.title for one in verified],
             verified=verified,

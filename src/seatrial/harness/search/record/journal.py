@@ -119,12 +119,19 @@ class Spent(msgspec.Struct, frozen=True, tag="spent"):
 
 
 class Ended(msgspec.Struct, frozen=True, kw_only=True, tag="ended"):
-    """No more runs follow. `problem` is the reason for an early end, and `cut` counts the runs that a limit ended."""
+    """No more runs follow. `problem` is the reason for an early end, and `cut` counts the runs that a limit ended.
+
+    Attributes:
+        excluded_items: The items that have turned out not to apply, each with the reason.
+        sufficient_limit_s: A `--time-limit` for the whole checklist, if some of its items have had no time.
+    """
 
     problem: str = ""
     cut: int = 0
     cut_repeats: int = 0
     has_failed_fast: bool = False
+    excluded_items: dict[str, str] = {}
+    sufficient_limit_s: int = 0
 
 
 class Saved(msgspec.Struct, frozen=True, tag="saved"):

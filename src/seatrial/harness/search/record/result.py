@@ -105,6 +105,7 @@ class SearchResult(msgspec.Struct, frozen=True, kw_only=True):
     unusable_nodes: dict[str, str]
     faults: dict[str, int]
     checklist: list[ShownItem] = []
+    sufficient_time_limit_s: int = 0  # for the whole checklist, if some of its items had no time
     facts: list[Fact] = []
     system: str = ""
     environment: str = ""

@@ -16,12 +16,13 @@ from seatrial.harness.search.work.time_limit import TimeLimit, reporting_s
 from seatrial.text.wording import plural
 
 CHECKLIST_S_MIN: Final = 300.0  # or the budget, if that is more
+BASE_CHECKLIST_S_MIN: Final = 60.0  # for a system without an edition
 COHORTS_S: Final = 300.0  # for those of the opening
 FOLLOWING_UP_S_MIN: Final = 60.0  # or the budget, if that is more
 RETRY_S: Final = 60.0  # for each stored finding
 LONG_BUDGET_S: Final = 60.0  # From this budget on, a search sends thousands of writes, and has larger cohorts.
 # The shares of `--time-limit`.
-CHECKLIST_SHARE: Final = 0.25
+CHECKLIST_SHARE: Final = 0.25  # before the first cohort and the first random trial, unless it must run whole
 HALF: Final = 0.5  # for the stored findings at most, and for following up at least
 
 
@@ -29,7 +30,7 @@ class Accounts:
     """The accounts of one search. Time is shared out among the runs that are in progress, so the sum is wall time.
 
     Attributes:
-        has_own_opening: Whether the checklist has an account of its own. Otherwise it uses that of following up.
+        phase_of_items: The account of the items' first trials. A checklist that must run whole has none.
         is_long: Whether the search can afford long trials.
         retry_s_max: The time that `--time-limit` leaves for each stored finding.
     """
@@ -40,6 +41,7 @@ class Accounts:
         budget_s: float | None,
         *,
         has_edition: bool = False,
+        needs_checklist: bool = False,
         has_checklist: bool = False,
         has_cohorts: bool = False,
         stored: int = 0,
@@ -49,9 +51,10 @@ class Accounts:
         self._runs_s = max(0, limit.left_for_runs_s) if limit.is_set else math.inf
         self._spent_s: defaultdict[Phase, float] = defaultdict(float)
         self._charged_s = limit.spent_s
-        self.has_own_opening = has_edition or limit.is_set
-        opening_s = has_checklist * max(CHECKLIST_S_MIN, budget_s or 0) + has_cohorts * COHORTS_S
-        self._opening_s = min(opening_s, CHECKLIST_SHARE * self._runs_s) if self.has_own_opening else 0
+        self.phase_of_items = Phase.DECIDING if has_checklist and needs_checklist else Phase.OPENING
+        checklist_s_min = CHECKLIST_S_MIN if has_edition or limit.is_set else BASE_CHECKLIST_S_MIN
+        opening_s = has_checklist * max(checklist_s_min, budget_s or 0) + has_cohorts * COHORTS_S
+        self._opening_s = min(opening_s, CHECKLIST_SHARE * self._runs_s)
         self.is_long = min(budget_s or 0, CHECKLIST_SHARE * self._runs_s) >= LONG_BUDGET_S
         self.retry_s_max = HALF * self._runs_s / max(1, stored)
         self._retries_s = stored * RETRY_S
@@ -92,8 +95,13 @@ class Accounts:
         return sum(self.allowed_s(phase) for phase in Phase if phase is not Phase.DECIDING)
 
     @property
-    def is_half_over(self) -> bool:
-        return self._limit.is_set and self._limit.left_for_runs_s < HALF * self._runs_s
+    def has_limit(self) -> bool:
+        return self._limit.is_set
+
+    @property
+    def is_checklists_turn(self) -> bool:
+        """Whether the remaining items still precede the first cohort and the first random trial."""
+        return self.phase_of_items is Phase.DECIDING or self.has_time(Phase.OPENING)
 
     def start(self) -> None:
         """Begin to count. Building the system belongs to no phase."""
@@ -134,18 +142,20 @@ class Accounts:
     def describe_end(self, runs: int | None) -> str:
         """Return a phrase on how long the search takes."""
         seconds = self.ends_within_s()
-        return f"for {plural(runs or 0, 'trial')}" if seconds == math.inf else f"for at most {duration(seconds)}"
+        if seconds == math.inf:
+            return f"for {plural(runs or 0, 'trial')}"
+        is_unbounded = self.phase_of_items is Phase.DECIDING and not self._limit.is_set
+        return f"for at most {duration(seconds)}{' after the checklist' if is_unbounded else ''}"
 
     def describe(self) -> str:
         """Return the accounts, or "" if `--time-limit` says enough."""
         if self._limit.is_set:
             return ""
-        shared = "findings" if self.has_own_opening else "the checklist and findings"
         parts = {
             "stored findings": self._retries_s,
             "the opening trials": self._opening_s,
             "random trials": self._budget_s,
-            shared: self.allowed_s(Phase.FOLLOWING_UP),
+            "findings": self.allowed_s(Phase.FOLLOWING_UP),
         }
         listed = ", ".join(f"{duration(seconds)} for {what}" for what, seconds in parts.items() if seconds)
         return f"{listed}\n(a trial that has begun can take longer, unless you pass --time-limit)"

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 import signal
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from typing import Final
 
@@ -14,6 +14,11 @@ from seatrial.env import Clock
 REPORTING_SHARE: Final = 0.1
 REPORTING_S_MAX: Final = 60.0
 AFTER_INTERRUPT_S: Final = 2.0  # for those reports and bundles. The summary follows them.
+# These estimate a sufficient limit.
+ITEM_S_MIN: Final = 10.0
+FEW_ITEMS: Final = 4  # The first items are cheap, so with fewer than these, the longest says little about the others.
+ITEMS_FOR_FIRST_TRIALS: Final = 6  # The first cohort and the first random trial take about as long as so many items.
+MARGIN: Final = 1.25
 
 
 class OutOfTime(KeyboardInterrupt):
@@ -22,6 +27,17 @@ class OutOfTime(KeyboardInterrupt):
 
 def reporting_s(seconds: float) -> float:
     return min(REPORTING_SHARE * seconds, REPORTING_S_MAX)
+
+
+def sufficient_limit_s(spent_s: float, items_s: Sequence[float], unfinished: int, width: int) -> int:
+    """Return a limit in which the unfinished items, and the trials that the verdict needs, would end too.
+
+    `items_s` has the durations of the items so far. The result errs on the long side, and is a number of minutes.
+    """
+    longest_s = max(items_s, default=0)
+    item_s = longest_s if len(items_s) >= FEW_ITEMS else max(ITEM_S_MIN, 2 * longest_s)
+    runs_s = MARGIN * (spent_s + item_s * (math.ceil(unfinished / max(1, width)) + ITEMS_FOR_FIRST_TRIALS))
+    return 60 * math.ceil(runs_s / (1 - REPORTING_SHARE) / 60)
 
 
 class TimeLimit:
