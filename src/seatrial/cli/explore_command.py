@@ -54,6 +54,7 @@ from seatrial.inputs import plugins
 from seatrial.inputs.suggestions import unknown_name_message
 from seatrial.inputs.system_names import shown_name
 from seatrial.lifetimes import cancellation
+from seatrial.output_files import write_output
 from seatrial.text.surrogates import decode_json, encode_json
 from seatrial.text.terminal import printable_line
 from seatrial.text.wording import plural
@@ -293,7 +294,7 @@ def _conclude(run: Callable[[], dict[str, Any]], *, json: bool, junit_file: Path
     except KeyboardInterrupt:
         verdict = {"validity": "UNKNOWN", "reason": INTERRUPTED}
     if junit_file is not None:
-        junit_file.write_bytes(junit(verdict))
+        write_output(junit_file, junit(verdict))
     if json:
         print(json_library.dumps(verdict))
     elif "summary" in verdict:

@@ -31,6 +31,7 @@ from seatrial.harness.trial.settings.output_directory import new_output, require
 from seatrial.inputs.suggestions import unknown_name_message
 from seatrial.inputs.system_names import shown_name
 from seatrial.lifetimes import cancellation
+from seatrial.output_files import write_output
 from seatrial.scenario import ScenarioCluster, local
 from seatrial.text.terminal import printable_line
 
@@ -102,7 +103,7 @@ def explore_request_command(
         except KeyboardInterrupt:
             document = error_object(INTERRUPTED)
     if junit_file is not None:
-        junit_file.write_bytes(junit(document))
+        write_output(junit_file, junit(document))
     return print_verdict(document, as_json=as_json)
 
 

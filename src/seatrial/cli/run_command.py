@@ -34,6 +34,7 @@ from seatrial.harness.trial.settings.prepared import Prepared
 from seatrial.harness.trial.settings.resolver import describe_plan
 from seatrial.history import Json
 from seatrial.inputs.files import read_settings, text_of, toml_of
+from seatrial.output_files import write_output
 
 
 def run_command(
@@ -76,7 +77,7 @@ def run_command(
         console.close()
     if junit_file is not None:
         try:
-            junit_file.write_bytes(junit(verdict or {"validity": "UNKNOWN", "reason": problem}))
+            write_output(junit_file, junit(verdict or {"validity": "UNKNOWN", "reason": problem}))
         except OSError as error:
             print(f"seatrial: cannot write {junit_file}: {error.strerror}", file=sys.stderr)
     if problem:

@@ -41,6 +41,7 @@ from seatrial.harness.trial.runners.pace import cpu_of_tree_s
 from seatrial.harness.trial.runners.repeat import Repeats, Runner
 from seatrial.harness.trial.runners.shared_host import SharedHost
 from seatrial.harness.trial.settings.output_directory import fresh_directory, new_output, require_place_for_junit
+from seatrial.output_files import write_output
 from seatrial.text.wording import plural
 
 
@@ -131,7 +132,7 @@ def merge_command(
 def _print(system: str, data: Mapping[str, Any], *, json: bool, junit_file: Path | None, verbose: bool) -> int:
     result = msgspec.convert(data, SearchResult)
     if junit_file is not None:
-        junit_file.write_bytes(format_junit(result))
+        write_output(junit_file, format_junit(result))
     print(json_library.dumps(data) if json else format_summary(system, result, verbose=verbose))
     return EXIT_STATUS[result.validity]
 

@@ -9,6 +9,7 @@ from pathlib import Path
 import msgspec
 
 from seatrial.cli.zoo.entry import KnownBug
+from seatrial.output_files import earlier_text, write_output
 
 HEAD = """# Known bugs
 
@@ -50,14 +51,14 @@ def write(path: Path, entries: Iterable[KnownBug], measured: Mapping[str, Figure
     A bug whose name is in `measured` gets a row with the new results. The others keep their existing rows, and
     the sections after the table are kept too.
     """
-    table, *sections = path.read_text().partition("\n## ") if path.exists() else [""]
+    table, *sections = earlier_text(path).partition("\n## ")
     before = {row[1]: row[0] for row in ROW.finditer(table)}
     rows = [
         _row(entry, measured[entry.name]) if entry.name in measured else before[entry.name]
         for entry in entries
         if entry.name in measured or entry.name in before
     ]
-    path.write_text(HEAD + "\n".join(rows) + "\n" + "".join(sections))
+    write_output(path, HEAD + "\n".join(rows) + "\n" + "".join(sections))
 
 
 def _row(entry: KnownBug, figures: Figures) -> str:

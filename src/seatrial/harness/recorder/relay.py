@@ -6,7 +6,8 @@ Invariant: a connection that cannot be parsed is still forwarded.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable
+import tempfile
+from collections.abc import AsyncIterator, Callable, Iterable
 from contextlib import asynccontextmanager, suppress
 from functools import partial
 from pathlib import Path
@@ -25,6 +26,7 @@ from seatrial.harness.recorder.credentials import Credentials
 from seatrial.harness.recorder.http_tap import HttpTap
 from seatrial.harness.recorder.resp_tap import Answered, KeyFinder, RespTap
 from seatrial.lifetimes.cancellation import cancel_and_wait
+from seatrial.output_files import write_output
 
 READ_BYTES: Final = 64 << 10
 DRAIN_S: Final = 30.0
@@ -50,8 +52,7 @@ class Recorder:
     @asynccontextmanager
     async def running(self) -> AsyncIterator[None]:
         """Write the file during the block. It replaces an earlier one only if it has a request. Raises OSError."""
-        partial_path = self._path.with_name(f"{self._path.name}.partial")
-        with partial_path.open("wb") as file:
+        with tempfile.TemporaryFile() as file:
             file.write(line_of_row(Header(FORMAT, VERSION, "resp" if self._keys else "http")))
             writer = asyncio.create_task(self._write(file.write))
             try:
@@ -71,15 +72,12 @@ class Recorder:
                 if failure:
                     raise failure
                 if self.requests:
-                    self._finish(partial_path)
-                partial_path.unlink()
+                    file.seek(0)
+                    self._finish(file)
 
-    def _finish(self, partial_path: Path) -> None:
+    def _finish(self, rows: Iterable[bytes]) -> None:
         """Copy the rows. A value may have turned out to be a credential only after the response that issued it."""
-        clean_path = partial_path.with_suffix(".clean")
-        with partial_path.open("rb") as rows, clean_path.open("wb") as file:
-            file.writelines(self.credentials.without_known(row.decode()).encode() for row in rows)
-        clean_path.replace(self._path)
+        write_output(self._path, b"".join(self.credentials.without_known(row.decode()).encode() for row in rows))
 
     async def _write(self, write: Callable[[bytes], int]) -> None:
         room = FILE_BYTES_MAX - READ_BYTES

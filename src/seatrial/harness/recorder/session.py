@@ -26,6 +26,7 @@ from seatrial.harness.recorder.relay import Recorder
 from seatrial.harness.recorder.resp_tap import KeyFinder
 from seatrial.harness.recorder.summary import summary_of
 from seatrial.inputs.plugins import PlainError
+from seatrial.output_files import can_be_read_back, obstacle_to_output
 from seatrial.text.terminal import printable
 from seatrial.text.wording import plural
 
@@ -49,6 +50,8 @@ class RecordingSession:
             raise ValueError(f"--record requires a system file, as in --system store.toml, not {system_name!r}")
         if path.is_dir() or not path.parent.is_dir() or path.resolve() == file.resolve():
             raise ValueError(f"--record {path}: give the name of a new file in an existing directory")
+        if obstacle := obstacle_to_output(path):
+            raise ValueError(f"--record {path}: {obstacle}")
         system, problems = load(file, needs_peer=True)
         if not (problems or system.speaks_resp or str(system.endpoints.get("http")).startswith("http://")):
             raise ValueError(
@@ -105,5 +108,7 @@ class RecordingSession:
             yield f"warning: the last {plural(recorder.dropped, 'request')} did not fit into a recording of {limit}"
         if not recorder.requests:
             yield f"warning: no request was recorded, so {self.path} was not written; send them to ${ADDRESS_VARIABLE}"
-            return
-        yield from summary_of(self.path, self.system, self.file, recorder.credentials.headers)
+        elif can_be_read_back(self.path):
+            yield from summary_of(self.path, self.system, self.file, recorder.credentials.headers)
+        else:
+            yield f"sent the recording of {plural(recorder.requests, 'request')} to {self.path}"

@@ -12,6 +12,7 @@ from typing import Final
 
 import msgspec
 
+from seatrial.output_files import earlier_text, write_output
 from seatrial.simtest.mutants.campaign import MutantResult
 from seatrial.simtest.mutants.cases import FAMILIES
 from seatrial.simtest.mutants.mutation import Mutant
@@ -73,7 +74,7 @@ def page(results: Iterable[MutantResult], before: str = "") -> str:
 
 def save_page(results: Iterable[MutantResult], path: Path) -> None:
     """Update the page at `path` with these results. Raises OSError."""
-    path.write_text(page(results, path.read_text() if path.exists() else ""))
+    write_output(path, page(results, earlier_text(path)))
 
 
 def _rows_of(document: str) -> dict[str, str]:

@@ -11,11 +11,10 @@ from seatrial.checkers.base import Verdict
 from seatrial.checkers.formats.loader import StoredHistory
 from seatrial.checkers.notation import notation
 from seatrial.harness.output.report.client_errors import most_common_errors
-from seatrial.harness.output.report.html import render_page
+from seatrial.harness.output.report.html import render_page, write_page
 from seatrial.harness.output.report.loading import Operation, RunRecords
 from seatrial.harness.output.report.nemesis import nemesis_spans
 from seatrial.harness.output.report.summary import CheckerSummary, RunSummary
-from seatrial.harness.output.rundir import write_whole
 from seatrial.history import Json, Op
 
 
@@ -25,7 +24,7 @@ def render_history(stored: StoredHistory | None, verdict: Verdict, page: Path) -
     `stored` is the history. It is None if the check hit its time or memory limit before the history was read.
     """
     with notation(None if stored is None else stored.edn_strings):
-        write_whole(page, render_page(_records(stored, verdict)))
+        write_page(page, render_page(_records(stored, verdict)))
 
 
 def _records(stored: StoredHistory | None, verdict: Verdict) -> RunRecords:

@@ -70,6 +70,7 @@ from seatrial.harness.output.report.windows import Window, by_event, sources_of,
 from seatrial.harness.output.rundir import RunDirectory, write_whole
 from seatrial.history import Json, OpType
 from seatrial.inputs.system_names import shown_name
+from seatrial.output_files import write_output
 
 CHART_HEIGHT = 150.0
 LATENCY_HEIGHT = 70.0
@@ -102,8 +103,23 @@ def render(
     if may_have_moved:
         records = replace(records, summary=_with_current_paths(records.summary, run))
     page = render_page(records)
-    write_whole(to or run.report, page)
+    if to is None:
+        write_whole(run.report, page)
+    else:
+        write_page(to, page)
     return to or run.report
+
+
+def write_page(path: Path, page: str) -> None:
+    """Write a page to the file that the user has named. Raises OSError.
+
+    A link in a run directory is replaced instead of followed, because the run may come from a stranger.
+    """
+    beside = RunDirectory(path.parent)
+    if path.is_symlink() and (beside.verdict.exists() or (beside.trial.exists() and beside.history.exists())):
+        write_whole(path, page)
+    else:
+        write_output(path, page)
 
 
 def _with_current_paths(summary: RunSummary, run: RunDirectory) -> RunSummary:

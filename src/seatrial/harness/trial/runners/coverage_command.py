@@ -22,6 +22,7 @@ from seatrial.harness.output.report.summary import CoverageSummary
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.trial.settings.table import BadTrial
 from seatrial.history import Json
+from seatrial.output_files import write_output
 from seatrial.text.terminal import printable_line
 from seatrial.text.wording import plural
 
@@ -121,7 +122,7 @@ def _print_summary_and_write_lcov(source: SourceCoverage, summary: CoverageSumma
         print(printable_line(f"{label:9} {function}"))
     if lcov is not None:
         try:
-            lcov.write_text("".join(f"{line}\n" for line in source.format_lcov()), "utf-8", "surrogateescape")
+            write_output(lcov, "".join(f"{line}\n" for line in source.format_lcov()).encode(errors="surrogateescape"))
         except OSError as error:
             return print_error(f"cannot write {lcov}: {error.strerror}")
     return 0

@@ -51,6 +51,7 @@ from seatrial.harness.trial.settings.obstacles import require_workable_plan
 from seatrial.harness.trial.settings.output_directory import fresh_directory, require_place_for_junit, run_output
 from seatrial.harness.trial.settings.prepared import Prepared
 from seatrial.harness.trial.settings.resolver import resolve
+from seatrial.output_files import write_output
 
 OVERTIME_S: Final = 3600.0  # the time beyond its duration that a run has to download its system, start, read and check
 PROGRESS_EVERY_S: Final = 1.0
@@ -163,7 +164,7 @@ def _repeat(
     outcome = RepeatedRuns(sorted(runs, key=lambda run: run.seed or 0), problem)
     print(json_library.dumps(outcome.to_data()) if json else outcome.describe())
     if junit_file is not None:
-        junit_file.write_bytes(outcome.to_junit())
+        write_output(junit_file, outcome.to_junit())
     failed = next((run for run in outcome.runs if run.is_invalid), None)
     if then is not None and failed is not None and not problem:
         then(RunDirectory(Path(failed.run_directory)), failed)
