@@ -31,13 +31,17 @@ PATIENCE = 10
 OLD, NEW = {"size": 1}, {"size": 2}
 REFUSED, DISCONNECTED = Failure.REFUSED, Failure.DISCONNECTED
 KILL = FaultEvent(time_ns=50, type="inject", id=0, fault="kill", description="")
+BROKEN = object()  # an error that no standby gives, such as the status 500
+
+
+def reply(node, value):
+    if value is BROKEN:
+        return Reply((node,), failure=REFUSED, error="HTTP 500", is_broken=True)
+    return Reply((node,), failure=value, error="no") if isinstance(value, Failure) else Reply((node,), value)
 
 
 def reading(key, time, values, read="get"):
-    replies = (
-        Reply((node,), failure=value, error="no") if isinstance(value, Failure) else Reply((node,), value)
-        for node, value in enumerate(values, 1)
-    )
+    replies = (reply(node, value) for node, value in enumerate(values, 1))
     return Reading(Question(read, key), time, tuple(replies))
 
 
@@ -210,7 +214,14 @@ def test_without_an_edition_an_object_is_unreadable_only_if_no_node_shows_it(log
     assert judged(log, has_edition=False)[0] == [anomaly]
 
 
+@pytest.mark.parametrize("has_edition", [False, True])
+@pytest.mark.parametrize("unused", [(None, None), (None, BROKEN)])
+def test_a_lasting_error_of_one_replica_fails_in_every_edition(has_edition, unused):
+    assert judged(survey(OLD, BROKEN, unused=unused), has_edition=has_edition)[0] == ["unreadable-object"]
+
+
 def test_the_node_that_serves_an_object_may_change():
+    assert not judged(survey(BROKEN, OLD), first=(OLD, BROKEN))[0]
     assert not judged(survey(REFUSED, OLD), first=(OLD, REFUSED))[0]
 
 

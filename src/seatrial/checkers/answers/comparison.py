@@ -614,11 +614,12 @@ class Comparison:
         return habits.exists(before.answers[0]) and not any(map(habits.exists, replies.answers))
 
     def _report(self, finding: Finding, habits: Habits) -> None:
-        """Add a finding. A node that refuses one read for every key may have become a standby, which is no damage."""
+        """Add a finding. A node that declines one read for every key may have become a standby, which is no damage."""
         mismatch = finding.mismatch
         read = mismatch.question.read
         serving = self._survey.served_reads.get(read, set())
-        if mismatch.signature.anomaly == UNREADABLE and serving and serving.isdisjoint(mismatch.errors):
+        may_be_standby = bool(serving) and serving.isdisjoint(mismatch.errors) and not rules.is_broken(mismatch, habits)
+        if mismatch.signature.anomaly == UNREADABLE and may_be_standby:
             if habits.is_declared_ignored(HTTP_STATUS):
                 return
             mismatch = replace(mismatch, signature=rules.refusal_by_one_node(read))
@@ -650,7 +651,8 @@ class Comparison:
         served_ns = self._survey.served_ns
         if mismatch.errors[node].failure is Failure.DISCONNECTED:  # The node may have crashed since it last answered.
             return served_ns.get(node, -1) >= mismatch.replies.time_ns
-        return node in served_ns or not mismatch.replies.answers
+        is_broken = mismatch.errors[node].is_broken and rules.is_broken(mismatch, self.habits[mismatch.question.read])
+        return is_broken or node in served_ns or not mismatch.replies.answers
 
     def _convict(self, keys: frozenset[str]) -> None:
         for question in [question for question in self._suspects if question.key in keys]:

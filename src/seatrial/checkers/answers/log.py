@@ -91,6 +91,8 @@ class Reply(Struct, frozen=True, omit_defaults=True):
 
     Attributes:
         served_by: The node that gave the answer, if the request was redirected.
+        is_broken: Whether the node failed at the read, as with the status 500, instead of declining it as a standby
+            does. Releases before 0.9.0 did not record this.
     """
 
     nodes: tuple[int | None, ...]
@@ -98,6 +100,7 @@ class Reply(Struct, frozen=True, omit_defaults=True):
     failure: Failure | None = None
     error: str = ""
     served_by: int | None = None
+    is_broken: bool = False
 
 
 class SurveyKind(StrEnum):

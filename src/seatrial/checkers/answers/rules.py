@@ -195,14 +195,21 @@ def _by_field(mismatch: Mismatch) -> list[Mismatch]:
 def without_edition(mismatch: Mismatch, habits: Habits) -> Iterator[Mismatch]:
     """Yield a mismatch under the name that it has for a system without an edition.
 
-    A node that refuses a read which another node answers may be a standby, and numbered rows may come in any order.
+    A node that declines a read which another node answers may be a standby, and numbered rows may come in any order.
     Both then get the name of an anomaly that only warns.
     """
-    if mismatch.signature.anomaly != UNREADABLE or not mismatch.replies.answers:
+    if mismatch.signature.anomaly != UNREADABLE or not mismatch.replies.answers or is_broken(mismatch, habits):
         is_ignored = habits.is_ignored_over_time if mismatch.may_be_expiry else habits.is_ignored
         yield _unless_rearranged(mismatch, is_ignored, is_strict=False)
     elif not habits.is_declared_ignored(HTTP_STATUS):
         yield replace(mismatch, signature=refusal_by_one_node(mismatch.question.read))
+
+
+def is_broken(mismatch: Mismatch, habits: Habits) -> bool:
+    """Return whether a node fails at a read that all nodes used to answer, in a way that no standby explains."""
+    if mismatch.signature.anomaly != UNREADABLE or habits.is_declared_ignored(HTTP_STATUS):
+        return False
+    return any(reply.is_broken for reply in mismatch.errors.values())
 
 
 def _unless_rearranged(mismatch: Mismatch, is_ignored: Callable[[str], bool], *, is_strict: bool = True) -> Mismatch:

@@ -307,8 +307,10 @@ def _reply(node: int | None, completion: Completion | None) -> Reply:
         return Reply((node,), failure=Failure.NOT_ASKED, error="earlier reads took too long")
     if completion.type is OpType.OK:
         return Reply((node,), completion.value, served_by=None if completion.node == node else completion.node)
+    if completion.timed_out:
+        return Reply((node,), failure=Failure.TIMED_OUT, error=completion.error or "")
     failure = Failure.REFUSED if completion.is_refusal else Failure.DISCONNECTED
-    return Reply((node,), failure=Failure.TIMED_OUT if completion.timed_out else failure, error=completion.error or "")
+    return Reply((node,), failure=failure, error=completion.error or "", is_broken=not completion.is_declined)
 
 
 def _merged(replies: Iterable[Reply]) -> tuple[Reply, ...]:

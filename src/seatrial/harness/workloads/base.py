@@ -41,6 +41,7 @@ class Completion:
         http_status: The status of an HTTP error response. It is not recorded in the history.
         disconnected: Whether the server closed the connection without a valid response. It is not recorded either.
         is_refusal: Whether the node responded with an error, as a follower may. It is not recorded either.
+        is_declined: Whether the node said that it does not serve the request, as a standby does. It is not recorded.
         timed_out: Whether a client class sent the request, and got no response in time. It is not recorded either.
     """
 
@@ -51,6 +52,7 @@ class Completion:
     http_status: int | None = None
     disconnected: bool = False
     is_refusal: bool = False
+    is_declined: bool = False
     timed_out: bool = False
 
 

@@ -16,6 +16,7 @@ import inspect
 import json
 import math
 import queue
+import re
 import threading
 from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
@@ -41,6 +42,11 @@ from seatrial.lifetimes import cancellation
 
 CLOSE_S = 1.0
 MISMATCH = "mismatch"
+# The statuses and words with which servers turn a request away, for a client that does not raise Failed for them.
+DECLINES = re.compile(
+    r"(?<![\w.:-])(30[1278]|421|429|503)(?![\w.-])|standby|unavailable|not[ _]?(the |a )?(leader|primary|master)",
+    re.IGNORECASE,
+)
 UNANSWERED = (TimeoutError, ConnectionError, httpx.TransportError)
 
 
@@ -158,7 +164,8 @@ class Session:
             elif str(error) != MISMATCH:
                 self._note_refusal(request)
             is_refusal = begun and not isinstance(error.__cause__, UNANSWERED)
-            return Completion(type=OpType.FAIL, error=str(error) or "refused", node=node, is_refusal=is_refusal)
+            text = str(error) or "refused"
+            return Completion(type=OpType.FAIL, error=text, node=node, is_refusal=is_refusal, is_declined=is_refusal)
         except Exception as error:
             text = self._describe(error)
             is_refusal = begun and not isinstance(error, UNANSWERED)
@@ -168,7 +175,10 @@ class Session:
             await self.reconnect()
             text = text if begun else f"not connected: {text}"
             timed_out = begun and isinstance(error, TimeoutError | httpx.ReadTimeout)
-            return Completion(type=kind, error=text, node=node, is_refusal=is_refusal, timed_out=timed_out)
+            is_declined = is_refusal and bool(DECLINES.search(f"{type(error).__name__} {error}"))
+            return Completion(
+                type=kind, error=text, node=node, is_refusal=is_refusal, is_declined=is_declined, timed_out=timed_out
+            )
         node = connection.exchanges.redirected_to or node
         if (served_by := connection.client.served_by) is not None:
             if served_by not in [endpoint.node for endpoint in self.endpoints]:

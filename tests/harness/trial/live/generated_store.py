@@ -57,7 +57,7 @@ HABITS = (
 OF_ALL_NODES = ("garbles", "forgets", "unreadable", "mixes-up", "loses-item", "resets-counter", "export-hangs")
 OF_ONE_NODE = ("one-garbles", "one-forgets", "one-unreadable", "one-mixes-up", "one-loses-item")
 WITHOUT_A_FAULT = ("keeps-dropped", "local-add", "random-id")
-NEED_THE_EDITION = (*WITHOUT_A_FAULT, "garbles", "one-garbles", "one-unreadable", "mixes-up", "one-mixes-up")
+NEED_THE_EDITION = (*WITHOUT_A_FAULT, "garbles", "one-garbles", "mixes-up", "one-mixes-up")
 ACCEPTED = {
     "shouts": Signature("answer-changed", "label: label"),
     "one-shouts": Signature("different-answers", "label: label"),
