@@ -28,11 +28,11 @@ from typing import Any
 from msgspec.structs import replace
 
 from seatrial.harness.drivers import registry
+from seatrial.harness.output.log_lines import logged_errors, read_logs, template_of
 from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.search.draw.trials import Space
 from seatrial.harness.search.findings.examination import failure_of
-from seatrial.harness.search.findings.log_lines import logged_errors, read_logs, template_of
 from seatrial.harness.trial.runners.repeat import TRIES, Job, Repeats, run_jobs
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.trial.settings.prepared import Prepared

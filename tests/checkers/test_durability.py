@@ -11,6 +11,7 @@ from seatrial.checkers.base import Evidence, Validity, Verdict
 from seatrial.checkers.registry import by_model
 from seatrial.checkers.txn.levels import LEVELS
 from seatrial.checkers.verdict_text import anomaly_count
+from seatrial.harness.trial.judge.result import Result
 from seatrial.harness.workloads.key_scope import ScopedChecker
 from seatrial.history import History, Op, OpType
 
@@ -72,3 +73,16 @@ def test_a_register_loses_the_writes_after_its_final_value() -> None:
 def test_a_scoped_verdict_counts_and_names_what_it_ignored() -> None:
     verdict = run(by_model("kv"), ("write", 1), ("increment", 1), ("read", 1))
     assert (verdict.examined, verdict.ignored, verdict.unknown_operations) == (2, 1, ("increment",))
+
+
+@pytest.mark.parametrize(("later", "is_stale_read"), [(1, True), (None, False)])
+def test_a_read_is_no_consequence_of_a_loss_if_a_later_read_returns_what_it_missed(
+    later: int | None, is_stale_read: bool
+) -> None:
+    operations = [("write", 1), ("read", None), ("read", later), ("write", 2), ("read", later)]
+    verdict = run(by_model("cas-register"), *operations, faults_s=8)
+    problems = {signature.anomaly: one for signature, one in Result.of([verdict], History()).problems.items()}
+    assert list(problems) == (["lost-write", "nonlinearizable"] if is_stale_read else ["lost-write"])
+    if is_stale_read:
+        stale = problems["nonlinearizable"]
+        assert stale.is_stale_read and stale.message.endswith("a later read returned 1, so that value was not lost")

@@ -15,6 +15,7 @@ from typing import Final, NamedTuple
 
 from seatrial.checkers.base import Anomaly, Evidence, Validity, Verdict
 from seatrial.checkers.findings import NEVER
+from seatrial.checkers.problems import RETURNED_LATER
 from seatrial.checkers.txn.ops import READ, TRANSACTION, Identity, identity, shown, shown_identity, value_of
 from seatrial.history import History, Json, Op, OpType
 from seatrial.text.wording import plural
@@ -95,7 +96,8 @@ def with_lost_writes(verdict: Verdict, durability: Verdict) -> Verdict:
     """Return the verdict of another checker, with the lost writes that `Durability` found as its first anomaly.
 
     A key that lost a write is also not linearizable. `stats["consequences"]` counts such anomalies, so that
-    `verdict_text.anomaly_count` counts each defect once, and those that are listed get `detail["caused_by"]`.
+    `verdict_text.anomaly_count` counts each defect once, and those that are listed get `detail["caused_by"]`. A read
+    that missed a value which a later read returned is no such consequence.
     """
     if not durability.anomalies:
         return verdict
@@ -104,7 +106,7 @@ def with_lost_writes(verdict: Verdict, durability: Verdict) -> Verdict:
     implied = {"nonlinearizable": len(keys) or 1, "lost": lost}
     others = (
         replace(one, detail={**one.detail, "caused_by": LOST_WRITE})
-        if one.name in implied and (one.key is None or one.key in keys)
+        if one.name in implied and (one.key is None or one.key in keys) and RETURNED_LATER not in one.detail
         else one
         for one in verdict.anomalies
     )

@@ -17,7 +17,9 @@ NO_RECOVERY: Final = "no-recovery"
 REQUEST_HANGS: Final = "request-hangs"
 MAJORITY_STALLS: Final = "majority-stalls"
 STOP_HANGS: Final = "stop-hangs"
-UNDECLARED_HABIT: Final = "undeclared-habit"  # This is only ever a warning.
+UNDECLARED_HABIT: Final = "undeclared-habit"
+READ_NEEDS_WRITE: Final = "read-needs-write"
+ONLY_WARNINGS: Final = frozenset({UNDECLARED_HABIT, READ_NEEDS_WRITE})  # No edition makes these fail a run.
 # Every problem fails a search. Every problem but these also makes a single run or a test INVALID.
 VALIDITY_OF_A_RUN: Final[Mapping[str, Validity]] = {
     NO_RECOVERY: Validity.UNKNOWN,
@@ -27,6 +29,7 @@ VALIDITY_OF_A_RUN: Final[Mapping[str, Validity]] = {
 # The keys of an anomaly's details that give `Problem.keys` and `Problem.objects`.
 FAILED_KEYS: Final = "failed_object_keys"
 FAILED_OBJECTS: Final = "failed_object_sequences"
+RETURNED_LATER: Final = "returned_later_by"  # The key that gives `Problem.is_stale_read`. It names the later read.
 SPECIFIC_ERROR_WORDS_MIN: Final = 3  # "AssertionError" or "exit status" fits many bugs.
 
 
@@ -112,6 +115,7 @@ class Problem(msgspec.Struct, frozen=True, kw_only=True):
         keys: For a problem of declared operations, the keys of all objects that showed it.
         lost_keys: Those of them that seem to have lost data.
         objects: Those of them with the shortest sequences of changes.
+        is_stale_read: Whether a read missed an acknowledged value that a later read returned, so that it was not lost.
     """
 
     signature: Signature
@@ -126,6 +130,7 @@ class Problem(msgspec.Struct, frozen=True, kw_only=True):
     keys: tuple[str, ...] = ()
     lost_keys: tuple[str, ...] = ()
     objects: tuple[FailedObject, ...] = ()
+    is_stale_read: bool = False
 
     @property
     def signatures(self) -> tuple[Signature, ...]:

@@ -21,6 +21,7 @@ from seatrial.harness.trial.judge.conditions import ASSUMPTIONS
 from seatrial.harness.trial.judge.expectations import Expectations
 from seatrial.harness.trial.judge.rounds import omitted_checks
 from seatrial.harness.trial.judge.run_record import Observations, RunRecord, StatusTraits, Wait
+from seatrial.harness.trial.live.audit import auditable
 from seatrial.harness.trial.live.checks import LiveChecks
 from seatrial.harness.trial.live.collected import Collected
 from seatrial.harness.trial.live.live_record import judge_live, with_declarations
@@ -118,6 +119,9 @@ class NodeChecks:
         evidence = replace(evidence, statuses=statuses, duration_ns=healed_ns or evidence.duration_ns)
         wait = Wait(run.timeout, run.advice)
         observed = Observations(claims=collected.observed, stops=collected.stops, rounds=collected.rounds, wait=wait)
+        observed = replace(
+            observed, warnings=[one for workload in auditable(run.workloads) for one in workload.warnings]
+        )
         has_same_members = {endpoint.id for endpoint in run.endpoints} == set(cluster.nodes)
         is_at_rest = run.is_healed() and has_same_members and not live.replicas.were_busy
         expected = replace(self._expectations(), replicas_may_differ=not is_at_rest)

@@ -90,7 +90,7 @@ BUGS = {
     "never-writes": Bug(
         "kill", "Every write is refused, so every read correctly finds nothing.", "no write of kv.*not configured"
     ),
-    "never-reads": Bug("kill", "Every read is refused.", "could not be prepared.*not configured"),
+    "never-reads": Bug("kill", "Every read is refused.", "accepted a write.*not configured"),
     "client-swallows-write-errors": Bug(
         "kill", "The client reports every write as successful.", "lost-write|nonlinearizable"
     ),

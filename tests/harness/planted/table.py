@@ -119,7 +119,7 @@ ROWS = {
     "unix-socket": Row("Store", ISOLATE_FOLLOWER, "UNKNOWN", "did not reach all traffic.*Unix", None),
     "never-joins": Row("Store", KILL_FOLLOWER, "UNKNOWN", "no leader of group", "no leader"),
     "never-writes": Row("Store", KILL_FOLLOWER, "UNKNOWN", "no write of kv.*not configured", NO_WRITES),
-    "never-reads": Row("Store", KILL_FOLLOWER, "UNKNOWN", "could not be prepared.*not configured"),
+    "never-reads": Row("Store", KILL_FOLLOWER, "UNKNOWN", "accepted a write.*not configured"),
     "client-swallows-write-errors": Row("Store", KILL_LEADER, "INVALID", LOST),
     "client-swallows-read-errors": Row("Store", KILL_LEADER._replace(seconds=6), "INVALID", "nonlinearizable"),
     "client-ignores-the-system": Row("Store", KILL_ALL._replace(seconds=2), "UNKNOWN", "did not stop node", None),

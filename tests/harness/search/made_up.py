@@ -4,10 +4,10 @@ from msgspec import structs
 
 from seatrial.checkers.problems import Doubt, DoubtKind, Omission, Problem, Signature
 from seatrial.harness.faults.plan import FaultPlan
+from seatrial.harness.output.log_lines import LogLine
 from seatrial.harness.output.report.summary import FaultCounts, RunSummary
 from seatrial.harness.search.findings.examination import Examination, failure_of
 from seatrial.harness.search.findings.finding_set import FindingSet
-from seatrial.harness.search.findings.log_lines import LogLine
 from seatrial.harness.search.present.summary import format_summary
 from seatrial.harness.search.record.campaign import Campaign
 from seatrial.harness.trial.runners.finished import Finished

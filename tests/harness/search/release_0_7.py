@@ -8,7 +8,7 @@ import re
 from seatrial.checkers.answers.sequences import ChangeSequence, Severity, Step, Timing
 from seatrial.checkers.problems import HARMS, LOSSES, OF_STATUSES, Harm, Signature
 from seatrial.harness.cluster.logs import COMPLAINT
-from seatrial.harness.search.findings.log_lines import template_of
+from seatrial.harness.output.log_lines import template_of
 
 CERTAIN, POSSIBLE, UNDECIDED, NONE = "certain", "possible", "undecided", "none"
 SAME_EFFECT = (

@@ -35,6 +35,7 @@ from seatrial.checkers.linear.refute import decide
 from seatrial.checkers.linear.schedule import Limits
 from seatrial.checkers.linear.unique_values import ReusedValue, Violation, check_unique
 from seatrial.checkers.linear.weakening import ANY_STATE, cut_left, refuted, relevant
+from seatrial.checkers.problems import RETURNED_LATER
 from seatrial.history import History, Json
 from seatrial.text.wording import plural
 
@@ -293,6 +294,9 @@ def _anomaly(columns: Columns, finding: Finding, history: History) -> Anomaly:
     assert finding.core is not None, "a key that is not linearizable must have a core"
     teller = Teller(finding.core, columns, history)
     kind, sentence = teller.account()
+    later_read = teller.later_read() if kind == "stale-read" else None
+    if later_read is not None:
+        sentence += f"; {teller.describe_later_read(later_read)}"
     return Anomaly(
         name="nonlinearizable",
         message=sentence,
@@ -304,6 +308,7 @@ def _anomaly(columns: Columns, finding: Finding, history: History) -> Anomaly:
             "kind": kind,
             "from": "any state" if finding.core.initial == ANY_STATE else "the initial value",
             "core": describe(finding.core, columns, history),
+            **({} if later_read is None else {RETURNED_LATER: later_read.start}),
         },
     )
 

@@ -6,6 +6,7 @@ operations.
 
 from __future__ import annotations
 
+from collections import Counter
 from typing import Final
 
 from seatrial.checkers.linear.columns import CAS, FAIL, INITIAL, MISMATCH, OK, READ, WRITE, Columns, Row
@@ -65,6 +66,25 @@ class Teller:
         observed = (self._never_written, self._two_swaps, self._overwritten, self._came_back, self._two_at_once)
         patterns = {READ: observed, CAS: observed, MISMATCH: (self._wrong_mismatch,)}.get(self.accused.kind, ())
         return next(filter(None, (pattern() for pattern in patterns)), None) or ("impossible-order", self._listing())
+
+    def later_read(self) -> Row | None:
+        """Return a later read that returned an acknowledged value which the offending read had missed."""
+        accused = self.accused
+        if accused.kind != READ:
+            return None
+        rows = self.columns.rows()
+        writes = [row for row in rows if row.kind in (WRITE, CAS) and row.status != FAIL]
+        times_written = Counter(write.new for write in writes)
+        missed = {
+            write.new
+            for write in writes
+            if write.end < accused.start and all(maker.end < write.start for maker in self.makers)
+        }
+        later_reads = (row for row in rows if row.kind == READ and row.start > accused.end)
+        return next((read for read in later_reads if read.old in missed and times_written[read.old] == 1), None)
+
+    def describe_later_read(self, read: Row) -> str:
+        return f"a later read returned {self._value(read.old)}, so that value was not lost"
 
     def _value(self, identity: int) -> str:
         return show(self.columns.values[identity])

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
@@ -30,12 +30,18 @@ PROBABLE_BUG: Final = "probably a bug: `seatrial search` explains it, and keeps 
 UNLESS_VOLATILE: Final = "only if the system is not meant to survive that crash, omit it from survives_on_all_nodes"
 
 
-def run_checklist(checklist: Checklist, facts: Facts, space: Space, root: Path) -> Iterator[ShownItem]:
-    """Yield each item when its trial has ended, and then those that had none. Failed runs stay in `root`."""
+def run_checklist(
+    checklist: Checklist, facts: Facts, space: Space, root: Path, starting: Callable[[str], None] = lambda name: None
+) -> Iterator[ShownItem]:
+    """Yield each item when its trial has ended, and then those that had none. Failed runs stay in `root`.
+
+    `starting` is called with the name of each item before its trial.
+    """
     opening = Opening(checklist, facts)
     tried = set()
     with closing(Runner(Repeats(runs=1))) as runner:
         while item := opening.next_quick_trial(space) or opening.further_trial(space):
+            starting(item.name)
             trial = _with_certain_restart(item.trial) if item.name == ItemName.RESTART else item.trial
             job = Job(trial, trial.seed, place="again" if item.name in tried else "")
             ((_, run),) = runner.run_all([with_evidence(job, item.name, space)], root)

@@ -27,7 +27,7 @@ from seatrial.checkers.access import access_of, is_particular
 from seatrial.checkers.answers import proposals
 from seatrial.checkers.answers.anomalies import summary_of
 from seatrial.checkers.operations import REPLICATION
-from seatrial.checkers.problems import Harm, OmissionKind
+from seatrial.checkers.problems import READ_NEEDS_WRITE, Harm, OmissionKind
 from seatrial.checkers.txn.levels import STRONGEST
 from seatrial.checkers.weak_registers import LINEARIZABLE, REGISTER_LEVELS
 from seatrial.cli.doctor.behavior import try_operations
@@ -105,7 +105,8 @@ OWN_MODEL: Final = (
 class Report:
     """The results by kind, such as "command" or "problem". Unless `quiet` is set, each is printed when it is added."""
 
-    def __init__(self, *, quiet: bool) -> None:
+    def __init__(self, *, quiet: bool, is_editable: bool = False) -> None:
+        self.is_editable = is_editable  # whether the description is the user's own
         self.entries: dict[str, list[str]] = {"problem": []}
         self._quiet = quiet
         self.has_formed = False
@@ -124,6 +125,17 @@ class Report:
         self.entries.setdefault(kind, []).append(text)
         self.announce(kind, text)
 
+    def suggest(self, line: str) -> None:
+        """Print a line for the description at once. The last entry under `add` lists all such lines together."""
+        key = line.partition("=")[0]
+        if line not in self.settings:
+            self.settings = [*(other for other in self.settings if other.partition("=")[0] != key), line]
+            if self.is_editable:
+                self.announce("add", line)
+
+    def wait_for(self, what: str) -> None:
+        self.announce("waiting", f"for {what}")
+
     def announce(self, kind: str, text: str) -> None:
         """Print a line that is no result, and so is not part of the JSON."""
         if not self._quiet:
@@ -138,9 +150,11 @@ def system_command(options: Mapping[str, Any], *, json: bool) -> int:
     if options.get("environment") == SIMULATED.name:
         raise BadTrial("doctor examines real processes: use --env local, netns or exact")
     trial = resolve({"seed": 1, **options, "faults": (), "duration_s": TRIAL_S, "bundle": False})
-    report = Report(quiet=json)
+    report = Report(quiet=json, is_editable=not is_named(trial.system))
     prepared = Prepared.of(trial)
     _report_ignored_level(prepared, report)
+    for line in _edition_to_add(prepared, report):
+        report.suggest(line)
     if "workloads" not in options:
         trial = _with_served_workloads(trial, prepared.driver, report)
         prepared = Prepared.of(trial)
@@ -155,10 +169,12 @@ def system_command(options: Mapping[str, Any], *, json: bool) -> int:
     for number, values in enumerate(_other_tunables(prepared), 1):
         if not problems:
             examined = directory / f"tunables-{number}"
+            report.wait_for("a cluster with other values of the tunables")
             problems = _try_tunables(prepared.trial, values, examined, report)
     if not problems:
         _report_habits(prepared, RunDirectory(directory / "habits"), report)
         examined = directory / "trial"
+        report.wait_for(f"a trial of {TRIAL_S:g} s without faults, and its final reads")
         problems = _try_a_trial(trial, RunDirectory(examined), report)
     if report.lacks_exceptions and not problems:  # Each item with a restart would show the same difference.
         report.add(
@@ -199,24 +215,24 @@ def _report_checklist(options: Mapping[str, Any], trial: Trial, root: Path, repo
         report.add("note", f"the checklist cannot run: {error}")
         return
     space = dataclasses.replace(space, fixed={*options, *workloads, "seed"})  # A search may choose the others.
+    report.wait_for("the trials that show whether the system has keys and deletes them")
     checklist, facts = Checklist(planned_items(space, trial.seed)), probed_facts(space)
     space = dataclasses.replace(space, base=replace(space.base, deletions="never"))
     report.announce("note", "the system is ready for a trial; its checklist follows, and can take five minutes")
-    for item in run_checklist(checklist, facts, space, root):
+    for item in run_checklist(checklist, facts, space, root, lambda name: report.wait_for(f"the item {name}")):
         report.add("check", "\n".join(item_lines(item, margin=LABEL_WIDTH)))
         if item.state is ItemState.FAILED:
             report.add("bug", advice_on(item))
+        if facts.failover_s and (space.driver.failover_time is None or facts.slower_failover_s):
+            report.suggest(f"failover_time = {math.ceil(facts.failover_s)}")
     for fact in facts.shown():
         report.add("fact", fact.describe())
     if facts.failover_s:
         report.add("observed", f"the other nodes served {facts.failover_s:.1f} s after they had lost their leader")
-        if space.driver.failover_time is None or facts.slower_failover_s:
-            report.settings.append(f"failover_time = {math.ceil(facts.failover_s)}")
 
 
 def _report_settings(prepared: Prepared, report: Report) -> None:
-    is_editable_by_user = not is_named(prepared.trial.system)
-    if report.settings and is_editable_by_user:
+    if report.settings and report.is_editable:
         place = "above the first table of the file" if isinstance(prepared.driver, TomlDriver) else "in the driver"
         report.add("add", "\n".join([f"# {place}", *report.settings]))
 
@@ -291,9 +307,12 @@ def _try_a_trial(trial: Trial, run: RunDirectory, report: Report) -> list[str]:
     for omission in summary.not_tested:
         if omission.kind in (OmissionKind.MEMBER, OmissionKind.SPARE, OmissionKind.WITNESS):
             report.add("note", omission.text)
+    for warning in summary.edition_warnings:
+        if warning.signature.anomaly == READ_NEEDS_WRITE:
+            report.add("note", warning.message)
     if report.has_one_server:
         report.add("observed", "only the leader serves clients; the followers refuse requests")
-        report.settings.append('serves = "leader"')
+        report.suggest('serves = "leader"')
     is_silent = any(omission.kind is OmissionKind.TRAFFIC for omission in summary.not_tested)
     if is_silent:
         report.add("note", "no traffic between the nodes was seen, so network faults will have no effect")
@@ -370,6 +389,7 @@ async def _examine(prepared: Prepared, directory: Path, report: Report, *, obser
             await cluster.unless_exited(_check_statuses(cluster, report))
             report.has_formed = True
             for name, workload in zip(trial.workloads, prepared.workloads, strict=True):
+                report.wait_for(f"the first requests of the workload {workload.name}")
                 if isinstance(workload, OperationsWorkload):
                     problems += await cluster.unless_exited(_check_operations(cluster, workload, report))
                 elif plugins.is_reference(name):
@@ -417,7 +437,6 @@ async def _report_behavior(cluster: ProcessCluster, prepared: Prepared, report: 
                 problems.append(f"{fault.name}: {injection.description} had no effect; {injection.evidence['note']}")
     except COULD_NOT as error:
         return [*problems, str(error)]
-    report.settings += _edition_to_add(prepared, report)
     registers = [workload for workload in prepared.workloads if isinstance(workload, KvWorkload)]
     report.has_one_server = cluster.driver.serves is None and any(workload.is_leader_only for workload in registers)
     return problems
@@ -449,6 +468,7 @@ def _show_commands(report: Report, cluster: ProcessCluster) -> None:
                 lines = path.read_text(errors="replace").splitlines()
                 shown = [f"  | {line}" for line in lines[:FILE_LINES_MAX]] + ["  ..."] * bool(lines[FILE_LINES_MAX:])
                 report.add("file", "\n".join([f"node {node}: {path.relative_to(directory)}", *shown]))
+    report.wait_for("the nodes to become ready")
 
 
 async def _check_statuses(cluster: ProcessCluster, report: Report) -> None:
@@ -457,6 +477,7 @@ async def _check_statuses(cluster: ProcessCluster, report: Report) -> None:
     if not (driver.implements("status") or driver.implements("leader")):
         purpose = "the replicas are compared" if driver.leaderless else "faults can target the leader"
         return report.add("note", f"the nodes report no status; add [status] so that {purpose}")
+    report.wait_for("the nodes' statuses to agree")
     try:
         if driver.tells_leader:
             await cluster.wait_for_leader(LEADER_TIMEOUT_S)

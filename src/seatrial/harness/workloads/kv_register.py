@@ -17,14 +17,16 @@ from functools import partial
 from typing import Any
 
 from seatrial.checkers.base import Checker
+from seatrial.checkers.problems import Problem
 from seatrial.checkers.weak_registers import LINEARIZABLE, register_checkers
 from seatrial.env import Rng
 from seatrial.harness.workloads.bad_answers import TolerantClient
-from seatrial.harness.workloads.base import AGREEMENT_S, Client, Completion, Endpoint, Generator, Request
+from seatrial.harness.workloads.base import AGREEMENT_S, Client, Completion, Endpoint, Generator, Request, SetupFailed
 from seatrial.harness.workloads.deletion_probe import deletes_keys
 from seatrial.harness.workloads.described_client import DescribedClient
 from seatrial.harness.workloads.detect_protocol import Dialect, compares_versions, find_dialect, with_http
 from seatrial.harness.workloads.etcd.client import EtcdClient
+from seatrial.harness.workloads.first_reads import read_after_a_write
 from seatrial.harness.workloads.generators import READ, RegisterGenerator
 from seatrial.harness.workloads.http_outcomes import open_client
 from seatrial.harness.workloads.key_scope import ScopedChecker
@@ -104,6 +106,7 @@ class KvWorkload:
             require_methods("kv", self.kind, ("read", "write"))
         self.is_leader_only = False
         self.sessions_span_nodes = False
+        self.warnings: Sequence[Problem] = ()  # about the first requests, which are not in the history
         self._compares = True
         self._returns_text = False
         self._timeout_s: float | None = None
@@ -118,7 +121,13 @@ class KvWorkload:
         """
         usable = self._usable_endpoints(endpoints)
         self._nodes = [endpoint.node for endpoint in usable]
-        await self.connect(usable, timeout=timeout)
+        try:
+            await self.connect(usable, timeout=timeout)
+        except SetupFailed as failure:
+            if self.kind is None:  # Without a client class, not even the request that writes is known.
+                raise
+            client, nodes = self._session(self.kind, usable, Rng(0)), self.addressed_nodes(usable)
+            self.warnings = [await read_after_a_write(client, f"{self.prefix}first", nodes, failure, timeout)]
         client_class = self.kind  # It is None if the nodes' HTTP API is used directly.
         client_chooses_node = client_class is not None and client_class.any_node
         client_keeps_session = client_class is not None and client_class.sessions_span_nodes

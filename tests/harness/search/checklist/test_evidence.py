@@ -12,13 +12,13 @@ from seatrial.checkers.problems import Doubt, DoubtKind
 from seatrial.harness.cluster.survival import NOT_TESTED
 from seatrial.harness.faults.episodes import Scope, Setting, plan_of
 from seatrial.harness.faults.plan import parse_kinds
+from seatrial.harness.output.log_lines import LogLine
 from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.search.checklist.evidence import Records, admissible, receipts_in, shown_by
 from seatrial.harness.search.checklist.item_runs import outcome_of
 from seatrial.harness.search.checklist.table import CHECKLIST
 from seatrial.harness.search.findings.examination import Examination
 from seatrial.harness.search.findings.item_outcome import ItemState, Lack
-from seatrial.harness.search.findings.log_lines import LogLine
 from seatrial.harness.trial.judge.established import established_by
 from seatrial.harness.trial.judge.timeline import Timeline
 from seatrial.history import FaultEvent, History, Op, OpType, StatusSample

@@ -3,6 +3,7 @@
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from msgspec import structs
 from tests.harness.search.made_up import BASE, accepting, failure, finished, searched
 
 from seatrial.checkers.problems import Signature
@@ -347,3 +348,13 @@ def test_a_problem_that_a_shrunk_script_also_shows_joins_it_unless_its_own_run_l
     campaign.amend(lost, is_minimal=True, companions=frozenset([stale.signature]))
     assert len(titles_of(campaign)) == groups
     assert len(titles_of(shrunk(campaign))) == 2
+
+
+@pytest.mark.parametrize(("is_stale_read", "findings"), [(False, 1), (True, 2)])
+def test_a_stale_read_is_not_listed_under_a_lost_write_and_earlier_entries_accept_it(is_stale_read, findings):
+    lost, missed = failure("kill", **LOST), failure("kill", name="nonlinearizable")
+    run = finished(lost, failure("kill", name="nonlinearizable", is_stale_read=is_stale_read))
+    campaign = shrunk(searched(finished(missed), run))
+    assert len(campaign.result().findings) == len(campaign.to_store(BASE)) == findings
+    (entry,) = shrunk(searched(finished(lost, missed))).to_store(BASE)
+    assert not searched(run, stored=[structs.replace(entry, accepted="known")]).result().findings

@@ -9,9 +9,9 @@ from tests.harness.search import release_0_7
 
 from seatrial.checkers.answers.sequences import ChangeSequence, FailedObject, Severity, Step, Timing
 from seatrial.checkers.problems import Problem, Signature
+from seatrial.harness.output.log_lines import template_of
 from seatrial.harness.search.findings.examination import Failure
 from seatrial.harness.search.findings.identity import Cause, Fit, explains
-from seatrial.harness.search.findings.log_lines import template_of
 from seatrial.harness.search.findings.stored_findings import StoredCause, StoredFinding
 from seatrial.history import FaultEvent
 

@@ -4,8 +4,8 @@ import pytest
 from msgspec import structs
 from tests.harness.search.made_up import failure
 
+from seatrial.harness.output.log_lines import LogLine
 from seatrial.harness.output.report.summary import Step, Story
-from seatrial.harness.search.findings.log_lines import LogLine
 from seatrial.harness.search.findings.story import STORY_WIDTH, story_lines, story_of
 
 

@@ -10,8 +10,8 @@ from seatrial.checkers.counts import Count, CountKind
 from seatrial.checkers.problems import Omission, OmissionKind
 from seatrial.engine.coverage import Coverage, ProgramCoverage
 from seatrial.env import Rng
+from seatrial.harness.output.log_lines import LoggedError
 from seatrial.harness.output.report.summary import RunSummary
-from seatrial.harness.search.findings.log_lines import LoggedError
 from seatrial.harness.search.record.journal import Ended
 from seatrial.harness.search.work.purposes import Retry
 from seatrial.harness.trial.runners.finished import Finished

@@ -52,6 +52,7 @@ async def test_replicas_that_differ_end_the_run_and_are_left_alone(state, is_rec
         assert seconds <= await seconds_of(bench.live.after_episode()) < seconds + 2
         (reason,) = bench.reasons()
         assert "did not converge while the clients were idle after the fault 'last'" in reason
+        assert ("--convergence-timeout" in reason) is bool(seconds), "no wait ends a difference at one applied index"
         assert bench.collected.have_replicas_differed and bench.collected.stop_faults.is_set() and bench.shape.is_held
         assert bench.run.poll.is_recording is is_recording
         assert bench.digests == (9 if is_recording else 3)

@@ -72,7 +72,7 @@ async def test_a_weak_workload_does_not_end_the_checks_of_the_others_and_few_key
         ({}, ""),
         ({"accepts": lambda node, key: node == 3}, ""),
         ({"accepts": lambda node, key: False}, "after the fault 'last', no node accepted a write"),
-        ({"answers": lambda node, key: False}, "no read of kv was answered after the fault 'last'"),
+        ({"answers": lambda node, key: False}, "no final read of kv was answered after the fault 'last'"),
     ],
     ids=["serves", "one node serves", "no writes", "no reads"],
 )

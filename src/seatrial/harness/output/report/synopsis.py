@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Final
 
 from seatrial.checkers import verdict_text
-from seatrial.checkers.problems import OmissionKind
+from seatrial.checkers.problems import NO_RECOVERY, OmissionKind
 from seatrial.checkers.stops import StopKind
 from seatrial.harness.environments.registry import SIMULATED
 from seatrial.harness.output.report.life import Life
@@ -109,6 +109,9 @@ def _findings(summary: RunSummary, verbose: bool) -> list[Paragraph]:
         undecided.sort(key=lambda one: one.checker != CONDITIONS)  # An incomplete run explains the other reasons.
         reasons = dict.fromkeys(one.brief_reason for one in undecided)
         why = [Paragraph("why", explanation.sentence, "bold") for explanation in summary.explanations[:1]]
+        why += [
+            Paragraph("outage", one.message, keep=4) for one in summary.problems if one.signature.anomaly == NO_RECOVERY
+        ]
         why += [Paragraph("stuck", text, "bold") for problem in summary.problems for text in problem.threads]
         why += [Paragraph("remedy", summary.remedy)] if summary.remedy else []
         return [*(Paragraph("", reason) for reason in reasons), *why, Paragraph("", "This is not a pass.")]

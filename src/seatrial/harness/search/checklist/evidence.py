@@ -26,6 +26,7 @@ from seatrial.harness.faults.base import node_names
 from seatrial.harness.faults.generators.plain import WITNESS, is_auxiliary
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.faults.targets import Target
+from seatrial.harness.output.log_lines import LogLine, read_logs
 from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.search.checklist import needs
@@ -34,7 +35,6 @@ from seatrial.harness.search.checklist.table import CHECKLIST, ItemName
 from seatrial.harness.search.draw.workloads import REGISTER_WORKLOADS
 from seatrial.harness.search.findings.examination import Examination, examine
 from seatrial.harness.search.findings.item_outcome import ItemOutcome, ItemState, Lack
-from seatrial.harness.search.findings.log_lines import LogLine, read_logs
 from seatrial.harness.trial.judge.participation import witnesses_in
 from seatrial.harness.trial.judge.replica_counts import has_states
 from seatrial.harness.trial.judge.stored_writes import holds_all

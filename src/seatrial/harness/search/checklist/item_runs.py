@@ -8,7 +8,7 @@ from typing import Final
 
 from msgspec import structs
 
-from seatrial.checkers.problems import UNDECLARED_HABIT, DoubtKind, Signature
+from seatrial.checkers.problems import ONLY_WARNINGS, DoubtKind, Signature
 from seatrial.checkers.recovery_audit import ACKNOWLEDGED_BY
 from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.search.checklist.items import ItemRun
@@ -61,7 +61,7 @@ def outcome_of(summary: RunSummary, examination: Examination) -> ItemOutcome:
     if shown.state is ItemState.PASSED:
         doubts += [doubt for doubt in summary.doubts if doubt.kind is DoubtKind.FAULT_WITHOUT_EFFECT]
     reasons += [f"its trial had no verdict: {doubt.text}" for doubt in doubts]
-    warnings = [one for one in summary.edition_warnings if one.signature.anomaly != UNDECLARED_HABIT]
+    warnings = [one for one in summary.edition_warnings if one.signature.anomaly not in ONLY_WARNINGS]
     reasons += [f"its trial had a warning: {one.message}" for one in warnings]
     return (
         ItemOutcome(ItemState.NOT_TESTED, reasons[0][:REASON_CHARACTERS], shown.failover_s, lack) if reasons else shown

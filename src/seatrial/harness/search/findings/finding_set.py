@@ -15,7 +15,7 @@ from typing import Final
 from msgspec import structs
 
 from seatrial.checkers.answers.rules import ANSWER_CHANGED
-from seatrial.checkers.problems import OF_STATUSES, Harm, Signature
+from seatrial.checkers.problems import LOSSES, OF_STATUSES, Harm, Signature
 from seatrial.harness.output.report.summary import Story
 from seatrial.harness.search.findings.examination import Failure
 from seatrial.harness.search.findings.identity import (
@@ -52,6 +52,7 @@ class Finding:
         tunables: The values that all of them had.
         cohorts: The runs in which it was a problem of some among many objects.
         unexplained: Their failed objects, except those that a shrunk sequence explains.
+        has_stale_read: Whether one of them had a read that missed a value which was not lost.
         set_aside: A few runs that lacked some of the example's faults. If it needs those, they have other causes.
     """
 
@@ -68,10 +69,12 @@ class Finding:
     cohorts: list[Attempt] = field(default_factory=list)
     unexplained: list[Case] = field(default_factory=list)
     set_aside: list[Finding] = field(default_factory=list)
+    has_stale_read: bool = False
 
     @classmethod
     def of_run(cls, failure: Failure, run: Attempt, cpu_s: float) -> Finding:
         finding = cls(failure=failure, example=run, first_cpu_s=cpu_s, tunables=tunables_of(run.trial))
+        finding.has_stale_read = failure.problem.is_stale_read
         if failure.problem.objects and run.trial.has_cohort and not run.trial.only_sequence:
             finding.cohorts, finding.unexplained = [run], cases_of(failure.problem)
         return finding
@@ -159,6 +162,7 @@ class Finding:
                 self.set_aside.append(run)
         self.first_cpu_s = min(self.first_cpu_s, other.first_cpu_s)
         self.seeds |= other.seeds
+        self.has_stale_read |= other.has_stale_read
         self.tunables &= other.tunables
         self.cohorts += other.cohorts
         self.unexplained += other.unexplained
@@ -371,6 +375,8 @@ class FindingSet:
 def _are_one(first: Finding, second: Finding, *, if_minimal: bool) -> bool:
     """Return whether two problems need the same faults or changes, and one explains the other."""
     if not (first.shows(second) or second.shows(first)) or not _may_explain(first.signature, second.signature):
+        return False
+    if first.signature.anomaly in LOSSES and second.has_stale_read:  # Its value was not lost.
         return False
     if first.failure.problem.objects and second.failure.problem.objects:
         return _fails_with(first, second) and _fails_with(second, first) and first.has_lost == second.has_lost

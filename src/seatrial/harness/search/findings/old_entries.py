@@ -9,8 +9,8 @@ from typing import Final
 
 from seatrial.checkers.problems import HARMS, LOSSES, NO_RECOVERY, OF_STATUSES, PROCESS_CRASHED, Harm, Signature
 from seatrial.harness.cluster.logs import COMPLAINT
+from seatrial.harness.output.log_lines import template_of
 from seatrial.harness.search.findings.identity import Cause
-from seatrial.harness.search.findings.log_lines import template_of
 
 USUAL_ANOMALY: Final = {Harm.DATA: "nonlinearizable", Harm.CRASH: PROCESS_CRASHED, Harm.OUTAGE: NO_RECOVERY}
 _KNOWN_ANOMALIES: Final = frozenset({*USUAL_ANOMALY.values(), *HARMS, *LOSSES, *OF_STATUSES})

@@ -9,9 +9,9 @@ from typing import Final
 
 from seatrial.checkers.problems import Harm
 from seatrial.harness.cluster.logs import COMPLAINT
+from seatrial.harness.output.log_lines import LogLine
 from seatrial.harness.output.report.life import Life
 from seatrial.harness.search.findings.examination import Failure
-from seatrial.harness.search.findings.log_lines import LogLine
 
 STORY_WIDTH: Final = 91
 STORY_LOG_LINES: Final = 2

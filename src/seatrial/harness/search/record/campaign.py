@@ -23,6 +23,7 @@ from seatrial.checkers.stops import StopKind
 from seatrial.env import Rng
 from seatrial.harness.faults.generators.chains import STEP_WEIGHTS
 from seatrial.harness.faults.process import Preempt
+from seatrial.harness.output.log_lines import template_of
 from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.search.checklist.item_runs import item_run
@@ -32,7 +33,6 @@ from seatrial.harness.search.findings.effects import like
 from seatrial.harness.search.findings.examination import Examination, doubts_of
 from seatrial.harness.search.findings.finding_set import Finding, FindingSet, Tunable, tunables_of
 from seatrial.harness.search.findings.identity import Cause
-from seatrial.harness.search.findings.log_lines import template_of
 from seatrial.harness.search.findings.stored_findings import StoredCause, StoredFinding
 from seatrial.harness.search.findings.story import story_of
 from seatrial.harness.search.record.directory import remove_run

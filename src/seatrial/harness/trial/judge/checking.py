@@ -56,6 +56,7 @@ from seatrial.harness.trial.judge.large_values import (
     large_value_events,
     verdicts_of_large_values,
 )
+from seatrial.harness.trial.judge.outage import describe_outage
 from seatrial.harness.trial.judge.participation import account_of_nodes
 from seatrial.harness.trial.judge.result import Result, identity_of_crash, problem_of, signature_of
 from seatrial.harness.trial.judge.rounds import account_of_rounds, unreported_stops
@@ -216,7 +217,7 @@ def _result_of(verdicts: Sequence[Verdict], assessment: Assessment | None, recor
         else:
             problems.setdefault(problem.signature, problem)
     not_tested = [*(assessment.not_tested if assessment else ()), *omissions]
-    return Result(verdicts, problems, doubts, not_tested, [*warnings, *stops.warnings])
+    return Result(verdicts, problems, doubts, not_tested, [*warnings, *stops.warnings, *record.observed.warnings])
 
 
 def _separate_deaths(record: RunRecord, problems: Collection[Problem]) -> Iterator[Problem]:
@@ -239,7 +240,14 @@ def _outage(record: RunRecord, doubts: Sequence[Doubt]) -> Iterator[Problem]:
     if any(doubt.kind is DoubtKind.HOST for doubt in doubts):
         return
     if not any(_explains_outage(crash, observed) for crash in record.crashes):
-        yield _hang(observed.claims.outage, observed.environment.waiters)
+        message = describe_outage(
+            observed.claims.outage,
+            record.evidence.history,
+            observed.tunables,
+            observed.outage_logs,
+            observed.dead_threads,
+        )
+        yield _hang(message, observed.environment.waiters)
 
 
 def _explains_outage(crash: NodeExited, observed: Observations) -> bool:

@@ -14,7 +14,16 @@ from seatrial.checkers.access import access_of
 from seatrial.checkers.answers.sequences import FailedObject
 from seatrial.checkers.base import Anomaly, Evidence, Validity, Verdict, merge
 from seatrial.checkers.counts import Count
-from seatrial.checkers.problems import FAILED_KEYS, FAILED_OBJECTS, Doubt, DoubtKind, Omission, Problem, Signature
+from seatrial.checkers.problems import (
+    FAILED_KEYS,
+    FAILED_OBJECTS,
+    RETURNED_LATER,
+    Doubt,
+    DoubtKind,
+    Omission,
+    Problem,
+    Signature,
+)
 from seatrial.harness.cluster.errors import NodeExited
 from seatrial.harness.cluster.fatal_errors import LoggedError, fatal_error_in, root_cause_in
 from seatrial.harness.cluster.stack_traces import CrashSite
@@ -101,14 +110,18 @@ def _occurrences(verdicts: Iterable[Verdict]) -> dict[Signature, list[Anomaly]]:
 
 
 def _problem_of_all(anomalies: Sequence[Anomaly], history: History) -> Problem:
-    """Describe the first of some anomalies with one signature, and add the failed objects of all."""
+    """Describe the first of some anomalies with one signature, and add the failed objects of all.
+
+    A stale read is preferred, because no loss explains it.
+    """
+    example = next((one for one in anomalies if RETURNED_LATER in _detail_of(one)), anomalies[0])
     has_lost: dict[str, bool] = {}
     objects: dict[str, FailedObject] = {}
     for detail in map(_detail_of, anomalies):
         has_lost |= detail.get(FAILED_KEYS, {})
         objects |= {one.key: one for one in convert(detail.get(FAILED_OBJECTS, ()), list[FailedObject])}
     return structs.replace(
-        problem_of(anomalies[0], history),
+        problem_of(example, history),
         keys=tuple(has_lost),
         lost_keys=tuple(filter(has_lost.get, has_lost)),
         objects=tuple(sorted(objects.values(), key=lambda one: len(one.sequence.changes))),
@@ -136,6 +149,7 @@ def problem_of(anomaly: Anomaly, history: History) -> Problem:
         node=_integer(anomaly.node),
         time_ns=_integer(anomaly.time_ns),
         written_ns=_integer(detail.get("first_ns", max(writes_ns, default=None))),
+        is_stale_read=RETURNED_LATER in detail,
     )
 
 

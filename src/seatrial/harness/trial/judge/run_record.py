@@ -6,7 +6,7 @@ Invariant: a run directory stores all of it, so that `seatrial check` reaches th
 from __future__ import annotations
 
 import json
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
 import msgspec
@@ -23,6 +23,7 @@ from seatrial.harness.cluster.stack_traces import CrashSite
 from seatrial.harness.output.rundir import RunDirectory, write_whole, writing
 from seatrial.harness.trial.judge.conditions import Claims
 from seatrial.harness.trial.judge.expectations import Expectations
+from seatrial.harness.trial.judge.outage import OutageLogs
 from seatrial.harness.trial.judge.rounds import Round
 from seatrial.history import MalformedRecord
 from seatrial.text.surrogates import decode_json, encode_json
@@ -89,6 +90,9 @@ class Observations:
         rounds: The live checks that were planned, with their outcomes.
         dead_threads: The threads that the logs show to have died while their process lived on.
         threads_die_at_eof: The driver's attribute of that name.
+        warnings: The warnings about the requests with which the workloads were set up.
+        tunables: The values of the system's tunables.
+        outage_logs: The lines of the nodes' logs that may explain an outage, if there was one.
         host_warning: A state of the host that may explain an UNKNOWN verdict.
     """
 
@@ -108,6 +112,9 @@ class Observations:
     environment: EnvironmentRecord = field(default_factory=EnvironmentRecord)
     dead_threads: Sequence[Problem] = ()
     threads_die_at_eof: bool = False
+    warnings: Sequence[Problem] = ()
+    tunables: Mapping[str, str] = field(default_factory=dict)
+    outage_logs: OutageLogs | None = None
     host_warning: str = ""
 
     @property

@@ -75,6 +75,10 @@ class Activity:
             for node in event.targets:
                 self._failures.pop(node, None)
 
+    def has_served(self, node: int | None) -> bool:
+        """Return whether a request to this node has ever succeeded."""
+        return node in self._has_served
+
     def is_serving(self, node: int, now_ns: int) -> bool:
         """Return false if the node, or the whole cluster, has been failing every request for a while."""
         series = filter(None, map(self._failures.get, (None, node)))

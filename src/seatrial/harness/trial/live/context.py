@@ -18,6 +18,7 @@ from seatrial.harness.workloads.base import Endpoint, Workload
 
 # The timeout for final reads and statuses in a run that has already failed, whose cluster may never respond.
 AFTER_FAILURE_S = 10.0
+NO_FAULT = "the start of the load"
 
 
 class Nothing(Enum):
@@ -65,7 +66,11 @@ class RunContext:
 
     def last_fault(self) -> str:
         healed = [event.description for event in self.collected.faults if event.type == "heal"]
-        return f"the fault '{healed[-1]}'" if healed else "the start of the load"
+        return f"the fault '{healed[-1]}'" if healed else NO_FAULT
+
+    def after_last_fault(self) -> str:
+        """Return a phrase that can end a sentence about the healed cluster, with a space before it, or else ""."""
+        return "" if self.last_fault() == NO_FAULT else f" after {self.last_fault()}"
 
     def note_outage(self, outage: str) -> None:
         """Record that the healed cluster refuses writes, unless it has never accepted any. The first outage is kept."""

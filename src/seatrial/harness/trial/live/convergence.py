@@ -20,10 +20,14 @@ DIFFERENCES_MAX: Final = 3
 
 @dataclass(frozen=True, slots=True)
 class Difference:
-    """The way in which replicas differ. `in_state` is false if they have not even agreed on a leader and an index."""
+    """The way in which replicas differ. `in_state` is false if they have not even agreed on a leader and an index.
+
+    `is_proven` is true if their states differ at one applied index, which no longer wait could change.
+    """
 
     text: str
     in_state: bool
+    is_proven: bool = False
 
 
 async def converged(
@@ -81,9 +85,9 @@ def _difference_in_state(statuses: StatusByNode) -> Difference | None:
             if status.digest is not None:
                 digest_by_node = digests.setdefault((status.group, status.last_applied), {})
                 digest_by_node[status.node] = status.digest
-    for (group, _), by_node in digests.items():
+    for (group, index), by_node in digests.items():
         if len(set(by_node.values())) > 1:
-            return Difference(f"group {group}: {by_node}", in_state=True)
+            return Difference(f"group {group}: {by_node}", in_state=True, is_proven=index is not None)
     return None
 
 

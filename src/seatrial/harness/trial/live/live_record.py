@@ -6,9 +6,11 @@ from dataclasses import replace
 
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.cluster.driver_edition import edition_of
+from seatrial.harness.output.log_lines import read_logs
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.judge.checking import Checks, judge
 from seatrial.harness.trial.judge.dead_threads import dead_threads, excused_threads
+from seatrial.harness.trial.judge.outage import outage_logs
 from seatrial.harness.trial.judge.result import Result
 from seatrial.harness.trial.judge.run_record import Observations, RunRecord, store_crashes
 from seatrial.harness.trial.judge.sanitizers import with_sanitizers
@@ -43,6 +45,8 @@ def _with_logs(record: RunRecord, run: RunDirectory) -> RunRecord:
     environment = with_sanitizers(observed.environment, run, observed.nodes)
     omissions = [*observed.omissions, *excused_threads(run, observed.nodes)]
     deaths = dead_threads(run, observed.nodes, record.evidence.faults, record.exits or ())
+    if observed.claims is not None and observed.claims.outage:
+        observed = replace(observed, outage_logs=outage_logs(read_logs(run), record.evidence.history))
     return replace(
         record,
         observed=replace(observed, environment=environment, dead_threads=deaths, omissions=omissions),

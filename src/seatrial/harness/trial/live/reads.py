@@ -14,6 +14,7 @@ from seatrial.harness.workloads.base import Converging, Request, Workload
 from seatrial.harness.workloads.kv_register import KvWorkload
 from seatrial.harness.workloads.runner import FinalOutcome, run_final
 
+LEADER_ONLY: Final = 'if only the leader serves reads, set serves = "leader"'
 READ_BACK_S: Final = 1.0
 FINAL_READS_S: Final = 30.0  # The final reads of a trial get this much longer than the convergence of the replicas.
 DOUBTFUL_PASSES: Final = 2
@@ -97,15 +98,23 @@ class Reads:
             self._have_disagreed |= outcome.disagree
         if not outcome.missing:
             return
-        request, why = outcome.missing[0]
+        request, why = self._most_telling(outcome.missing)
+        example = f"{request.f} of {request.key} on node {request.node}: {why}"
+        # A node that has never served a read may be a follower that refuses them by design.
+        may_be_leader_only = outcome.complete and not self._activity.has_served(request.node)
+        is_undeclared = all(endpoint.serves is None for endpoint in run.endpoints)
+        advice = f" ({LEADER_ONLY})" if may_be_leader_only and is_undeclared else ""
         run.collected.stop(
             StopKind.READS_UNANSWERED,
-            f"{len(outcome.missing)} final reads of {workload.name} got no response, e.g. {request.f} of "
-            f"{request.key} on node {request.node}: {why}",
+            f"{len(outcome.missing)} final reads of {workload.name} got no response, e.g. {example}{advice}",
         )
         has_stopped_serving = not outcome.complete and self._has_served_reads(workload)
         if has_stopped_serving and run.seconds_since_heal() >= run.timeout:
-            run.note_outage(f"no read of {workload.name} was answered after {run.last_fault()} (last error: {why})")
+            run.note_outage(f"no final read of {workload.name} was answered{run.after_last_fault()} ({example})")
+
+    def _most_telling(self, missing: Sequence[tuple[Request, str]]) -> tuple[Request, str]:
+        """Return a failed read and its error. A follower may only say that it does not lead, so prefer a server."""
+        return next((one for one in missing if self._activity.has_served(one[0].node)), missing[0])
 
     def _has_served_reads(self, workload: Workload) -> bool:
         reads = self._run.collected.recovery.parts.get(Part(workload.name, "read"))

@@ -57,10 +57,11 @@ class Replicas:
             if not auditable(run.workloads) and self._has_lost_its_leader():  # Registers are tried at the end.
                 await self._try_the_load()
         finally:
+            advice = "" if difference.is_proven else f": the limit is {run.timeout:g} s, so {run.advice}"
             run.collected.stop(
                 StopKind.DIVERGED if difference.in_state else StopKind.NOT_CONVERGED,
                 f"the replicas did not converge while the clients were idle after {run.last_fault()} "
-                f"({difference.text}): the limit is {run.timeout:g} s, so {run.advice}",
+                f"({difference.text}){advice}",
             )
         return None
 
@@ -126,7 +127,7 @@ class Replicas:
         has_waited = run.collected.recorder.now_ns() - since_ns >= run.timeout * 1e9
         silent = run.poll.silent_since(since_ns)
         if silent and has_waited and run.is_healed():
-            run.note_outage(f"{node_names(silent)} gave no status within {run.timeout:g} s after {run.last_fault()}")
+            run.note_outage(f"{node_names(silent)} gave no status within {run.timeout:g} s{run.after_last_fault()}")
 
     async def _difference(self) -> Difference | None:
         """Wait for the replicas to converge, and return how they still differ."""

@@ -53,6 +53,7 @@ from seatrial.harness.trial.judge.verdict import (
     write_with_report,
 )
 from seatrial.harness.trial.live import loop_watchdog
+from seatrial.harness.trial.live.audit import auditable
 from seatrial.harness.trial.live.crash_watch import CrashWatch
 from seatrial.harness.trial.live.hang_ups import try_hang_ups
 from seatrial.harness.trial.live.live_record import judge_live, with_declarations
@@ -63,6 +64,7 @@ from seatrial.harness.trial.live.phases import Collected, CouldNotRun, Sinks, ca
 from seatrial.harness.trial.live.probes import Probes
 from seatrial.harness.trial.runners.slow_start import STARTING, announcing_start
 from seatrial.harness.trial.settings.deletions import omitted_deletions
+from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.trial.settings.prepared import Prepared, options_of
 from seatrial.harness.trial.settings.sizing import (
     convergence_timeout,
@@ -269,6 +271,8 @@ def conclude(
         rounds=collected.rounds,
         wait=Wait(convergence_timeout(trial, driver), LONGER_WAIT),
         environment=environment or EnvironmentRecord(),
+        warnings=[warning for workload in auditable(prepared.workloads) for warning in workload.warnings],
+        tunables=_tunables_in_force(trial, driver),
         host_warning=nearly_full(run) or "",
     )
     extra = map(by_model, trial.checkers)
@@ -282,6 +286,12 @@ def conclude(
         verdict = described(verdict, result.verdicts, evidence)
         of_system = partial(with_system, verdict, driver, run, result, evidence)
         return store_verdict(prepared, run, amended(verdict, "the description of the system", of_system))
+
+
+def _tunables_in_force(trial: Trial, driver: Driver) -> dict[str, str]:
+    """Return the values that the seed has picked, and those that options have set. Other options may hold secrets."""
+    chosen = {name: str(value) for name, value in trial.options.items() if name in driver.tunables}
+    return {**(trial.tunables or {}), **chosen}
 
 
 def store_verdict(prepared: Prepared, run: RunDirectory, verdict: dict[str, Json]) -> dict[str, Json]:

@@ -4,8 +4,8 @@ from contextlib import closing
 
 import pytest
 
+from seatrial.harness.output.log_lines import LogLine, first_of_each_template, logged_errors, read_logs
 from seatrial.harness.output.rundir import RunDirectory
-from seatrial.harness.search.findings.log_lines import LogLine, first_of_each_template, logged_errors, read_logs
 from seatrial.harness.trial.live.log_sizes import LogSizes
 
 

@@ -1,4 +1,4 @@
-"""Reads the nodes' logs of one run of a search: the kinds of message, and the programming errors."""
+"""Reads the nodes' logs of one run: the kinds of message, and the programming errors."""
 
 from __future__ import annotations
 
