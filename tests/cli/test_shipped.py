@@ -10,6 +10,7 @@ import pytest
 from seatrial import systems
 from seatrial.cli.docs_command import docs_command
 from seatrial.cli.former_pages import FORMER_PAGES
+from seatrial.cli.name_entries import explanations_of
 from seatrial.cli.parser import run_arguments
 from seatrial.inputs import plugins
 from seatrial.inputs.files import shipped
@@ -86,3 +87,20 @@ def test_copies_from_earlier_releases_can_import_a_named_system_by_its_former_pa
     from seatrial.systems import apache_kafka
 
     assert Kafka is apache_kafka.Kafka
+
+
+def test_only_the_named_examples_are_written(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    assert run_arguments(["examples", str(tmp_path), "--only", "raft", "--only", "payments"]) == 0
+    written = {Path(line).relative_to(tmp_path).as_posix() for line in capsys.readouterr().out.splitlines()}
+    assert written - {"raft/raftkv"} == {"raft/raftkv.c", "raft/raftkv.toml", "payments.py"}
+    assert run_arguments(["examples", str(tmp_path / "other"), "--only", "rafd"]) == 2
+    assert "raft" in capsys.readouterr().err and not (tmp_path / "other").exists()
+
+
+def test_every_term_of_the_glossary_is_explained(capsys: pytest.CaptureFixture[str]) -> None:
+    rows = [line for line in (DOCS / "reference/glossary.md").read_text().splitlines() if line.startswith("| ")]
+    terms = [term for row in rows[1:] for term in row.split(" | ")[0].removeprefix("| ").split(", ")]
+    assert {"hold", "position", "cohort", "broken rule"} <= set(terms)
+    entries = {term: explanations_of(term) for term in (*terms, "Cohorts", "broken-rule")}
+    assert [term for term, found in entries.items() if "a term of the glossary" not in "".join(found)] == []
+    assert docs_command("cohort") == 0 and "](" not in capsys.readouterr().out

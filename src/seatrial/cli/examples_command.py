@@ -2,21 +2,42 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from json import dumps
 from pathlib import Path
 
 from seatrial.exit_status import print_error
 from seatrial.inputs.files import PACKAGE, shipped
+from seatrial.inputs.suggestions import unknown_name_message
 
 
-def examples_command(directory: Path, *, json: bool = False) -> int:
-    """Copy the examples and the named systems' drivers, and print their paths. Returns the exit status."""
-    files = {
-        directory / path.relative_to(root): path.read_bytes()
+def _sources() -> dict[Path, Path]:
+    """Return each file by its path in the user's directory."""
+    return {
+        path.relative_to(root): path
         for root in (shipped("examples"), PACKAGE / "systems")
         for path in sorted(root.rglob("*"))
         if path.is_file() and not {"__pycache__", "__init__.py", "target"} & set(path.relative_to(root).parts)
     }
+
+
+def _names_of(path: Path) -> set[str]:
+    """Return the names that select a file: that of its top directory, or else its own with and without extension."""
+    return {path.parts[0]} if len(path.parts) > 1 else {path.name, path.stem}
+
+
+def examples_command(directory: Path, *, only: Sequence[str] = (), json: bool = False) -> int:
+    """Copy the examples and the named systems' drivers, and print their paths. Returns the exit status.
+
+    `only` names the directories and files to copy, with or without their extensions.
+    """
+    sources = _sources()
+    wanted = {name.rstrip("/") for name in only}
+    if unknown := wanted.difference(*map(_names_of, sources)):
+        names = sorted({path.parts[0] for path in sources})
+        return print_error(unknown_name_message("example", min(unknown), names))
+    chosen = [path for path in sources if not wanted or wanted & _names_of(path)]
+    files = {directory / path: sources[path].read_bytes() for path in chosen}
     for path, content in files.items():
         if path.exists() and path.read_bytes() != content:
             return print_error(

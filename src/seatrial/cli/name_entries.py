@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
+from typing import Final
 
 from seatrial import checkers
 from seatrial.cli.schema_command import described_keys, keys_of_other_files
@@ -10,8 +12,12 @@ from seatrial.harness.environments.registry import ENVIRONMENTS
 from seatrial.harness.faults import registry as faults
 from seatrial.harness.search.checklist.table import CHECKLIST
 from seatrial.harness.workloads import registry as workloads
+from seatrial.inputs.files import shipped
 from seatrial.text.names import registry
 from seatrial.text.names.registry import Entry, LabelEntry
+
+_TABLE_ROW: Final = re.compile(r"(?m)^\| (.+?) \| (.+) \|$")
+_LINK: Final = re.compile(r"\[([^]]+)\]\([^)]+\)")
 
 
 def _entries() -> Iterator[tuple[str, Entry]]:
@@ -27,9 +33,16 @@ def _entries() -> Iterator[tuple[str, Entry]]:
         "a checker": checkers.names(),
         "an environment": {name: environment.summary for name, environment in ENVIRONMENTS.items()},
         "an item of the checklist": {str(name): item.title for name, item in CHECKLIST.items()},
+        "a term of the glossary": _glossary(),
     }
     for kind, lines in lists.items():
         yield from ((kind, LabelEntry(name=name, meaning=line)) for name, line in lines.items())
+
+
+def _glossary() -> dict[str, str]:
+    """Return the meaning of each term in the table of the glossary. A row can define several terms."""
+    rows = _TABLE_ROW.findall((shipped("docs") / "reference/glossary.md").read_text(encoding="utf-8"))
+    return {term: _LINK.sub(r"\1", meaning) for terms, meaning in rows[1:] for term in terms.split(", ")}
 
 
 def all_names() -> list[str]:
@@ -37,9 +50,16 @@ def all_names() -> list[str]:
     return list(dict.fromkeys(name.rpartition(".")[2] for _, entry in _entries() for name in entry.names))
 
 
+def _as_term(word: str) -> str:
+    """Return the glossary's spelling of a word such as "Cohorts" or "broken-rule"."""
+    term = word.lower().replace("-", " ").replace("_", " ")
+    return term if term in _glossary() else term.removesuffix("s")
+
+
 def explanations_of(name: str) -> list[str]:
     """Return a section of Markdown for each thing that has this name."""
     found = [(kind, entry) for kind, entry in _entries() if entry.is_called(name)]
+    found = found or [(kind, entry) for kind, entry in _entries() if entry.is_called(_as_term(name))]
     found = found or [(f"a key of a {file} file", entry) for file, entry in keys_of_other_files(name)]
     return [
         f"# `{name if name in entry.aliases else entry.name}`, {kind}\n\n{registry.as_markdown(entry)}\n"

@@ -54,3 +54,12 @@ def test_on_macos_a_command_that_starts_nodes_refuses_in_one_line(arguments, mon
     assert launcher._run() == 2
     (line,) = capsys.readouterr().err.splitlines()
     assert "requires Linux, and this is darwin" in line
+
+
+@pytest.mark.slow
+def test_the_report_fits_a_narrow_terminal_and_ends_with_the_environments(monkeypatch, capsys):
+    monkeypatch.setenv("COLUMNS", "80")
+    host_command(json=False)
+    lines = capsys.readouterr().out.splitlines()
+    assert all(len(line) <= 80 or len(line.split()) == 1 for line in lines[1:])
+    assert [line for line in lines[1:] if line[:1].isalpha()][-1] == "environments"

@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import IO, Final, cast
 
 from seatrial.checkers.budget import progress
+from seatrial.inputs.python_packages import install_command
 
 BLOCK_BYTES: Final = 1 << 18
 LINE_BYTES_MAX: Final = 256 << 20
@@ -149,5 +150,6 @@ def _zstandard(packed: IO[bytes]) -> IO[bytes]:
     try:
         import zstandard
     except ImportError:
-        raise UnreadableHistory("it is compressed with zstd: unpack it first, or pip install zstandard") from None
+        remedy = f"unpack it first, or {install_command('zstandard')}"
+        raise UnreadableHistory(f"it is compressed with zstd: {remedy}") from None
     return BufferedReader(zstandard.ZstdDecompressor().stream_reader(packed, read_across_frames=True))

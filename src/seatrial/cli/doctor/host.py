@@ -9,12 +9,16 @@ import sys
 import textwrap
 from collections import defaultdict
 from collections.abc import Iterator
+from typing import Final
 
 from seatrial.harness.cluster.machine_faults import NEEDS
 from seatrial.harness.drivers.packages import package_managers
 from seatrial.harness.environments.local.machine_faults import host_lacks
 from seatrial.harness.environments.registry import ENVIRONMENTS, LOCAL, NETNS
 from seatrial.harness.faults import registry as faults
+from seatrial.text.screen import terminal_columns
+
+INDENT: Final = 11
 
 
 def fault_lacks(need: str) -> str | None:
@@ -54,11 +58,22 @@ def host_command(*, json: bool) -> int:
 
 
 def _lines(topics: dict[str, dict[str, str | None]]) -> Iterator[str]:
-    for topic, problems in topics.items():
+    """Yield the topics in reverse, so that the environments, which matter most, stay on a small screen."""
+    for topic, problems in reversed(topics.items()):
         yield f"\n{topic}"
         for problem in dict.fromkeys(sorted(problems.values(), key=bool)):
             names = ", ".join(name for name, its in problems.items() if its == problem)
-            label = "  missing  " if problem else "  works    "
-            yield textwrap.fill(names, 100, initial_indent=label, subsequent_indent=" " * 11, break_on_hyphens=False)
+            yield _wrapped("  missing" if problem else "  works", names)
             if problem:
-                yield f"           {problem}"
+                yield _wrapped("", problem)
+
+
+def _wrapped(label: str, text: str) -> str:
+    return textwrap.fill(
+        text,
+        terminal_columns(),
+        initial_indent=label.ljust(INDENT),
+        subsequent_indent=" " * INDENT,
+        break_on_hyphens=False,
+        break_long_words=False,
+    )

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Annotated
 
-from seatrial.inputs.click_commands import Argument, Json
+from seatrial.inputs.click_commands import Argument, Json, Option
 
 
 def catalogue(
@@ -54,6 +54,9 @@ def docs(
 def examples(
     directory: Annotated[Path, Argument(help="The destination directory. Default: examples.")] = Path("examples"),
     *,
+    only: Annotated[
+        list[str] | None, Option(help="Copy only this directory or file, such as raft. Repeatable.")
+    ] = None,
     json: Json = False,
 ) -> int:
     """Copy the documentation's example files to a directory.
@@ -62,10 +65,11 @@ def examples(
 
     \b
         seatrial examples my-examples
+        seatrial examples --only raft
     """
     from seatrial.cli.examples_command import examples_command
 
-    return examples_command(directory, json=json)
+    return examples_command(directory, only=only or (), json=json)
 
 
 def schema(

@@ -15,6 +15,7 @@ from seatrial.harness.cluster.driver import Driver, NoAnswer, Service, Status
 from seatrial.harness.cluster.driver_calls import fetch, fetch_json
 from seatrial.harness.cluster.node import Node
 from seatrial.harness.drivers.own_server_auth import OwnClients, is_on
+from seatrial.inputs.python_packages import install_command
 from seatrial.inputs.suggestions import unknown_name_message
 
 # The keys of `ClusterSpec.options`. Each is passed as the flag of the same name.
@@ -96,7 +97,7 @@ class OwnDriver(Driver):
 
     def unavailable(self) -> str | None:
         if self._clients.makes_certificates and importlib.util.find_spec("cryptography") is None:
-            return "generating certificates requires the package cryptography: pip install cryptography"
+            return f"generating certificates requires the package cryptography: {install_command('cryptography')}"
         return None
 
     def prepare_host(self) -> None:

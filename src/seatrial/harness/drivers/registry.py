@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import inspect
 import re
-import shlex
 import sys
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
@@ -29,6 +28,7 @@ from seatrial.harness.environments.containers import images
 from seatrial.harness.environments.containers.layers import BadImage
 from seatrial.harness.proxy.messages.format import checked
 from seatrial.inputs import plugins
+from seatrial.inputs.python_packages import install_command
 from seatrial.inputs.structs import parse_struct
 from seatrial.inputs.suggestions import unknown_name_message
 from seatrial.inputs.system_names import shown_name, system_name
@@ -306,7 +306,7 @@ def _built_in(name: str, *, fetch: bool = True) -> type[Driver]:
     except plugins.BadExtension as error:
         if not (libraries and isinstance(error.__cause__, ImportError)):
             raise
-    missing = f"{name} requires a client library: {shlex.join(['pip', 'install', *libraries])}"
+    missing = f"{name} requires a client library: {install_command(*libraries)}"
     try:
         place = installer.install_pip(libraries, installer.announce) if fetch else installer.cached_pip(libraries)
     except installer.CannotInstall as error:

@@ -22,6 +22,7 @@ from typing import Any, Final
 
 from seatrial.harness.trial.runners.process_pool import Item, Result
 from seatrial.inputs.files import PACKAGE
+from seatrial.inputs.python_packages import install_command
 
 AHEAD: Final = 2  # batches in flight per worker thread
 CONNECT_S: Final = 10
@@ -59,7 +60,7 @@ class DaskWorkers:
         try:
             self._dask: Any = import_module("distributed")
         except ImportError as error:
-            raise NoWorkers(f"--on requires Dask: pip install distributed ({error})") from error
+            raise NoWorkers(f"--on requires Dask: {install_command('distributed')} ({error})") from error
         try:
             self._dask.comm.resolve_address(scheduler)
         except (ValueError, OSError) as error:
