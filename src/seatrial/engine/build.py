@@ -31,6 +31,7 @@ PARTS: Final = {
     "preload": SHARED,
     "subreaper": ("-static", "-ffreestanding", "-fno-builtin"),
 }
+NOT_CALLS: Final = {"syscalls", "arch_specific_syscall"}  # The kernel names these two limits like calls.
 
 
 def short_digest(content: bytes) -> str:
@@ -39,7 +40,8 @@ def short_digest(content: bytes) -> str:
 
 @cache
 def source_digest() -> str:
-    return short_digest(b"".join(path.name.encode() + b"\0" + path.read_bytes() for path in sorted(SOURCES.iterdir())))
+    files = sorted(path for path in SOURCES.rglob("*") if path.is_file())
+    return short_digest(b"".join(path.name.encode() + b"\0" + path.read_bytes() for path in files))
 
 
 def require_platform() -> None:
@@ -62,31 +64,40 @@ def built(flags: Sequence[str] = FLAGS) -> Path:
         engine.parent.mkdir(parents=True, exist_ok=True)
         with making(engine), tempfile.TemporaryDirectory(dir=engine.parent) as scratch:
             if not engine.exists():
-                _compile(Path(scratch), flags).replace(engine)
+                compile_engine(_find_compiler(), Path(scratch), flags).replace(engine)
     except (OSError, subprocess.TimeoutExpired) as error:
         raise CannotRunHere(f"the engine cannot be built in {engine.parent}: {error}") from error
     return engine
 
 
-def _compile(scratch: Path, flags: Sequence[str]) -> Path:
+def _find_compiler() -> str:
     compiler = shutil.which("cc") or shutil.which("gcc") or shutil.which("clang")
     if compiler is None:
         raise CannotRunHere("there is no C compiler; install one (cc, gcc or clang)")
     if sys.stderr.isatty():
         print("compiling the exact engine, which is needed only once …", file=sys.stderr, flush=True)
+    return compiler
+
+
+def compile_engine(compiler: str, scratch: Path, flags: Sequence[str] = FLAGS) -> Path:
+    """Compile the engine in the directory `scratch`, for the architecture that the compiler targets."""
 
     def run(*arguments: str | Path) -> str:
-        command = [compiler, "-std=gnu11", "-pipe", "-Wall", "-Wextra", *map(str, arguments)]
+        command = [compiler, "-std=gnu11", "-pipe", "-fsigned-char", "-Wall", "-Wextra", *map(str, arguments)]
         done = subprocess.run(command, cwd=scratch, capture_output=True, text=True, timeout=BUILD_TIMEOUT_S)
         if done.returncode != 0:
             raise CannotRunHere(f"{compiler} failed: {done.stderr.strip()[-4000:]}")
         return done.stdout
 
-    calls = re.findall(r"#define __NR_(\w+) (\d+)", run("-E", "-dM", SOURCES / "engine.h"))
-    (scratch / "call_names.inc").write_text("".join(f'[{number}] = "{name}",\n' for name, number in calls))
+    macros = run("-E", "-dM", SOURCES / "engine.h")
+    architecture = "arm64" if "#define __aarch64__ " in macros else "x86_64"
+    calls = sorted(set(re.findall(r"#define __NR_(\w+) ", macros)) - NOT_CALLS)
+    (scratch / "call_names.inc").write_text("".join(f'[__NR_{name}] = "{name}",\n' for name in calls))
     for name, more in PARTS.items():
-        run(*PART_FLAGS, *more, "-o", f"{name}.bin", SOURCES / f"{name}.c")
+        versions = [SOURCES / "arch" / f"{architecture}.lds"] if name == "vdso" else []
+        run(*PART_FLAGS, *more, "-o", f"{name}.bin", SOURCES / f"{name}.c", *versions)
     sources = sorted(path for path in SOURCES.glob("*.c") if path.stem not in PARTS)
+    sources += sorted(SOURCES.glob(f"arch/{architecture}*.c"))
     with ThreadPoolExecutor(len(os.sched_getaffinity(0))) as pool:
         list(pool.map(partial(run, *flags, "-I.", "-c"), sources))
     # A static engine also runs on hosts with another C library, to which a bundle may take it.

@@ -4,8 +4,7 @@
 
 #include <sys/mman.h>
 
-#define PAUSE_BYTES 2
-#define INSTRUCTION_POINTER offsetof(struct user_regs_struct, rip)
+#define BREAKPOINT ((Opcode)BREAKPOINT_INSTRUCTION)
 
 /* Return the index of the first entry at or after an offset. */
 static size_t first_from(const Program *program, u64 offset) {
@@ -50,6 +49,10 @@ static int open_of_thread(const Thread *t, const char *name, int flags) {
     return open(path, flags);
 }
 
+static void put_opcode(unsigned char *code, Opcode opcode) {
+    memcpy(code, &opcode, sizeof opcode);
+}
+
 /* Pages without a breakpoint are not written, so processes still share them. */
 static void arm_mapping(const Thread *t, const Code *code) {
     const Program *program = code->program;
@@ -62,7 +65,7 @@ static void arm_mapping(const Thread *t, const Code *code) {
         u64 start = address_in(code, &entries[next]) & PAGE_MASK;
         MUST(pread(memory, page, PAGE_SIZE, start) == PAGE_SIZE);
         for (; next < end && address_in(code, &entries[next]) < start + PAGE_SIZE; next++)
-            if (!program->blocks[next].disarmed) page[entries[next].offset % PAGE_SIZE] = INT3;
+            if (!program->blocks[next].disarmed) put_opcode(page + entries[next].offset % PAGE_SIZE, BREAKPOINT);
         MUST(pwrite(memory, page, PAGE_SIZE, start) == PAGE_SIZE);
     }
     close(memory);
@@ -126,8 +129,8 @@ void instrument_mapping(Thread *t, u64 start) {
     if (program) add_code(t, program, start, start + args[1], args[5]);
 }
 
-/* Replace the first byte of a block, unless the program has unmapped or changed the code there. */
-static bool replace_byte(const Thread *t, u64 address, const Entry *entry, unsigned char before, unsigned char after) {
+/* Replace the first opcode of a block, unless the program has unmapped or changed the code there. */
+static bool replace_opcode(const Thread *t, u64 address, const Entry *entry, Opcode before, Opcode after) {
     union {
         long word;
         unsigned char bytes[sizeof(long)];
@@ -136,10 +139,12 @@ static bool replace_byte(const Thread *t, u64 address, const Entry *entry, unsig
     size_t at = address - start;
     errno = 0;
     memory.word = ptrace(PTRACE_PEEKTEXT, t->tid, start, 0);
-    if (errno || memory.bytes[at] != before) return false;
-    for (size_t i = at + 1; i < sizeof memory && after == INT3; i++)
-        if (memory.bytes[i] != entry->code[i - at] && memory.bytes[i] != INT3) return false;
-    memory.bytes[at] = after;
+    if (errno || opcode_at(memory.bytes + at) != before) return false;
+    for (size_t i = at + sizeof(Opcode); i < sizeof memory && after == BREAKPOINT; i += sizeof(Opcode)) {
+        Opcode following = opcode_at(memory.bytes + i);
+        if (following != opcode_at(entry->code + i - at) && following != BREAKPOINT) return false;
+    }
+    put_opcode(memory.bytes + at, after);
     return before == after || !ptrace(PTRACE_POKETEXT, t->tid, start, memory.word);
 }
 
@@ -151,8 +156,8 @@ static void set_armed(Block *block, bool is_armed, const Process *skipped) {
         for (const Code *code = t->process->code; code; code = code->next) {
             u64 address = address_in(code, entry);
             if (code->program != block->program || code_at(t->process, address) != code) continue;
-            if (is_armed) replace_byte(t, address, entry, *entry->code, INT3);
-            else replace_byte(t, address, entry, INT3, *entry->code);
+            if (is_armed) replace_opcode(t, address, entry, opcode_at(entry->code), BREAKPOINT);
+            else replace_opcode(t, address, entry, BREAKPOINT, opcode_at(entry->code));
         }
     }
 }
@@ -179,24 +184,26 @@ static void count_visit(Block *block) {
 /* Called at a SIGTRAP. Unless the result is NO_BLOCK, the program must not receive the signal. */
 Visit visit_block(Thread *t) {
     if (!t->process->code) return NO_BLOCK;
-    u64 address = ptrace(PTRACE_PEEKUSER, t->tid, INSTRUCTION_POINTER, 0) - 1;
+    u64 address = get_pc(t->tid) - BREAKPOINT_ADVANCE;
     Block *block = block_at(t->process, address);
     if (!block) return NO_BLOCK;
     const Entry *entry = entry_of(block);
-    bool is_pause = entry->traits & PAUSE && !memcmp(entry->code, "\xf3\x90", PAUSE_BYTES);
-    if (is_pause && replace_byte(t, address, entry, INT3, INT3) && await_held_threads(t)) {
+    size_t pause_bytes = entry->traits & PAUSE ? pause_size(entry->code) : 0;
+    if (pause_bytes && replace_opcode(t, address, entry, BREAKPOINT, BREAKPOINT) && await_held_threads(t)) {
         count_visit(block);
-        ptrace(PTRACE_POKEUSER, t->tid, INSTRUCTION_POINTER, address + PAUSE_BYTES);
+        set_pc(t->tid, address + pause_bytes);
         return HELD_AT_BLOCK;
     }
     bool is_emulated = entry->traits & EMULATED;
-    if (!replace_byte(t, address, entry, INT3, is_emulated ? INT3 : *entry->code)) return NO_BLOCK;
+    if (!replace_opcode(t, address, entry, BREAKPOINT, is_emulated ? BREAKPOINT : opcode_at(entry->code)))
+        return NO_BLOCK;
     if (is_emulated) {
         count_visit(block);
-        emulate_replaced(t, address, entry->code);
-        return PASSED_BLOCK;
+        if (emulate_replaced(t, address, entry->code) != READ_COUNTER) return PASSED_BLOCK;
+        shared->budget--;
+        return shared->budget < 0 ? HELD_AT_BLOCK : PASSED_BLOCK; /* A loop that polls it must let others run. */
     }
-    ptrace(PTRACE_POKEUSER, t->tid, INSTRUCTION_POINTER, address);
+    set_pc(t->tid, address);
     if (!block->disarmed) { /* Otherwise another process was first. */
         block->disarmed = true;
         count_visit(block);
@@ -210,8 +217,8 @@ Visit visit_block(Thread *t) {
 /* Restore the program's own code in a copy of its memory. */
 void hide_breakpoints(const Process *process, u64 address, void *data, size_t size) {
     unsigned char *bytes = data;
-    for (size_t i = 0; i < size; i++) {
-        const Block *block = bytes[i] == INT3 ? block_at(process, address + i) : NULL;
-        if (block) bytes[i] = *entry_of(block)->code;
+    for (size_t i = -address % sizeof(Opcode); i + sizeof(Opcode) <= size; i += sizeof(Opcode)) {
+        const Block *block = opcode_at(bytes + i) == BREAKPOINT ? block_at(process, address + i) : NULL;
+        if (block) put_opcode(bytes + i, opcode_at(entry_of(block)->code));
     }
 }

@@ -7,8 +7,6 @@
 #pragma once
 #include "engine.h"
 
-#define INT3 0xcc
-
 /* These three definitions are those of blocks/tables.py. */
 enum { NEAR_SYNC = 1, OWN_CODE = 2, EMULATED = 4, PAUSE = 8 };
 

@@ -1,21 +1,12 @@
-/* gdb's breakpoints, which are int3 instructions, and its watchpoints, which use the CPU's debug registers. */
+/* gdb's breakpoints, which replace instructions, and its watchpoints, which use the CPU's debug registers. */
 #include "debugger.h"
 
 #define BREAKPOINTS_MAX 1024
-#define WATCHPOINTS_MAX 4
-#define DEBUG_REGISTER(number) (offsetof(struct user, u_debugreg) + (number) * sizeof(u64))
-#define DEBUG_STATUS DEBUG_REGISTER(6)
-#define DEBUG_CONTROL DEBUG_REGISTER(7)
 
 typedef struct {
     u64 address;
-    unsigned char original;
+    Opcode original;
 } Patch;
-
-typedef struct {
-    u64 address, size;
-    bool on_reads;
-} Watchpoint;
 
 static int memory = -1;
 static u64 breakpoints[BREAKPOINTS_MAX];
@@ -96,55 +87,34 @@ bool is_armed_at(u64 address) {
 }
 
 static void patch(u64 address) {
-    static const unsigned char int3 = 0xcc;
+    static const Opcode breakpoint = BREAKPOINT_INSTRUCTION;
     Patch *next = &patches[patch_count];
-    if (is_armed_at(address) || read_memory(address, &next->original, 1) != 1) return;
+    if (is_armed_at(address) || read_memory(address, &next->original, sizeof(Opcode)) != sizeof(Opcode)) return;
     next->address = address;
-    if (pwrite(memory, &int3, 1, address) == 1) patch_count++;
-}
-
-/* See "Debug Control Register (DR7)" in volume 3 of Intel's manual. */
-static void load_watchpoints(const Thread *t) {
-    u64 control = 0;
-    for (size_t i = 0; i < watchpoint_count; i++) {
-        const Watchpoint *each = &watchpoints[i];
-        u64 access = each->on_reads ? 3 : 1, length = each->size == 8 ? 2 : each->size - 1;
-        control |= 1ul << 2 * i | (access | length << 2) << (16 + 4 * i);
-        ptrace(PTRACE_POKEUSER, t->tid, DEBUG_REGISTER(i), each->address);
-    }
-    ptrace(PTRACE_POKEUSER, t->tid, DEBUG_STATUS, 0);
-    if (ptrace(PTRACE_POKEUSER, t->tid, DEBUG_CONTROL, control)) fail("cannot set a watchpoint: %s", strerror(errno));
-    is_watching = true;
-}
-
-/* The kernel checks a new address against the register's previous length, so each is left at one byte. */
-static void unload_watchpoints(const Thread *t) {
-    u64 single_bytes = 0;
-    for (size_t i = 0; i < watchpoint_count; i++) single_bytes |= 1ul << (16 + 4 * i);
-    ptrace(PTRACE_POKEUSER, t->tid, DEBUG_CONTROL, single_bytes);
-    is_watching = false;
+    if (pwrite(memory, &breakpoint, sizeof breakpoint, address) == sizeof breakpoint) patch_count++;
 }
 
 /* Activate everything for one thread. `extra` is the address of one more breakpoint, or 0. */
 void arm(const Thread *t, u64 extra) {
     for (size_t i = 0; i < breakpoint_count; i++) patch(breakpoints[i]);
     if (extra) patch(extra);
-    if (watchpoint_count) load_watchpoints(t);
+    if (!watchpoint_count) return;
+    if (!load_watchpoints(t->tid, watchpoints, watchpoint_count)) fail("cannot set a watchpoint: %s", strerror(errno));
+    is_watching = true;
 }
 
 void disarm(const Thread *t) {
     for (size_t i = 0; i < patch_count; i++) {
-        ssize_t restored = pwrite(memory, &patches[i].original, 1, patches[i].address);
+        ssize_t restored = pwrite(memory, &patches[i].original, sizeof(Opcode), patches[i].address);
         (void)restored; /* This fails only if the code has been unmapped. */
     }
     patch_count = 0;
-    if (is_watching) unload_watchpoints(t);
+    if (is_watching) unload_watchpoints(t->tid, watchpoint_count);
+    is_watching = false;
 }
 
 /* Return the address of the watchpoint that has stopped the thread, or 0. */
 u64 triggered_watchpoint(const Thread *t) {
-    u64 status = is_watching ? ptrace(PTRACE_PEEKUSER, t->tid, DEBUG_STATUS, 0) : 0;
-    for (size_t i = 0; i < watchpoint_count; i++)
-        if (status & 1ul << i) return watchpoints[i].address;
-    return 0;
+    const Watchpoint *triggered = is_watching ? find_triggered(t->tid, watchpoints, watchpoint_count) : NULL;
+    return triggered ? triggered->address : 0;
 }

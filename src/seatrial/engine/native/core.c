@@ -36,9 +36,10 @@ static void add_note(FILE *notes, unsigned type, const void *data, size_t size) 
 
 static void add_thread_notes(FILE *notes, const Thread *t) {
     struct elf_prstatus status = {.pr_pid = t->tid, .pr_fpvalid = true};
-    struct user_fpregs_struct vectors;
-    MUST(!ptrace(PTRACE_GETREGS, t->tid, 0, &status.pr_reg));
-    MUST(!ptrace(PTRACE_GETFPREGS, t->tid, 0, &vectors));
+    Vectors vectors;
+    Regs regs;
+    MUST(get_registers(t->tid, &regs) && get_vectors(t->tid, &vectors));
+    memcpy(&status.pr_reg, &regs, sizeof regs);
     add_note(notes, NT_PRSTATUS, &status, sizeof status);
     add_note(notes, NT_FPREGSET, &vectors, sizeof vectors);
 }
@@ -68,12 +69,12 @@ static Elf64_Phdr write_notes(const Process *process, int out, u64 offset) {
 static Elf64_Phdr write_mapping(const Thread *t, const Mapping *mapping, int out, u64 offset) {
     static const char zeros[PAGE_SIZE];
     FILE *pagemap = open_of_process(t->tid, "pagemap");
-    fseek(pagemap, mapping->start / PAGE_SIZE * sizeof(u64), SEEK_SET);
+    fseek(pagemap, mapping->start / getpagesize() * sizeof(u64), SEEK_SET);
     u64 size = 0;
-    for (; size < mapping->end - mapping->start; size += PAGE_SIZE) {
+    for (bool is_unused = false; size < mapping->end - mapping->start; size += PAGE_SIZE) {
         char page[PAGE_SIZE];
         u64 state;
-        bool is_unused = fread(&state, sizeof state, 1, pagemap) && !(state & PAGE_IN_USE);
+        if (size % getpagesize() == 0) is_unused = fread(&state, sizeof state, 1, pagemap) && !(state & PAGE_IN_USE);
         if (is_unused && *mapping->name != '/') continue;
         if (!peek(t, mapping->start + size, page, PAGE_SIZE)) break;
         if (mapping->access[2] == 'x') hide_breakpoints(t->process, mapping->start + size, page, PAGE_SIZE);
@@ -102,7 +103,7 @@ void write_core(const Thread *leader, int out) {
     Elf64_Ehdr header = {
         .e_ident = {ELFMAG0, ELFMAG1, ELFMAG2, ELFMAG3, ELFCLASS64, ELFDATA2LSB, EV_CURRENT},
         .e_type = ET_CORE,
-        .e_machine = EM_X86_64,
+        .e_machine = ELF_MACHINE,
         .e_version = EV_CURRENT,
         .e_phoff = (offset + segments[0].p_filesz + 7) & ~7ul,
         .e_ehsize = sizeof header,

@@ -1,8 +1,6 @@
 /* Runs the threads of the debugged process, and decides which of their stops gdb sees. */
 #include "debugger.h"
 
-#define INSTRUCTION_POINTER offsetof(struct user_regs_struct, rip)
-
 static pid_t debugged;
 static int debugged_node;
 static char program[PATH_BYTES];
@@ -13,15 +11,11 @@ static u64 step_start; /* Where the stepped thread was, or 0 if it was in a syst
 static u64 step_end;   /* The breakpoint that ends the running thread's step, or 0. */
 static bool is_single_step;
 
-static u64 position_of(const Thread *t) {
-    return ptrace(PTRACE_PEEKUSER, t->tid, INSTRUCTION_POINTER, 0);
-}
-
 static void obey(Resumption resumption) {
     wanted = resumption;
     if (wanted.detached) debugged = 0;
     const Thread *stepped = find_thread(wanted.stepped);
-    step_start = stepped && !stepped->in_call ? position_of(stepped) : 0;
+    step_start = stepped && !stepped->in_call ? get_pc(stepped->tid) : 0;
 }
 
 static void stop_for_gdb(const Thread *t, int signal, const char *reason) {
@@ -54,15 +48,15 @@ static bool is_observed(const Thread *t) {
     return wanted.only == t->tid || !find_thread(wanted.only);
 }
 
-/* The instructions syscall and pushf would show the trap flag to the program, so a breakpoint ends their step. */
+/* Return the address of the breakpoint that ends a step over an instruction that cannot be single-stepped, or 0. */
 static u64 breakpoint_for_step(const Thread *t) {
-    struct user_regs_struct regs;
-    unsigned char code[2] = {0};
-    ptrace(PTRACE_GETREGS, t->tid, 0, &regs);
-    read_memory(regs.rip, code, sizeof code);
-    if (code[0] == 0x9c) return regs.rip + 1;
-    bool is_call = code[0] == 0x0f && code[1] == 0x05;
-    return is_call && regs.rax != SYS_rt_sigreturn ? regs.rip + 2 : 0;
+    Regs regs;
+    unsigned char code[8] = {0};
+    get_registers(t->tid, &regs);
+    read_memory(PC(regs), code, sizeof code);
+    if (is_system_call(code) && CALL_NUMBER(regs) == SYS_rt_sigreturn) return 0;
+    size_t size = unsteppable_size(code);
+    return size ? PC(regs) + size : 0;
 }
 
 /* Let any thread run its own code. `is_debuggers_stop` must see its next stop. */
@@ -74,7 +68,7 @@ void continue_thread(const Thread *t, int signal) {
     if (debugged && !has_new_program && gdb_interrupts())
         stop_for_gdb(find_thread(wanted.only) ?: find_thread(debugged), SIGINT, "");
     /* The engine has completed a call or an instruction for the thread. */
-    if (t->tid == wanted.stepped && position_of(t) != step_start) stop_for_gdb(t, SIGTRAP, "");
+    if (t->tid == wanted.stepped && get_pc(t->tid) != step_start) stop_for_gdb(t, SIGTRAP, "");
     bool steps = t->tid == wanted.stepped;
     step_end = steps ? breakpoint_for_step(t) : 0;
     is_single_step = steps && !step_end;
@@ -83,15 +77,14 @@ void continue_thread(const Thread *t, int signal) {
 }
 
 static bool handle_trap(const Thread *t) {
-    siginfo_t info = {0};
-    ptrace(PTRACE_GETSIGINFO, t->tid, 0, &info);
-    u64 position = position_of(t), watched = triggered_watchpoint(t);
-    bool is_breakpoint = info.si_code == SI_KERNEL && is_armed_at(position - 1);
-    bool is_programs_own = info.si_code == SI_KERNEL || info.si_code <= SI_USER;
+    Trap cause = cause_of_trap(t->tid);
+    u64 position = get_pc(t->tid), watched = triggered_watchpoint(t);
+    bool is_breakpoint = cause == TRAP_AT_BREAKPOINT && is_armed_at(position - BREAKPOINT_ADVANCE);
+    bool is_programs_own = cause == TRAP_AT_BREAKPOINT || cause == TRAP_SENT;
     disarm(t);
     if (is_breakpoint) {
-        ptrace(PTRACE_POKEUSER, t->tid, INSTRUCTION_POINTER, position - 1);
-        stop_for_gdb(t, SIGTRAP, position - 1 == step_end ? "" : "swbreak:;");
+        set_pc(t->tid, position - BREAKPOINT_ADVANCE);
+        stop_for_gdb(t, SIGTRAP, position - BREAKPOINT_ADVANCE == step_end ? "" : "swbreak:;");
         return true;
     }
     if (watched) {
@@ -101,7 +94,7 @@ static bool handle_trap(const Thread *t) {
         return true;
     }
     if (!is_single_step || is_programs_own) return false;
-    bool only_left_kernel = info.si_code == TRAP_BRKPT && position == step_start;
+    bool only_left_kernel = cause == TRAP_AFTER_CALL && position == step_start;
     if (!only_left_kernel) stop_for_gdb(t, SIGTRAP, "");
     return true;
 }

@@ -1,4 +1,4 @@
-/* The engine runs a tree of unmodified x86-64 Linux processes so that one seed always gives the same execution.
+/* The engine runs a tree of unmodified Linux processes so that one seed always gives the same execution.
  *
  * 1. At most one traced thread runs at a time. All others are in a ptrace stop.
  * 2. Real time can end a run, but it never changes one.
@@ -12,8 +12,6 @@
 #include <poll.h>
 #include <sched.h>
 #include <signal.h>
-#include <stdbool.h>
-#include <stddef.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -21,17 +19,13 @@
 #include <sys/resource.h>
 #include <sys/socket.h>
 #include <sys/stat.h>
-#include <sys/syscall.h>
 #include <sys/uio.h>
-#include <sys/user.h>
 #include <sys/wait.h>
 #include <time.h>
 #include <unistd.h>
 
 #include "control.h"
 #include "shared.h"
-
-typedef uint64_t u64;
 
 #define WORK_DIRECTORY "/seatrial/run"
 #define VDSO_FILE "/seatrial/vdso"
@@ -45,7 +39,6 @@ typedef uint64_t u64;
 #define MEMORY_BYTES (8ul << 30)
 #define TICK_NS (10 * MILLISECOND)
 #define PATH_BYTES 4096
-#define SYSCALL_BYTES 2
 #define ENGINE_FAILED 125
 
 #define MIN(a, b) ((a) < (b) ? (a) : (b))
@@ -142,7 +135,7 @@ typedef struct Thread {
     struct Thread *next;
     pid_t tid, vfork_child;
     Process *process;
-    struct user_regs_struct regs;
+    Regs regs;
     Call call;
     int next_node; /* If not 0, the node of the next process that this thread creates. */
     bool in_call, blocked, dead;
@@ -162,6 +155,16 @@ typedef struct Thread {
 typedef long Handler(Thread *t);
 
 #define EACH_THREAD(t) for (Thread *t = threads; t; t = t->next)
+
+static inline Opcode opcode_at(const void *code) {
+    Opcode opcode;
+    memcpy(&opcode, code, sizeof opcode);
+    return opcode;
+}
+
+static inline bool is_system_call(const void *code) {
+    return !memcmp(code, &(uint32_t){SYSCALL_INSTRUCTION}, SYSCALL_BYTES);
+}
 
 /* main.c */
 typedef struct {
@@ -247,6 +250,7 @@ long native_as(Thread *t, long number, u64 a, u64 b, u64 c, u64 d);
 void report_error(const Process *process, int code);
 void rewind_call(Thread *t);
 u64 swap_signal_mask(Thread *t, u64 mask);
+u64 allow_only_faults(Thread *t);
 void start_watchdog(void);
 void check_progress(Thread *t, u64 ticks);
 int probe(Thread *t, u64 *ticks);
@@ -270,6 +274,7 @@ void report_pace(void);
 /* launch.c */
 void launch(void);
 void prepare_image(Thread *t);
+long inject(Thread *t, long number, u64 a, u64 b, u64 c, u64 d, u64 e, u64 f);
 
 /* memory.c */
 #define SCRATCH_ADDRESS (SHARED_ADDRESS + offsetof(Shared, scratch))
@@ -374,12 +379,6 @@ bool allow_open_files(pid_t pid, rlim_t soft);
 long limit_write(Thread *t, u64 start, size_t *size);
 Handler call_limit;
 
-/* instructions.c */
-void allow_own_cpuid(bool allowed);
-typedef enum { NOT_EMULATED, READ_CPUID, READ_COUNTER } Emulated;
-Emulated emulate_instruction(Thread *t);
-void emulate_replaced(const Thread *t, u64 address, const unsigned char *code);
-
 /* transfer.c */
 u64 socket_timeout(int fd, bool writing);
 long wait_on_socket(Thread *t, int fd, bool writing);
@@ -427,7 +426,7 @@ void flow_unlink(const Thread *t, const char *path, const struct stat *before);
 void flow_rename(const Thread *t, const char *path);
 void flow_exec(const Thread *t);
 void watch_flow_buffer(const Thread *t);
-bool is_flows_stop(const Thread *t, int stop);
+bool is_flows_stop(Thread *t, int stop);
 
 /* fifo.c */
 long open_fifo(Thread *t, int directory, u64 name, int flags, const char *path, ino_t inode);

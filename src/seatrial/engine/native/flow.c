@@ -9,8 +9,6 @@
 #define FLOW_BYTES_MAX (256l << 20)
 #define MAPPINGS_EVERY_NS (100 * MILLISECOND)
 #define MAPPED_PAGES_MAX 16
-#define DEBUG_REGISTER(number) (offsetof(struct user, u_debugreg) + (number) * sizeof(u64))
-#define WATCH_ONE_BYTE (1 | 1 << 16) /* In DR7: stop after a write to the address in DR0. */
 
 typedef enum { SEND, RECEIVE, WRITE, SYNC, TRUNCATE, DELETE, RENAME, UNDO_RENAME, MAP, START, COMPOSE, OVERFLOW } Kind;
 
@@ -154,19 +152,18 @@ void watch_flow_buffer(const Thread *t) {
     static Map armed;
     if (!is_watched(t) || !is_recording() || map_get(&armed, 0, t->tid)) return;
     map_put(&armed, 0, t->tid, &armed);
-    ptrace(PTRACE_POKEUSER, t->tid, DEBUG_REGISTER(0), options.flow_buffer);
-    ptrace(PTRACE_POKEUSER, t->tid, DEBUG_REGISTER(7), WATCH_ONE_BYTE);
+    load_watchpoints(t->tid, &(Watchpoint){.address = options.flow_buffer, .size = 1}, 1);
 }
 
 /* Return whether a write to the watched buffer has caused this stop. */
-bool is_flows_stop(const Thread *t, int stop) {
+bool is_flows_stop(Thread *t, int stop) {
     if (stop != SIGTRAP || !is_watched(t)) return false;
-    long status = ptrace(PTRACE_PEEKUSER, t->tid, DEBUG_REGISTER(6), 0);
-    if (status == -1 || !(status & 1)) return false;
-    ptrace(PTRACE_POKEUSER, t->tid, DEBUG_REGISTER(6), 0);
+    Watchpoint buffer = {.address = options.flow_buffer, .size = 1};
+    if (!find_triggered(t->tid, &buffer, 1)) return false;
     Thread there = *t;
-    ptrace(PTRACE_GETREGS, t->tid, 0, &there.regs);
-    there.regs.rip--; /* The trap follows the instruction. */
+    get_registers(t->tid, &there.regs);
+    PC(there.regs) -= WATCHPOINT_ADVANCE;
     if (is_recording()) emit(&there, (Header){.kind = COMPOSE, .node = t->process->node}, "", NULL);
+    pass_watchpoint(t, &buffer);
     return true;
 }

@@ -81,33 +81,12 @@ static void reply_hex(const void *data, size_t size) {
     send_packet(text, 2 * size);
 }
 
-/* fxsave has one bit for each x87 register in use. gdb expects two, which are both set if it is empty. */
-static uint32_t x87_tags(unsigned in_use) {
-    uint32_t tags = 0;
-    for (int i = 0; i < 8; i++)
-        if (!(in_use & 1u << i)) tags |= 3u << 2 * i;
-    return tags;
-}
-
-/* The order is gdb's default for x86-64 Linux. */
 static void reply_registers(void) {
-    struct user_regs_struct r;
-    struct user_fpregs_struct f;
-    if (ptrace(PTRACE_GETREGS, selected->tid, 0, &r)) return reply(REFUSED);
-    ptrace(PTRACE_GETFPREGS, selected->tid, 0, &f);
-    u64 general[] = {r.rax, r.rbx, r.rcx, r.rdx, r.rsi, r.rdi, r.rbp, r.rsp, r.r8,
-                     r.r9,  r.r10, r.r11, r.r12, r.r13, r.r14, r.r15, r.rip};
-    uint32_t segments[] = {r.eflags, r.cs, r.ss, r.ds, r.es, r.fs, r.gs};
-    uint32_t x87_control[] = {f.cwd, f.swd, x87_tags(f.ftw), f.rip >> 32, f.rip, f.rdp >> 32, f.rdp, f.fop};
-    u64 system[] = {r.orig_rax, r.fs_base, r.gs_base};
-    char data[sizeof r + sizeof f], *end = mempcpy(data, general, sizeof general);
-    end = mempcpy(end, segments, sizeof segments);
-    for (int i = 0; i < 8; i++) end = mempcpy(end, f.st_space + 4 * i, 10);
-    end = mempcpy(end, x87_control, sizeof x87_control);
-    end = mempcpy(end, f.xmm_space, sizeof f.xmm_space);
-    end = mempcpy(end, &f.mxcsr, sizeof f.mxcsr);
-    end = mempcpy(end, system, sizeof system);
-    reply_hex(data, end - data);
+    Regs regs;
+    Vectors vectors;
+    char data[GDB_REGISTER_BYTES_MAX];
+    if (!get_registers(selected->tid, &regs) || !get_vectors(selected->tid, &vectors)) return reply(REFUSED);
+    reply_hex(data, pack_for_gdb(&regs, &vectors, data));
 }
 
 static void reply_memory(const char *range) {
@@ -183,7 +162,8 @@ static void answer_query(const char *query) {
     } else reply_unsupported();
 }
 
-/* x86 cannot watch reads alone. gdb then watches all accesses, and compares the values. */
+/* Reads cannot be watched alone, because x86-64 cannot do that. gdb then watches all accesses, and compares the values.
+ */
 static void change_point(const char *packet) {
     enum { SOFTWARE, HARDWARE, WRITES, READS, ACCESSES };
     u64 type, address, size;

@@ -3,7 +3,6 @@
 #include "portable.h"
 #include "template.h"
 
-#include <asm/prctl.h>
 #include <linux/audit.h>
 #include <linux/filter.h>
 #include <linux/seccomp.h>
@@ -12,8 +11,6 @@
 #include <sys/prctl.h>
 #include <sys/resource.h>
 
-#define CODE_SEGMENT_64 0x33
-#define SYSCALL_INSTRUCTION 0x050f
 #define THREADS 4096
 #define STACK_BYTES (8 << 20)
 #define LOAD(field) BPF_STMT(BPF_LD | BPF_W | BPF_ABS, offsetof(struct seccomp_data, field))
@@ -36,7 +33,7 @@
 /* The allowed calls never block, wake nobody and have reproducible results, so they run without a stop. */
 /* clang-format off */
 static struct sock_filter filter[] = {
-    LOAD(arch), IF_EQUAL(AUDIT_ARCH_X86_64, 1, 0), RETURN(SECCOMP_RET_ERRNO | ENOSYS),
+    LOAD(arch), IF_EQUAL(AUDIT_MACHINE, 1, 0), RETURN(SECCOMP_RET_ERRNO | ENOSYS),
     LOAD(nr),
     IF_EQUAL(SYS_mmap, 0, 4),
     LOAD(args[2]), IF_EQUAL(PROT_READ | PROT_EXEC, 0, 1), RETURN(SECCOMP_RET_TRACE), LOAD(nr),
@@ -74,19 +71,6 @@ static void fix_other_limits(void) {
     set_limit(RLIMIT_MEMLOCK, 64 << 10);
 }
 
-/* Most hosts cannot trap cpuid, so the usual libraries are told to ignore what differs between CPUs: random numbers,
- * AVX-512 and transactions. With MOVBE, glibc's loader would search more directories on Intel than on AMD. */
-static bool hide_cpu_features(void) {
-    static const char *const variables[][2] = {
-        {"OPENSSL_ia32cap", "~0x4000000000000000:~0xdc270000"},
-        {"GLIBC_TUNABLES", "glibc.cpu.hwcaps=-AVX512F,-AVX512CD,-AVX512BW,-AVX512DQ,-AVX512VL,-RTM,-MOVBE"},
-        {"LD_PRELOAD", PRELOAD_FILE},
-    };
-    for (size_t i = 0; i < LENGTH(variables); i++)
-        if (setenv(variables[i][0], variables[i][1], 1)) return false;
-    return true;
-}
-
 /* The check for leaks needs ptrace, which a traced process cannot use on itself. */
 static bool configure_sanitizers(void) {
     return !setenv("ASAN_OPTIONS", "verify_asan_link_order=0", 0) && !setenv("LSAN_OPTIONS", "detect_leaks=0", 0);
@@ -97,8 +81,8 @@ static _Noreturn void become_program(int gate) {
     struct sock_fprog program = {LENGTH(filter), filter};
     fix_other_limits();
     bool is_ready = read(gate, &go, 1) == 1 && (!options.parking || keep_capabilities());
-    if (is_ready && reset_process() && hide_cpu_features() && configure_sanitizers() &&
-        !prctl(PR_SET_TSC, PR_TSC_SIGSEGV) && !prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) &&
+    if (is_ready && reset_process() && hide_cpu() && !setenv("LD_PRELOAD", PRELOAD_FILE, 1) && configure_sanitizers() &&
+        !prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) &&
         !syscall(SYS_seccomp, SECCOMP_SET_MODE_FILTER, SECCOMP_FILTER_FLAG_SPEC_ALLOW, &program))
         syscall(SYS_execve, options.command[0], options.command, environ);
     dprintf(2, "cannot prepare the first process (it needs 8 MiB of stack): %s\n", strerror(errno));
@@ -125,40 +109,45 @@ void launch(void) {
     complete_call(t, 0);
 }
 
-/* Make a call in a thread whose next instruction is `syscall`. */
+/* Make a call in a thread whose next instruction is a system call. */
 long inject(Thread *t, long number, u64 a, u64 b, u64 c, u64 d, u64 e, u64 f) {
-    struct user_regs_struct regs = t->regs;
-    regs.rax = number;
-    regs.rdi = a;
-    regs.rsi = b;
-    regs.rdx = c;
-    regs.r10 = d;
-    regs.r8 = e;
-    regs.r9 = f;
-    ptrace(PTRACE_SETREGS, t->tid, 0, &regs);
+    Regs regs = t->regs;
+    u64 arguments[] = {a, b, c, d, e, f};
+    for (size_t i = 0; i < LENGTH(arguments); i++) *call_argument(&regs, i) = arguments[i];
+    CALL_NUMBER(regs) = number;
+    set_registers(t->tid, &regs);
     for (int stops = 0; stops < 2 && !t->dead;) {
         ptrace(PTRACE_SYSCALL, t->tid, 0, 0);
         if (next_stop(t, false) == SYSCALL_STOP) stops++;
     }
-    return ptrace(PTRACE_PEEKUSER, t->tid, offsetof(struct user_regs_struct, rax), 0);
+    return get_result(t->tid);
 }
 
 void map_vdso(Thread *t) {
-    u64 path = t->regs.rsp - 256, flags = MAP_SHARED | MAP_FIXED_NOREPLACE;
+    u64 path = SP(t->regs) - 256, flags = MAP_SHARED | MAP_FIXED_NOREPLACE;
     MUST(poke(t, path, VDSO_FILE, sizeof VDSO_FILE));
-    long fd = inject(t, SYS_open, path, O_RDWR, 0, 0, 0, 0);
-    MUST(inject(t, SYS_mmap, VDSO_ADDRESS, VDSO_SIZE, PROT_READ | PROT_EXEC, flags, fd, 0) == VDSO_ADDRESS);
+    long fd = inject(t, SYS_openat, AT_FDCWD, path, O_RDWR, 0, 0, 0);
+    long mapped = inject(t, SYS_mmap, VDSO_ADDRESS, VDSO_SIZE, PROT_READ | PROT_EXEC, flags, fd, 0);
+    if (mapped == -ENOMEM)
+        fail("cannot map the address %#lx; the engine needs a kernel with 48-bit addresses", VDSO_ADDRESS);
+    MUST(mapped == VDSO_ADDRESS);
     MUST(inject(t, SYS_mmap, SHARED_ADDRESS, SHARED_SIZE, PROT_READ | PROT_WRITE, flags, fd, VDSO_SIZE) ==
          SHARED_ADDRESS);
     inject(t, SYS_close, fd, 0, 0, 0, 0, 0);
 }
 
 /* The size of the kernel's own vDSO depends on its version, and would shift all later mappings. */
-static void unmap_kernel_vdso(Thread *t) {
+static void remove_kernel_vdso(Thread *t) {
     FILE *maps = open_of_process(t->tid, "maps");
     for (Mapping each; next_mapping(maps, &each);) {
         if (strncmp(each.name, "[vvar", 5) && strcmp(each.name, "[vdso]")) continue;
-        inject(t, SYS_munmap, each.start, each.end - each.start, 0, 0, 0, 0);
+        u64 size = each.end - each.start;
+        if (KERNEL_VDSO_ADDRESS && !strcmp(each.name, "[vdso]")) {
+            if (each.start == KERNEL_VDSO_ADDRESS) continue;
+            inject(t, SYS_mremap, each.start, size, size, MREMAP_MAYMOVE | MREMAP_FIXED, KERNEL_VDSO_ADDRESS, 0);
+        } else {
+            inject(t, SYS_munmap, each.start, size, 0, 0, 0, 0);
+        }
     }
     fclose(maps);
 }
@@ -166,12 +155,12 @@ static void unmap_kernel_vdso(Thread *t) {
 /* Set up what exec has reset, with calls in place of the program's first instruction. */
 static void inject_setup(Thread *t) {
     u64 mask = swap_signal_mask(t, ~0ul);
-    long code = ptrace(PTRACE_PEEKTEXT, t->tid, t->regs.rip, 0);
-    MUST(!ptrace(PTRACE_POKETEXT, t->tid, t->regs.rip, SYSCALL_INSTRUCTION));
-    unmap_kernel_vdso(t);
+    long code = ptrace(PTRACE_PEEKTEXT, t->tid, PC(t->regs), 0);
+    MUST(!ptrace(PTRACE_POKETEXT, t->tid, PC(t->regs), SYSCALL_INSTRUCTION));
+    remove_kernel_vdso(t);
     map_vdso(t);
-    inject(t, SYS_arch_prctl, ARCH_SET_CPUID, 0, 0, 0, 0, 0); /* This fails unless the CPU has the flag cpuid_fault. */
-    ptrace(PTRACE_POKETEXT, t->tid, t->regs.rip, code);
+    hide_cpu_from_image(t);
+    ptrace(PTRACE_POKETEXT, t->tid, PC(t->regs), code);
     swap_signal_mask(t, mask);
 }
 
@@ -188,7 +177,7 @@ static void note_mapped_inputs(const Thread *t) {
 }
 
 void prepare_image(Thread *t) {
-    if (t->regs.cs != CODE_SEGMENT_64) fail("%s is a 32-bit program, which the engine cannot run", program_name(t));
+    if (is_32_bit(t->tid)) fail("%s is a 32-bit program, which the engine cannot run", program_name(t));
     note_mapped_inputs(t);
     inject_setup(t);
     rewrite_stack(t);

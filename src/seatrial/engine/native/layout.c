@@ -5,11 +5,8 @@
 #include <sys/mman.h>
 
 #define LOWEST_ADDRESS 0x10000ul
-#define MAPPING_BASE 0x7ffff7fff000ul /* Linux maps downwards from here, given the stack limit of launch.c. */
 #define AUXILIARY_ENTRIES 32
-#define BASIC_CPU_FEATURES 0x078bfbff /* Those of every x86-64 CPU, as in edx of cpuid's leaf 1. */
-#define SIGNAL_STACK_ENTRY 51         /* AT_MINSIGSTKSZ */
-#define SIGNAL_STACK_BYTES 3632       /* A signal frame with the registers of AVX-512. */
+#define SIGNAL_STACK_ENTRY 51 /* AT_MINSIGSTKSZ */
 
 FILE *open_of_process(pid_t pid, const char *name) {
     char path[64];
@@ -45,32 +42,37 @@ static u64 find_room(const Thread *t, u64 wanted, u64 size) {
     return found;
 }
 
-static u64 whole_pages(u64 size) {
-    return (size + PAGE_SIZE - 1) & PAGE_MASK;
+static u64 page_start(u64 address) {
+    return address & -(u64)getpagesize();
 }
 
-static void place_new(const Thread *t, struct user_regs_struct *regs) {
+static u64 whole_pages(u64 size) {
+    return page_start(size + getpagesize() - 1);
+}
+
+static void place_new(const Thread *t, Regs *regs) {
     const u64 *args = t->call.args;
     if (whole_pages(args[1]) < LARGE_MAPPING) return;
     if (args[3] & (MAP_FIXED | MAP_FIXED_NOREPLACE | MAP_32BIT | MAP_HUGETLB)) return;
-    u64 address = find_room(t, args[0] & PAGE_MASK, whole_pages(args[1]));
+    u64 address = find_room(t, page_start(args[0]), whole_pages(args[1]));
     if (!address) return;
-    regs->rdi = address;
-    regs->r10 |= MAP_FIXED_NOREPLACE;
+    *call_argument(regs, 0) = address;
+    *call_argument(regs, 3) |= MAP_FIXED_NOREPLACE;
 }
 
-static void place_grown(const Thread *t, struct user_regs_struct *regs) {
+static void place_grown(const Thread *t, Regs *regs) {
     const u64 *args = t->call.args;
     u64 old_size = whole_pages(args[1]), new_size = whole_pages(args[2]), end = args[0] + old_size;
     if ((int)args[3] != MREMAP_MAYMOVE || new_size <= old_size) return;
     if (find_room(t, end, new_size - old_size) == end) return; /* It grows in place. */
-    regs->r8 = find_room(t, 0, new_size);
-    if (regs->r8) regs->r10 |= MREMAP_FIXED;
+    u64 address = find_room(t, 0, new_size);
+    *call_argument(regs, 4) = address;
+    if (address) *call_argument(regs, 3) |= MREMAP_FIXED;
 }
 
 /* Choose the address for an mmap or mremap. Whether Linux aligns a large mapping depends on its version and on the
  * file system, so the engine places it as Linux places a small one. */
-void place_mapping(const Thread *t, struct user_regs_struct *regs) {
+void place_mapping(const Thread *t, Regs *regs) {
     if (t->call.number == SYS_mmap) place_new(t, regs);
     else place_grown(t, regs);
 }
@@ -83,7 +85,7 @@ static u64 word_at(const Thread *t, u64 address) {
 
 /* A new stack holds the number of arguments, the arguments, the environment and then the auxiliary vector. */
 static u64 find_auxiliary_vector(const Thread *t) {
-    u64 at = t->regs.rsp + (word_at(t, t->regs.rsp) + 2) * sizeof(u64);
+    u64 at = SP(t->regs) + (word_at(t, SP(t->regs)) + 2) * sizeof(u64);
     while (word_at(t, at)) at += sizeof(u64);
     return at + sizeof(u64);
 }
@@ -96,7 +98,7 @@ static u64 fill_auxiliary_vector(const Thread *t, u64 at, Elf64_auxv_t *vector) 
     for (size_t count = 2; word_at(t, at) != AT_NULL; at += sizeof *vector) {
         u64 type = word_at(t, at), value = word_at(t, at + sizeof type);
         if (type > AT_HWCAP2 && type != AT_EXECFN) continue;
-        if (type == AT_HWCAP) value = BASIC_CPU_FEATURES;
+        if (type == AT_HWCAP) value = visible_cpu_features(value);
         if (type == AT_HWCAP2) value = 0;
         if (type == AT_RANDOM) random_address = value;
         vector[count] = (Elf64_auxv_t){type, {value}};
@@ -108,14 +110,14 @@ static u64 fill_auxiliary_vector(const Thread *t, u64 at, Elf64_auxv_t *vector) 
 /* Give a new program a fixed auxiliary vector and stack pointer. The strings above the random bytes stay in place. */
 void rewrite_stack(Thread *t) {
     Elf64_auxv_t vector[AUXILIARY_ENTRIES] = {0};
-    u64 vector_address = find_auxiliary_vector(t), lists_size = vector_address - t->regs.rsp, random[2];
+    u64 vector_address = find_auxiliary_vector(t), lists_size = vector_address - SP(t->regs), random[2];
     u64 random_address = fill_auxiliary_vector(t, vector_address, vector);
     char *lists = allocate(lists_size);
-    MUST(peek(t, t->regs.rsp, lists, lists_size));
-    t->regs.rsp = (random_address - sizeof vector - lists_size) & ~15ul;
+    MUST(peek(t, SP(t->regs), lists, lists_size));
+    SP(t->regs) = (random_address - sizeof vector - lists_size) & ~15ul;
     fill_random(random, sizeof random);
-    MUST(poke(t, t->regs.rsp, lists, lists_size));
-    MUST(poke(t, t->regs.rsp + lists_size, vector, sizeof vector));
+    MUST(poke(t, SP(t->regs), lists, lists_size));
+    MUST(poke(t, SP(t->regs) + lists_size, vector, sizeof vector));
     MUST(poke(t, random_address, random, sizeof random));
     free(lists);
 }

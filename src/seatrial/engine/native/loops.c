@@ -18,38 +18,31 @@
 #define SPIN_PAUSE_SHARE 4 /* Finding a spin takes real time, so its pauses grow with its age. */
 #define STACK_WORDS 2048
 
-static bool is_indirect_call(const unsigned char *code) {
-    return code[0] == 0xff && (code[1] & 0x38) == 0x10;
-}
-
 /* Whether the instruction before an address is a call. */
 static bool is_return_address(const Thread *t, u64 address) {
-    unsigned char code[7];
+    unsigned char code[CALL_BYTES_MAX];
     if (!peek(t, address - sizeof code, code, sizeof code)) return false;
     hide_breakpoints(t->process, address - sizeof code, code, sizeof code);
-    if (code[2] == 0xe8) return true;
-    static const size_t lengths[] = {2, 3, 4, 6, 7};
-    for (size_t i = 0; i < LENGTH(lengths); i++)
-        if (is_indirect_call(code + sizeof code - lengths[i])) return true;
-    return false;
+    return ends_with_call(code);
 }
 
 /* Return the innermost block of the user's code that the thread is in, or NULL.
  *
  * A chain of frame pointers leads past stale words. Without one, each word of the stack may be a return address. */
 const Block *innermost_own_block(const Thread *t) {
-    struct user_regs_struct regs;
-    ptrace(PTRACE_GETREGS, t->tid, 0, &regs);
-    const Block *block = own_block_at(t->process, regs.rip);
+    Regs regs;
+    get_registers(t->tid, &regs);
+    const Block *block = own_block_at(t->process, PC(regs));
+    if (!block && LINK(regs)) block = own_block_at(t->process, LINK(regs) - 1);
     u64 stack[STACK_WORDS];
-    struct iovec local = {stack, sizeof stack}, remote = {(void *)regs.rsp, sizeof stack};
+    struct iovec local = {stack, sizeof stack}, remote = {(void *)SP(regs), sizeof stack};
     ssize_t size = process_vm_readv(t->tid, &local, 1, &remote, 1, 0);
-    size_t words = MAX(size, 0) / sizeof *stack, frame = (regs.rbp - regs.rsp) / sizeof *stack;
+    size_t words = MAX(size, 0) / sizeof *stack, frame = (FP(regs) - SP(regs)) / sizeof *stack;
     for (size_t at = 0; at < words && !block; at++) {
         block = own_block_at(t->process, stack[at] - 1);
         if (block && !is_return_address(t, stack[at])) block = NULL;
         if (frame >= words || at != frame + 1) continue;
-        frame = (stack[frame] - regs.rsp) / sizeof *stack;
+        frame = (stack[frame] - SP(regs)) / sizeof *stack;
         if (frame > at && frame < words) at = frame;
     }
     return block;
@@ -172,7 +165,7 @@ void report_computing(const Thread *t) {
 /* Let time pass for a thread that spins until another one acts. */
 void pause_spinner(Thread *t) {
     Loop *loop = &t->process->spin;
-    u64 address = ptrace(PTRACE_PEEKUSER, t->tid, offsetof(struct user_regs_struct, rip), 0);
+    u64 address = get_pc(t->tid);
     if (!loop->is_busy || loop->key != address || NOW > loop->last + SPINS_GAP_NS)
         *loop = (Loop){.key = address, .began = NOW, .is_busy = true, .call = -1, .place = innermost_own_block(t)};
     loop->thread = t->tid;

@@ -50,7 +50,7 @@ long call_sysinfo(Thread *t) {
 }
 
 long call_uname(Thread *t) {
-    static const struct utsname name = {"Linux", "localhost", "6.1.0", "#1", "x86_64", "(none)"};
+    static const struct utsname name = {"Linux", "localhost", "6.1.0", "#1", MACHINE_NAME, "(none)"};
     return poke(t, t->call.args[0], &name, sizeof name) ? 0 : -EFAULT;
 }
 

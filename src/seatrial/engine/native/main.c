@@ -128,14 +128,6 @@ static void stay_on_one_core(void) {
     }
 }
 
-/* Otherwise every switch to the engine writes CR4, which is slow in a virtual machine. From here on, the engine cannot
- * read a real clock through the vDSO, as AddressSanitizer does. */
-static void disable_own_counter(void) {
-#ifndef __SANITIZE_ADDRESS__
-    prctl(PR_SET_TSC, PR_TSC_SIGSEGV);
-#endif
-}
-
 int main(int argc, char **argv) {
     parse(argc, argv);
     open_report();
@@ -145,8 +137,7 @@ int main(int argc, char **argv) {
     signal(SIGPIPE, SIG_IGN);
     if (options.template) adopt_copy();
     else launch();
-    allow_own_cpuid(false);
-    disable_own_counter();
+    configure_own_cpu();
     start_watchdog();
     schedule();
 }

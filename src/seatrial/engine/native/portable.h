@@ -16,7 +16,7 @@ typedef struct {
 } Mapping;
 FILE *open_of_process(pid_t pid, const char *name);
 bool next_mapping(FILE *maps, Mapping *mapping);
-void place_mapping(const Thread *t, struct user_regs_struct *regs);
+void place_mapping(const Thread *t, Regs *regs);
 void rewrite_stack(Thread *t);
 
 /* arguments.c */

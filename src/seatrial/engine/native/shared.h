@@ -1,9 +1,7 @@
 /* The page that the engine shares with every traced process, and the clock arithmetic that both sides use. */
 #pragma once
-#include <stdint.h>
+#include "arch.h"
 
-#define VDSO_ADDRESS 0x7e9000000000ul /* ThreadSanitizer allows few ranges of addresses. */
-#define VDSO_SIZE 0x8000ul
 #define SHARED_ADDRESS (VDSO_ADDRESS + VDSO_SIZE)
 #define SHARED_SIZE 4096ul
 

@@ -63,7 +63,8 @@ long interrupt_call(Thread *t) {
     if (call->transferred) return call->transferred;
     give_time(t, call->remainder_address, time_left(call->deadline), 1);
     if (call->on_signal == INTERRUPTS) return -EINTR;
-    native_as(t, SYS_getpid, 0, 0, 0, 0); /* The kernel restarts only a call that it has executed. */
+    /* The kernel restarts only a call that it has executed. On arm64, it then restores the first argument itself. */
+    native_as(t, SYS_getpid, call->args[0], 0, 0, 0);
     return -ERESTARTSYS;
 }
 

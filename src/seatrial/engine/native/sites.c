@@ -213,7 +213,7 @@ void visit_site(Thread *t) {
     if (kind == NO_SITE) return;
     u64 call = t->call.number;
     for (const char *letter = text; *letter; letter++) call = mix(call, *letter);
-    u64 context = hash_callers(t, is_clock ? t->call.args[1] : t->regs.rbp);
+    u64 context = hash_callers(t, is_clock ? t->call.args[1] : FP(t->regs));
     if (!context && kind == FILE_SITE) context = t->last_file_call;
     if (kind == FILE_SITE) t->last_file_call = call;
     uint32_t key = mix(mix(0, context), call) | 1;

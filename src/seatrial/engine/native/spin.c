@@ -14,12 +14,11 @@
 #define STEPS_MAX 8192
 #define SETTLING_STEPS 8
 #define STACK_BYTES 256
-#define RED_ZONE_BYTES 128
 #define BLOCKED_PATIENCE 5 /* A busy host may keep a thread from running for a while. */
 
 typedef struct {
-    struct user_regs_struct regs;
-    struct user_fpregs_struct vectors;
+    Regs regs;
+    Vectors vectors;
     char stack[STACK_BYTES];
 } State;
 
@@ -62,23 +61,22 @@ void check_progress(Thread *t, u64 ticks) {
 
 static void read_state(const Thread *t, State *state) {
     memset(state, 0, sizeof *state);
-    ptrace(PTRACE_GETREGS, t->tid, 0, &state->regs);
-    ptrace(PTRACE_GETFPREGS, t->tid, 0, &state->vectors);
-    peek(t, state->regs.rsp - RED_ZONE_BYTES, state->stack, sizeof state->stack);
+    get_registers(t->tid, &state->regs);
+    get_vectors(t->tid, &state->vectors);
+    peek(t, SP(state->regs) - RED_ZONE_BYTES, state->stack, sizeof state->stack);
 }
 
-/* The instructions syscall and pushf would show the trap flag to the program. A breakpoint would pass for a step. */
-static bool reveals_stepping(const Thread *t, u64 address) {
-    unsigned char code[2];
-    if (!peek(t, address, code, sizeof code)) return true;
-    return (code[0] == 0x0f && code[1] == 0x05) || code[0] == 0x9c || code[0] == INT3;
+/* A breakpoint would pass for a step. */
+static bool is_steppable(const Thread *t, u64 address) {
+    unsigned char code[8] = {0};
+    if (!peek(t, address, code, SYSCALL_BYTES)) return false;
+    return !unsteppable_size(code) && opcode_at(code) != BREAKPOINT_INSTRUCTION;
 }
 
 /* An interrupt can overtake the signal of a breakpoint. */
 static bool has_passed_breakpoint(const Thread *t) {
-    unsigned char code;
-    u64 position = ptrace(PTRACE_PEEKUSER, t->tid, offsetof(struct user_regs_struct, rip), 0);
-    return peek(t, position - 1, &code, 1) && code == INT3;
+    Opcode code;
+    return peek(t, get_pc(t->tid) - BREAKPOINT_ADVANCE, &code, sizeof code) && code == BREAKPOINT_INSTRUCTION;
 }
 
 static int find_cycle(Thread *t, u64 limit) {
@@ -86,7 +84,7 @@ static int find_cycle(Thread *t, u64 limit) {
     bool cyclic = false;
     for (u64 steps = 0; steps < (cyclic ? 2 * limit : limit); steps++) {
         read_state(t, &state);
-        if (reveals_stepping(t, state.regs.rip)) break;
+        if (!is_steppable(t, PC(state.regs))) break;
         if (steps <= SETTLING_STEPS) {
             first = least = state;
         } else {
@@ -95,6 +93,7 @@ static int find_cycle(Thread *t, u64 limit) {
             if (cyclic && !order) return SPINNING;
             if (order < 0) least = state;
         }
+        if (emulate_step(t, &state.regs)) continue;
         ptrace(PTRACE_SINGLESTEP, t->tid, 0, 0);
         int stop = next_stop(t, false);
         if (stop != SIGTRAP || triggered_watchpoint(t)) return stop;
@@ -103,9 +102,7 @@ static int find_cycle(Thread *t, u64 limit) {
 }
 
 static int step_through(Thread *t, u64 limit) {
-    /* If SIGTRAP were blocked, the kernel would reset its handler at the first step. */
-    u64 mask = swap_signal_mask(t, ~SIGNAL_BIT(SIGTRAP) & ~SIGNAL_BIT(SIGSEGV) & ~SIGNAL_BIT(SIGBUS) &
-                                       ~SIGNAL_BIT(SIGFPE) & ~SIGNAL_BIT(SIGILL));
+    u64 mask = allow_only_faults(t);
     int stop = find_cycle(t, limit);
     swap_signal_mask(t, mask);
     return stop;

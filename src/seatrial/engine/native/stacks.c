@@ -39,10 +39,10 @@ static pid_t lock_owner(const Thread *t) {
 }
 
 static bool report_thread(const Thread *t, const Modules *modules, const char *occasion) {
-    struct user_regs_struct regs = t->regs;
-    if (!t->in_call) ptrace(PTRACE_GETREGS, t->tid, 0, &regs);
+    Regs regs = t->regs;
+    if (!t->in_call) get_registers(t->tid, &regs);
     char frames[32 * FRAMES_MAX];
-    bool has_frame_pointers = format_frames(t, modules, (Registers){regs.rip, regs.rsp, regs.rbp}, frames);
+    bool has_frame_pointers = format_frames(t, modules, innermost_frame(&regs), frames);
     bool is_blocked = t->in_call && t->call.deadline == NEVER && NOW >= t->call.began + BLOCKED_NS_MIN;
     pid_t owner = is_blocked ? lock_owner(t) : 0;
     report("stack %s %d %lu %d %d %d%s", occasion, t->process->node, NOW, t->tid, is_blocked, owner, frames);
@@ -53,7 +53,7 @@ static bool report_thread(const Thread *t, const Modules *modules, const char *o
 char *stack_of(const Thread *t) {
     Modules modules = list_modules(t);
     char *frames = allocate(32 * FRAMES_MAX);
-    format_frames(t, &modules, (Registers){t->regs.rip, t->regs.rsp, t->regs.rbp}, frames);
+    format_frames(t, &modules, innermost_frame(&t->regs), frames);
     return frames;
 }
 
@@ -86,7 +86,7 @@ static void report_goroutines(const Thread *t, const Modules *modules, const cha
         u64 bp = each.bp ?: each.older_bp;
         if (each.thread || bp < each.stack_low || bp >= each.stack_high) continue;
         char frames[32 * FRAMES_MAX];
-        format_frames(t, modules, (Registers){each.pc, each.sp, bp}, frames);
+        format_frames(t, modules, (Registers){each.pc, each.sp, bp, 0}, frames);
         report("stack %s %d %lu 0 1 0%s", occasion, t->process->node, NOW, frames);
     }
 }
@@ -115,12 +115,12 @@ static bool is_executable(const Thread *t, u64 address) {
 /* Report a signal's stack once more if it follows a call through a bad pointer, or the program is a static build.
  * The first report remains, because release 0.6 took its signatures from it. */
 static void report_cause(const Thread *t, Modules *modules) {
-    struct user_regs_struct regs = t->regs;
-    if (!t->in_call) ptrace(PTRACE_GETREGS, t->tid, 0, &regs);
-    Registers frame = {regs.rip, regs.rsp, regs.rbp};
-    u64 return_address;
-    bool is_bad_call = !is_executable(t, frame.pc) && peek(t, frame.sp, &return_address, sizeof return_address);
-    if (is_bad_call) frame = (Registers){return_address - 1, frame.sp + sizeof return_address, frame.bp};
+    Regs regs = t->regs;
+    if (!t->in_call) get_registers(t->tid, &regs);
+    Registers frame = innermost_frame(&regs);
+    u64 return_address = frame.link;
+    bool is_bad_call = !is_executable(t, frame.pc) && peek(t, frame.sp, &return_address, PUSHED_BYTES);
+    if (is_bad_call) frame = (Registers){return_address - 1, frame.sp + PUSHED_BYTES, frame.bp, 0};
     if (read_unindexed_frames(t, modules) || is_bad_call) {
         char frames[32 * FRAMES_MAX];
         format_frames(t, modules, frame, frames);

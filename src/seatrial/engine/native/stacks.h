@@ -4,7 +4,12 @@
 
 typedef struct {
     u64 pc, sp, bp;
+    u64 link; /* The link register, which only the innermost frame has, or 0. */
 } Registers;
+
+static inline Registers innermost_frame(const Regs *regs) {
+    return (Registers){PC(*regs), SP(*regs), FP(*regs), LINK(*regs)};
+}
 
 /* A mapping of code. `index` is the address of its file's .eh_frame_hdr, or 0. */
 typedef struct {

@@ -5,11 +5,12 @@
  */
 #include <errno.h>
 #include <fcntl.h>
+#include <linux/sched.h>
 #include <signal.h>
 #include <sys/prctl.h>
-#include <sys/syscall.h>
 #include <sys/wait.h>
 
+#include "arch.h"
 #include "control.h"
 
 #define ID_WIDTH 10
@@ -17,14 +18,7 @@
 #define KILL_AGAIN_NS 10000000
 #define BIT(number) (1ul << ((number) - 1))
 
-__asm__(".globl _start\n_start: mov %rsp, %rdi\ncall supervise");
-
-/* The child of vfork shares the stack, so this must not be a function. */
-static inline __attribute__((always_inline)) long call(long number, long a, long b, long c, long d, long e) {
-    register long r10 __asm__("r10") = d, r8 __asm__("r8") = e;
-    __asm__ volatile("syscall" : "+a"(number) : "D"(a), "S"(b), "d"(c), "r"(r10), "r"(r8) : "rcx", "r11", "memory");
-    return number;
-}
+DEFINE_ENTRY(supervise);
 
 static void format(char *field, long number) {
     char *at = field + ID_WIDTH;
@@ -39,33 +33,34 @@ static void format(char *field, long number) {
 static int reap(long report) {
     for (;;) {
         int status = 0;
-        long pid = call(SYS_wait4, -1, (long)&status, WNOHANG, 0, 0);
+        long pid = raw_call(SYS_wait4, -1, (long)&status, WNOHANG, 0, 0);
         if (pid <= 0) return !pid;
         char line[2 * ID_WIDTH + 1];
         format(line, pid);
         format(line + ID_WIDTH, WIFEXITED(status) ? WEXITSTATUS(status) : -WTERMSIG(status));
         line[2 * ID_WIDTH] = '\n';
-        call(SYS_write, report, (long)line, sizeof line, 0, 0);
+        raw_call(SYS_write, report, (long)line, sizeof line, 0, 0);
     }
 }
 
 static void kill_members(void) {
     static Member members[MEMBERS_MAX];
-    long count = call(SYS_control, LIST_MEMBERS, 0, call(SYS_getpid, 0, 0, 0, 0, 0), (long)members, MEMBERS_MAX);
-    for (long i = 0; i < count && i < MEMBERS_MAX; i++) call(SYS_kill, members[i].pid, SIGKILL, 0, 0, 0);
+    long count =
+        raw_call(SYS_control, LIST_MEMBERS, 0, raw_call(SYS_getpid, 0, 0, 0, 0, 0), (long)members, MEMBERS_MAX);
+    for (long i = 0; i < count && i < MEMBERS_MAX; i++) raw_call(SYS_kill, members[i].pid, SIGKILL, 0, 0, 0);
 }
 
 /* Return the program's ID, or the negated error. */
 static long start(long report, char **command, char **environment, const unsigned long *mask) {
     static volatile long error;
-    long child = call(SYS_vfork, 0, 0, 0, 0, 0);
+    long child = raw_call(VFORK_CALL, CLONE_VM | CLONE_VFORK | SIGCHLD, 0, 0, 0, 0);
     if (child) return error ?: child;
-    call(SYS_fcntl, report, F_SETFD, FD_CLOEXEC, 0, 0);
-    call(SYS_rt_sigprocmask, SIG_SETMASK, (long)mask, 0, sizeof *mask, 0);
-    call(SYS_setsid, 0, 0, 0, 0, 0);
-    call(SYS_prctl, PR_SET_PDEATHSIG, SIGKILL, 0, 0, 0);
-    error = call(SYS_execve, (long)command[0], (long)(command + 1), (long)environment, 0, 0);
-    return call(SYS_exit_group, 0, 0, 0, 0, 0);
+    raw_call(SYS_fcntl, report, F_SETFD, FD_CLOEXEC, 0, 0);
+    raw_call(SYS_rt_sigprocmask, SIG_SETMASK, (long)mask, 0, sizeof *mask, 0);
+    raw_call(SYS_setsid, 0, 0, 0, 0, 0);
+    raw_call(SYS_prctl, PR_SET_PDEATHSIG, SIGKILL, 0, 0, 0);
+    error = raw_call(SYS_execve, (long)command[0], (long)(command + 1), (long)environment, 0, 0);
+    return raw_call(SYS_exit_group, 0, 0, 0, 0, 0);
 }
 
 void supervise(long *stack) {
@@ -73,16 +68,16 @@ void supervise(long *stack) {
     long report = 0, pause[] = {0, KILL_AGAIN_NS};
     for (const char *digit = arguments[1]; *digit; digit++) report = 10 * report + *digit - '0';
     unsigned long awaited = BIT(SIGCHLD) | BIT(SIGTERM), exits = BIT(SIGCHLD), mask = 0;
-    call(SYS_rt_sigprocmask, SIG_BLOCK, (long)&awaited, (long)&mask, sizeof mask, 0);
-    call(SYS_prctl, PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0);
+    raw_call(SYS_rt_sigprocmask, SIG_BLOCK, (long)&awaited, (long)&mask, sizeof mask, 0);
+    raw_call(SYS_prctl, PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0);
     long child = start(report, arguments + 2, arguments + stack[0] + 1, &mask);
     format(id, child);
-    call(SYS_write, report, (long)id, sizeof id, 0, 0);
+    raw_call(SYS_write, report, (long)id, sizeof id, 0, 0);
     while (child > 0 && reap(report))
-        if (call(SYS_rt_sigtimedwait, (long)&awaited, 0, 0, sizeof awaited, 0) == SIGTERM) break;
+        if (raw_call(SYS_rt_sigtimedwait, (long)&awaited, 0, 0, sizeof awaited, 0) == SIGTERM) break;
     while (child > 0 && reap(report)) {
         kill_members();
-        call(SYS_rt_sigtimedwait, (long)&exits, 0, (long)pause, sizeof exits, 0);
+        raw_call(SYS_rt_sigtimedwait, (long)&exits, 0, (long)pause, sizeof exits, 0);
     }
-    call(SYS_exit_group, 0, 0, 0, 0, 0);
+    raw_call(SYS_exit_group, 0, 0, 0, 0, 0);
 }

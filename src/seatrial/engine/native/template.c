@@ -35,17 +35,17 @@ void skip_to_harness_pid(void) {
 }
 
 /* Leave a process stopped with its saved registers, for another tracer. */
-static void hand_over(const Thread *t) {
-    MUST(!ptrace(PTRACE_SETREGS, t->tid, 0, &t->regs) && !kill(t->tid, SIGSTOP));
+static void hand_over(Thread *t) {
+    MUST(replace_call(t->tid, &t->regs, NO_CALL) && !kill(t->tid, SIGSTOP));
     MUST(!ptrace(PTRACE_DETACH, t->tid, 0, 0));
 }
 
-/* Trace a process that was handed over, and move it to this process's core. Its next instruction is `syscall`. */
+/* Trace a process that was handed over, and move it to this process's core. Its next instruction is a call. */
 static void take_over(Thread *t) {
     cpu_set_t cores;
     if (!sched_getaffinity(0, sizeof cores, &cores)) sched_setaffinity(t->tid, sizeof cores, &cores);
     MUST(!ptrace(PTRACE_SEIZE, t->tid, 0, TRACED_EVENTS));
-    MUST(next_stop(t, false) != EXITED && !ptrace(PTRACE_GETREGS, t->tid, 0, &t->regs));
+    MUST(next_stop(t, false) != EXITED && get_registers(t->tid, &t->regs));
 }
 
 /* Keep the template until it dies or the caller asks for the end. Waiting for it passes its CPU time on. */
@@ -69,8 +69,7 @@ static _Noreturn void keep_template(void) {
 long park_template(Thread *t) {
     if (!options.parking) return 0;
     if (threads->next) fail("the harness has started a thread or a process while it imported its modules");
-    t->regs.orig_rax = -1;
-    t->regs.rip -= SYSCALL_BYTES;
+    PC(t->regs) -= SYSCALL_BYTES;
     hand_over(t);
     report("end parked 0 0 0 0");
     flush_report();
@@ -134,7 +133,7 @@ static u64 pass_text(const char *text) {
 
 static void reopen(Thread *t, int number, const char *path, int flags) {
     make_call(t, SYS_close, number, 0);
-    MUST(make_call(t, SYS_open, pass_text(path), flags) == number);
+    MUST(inject(t, SYS_openat, AT_FDCWD, pass_text(path), flags, 0, 0, 0) == number);
 }
 
 static void drop_capabilities(Thread *t) {
@@ -149,7 +148,7 @@ void adopt_copy(void) {
     take_over(t);
     MUST(!kill(t->tid, SIGCONT));
     enter_namespaces_of(t, getpid(), OWN_NAMESPACES);
-    u64 path = t->regs.rsp - 256;
+    u64 path = SP(t->regs) - 256;
     MUST(poke(t, path, NEW_ROOT, sizeof NEW_ROOT));
     make_call(t, SYS_chroot, path, 0);
     make_call(t, SYS_munmap, VDSO_ADDRESS, VDSO_SIZE + SHARED_SIZE);
@@ -157,9 +156,9 @@ void adopt_copy(void) {
     make_call(t, SYS_chdir, pass_text(WORK_DIRECTORY), 0);
     reopen(t, STDIN_FILENO, "/dev/null", O_RDONLY);
     reopen(t, STDOUT_FILENO, OUTPUT_FILE, O_WRONLY | O_APPEND);
-    make_call(t, SYS_dup2, STDOUT_FILENO, STDERR_FILENO);
+    make_call(t, SYS_dup3, STDOUT_FILENO, STDERR_FILENO);
     make_call(t, SYS_setsid, 0, 0);
     drop_capabilities(t);
-    t->regs.rip += SYSCALL_BYTES;
+    PC(t->regs) += SYSCALL_BYTES;
     complete_call(t, 0);
 }

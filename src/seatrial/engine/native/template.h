@@ -20,5 +20,4 @@ void copy_template(pid_t engine);
 void adopt_copy(void);
 
 /* launch.c */
-long inject(Thread *t, long number, u64 a, u64 b, u64 c, u64 d, u64 e, u64 f);
 void map_vdso(Thread *t);

@@ -80,14 +80,20 @@ u64 swap_signal_mask(Thread *t, u64 mask) {
     return before;
 }
 
+/* Prepare a thread for single steps, and return its previous mask. If SIGTRAP were blocked, the kernel would reset its
+ * handler at the first step. */
+u64 allow_only_faults(Thread *t) {
+    return swap_signal_mask(t, ~SIGNAL_BIT(SIGTRAP) & ~SIGNAL_BIT(SIGSEGV) & ~SIGNAL_BIT(SIGBUS) & ~SIGNAL_BIT(SIGFPE) &
+                                   ~SIGNAL_BIT(SIGILL));
+}
+
 /* Bring the thread back to the stop before its call. It runs no code of its own, and no signal handler. */
 void rewind_call(Thread *t) {
-    struct user_regs_struct regs = t->regs;
-    regs.rax = t->call.number;
-    regs.orig_rax = -1;
-    regs.rip -= SYSCALL_BYTES;
+    Regs regs = t->regs;
+    CALL_NUMBER(regs) = t->call.number;
+    PC(regs) -= SYSCALL_BYTES;
     u64 mask = swap_signal_mask(t, ~0ul);
-    ptrace(PTRACE_SETREGS, t->tid, 0, &regs);
+    replace_call(t->tid, &regs, NO_CALL);
     do ptrace(PTRACE_CONT, t->tid, 0, 0);
     while (event_of(next_stop(t, false)) != PTRACE_EVENT_SECCOMP && !t->dead);
     swap_signal_mask(t, mask);
@@ -108,9 +114,9 @@ static int signal_to_deliver(Thread *t, int stop) {
 }
 
 static void begin_call(Thread *t) {
-    const struct user_regs_struct *r = &t->regs;
-    ptrace(PTRACE_GETREGS, t->tid, 0, &t->regs);
-    t->call = (Call){.number = r->orig_rax, .args = {r->rdi, r->rsi, r->rdx, r->r10, r->r8, r->r9}, .deadline = NEVER};
+    get_registers(t->tid, &t->regs);
+    t->call = (Call){.number = entered_call(&t->regs), .deadline = NEVER};
+    for (size_t i = 0; i < LENGTH(t->call.args); i++) t->call.args[i] = *call_argument(&t->regs, i);
     t->call.began = NOW;
     t->in_call = true;
 }
@@ -134,9 +140,9 @@ static bool is_quiet(long number) {
 }
 
 static void run_quietly(Thread *t) {
-    struct user_regs_struct regs = t->regs;
+    Regs regs = t->regs;
     if (t->call.number != SYS_access) place_mapping(t, &regs);
-    ptrace(PTRACE_SETREGS, t->tid, 0, &regs);
+    set_registers(t->tid, &regs);
     long result = native(t);
     if (t->call.number == SYS_mmap && result > 0) instrument_mapping(t, result);
     complete_call(t, result);
@@ -176,9 +182,9 @@ void resume(Thread *t) {
 }
 
 void complete_call(Thread *t, long result) {
-    if (!t->call.executed) t->regs.orig_rax = -1; /* The kernel skips the call. */
-    t->regs.rax = result;
-    ptrace(PTRACE_SETREGS, t->tid, 0, &t->regs);
+    RESULT(t->regs) = result;
+    if (t->call.executed) set_registers(t->tid, &t->regs);
+    else replace_call(t->tid, &t->regs, NO_CALL);
 }
 
 static void adopt_child(Thread *t, int event) {
@@ -196,7 +202,7 @@ static void adopt_child(Thread *t, int event) {
         t->next_node = 0;
     }
     next_stop(child, false);
-    if (flags & CLONE_CHILD_CLEARTID) child->clear_tid = t->call.args[3];
+    if (flags & CLONE_CHILD_CLEARTID) child->clear_tid = t->call.args[CLONE_CHILD_TID_ARGUMENT];
     if (event == PTRACE_EVENT_VFORK) t->vfork_child = tid;
 }
 
@@ -215,8 +221,8 @@ static long execute_call(Thread *t) {
             return NO_RESULT;
         }
     }
-    if (!replaced) return ptrace(PTRACE_PEEKUSER, t->tid, offsetof(struct user_regs_struct, rax), 0);
-    ptrace(PTRACE_GETREGS, t->tid, 0, &t->regs);
+    if (!replaced) return get_result(t->tid);
+    get_registers(t->tid, &t->regs);
     if (t->process->node) t->process->exec_time = NOW + 1;
     prepare_image(t);
     show_exec(t);
@@ -234,13 +240,10 @@ long native(Thread *t) {
 /* Let the kernel execute another call in place of the thread's own. The fifth and sixth arguments stay. */
 long native_as(Thread *t, long number, u64 a, u64 b, u64 c, u64 d) {
     if (t->call.executed) rewind_call(t);
-    struct user_regs_struct regs = t->regs;
-    regs.orig_rax = number;
-    regs.rdi = a;
-    regs.rsi = b;
-    regs.rdx = c;
-    regs.r10 = d;
-    ptrace(PTRACE_SETREGS, t->tid, 0, &regs);
+    Regs regs = t->regs;
+    u64 arguments[] = {a, b, c, d};
+    for (size_t i = 0; i < LENGTH(arguments); i++) *call_argument(&regs, i) = arguments[i];
+    replace_call(t->tid, &regs, number);
     forget_closed_duplicates(t, number, a, b);
     return execute_call(t);
 }

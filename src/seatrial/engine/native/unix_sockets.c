@@ -16,7 +16,7 @@ long check_unix_address(Thread *t, u64 address, socklen_t size) {
     if (lookup.name.sun_family != AF_UNIX || !*lookup.name.sun_path) return 0;
     memcpy(shared->scratch, &lookup, sizeof lookup);
     u64 path = SCRATCH_ADDRESS + (lookup.name.sun_path - (char *)&lookup);
-    TRY(native_as(t, SYS_stat, path, SCRATCH_ADDRESS, 0, 0));
+    TRY(native_as(t, SYS_newfstatat, AT_FDCWD, path, SCRATCH_ADDRESS, 0));
     memcpy(&lookup.status, shared->scratch, sizeof lookup.status);
     if (lookup.status.st_dev == private_device || !S_ISSOCK(lookup.status.st_mode)) return 0;
     return refuse(t, "a Unix socket of the host", -EACCES);

@@ -1,6 +1,7 @@
 /* Finds the caller of a function, from the call frame information (.eh_frame) in a process's memory.
  *
- * Only rsp and rbp are followed, because compilers base frames on no other register. See DWARF 5, section 6.4.
+ * Only the stack pointer and the frame pointer are followed, because compilers base frames on no other register.
+ * See DWARF 5, section 6.4.
  */
 #include "portable.h"
 #include "stacks.h"
@@ -12,13 +13,17 @@
 #define STATES_MAX 8
 #define SORTED_TABLE 0x3b031b01 /* The version and the encodings that linkers give .eh_frame_hdr. */
 
-enum { RBP = 6, RSP = 7 };
-
-/* The caller's stack pointer is a register plus `offset`. If `saved_bp` is not 0, its rbp is that far from there. */
+/* The caller's stack pointer is a register plus `offset`. Its frame pointer and the return address are `saved_bp` and
+ * `saved_pc` from there, or still in their registers if those are 0. */
 typedef struct {
     u64 base;
-    int64_t offset, saved_bp;
+    int64_t offset, saved_bp, saved_pc;
 } FrameRule;
+
+/* The units in which an entry counts distances in the code and on the stack. */
+typedef struct {
+    int64_t code, data;
+} Units;
 
 typedef struct {
     const unsigned char *at, *end;
@@ -46,24 +51,25 @@ static void skip_block(Reader *reader) {
     reader->at += MIN(size, ENTRY_BYTES);
 }
 
-/* Apply the instructions up to `distance` bytes into the function. Saved registers are counted in words of 8 bytes. */
-static void interpret(Reader *code, u64 distance, FrameRule *rule) {
+static void set_saved(FrameRule *rule, int number, int64_t offset) {
+    if (number == DWARF_FP) rule->saved_bp = offset;
+    if (number == DWARF_LINK) rule->saved_pc = offset;
+}
+
+/* Apply the instructions up to `distance` bytes into the function. */
+static void interpret(Reader *code, Units units, u64 distance, FrameRule *rule) {
     FrameRule remembered[STATES_MAX];
     size_t depth = 0;
     for (u64 position = 0; code->at < code->end && position <= distance;) {
         unsigned opcode = read_fixed(code, 1), operand = opcode & 0x3f;
         switch (opcode & 0xc0 ?: opcode) {
-        case 0x40: position += operand; break;
-        case 0x02 ... 0x04: position += read_fixed(code, 1 << (opcode - 2)); break;
+        case 0x40: position += units.code * operand; break;
+        case 0x02 ... 0x04: position += units.code * read_fixed(code, 1 << (opcode - 2)); break;
         case 0x05:
         case 0x11: operand = read_varint(code, false); /* fall through */
-        case 0x80: {
-            int64_t words = read_varint(code, opcode == 0x11);
-            if (operand == RBP) rule->saved_bp = -8 * words;
-            break;
-        }
+        case 0x80: set_saved(rule, operand, units.data * read_varint(code, opcode == 0x11)); break;
         case 0x06 ... 0x08: operand = read_varint(code, false); /* fall through */
-        case 0xc0: rule->saved_bp = operand == RBP ? 0 : rule->saved_bp; break;
+        case 0xc0: set_saved(rule, operand, 0); break;
         case 0x0a: remembered[depth++ % STATES_MAX] = *rule; break;
         case 0x0b: *rule = depth ? remembered[--depth % STATES_MAX] : *rule; break;
         case 0x0c: rule->base = read_varint(code, false); /* fall through */
@@ -73,6 +79,7 @@ static void interpret(Reader *code, u64 distance, FrameRule *rule) {
         case 0x2e: read_varint(code, false); break;
         case 0x10: read_varint(code, false), skip_block(code); break;
         case 0x0f: skip_block(code), rule->base = 0; break; /* An expression is not evaluated. */
+        case 0x2d: /* On arm64, this marks a signed return address. The engine turns signing off. */
         case 0x00: break;
         default: rule->base = 0; return;
         }
@@ -185,12 +192,14 @@ static bool find_rule(const Thread *t, const Modules *modules, u64 index, u64 ad
     read_fixed(&common, 5); /* The ID and the version. */
     if (read_fixed(&common, 1) != 'z') return false;
     while (read_fixed(&common, 1)) continue;
-    for (int field = 0; field < 3; field++) read_varint(&common, false); /* Two alignments and the return register. */
+    Units units = {.code = read_varint(&common, false)};
+    units.data = read_varint(&common, true);
+    read_varint(&common, false); /* The column of the return address. */
     skip_block(&common);
     skip_block(&own);
-    interpret(&common, 0, rule);
-    interpret(&own, address - start, rule);
-    return rule->base == RSP || rule->base == RBP;
+    interpret(&common, units, 0, rule);
+    interpret(&own, units, address - start, rule);
+    return rule->base == DWARF_SP || rule->base == DWARF_FP;
 }
 
 /* Replace the registers with those of the caller. Code without call frame information must have a frame pointer. */
@@ -198,11 +207,14 @@ Unwound unwind(const Thread *t, const Modules *modules, Registers *frame) {
     u64 index = 0;
     for (const Module *module = modules->code; module < modules->code + modules->count; module++)
         if (module->start <= frame->pc && frame->pc < module->end) index = module->index;
-    FrameRule rule = {0};
+    FrameRule rule = {.saved_pc = -PUSHED_BYTES};
     bool is_described = find_rule(t, modules, index, frame->pc, &rule);
-    if (!is_described) rule = (FrameRule){.base = RBP, .offset = 16, .saved_bp = -16};
-    u64 sp = (rule.base == RSP ? frame->sp : frame->bp) + rule.offset;
-    if (sp <= frame->sp || !peek(t, sp - 8, &frame->pc, 8) || !frame->pc) return NO_CALLER;
+    if (!is_described) rule = (FrameRule){.base = DWARF_FP, .offset = 16, .saved_bp = -16, .saved_pc = -8};
+    u64 sp = (rule.base == DWARF_SP ? frame->sp : frame->bp) + rule.offset;
+    if (sp < frame->sp || (rule.saved_pc && sp == frame->sp)) return NO_CALLER;
+    frame->pc = frame->link;
+    frame->link = 0;
+    if ((rule.saved_pc && !peek(t, sp + rule.saved_pc, &frame->pc, 8)) || !frame->pc) return NO_CALLER;
     if (rule.saved_bp && !peek(t, sp + rule.saved_bp, &frame->bp, 8)) return NO_CALLER;
     frame->sp = sp;
     frame->pc--; /* Within the call, which may be the last instruction of a function or a line. */

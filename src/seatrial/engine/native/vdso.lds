@@ -10,6 +10,3 @@ SECTIONS {
     .text : { *(.text*) *(.rodata*) } :image
     /DISCARD/ : { *(.eh_frame*) *(.note*) *(.comment) }
 }
-VERSION {
-    LINUX_2.6 { global: __vdso_*; local: *; };
-}

@@ -1,10 +1,12 @@
 /* The instructions that would reveal the host. Each is disabled, so it raises SIGSEGV and the engine answers it.
  * Where the CPU cannot disable one, a node's program has a breakpoint in its place (blocks.h). */
-#include "engine.h"
+#include "../engine.h"
 
 #include <asm/prctl.h>
 #include <cpuid.h>
+#include <sys/prctl.h>
 
+#define BASIC_CPU_FEATURES 0x078bfbff /* Those of every x86-64 CPU, as in edx of cpuid's leaf 1. */
 #define BIT(number) (1u << (number))
 #define APIC_ID_BITS 0xff000000u
 #define AVX512_BITS 0xdc230000u /* F, DQ, IFMA, PF, ER, CD, BW and VL */
@@ -18,12 +20,38 @@ static const unsigned char CPUID[] = {0x0f, 0xa2}, RDTSC[] = {0x0f, 0x31}, RDTSC
 
 /* The engine itself also runs with cpuid disabled. Otherwise every switch to it would write a register of the CPU,
  * which is slow in a virtual machine. This fails, and is not needed, unless the CPU has the flag cpuid_fault. */
-void allow_own_cpuid(bool allowed) {
+static void allow_own_cpuid(bool allowed) {
     syscall(SYS_arch_prctl, ARCH_SET_CPUID, allowed);
 }
 
+/* The engine disables its counter for the same reason. From here on, it cannot read a real clock through the vDSO, as
+ * AddressSanitizer does. */
+void configure_own_cpu(void) {
+    allow_own_cpuid(false);
+#ifndef __SANITIZE_ADDRESS__
+    prctl(PR_SET_TSC, PR_TSC_SIGSEGV);
+#endif
+}
+
+u64 visible_cpu_features(u64 of_host) {
+    (void)of_host;
+    return BASIC_CPU_FEATURES;
+}
+
+/* Most hosts cannot trap cpuid, so the usual libraries are told to ignore what differs between CPUs: random numbers,
+ * AVX-512 and transactions. With MOVBE, glibc's loader would search more directories on Intel than on AMD. */
+bool hide_cpu(void) {
+    static const char tunables[] = "glibc.cpu.hwcaps=-AVX512F,-AVX512CD,-AVX512BW,-AVX512DQ,-AVX512VL,-RTM,-MOVBE";
+    return !setenv("OPENSSL_ia32cap", "~0x4000000000000000:~0xdc270000", 1) && !setenv("GLIBC_TUNABLES", tunables, 1) &&
+           !prctl(PR_SET_TSC, PR_TSC_SIGSEGV);
+}
+
+void hide_cpu_from_image(Thread *t) {
+    inject(t, SYS_arch_prctl, ARCH_SET_CPUID, 0, 0, 0, 0, 0); /* This fails unless the CPU has the flag cpuid_fault. */
+}
+
 /* Describe the host's CPU, without the number of the core and without features whose results are not reproducible. */
-static void answer_cpuid(struct user_regs_struct *regs) {
+static void answer_cpuid(Regs *regs) {
     unsigned leaf = regs->rax, subleaf = regs->rcx, eax, ebx, ecx, edx;
     allow_own_cpuid(true);
     __cpuid_count(leaf, subleaf, eax, ebx, ecx, edx);
@@ -46,7 +74,7 @@ static void answer_cpuid(struct user_regs_struct *regs) {
     regs->rdx = edx;
 }
 
-static void answer_rdtsc(const Thread *t, struct user_regs_struct *regs) {
+static void answer_rdtsc(const Thread *t, Regs *regs) {
     charge_clock_read(shared); /* Time must pass in a loop that only executes this instruction. */
     u64 cycles = time_of(t->process->node, CLOCK_MONOTONIC);
     regs->rax = (uint32_t)cycles;
@@ -54,7 +82,7 @@ static void answer_rdtsc(const Thread *t, struct user_regs_struct *regs) {
 }
 
 /* Execute rdrand or rdseed, and return its size. It has optional prefixes, two bytes of opcode, and the register. */
-static size_t answer_random(struct user_regs_struct *r, const unsigned char *code) {
+static size_t answer_random(Regs *r, const unsigned char *code) {
     unsigned long long *registers[] = {&r->rax, &r->rcx, &r->rdx, &r->rbx, &r->rsp, &r->rbp, &r->rsi, &r->rdi,
                                        &r->r8,  &r->r9,  &r->r10, &r->r11, &r->r12, &r->r13, &r->r14, &r->r15};
     size_t prefixes = code[0] == OPERAND_16_BITS;
@@ -71,14 +99,15 @@ static size_t answer_random(struct user_regs_struct *r, const unsigned char *cod
 }
 
 /* Execute the instruction `code`, in whose place the thread has reached a breakpoint. */
-void emulate_replaced(const Thread *t, u64 address, const unsigned char *code) {
-    struct user_regs_struct regs;
-    if (ptrace(PTRACE_GETREGS, t->tid, 0, &regs)) return;
+Emulated emulate_replaced(const Thread *t, u64 address, const unsigned char *code) {
+    Regs regs;
+    if (!get_registers(t->tid, &regs)) return NOT_EMULATED;
     size_t size = sizeof CPUID;
     if (memcmp(code, CPUID, size)) size = answer_random(&regs, code);
     else answer_cpuid(&regs);
     regs.rip = address + size;
-    ptrace(PTRACE_SETREGS, t->tid, 0, &regs);
+    set_registers(t->tid, &regs);
+    return READ_CPU_PROPERTY;
 }
 
 static bool is_next(const Thread *t, u64 address, const unsigned char *code, size_t size) {
@@ -90,9 +119,9 @@ static bool is_next(const Thread *t, u64 address, const unsigned char *code, siz
  *
  * cpuid takes no time, because only some hosts can trap it. */
 Emulated emulate_instruction(Thread *t) {
-    struct user_regs_struct regs;
+    Regs regs;
     Emulated emulated = READ_COUNTER;
-    if (ptrace(PTRACE_GETREGS, t->tid, 0, &regs)) return NOT_EMULATED;
+    if (!get_registers(t->tid, &regs)) return NOT_EMULATED;
     if (is_next(t, regs.rip, RDTSC, sizeof RDTSC)) {
         answer_rdtsc(t, &regs);
         regs.rip += sizeof RDTSC;
@@ -103,10 +132,10 @@ Emulated emulate_instruction(Thread *t) {
     } else if (is_next(t, regs.rip, CPUID, sizeof CPUID)) {
         answer_cpuid(&regs);
         regs.rip += sizeof CPUID;
-        emulated = READ_CPUID;
+        emulated = READ_CPU_PROPERTY;
     } else {
         return NOT_EMULATED;
     }
-    ptrace(PTRACE_SETREGS, t->tid, 0, &regs);
+    set_registers(t->tid, &regs);
     return emulated;
 }
