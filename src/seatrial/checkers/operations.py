@@ -12,7 +12,8 @@ from seatrial.assumptions import Assumption, Check, Edition, given_by
 from seatrial.checkers.access import DECLARED_CHANGE
 from seatrial.checkers.answers.anomalies import anomalies_of, describe_habits, summary_of, warnings_of
 from seatrial.checkers.answers.comparison import Comparison
-from seatrial.checkers.answers.log import Declaration, Entry, Policy, Repetition
+from seatrial.checkers.answers.criteria import CRITERIA, Criteria, HabitCost, Policy
+from seatrial.checkers.answers.log import Declaration, Repetition, StoredEntry, converted
 from seatrial.checkers.answers.rules import (
     ANSWER_CHANGED,
     DIFFERENT_ANSWERS,
@@ -67,7 +68,7 @@ class OperationsRecord:
     """
 
     declared: Sequence[Declaration] = ()
-    log: Sequence[Entry] = ()
+    log: Sequence[StoredEntry] = ()
     origin_ns: int = 0
     expects_replication: bool = False
     has_cohort: bool = False
@@ -84,6 +85,10 @@ class OperationsRecord:
     repeated: int = 0
     ignored: Sequence[str] = ()
 
+    @property
+    def criteria(self) -> Criteria:
+        return CRITERIA[self.policy]
+
 
 @dataclass(frozen=True)
 class Operations:
@@ -97,13 +102,13 @@ class Operations:
         record = self.record
         comparison = Comparison(
             record.declared,
-            policy=record.policy,
+            criteria=record.criteria,
             expects_replication=record.expects_replication,
             has_cohort=record.has_cohort,
             is_alone=record.is_alone,
         )
         for entry in record.log:
-            comparison.add(entry)
+            comparison.add(converted(entry))
         return comparison
 
     def checks(self, evidence: Evidence) -> list[Check]:
@@ -128,7 +133,7 @@ class Operations:
     def _compared_reads(self) -> list[str]:
         """Return the reads whose answers must survive a fault in this run."""
         record = self.record
-        needs_key = not record.is_alone or record.policy is Policy.LEARNED
+        needs_key = not (record.is_alone and record.criteria.compares.keyless_reads)
         reads = (one for one in record.declared if one.reads and "*" not in one.volatile)
         return [one.name for one in reads if one.has_key or not needs_key]
 
@@ -153,7 +158,8 @@ class Operations:
             "repeated": record.repeated + sum(one.has_ended is not None for one in record.repetitions),
         }
         findings = Findings(self.name, anomalies, listed_max=len(anomalies))  # No signature may go unlisted.
-        if record.policy is Policy.DECLARED and (habits := [text for _, text in describe_habits(self.comparison)]):
+        habits = [text for _, text in describe_habits(self.comparison)]
+        if habits and record.criteria.habit_cost is HabitCost.UNKNOWN:
             findings.undecided.append(
                 f"some answers differ without a fault, so they were not compared: {'; '.join(habits)}"
             )
@@ -186,7 +192,7 @@ class Operations:
             is_decided = signature in self.comparison.found or self.comparison.expiries.explains_errors(mismatch)
             if signature.anomaly not in allowed and not is_decided:
                 doubts.append(_ended_by_expiry(mismatch))
-        if self.record.policy is Policy.DECLARED and ANSWER_CHANGED not in allowed:
+        if self.record.criteria.habit_cost is HabitCost.UNKNOWN and ANSWER_CHANGED not in allowed:
             doubts += (one.text for one in self._undecided_expiries())
         return doubts
 
@@ -240,7 +246,7 @@ class Operations:
     def _uncompared(self, evidence: Evidence) -> Iterator[Count | Omission]:
         """Count the objects of each read that were compared across any fault. A search needs some for every read."""
         comparison = self.comparison
-        if self.record.policy is not Policy.DECLARED or self._survival(evidence).objection():
+        if self.record.criteria.habit_cost is not HabitCost.UNKNOWN or self._survival(evidence).objection():
             return
         injected_ns = (event.time_ns for event in evidence.faults if event.type == "inject")
         moments_ns = sorted(time_ns - self.record.origin_ns for time_ns in injected_ns)
@@ -276,7 +282,7 @@ class Operations:
         for read, key in without_twin.items():
             text = f"not decided: {read} {key} lost its object in a fault, after an interrupted or deferred change"
             yield Omission(text, OmissionKind.CHECK, f"vanished objects of {read}")
-        if self.record.policy is not Policy.LEARNED:
+        if self.record.criteria.compares.expiring_objects:
             yield from self._undecided_expiries()
         for signature, mismatch in self.comparison.relapses.items():
             text = f"not decided: {summary_of(mismatch)}, which came and went while the cluster was quiet"

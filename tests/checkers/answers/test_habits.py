@@ -2,15 +2,16 @@
 
 import pytest
 
+from seatrial.checkers.answers.criteria import CRITERIA, Policy
 from seatrial.checkers.answers.fields import Answer
 from seatrial.checkers.answers.habit_table import HabitTable, Reason
 from seatrial.checkers.answers.habits import EXISTENCE, Habits, is_among, listed
-from seatrial.checkers.answers.log import Change, Declaration, Policy, Question
+from seatrial.checkers.answers.log import Change, Declaration, Question
 from seatrial.checkers.answers.written import Written
 
 
 def habits_of(policy=Policy.DECLARED, written=None, **declared):
-    return Habits(Declaration(name="get", reads=True, **declared), policy, HabitTable(), written or Written())
+    return Habits(Declaration(name="get", reads=True, **declared), CRITERIA[policy], HabitTable(), written or Written())
 
 
 def having(reason, path="a", seconds=0, **settings):
@@ -36,8 +37,7 @@ def omitted(habits):
 
 
 @pytest.mark.parametrize("policy", Policy)
-def test_only_a_file_with_the_edition_must_declare_its_habits(policy):
-    assert habits_of(policy).must_declare is (policy is Policy.DECLARED)
+def test_a_read_begins_without_habits(policy):
     assert omitted(habits_of(policy)) == [] and habits_of(policy).is_served_by_all
 
 

@@ -4,11 +4,11 @@ import pytest
 
 from seatrial.api import Client, Driver, operation
 from seatrial.assumptions import Edition
-from seatrial.checkers.answers.log import Policy
+from seatrial.checkers.answers.criteria import Policy
 from seatrial.harness.drivers.etcd import EtcdDriver
 from seatrial.harness.operations.etcd.base_operations import BaseOperations
 from seatrial.harness.operations.etcd.operations import EtcdOperations
-from seatrial.harness.operations.operations_workload import policy_of
+from seatrial.harness.operations.operations_workload import criteria_of
 
 
 class Own(Client):
@@ -32,4 +32,4 @@ class OwnDriver(Driver):
     ],
 )
 def test_the_policy_follows_the_edition_and_the_author_of_the_client(driver, edition, client, policy):
-    assert policy_of(object.__new__(driver), Edition(edition), client) is policy
+    assert criteria_of(object.__new__(driver), Edition(edition), client).policy is policy

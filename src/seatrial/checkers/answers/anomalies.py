@@ -12,9 +12,10 @@ import msgspec
 from seatrial.assumptions import Edition
 from seatrial.checkers.answers import proposals
 from seatrial.checkers.answers.comparison import Comparison
+from seatrial.checkers.answers.criteria import HabitCost
 from seatrial.checkers.answers.fields import Answer, describe_differences
 from seatrial.checkers.answers.habits import EXISTENCE, HTTP_STATUS
-from seatrial.checkers.answers.log import PREFIX, UNUSED_KEY, Policy
+from seatrial.checkers.answers.log import PREFIX, UNUSED_KEY
 from seatrial.checkers.answers.rules import (
     ANSWER_CHANGED,
     DIFFERENT_ANSWERS,
@@ -56,30 +57,32 @@ def anomalies_of(comparison: Comparison, origin_ns: int, script: str = "") -> It
                 by_paths.setdefault(frozenset(finding.mismatch.differences), finding)
             for finding in list(by_paths.values())[:LISTED_MAX]:
                 anomaly = _anomaly(finding, origin_ns)
-                message = anomaly.message + _offer(finding.mismatch, comparison)
+                message = anomaly.message + _advice(finding.mismatch, comparison)
                 yield replace(anomaly, message=message, detail={**anomaly.detail, **shared})
 
 
-def _offer(mismatch: Mismatch, comparison: Comparison) -> str:
+def _advice(mismatch: Mismatch, comparison: Comparison) -> str:
     """Return the clause with the lines that would excuse a finding, or "". Other anomalies have their own advice."""
-    if comparison.policy is Policy.NAMED or mismatch.signature.anomaly not in (ANSWER_CHANGED, DIFFERENT_ANSWERS):
+    if not _can_add_lines(comparison) or mismatch.signature.anomaly not in (ANSWER_CHANGED, DIFFERENT_ANSWERS):
         return ""
     lines = proposals.lines_of(proposals.for_mismatch(mismatch, comparison), comparison.declared)
     return f"; if this is intended, add {' and '.join(map(str, lines))}" if lines else ""
 
 
+def _can_add_lines(comparison: Comparison) -> bool:
+    return comparison.criteria.habit_cost is not HabitCost.WARNING_WITHOUT_ADVICE
+
+
 def describe_habits(comparison: Comparison) -> Iterator[tuple[proposals.Line, str]]:
     """Yield each line that the run's undeclared habits call for, and a sentence with its evidence."""
     for line in proposals.lines_of(proposals.for_habits(comparison), comparison.declared):
-        advice = (
-            "the named system does not declare" if comparison.policy is Policy.NAMED else "if this is intended, add"
-        )
+        advice = "if this is intended, add" if _can_add_lines(comparison) else "the named system does not declare"
         yield line, f"in {line.operation}, {line.evidence[0]}; {advice} {line}"
 
 
 def warnings_of(comparison: Comparison, origin_ns: int) -> Iterator[Anomaly]:
     """Yield the habits, unless they make the run UNKNOWN, and the findings that need a later edition."""
-    for line, text in describe_habits(comparison) if comparison.policy is not Policy.DECLARED else ():
+    for line, text in describe_habits(comparison) if comparison.criteria.habit_cost is not HabitCost.UNKNOWN else ():
         yield Anomaly(name=UNDECLARED_HABIT, message=text, detail={"error": f"{line.operation}: {line.word}"})
     for finding in comparison.tolerated.values():
         anomaly = _anomaly(finding, origin_ns)

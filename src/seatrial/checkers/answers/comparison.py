@@ -13,6 +13,7 @@ from dataclasses import replace
 from typing import Final, NamedTuple
 
 from seatrial.checkers.answers import learning, rules
+from seatrial.checkers.answers.criteria import ANY_ORDER, LEARNS_HABITS, READ_TOO_SOON, Criteria
 from seatrial.checkers.answers.expiries import LATENESS_NS, Expiries
 from seatrial.checkers.answers.habit_table import HabitTable, Reason
 from seatrial.checkers.answers.habits import EXISTENCE, HTTP_STATUS, Habits
@@ -21,13 +22,11 @@ from seatrial.checkers.answers.listings import Listings
 from seatrial.checkers.answers.log import (
     UNUSED_KEY,
     Change,
-    Controlled,
     Declaration,
     Entry,
     Failure,
     Faulted,
     Peak,
-    Policy,
     Question,
     Reading,
     Responded,
@@ -38,6 +37,7 @@ from seatrial.checkers.answers.log import (
     SurveyKind,
     TwinEntry,
     Twinned,
+    TwinPurpose,
     TwinsEnded,
     TwinsRead,
 )
@@ -92,7 +92,7 @@ class Comparison:
         self,
         declared: Iterable[Declaration],
         *,
-        policy: Policy = Policy.LEARNED,
+        criteria: Criteria = LEARNS_HABITS,
         expects_replication: bool = False,
         has_cohort: bool = False,
         is_alone: bool = False,
@@ -100,15 +100,15 @@ class Comparison:
         self.declared = {one.name: one for one in declared}
         self.expects_replication = expects_replication
         self.has_cohort = has_cohort
-        self.policy = policy
+        self.criteria = criteria
         self.table = HabitTable()
-        self._written = Written(self.declared.values() if policy is Policy.DECLARED else ())
+        self._written = Written(self.declared.values() if criteria.compares.written_values else ())
         reads = (one for one in self.declared.values() if one.reads)
-        self.habits = {one.name: Habits(one, policy, self.table, self._written) for one in reads}
+        self.habits = {one.name: Habits(one, criteria, self.table, self._written) for one in reads}
         self.objects = Objects()
         self.tally = Tally()
         self.twins = Twins(self.declared, self.habits, self.objects, self.table)
-        self.expiries = Expiries(self.declared, self.habits, self.objects, must_declare=policy is Policy.DECLARED)
+        self.expiries = Expiries(self.declared, self.habits, self.objects, criteria)
         self.listings = Listings(self.habits, self.objects, ServerIds(self.habits, self.declared))
         self.memory = Memory(self.declared, self.habits, self.objects, self.listings)
         self.memory.is_alone = is_alone
@@ -160,9 +160,9 @@ class Comparison:
                 self.twins.life(entry.key).responses.append(entry)
                 self.listings.ids.add_response(entry)
                 self.objects.add_request(entry.key, self._position)
-            case Twinned(is_for_expiry=True):
+            case Twinned(purpose=TwinPurpose.EXPIRY):
                 self.expiries.add_twin(entry.key, entry.original)
-            case Twinned(is_for_recurrence=True):
+            case Twinned(purpose=TwinPurpose.RECURRENCE):
                 self.recurrences.add_twin(entry.key, entry.original)
             case Twinned():
                 self.twins.add_twin(entry)
@@ -173,11 +173,11 @@ class Comparison:
                 self.objects.add_request(entry.key, self._position)
             case TwinsEnded(is_complete=False):
                 self.twins.abandon()
-            case TwinsEnded(is_for_recurrence=True):
+            case TwinsEnded(purpose=TwinPurpose.RECURRENCE):
                 self.recurrences.conclude()
-            case TwinsEnded(is_for_expiry=True):
+            case TwinsEnded(purpose=TwinPurpose.EXPIRY):
                 self._conclude_expiries()
-            case Controlled(keys=keys) | TwinsEnded(keys=keys):
+            case TwinsEnded(keys=keys):
                 self._convict(frozenset(keys))
                 for mismatch in self.twins.conclude():
                     self._add_finding(self._finding(mismatch))
@@ -185,7 +185,7 @@ class Comparison:
     @property
     def follows_lives(self) -> bool:
         """Whether the log has the responses that a comparison with twins needs."""
-        return self.has_cohort or self.policy is not Policy.LEARNED
+        return self.has_cohort or self.criteria.compares.slow_links
 
     # -- what remains to be done
 
@@ -206,7 +206,7 @@ class Comparison:
         """Return whether all nodes refuse a read of the unused key that they used to answer. They may be loading."""
         habits = self.habits[replies.question.read]
         is_refused = replies.question.key == UNUSED_KEY and not replies.answers
-        return is_refused and habits.must_declare and habits.missing is not None
+        return is_refused and self.criteria.waits.for_service and habits.missing is not None
 
     def refused(self) -> list[Question]:
         """Return the questions of the current survey that a busy system may have refused."""
@@ -259,9 +259,8 @@ class Comparison:
             return False
         # The fallen counter of a single node is asked about again after the experiment, like any changed answer.
         is_alone = self.has_cohort and len(survey.served_ns) == 1 and signature.anomaly == ANSWER_CHANGED
-        if is_alone and self.policy is not Policy.LEARNED:
-            return False
-        share = BRIEF_PATIENCE_SHARE if is_alone or signature in self.found else 1
+        share = BRIEF_PATIENCE_SHARE if signature in self.found else 1
+        share = self.criteria.waits.single_node_share if is_alone else share
         return survey.lasted_ns(question, signature) < share * survey.entry.patience_ns
 
     def _cut_short(self) -> dict[Question, list[Mismatch]]:
@@ -290,12 +289,12 @@ class Comparison:
             learning.from_retry(refused, replies, habits)
         if replies.errors:
             survey.refused[question] = replies
-        if habits.is_strict and 0 < survey.refusals[question] < ATTEMPTS:  # It teaches nothing, and is retried at once.
+        if self.criteria.waits.for_busy_nodes and 0 < survey.refusals[question] < ATTEMPTS:
             return
         ending = self._ending_of_dispute(replies, habits)
         if ending is Ending.EXPIRY and survey.longest_ns(question) >= survey.entry.patience_ns > 0:  # It mends nothing.
             return
-        if habits.is_strict and not self.objects.has_met_fault(question.key):
+        if ANY_ORDER in self.criteria.withheld_excuses and not self.objects.has_met_fault(question.key):
             learning.from_order_on_nodes(replies, habits)
         moving = self._count_changes(survey.latest[question], replies) if question in survey.latest else set()
         disputes = self._disputes(replies)
@@ -318,7 +317,7 @@ class Comparison:
 
     def _may_age(self, replies: Replies) -> bool:
         """Return whether these replies are those of a check under edition 0.8, and may change by an expiry."""
-        if self.policy is not Policy.DECLARED or self._survey.entry.purpose is not SurveyKind.CHECK:
+        if not self.criteria.compares.expiry_at_same_age or self._survey.entry.purpose is not SurveyKind.CHECK:
             return False
         has_key = self.declared[replies.question.read].has_key
         return self.objects.is_expiring(replies.question.key) if has_key else self.listings.may_age()
@@ -351,7 +350,8 @@ class Comparison:
             return False
         if replies.answers:
             has_served = not self._survey.served_reads[replies.question.read].isdisjoint(replies.errors)
-            return habits.is_strict and (has_served or self._survey.entry.purpose is SurveyKind.CALIBRATION)
+            is_unexpected = has_served or self._survey.entry.purpose is SurveyKind.CALIBRATION
+            return is_unexpected and self.criteria.waits.for_busy_nodes
         return habits.missing is not None or self.memory.since_last_change(replies.question) is not None
 
     def _count_changes(self, older: Replies, newer: Replies) -> set[str]:
@@ -378,7 +378,7 @@ class Comparison:
             has_key = habits.declared.has_key
             found += rules.failed_reads(replies, earlier if has_key else self.memory.keyless.get(question), habits)
             found += rules.fallen_counters(replies, self._floors(question))
-            if earlier is not None and over_time and (has_key or habits.is_strict):
+            if earlier is not None and over_time and (has_key or self.criteria.compares.keyless_reads):
                 found += self.memory.over_time(replies, earlier, self._survey.latest)
         if not self.expects_replication:
             found = [milder for mismatch in found for milder in rules.without_edition(mismatch, habits)]
@@ -399,7 +399,7 @@ class Comparison:
         habits = self.habits[mismatch.question.read]
         if mismatch.may_be_expiry and self.may_expire(mismatch.question):
             return True
-        if habits.is_strict and self._has_merely_settled(mismatch, habits):
+        if READ_TOO_SOON not in self.criteria.withheld_excuses and self._has_merely_settled(mismatch, habits):
             return True
         if EXISTENCE in mismatch.differences:
             has_appeared = mismatch.may_be_expiry and not habits.exists(mismatch.expected)
@@ -440,7 +440,7 @@ class Comparison:
         for question, replies in survey.latest.items():
             exists = any(map(self.habits[question.read].exists, replies.answers[:1]))
             if exists and not self.objects.has_met_fault_since_change(question.key):
-                earlier = self.memory.earlier(question) if self.policy is Policy.DECLARED else None
+                earlier = self.memory.earlier(question) if self.criteria.compares.written_values else None
                 self._written.add_answer(question, replies.answers[0])
                 if earlier and not self.objects.has_fault_followed(earlier.position):
                     self.unfaulted.note_garbling(replies, earlier)
@@ -482,7 +482,8 @@ class Comparison:
             self.memory.keep(replies)
 
     def _learn_from_unfaulted(self, replies: Replies, habits: Habits) -> None:
-        if self.objects.is_expiring(replies.question.key) and habits.declared.has_key:
+        is_expiring = self.objects.is_expiring(replies.question.key) and habits.declared.has_key
+        if is_expiring and self.criteria.compares.expiry_at_same_age:
             self.unfaulted.learn_from_expiring(replies, habits)
         if not self.expiries.is_twin(replies.question.key):
             for drift in self.unfaulted.learn_from_ageing(replies, self._survey.latest, self.suspects):
@@ -531,7 +532,7 @@ class Comparison:
             self.vanished[question] = self.objects.episodes
         compared = self._compared_with(replies, habits, earlier)
         self.tally.add(replies, habits, compared, floors)
-        is_listing = habits.is_strict and not habits.declared.has_key
+        is_listing = self.criteria.compares.keyless_reads and not habits.declared.has_key
         awaits_objects = is_listing and earlier and self.listings.note_moved(replies, earlier, survey.latest)
         if earlier is None or not (suspects or unconfirmed or awaits_objects):
             self.memory.keep(replies)
@@ -541,10 +542,13 @@ class Comparison:
         question = replies.question
         if earlier and not habits.declared.has_key:
             self.listings.note_check(earlier)
-            for mismatch in () if habits.is_strict else self.memory.over_time(replies, earlier, self._survey.latest):
+            if self.criteria.compares.keyless_reads:
+                return earlier if self.listings.has_compared(earlier, self._survey.latest) else None
+            for mismatch in self.memory.over_time(replies, earlier, self._survey.latest):
                 self._tolerate(self._finding(mismatch))
-            return earlier if habits.is_strict and self.listings.has_compared(earlier, self._survey.latest) else None
-        if not ((self.has_cohort or self.policy is Policy.DECLARED) and self.objects.is_expiring(question.key)):
+            return None
+        at_same_age = self.criteria.compares.expiry_at_same_age
+        if not ((self.has_cohort or at_same_age) and self.objects.is_expiring(question.key)):
             return earlier
         before = self.memory.before(question)
         before = before and self.expiries.baseline(before)
@@ -552,12 +556,12 @@ class Comparison:
             self._suspect_missing(replies, habits)
         if before is None or replies.late or not self.objects.has_fault_followed(before.position):
             return None
-        answers = (before.answers[0], *replies.answers) if habits.must_declare else before.answers[:1]
+        answers = (before.answers[0], *replies.answers) if at_same_age else before.answers[:1]
         if not any(map(habits.exists, answers)):
             return None
         if mismatches := self.expiries.mismatches(replies, before):
             self.expiries.suspect(before, [self._finding(one) for one in mismatches])
-        return before if habits.is_strict and not mismatches else None
+        return before if self.criteria.compares.expiring_objects and not mismatches else None
 
     def _suspect_missing(self, replies: Replies, habits: Habits) -> None:
         """Note a missing object that may expire, and that was changed after its last answer."""
@@ -566,7 +570,7 @@ class Comparison:
             return
         if was_listed := question.key in self.listings.moved:  # So it did still exist after that change.
             self.expiries.undecided.add(question)
-        if not habits.must_declare or "*" in habits.declared.volatile or replies.late:
+        if not self.criteria.compares.expiry_at_same_age or "*" in habits.declared.volatile or replies.late:
             return
         if last is None or not (was_listed or self._is_imitable_since(last)):
             return
@@ -581,7 +585,7 @@ class Comparison:
 
     def _conclude_expiries(self) -> None:
         conclusion = self.expiries.conclude()
-        if self.policy is Policy.LEARNED:
+        if not self.criteria.compares.expiring_objects:
             for finding in conclusion.findings:
                 self._tolerate(finding)
             return

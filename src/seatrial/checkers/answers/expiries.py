@@ -12,6 +12,7 @@ from itertools import chain, pairwise, takewhile
 from typing import Final
 
 from seatrial.checkers.answers import rules
+from seatrial.checkers.answers.criteria import Criteria
 from seatrial.checkers.answers.drawn import has_reference
 from seatrial.checkers.answers.fields import Answer, are_rounded, field_of, has_risen, is_of_whole_list
 from seatrial.checkers.answers.habits import EXISTENCE, Habits, is_among
@@ -97,20 +98,20 @@ class Conclusion:
 class Expiries:
     """The objects that await a twin. The run makes all of those after its last fault, so that it waits only once.
 
-    If the system `must_declare` its habits, every difference is decided, or else makes the run UNKNOWN. The twins then
-    get their changes at the same ages as their originals. Otherwise, they get them at once, which takes less time.
+    If the criteria compare `expiry_at_same_age`, the twins get their changes at the same ages as their originals, and
+    every difference is decided. Otherwise, they get them at once, which takes less time.
 
     Attributes:
         undecided: The objects that have changed, and for which no twin could show why.
     """
 
     def __init__(
-        self, declared: Mapping[str, Declaration], habits: Mapping[str, Habits], objects: Objects, *, must_declare: bool
+        self, declared: Mapping[str, Declaration], habits: Mapping[str, Habits], objects: Objects, criteria: Criteria
     ) -> None:
         self._declared = declared
         self._habits = habits
         self._objects = objects
-        self.must_declare = must_declare
+        self._at_same_age = criteria.compares.expiry_at_same_age
         self._suspicions: dict[Question, list[_Suspicion]] = {}
         self._twins: dict[str, list[str]] = {}  # by the key of their original
         self._twin_keys: set[str] = set()
@@ -148,11 +149,11 @@ class Expiries:
             return
         self.undecided.add(question)
         changes, since_ns = self._objects.changes(question.key), self._objects.expiring_since_ns(question.key)
-        if self.must_declare:
+        if self._at_same_age:
             since_ns = changes[-1].time_ns
         age_ns = findings[0].mismatch.replies.ended_ns - since_ns
         late = [one for one in changes if one.time_ns > since_ns + SENDING_NS_MAX]
-        if self.must_declare or (age_ns <= AGE_NS_MAX and not any(map(self._depends_on_deadlines, late))):
+        if self._at_same_age or (age_ns <= AGE_NS_MAX and not any(map(self._depends_on_deadlines, late))):
             suspicion = _Suspicion(before, findings, age_ns, bool(late), len(changes))
             self._suspicions.setdefault(question, []).append(suspicion)
 
@@ -171,7 +172,7 @@ class Expiries:
         question = replies.question
         if question.key in self._twin_keys:
             earlier = self._aged.setdefault(question, _Aged([])).replies
-            for before, after in earlier[-1].by_node_with(replies) if earlier and self.must_declare else ():
+            for before, after in earlier[-1].by_node_with(replies) if earlier and self._at_same_age else ():
                 paths = self._habits[question.read].varying(before, after)
                 self._ageing.update((question.read, field_of(path)) for path in paths)
             earlier.append(replies)
@@ -191,7 +192,7 @@ class Expiries:
         """
         if replies.late or not self._is_current(suspicion.before):
             return
-        if self.must_declare and replies.errors and self._objects.has_fault_followed(suspicion.after.position):
+        if self._at_same_age and replies.errors and self._objects.has_fault_followed(suspicion.after.position):
             return
         lasting = {one.signature for one in self.mismatches(replies, suspicion.before)}
         if self._exists(replies):
@@ -242,7 +243,7 @@ class Expiries:
     def resting(self, now_ns: int) -> set[str]:
         """Return a twin of each lost object that was not read at this age, because a read may renew a deadline."""
         resting, needed = set(), set()
-        for suspicion in chain.from_iterable(self._suspicions.values() if self.must_declare else ()):
+        for suspicion in chain.from_iterable(self._suspicions.values() if self._at_same_age else ()):
             twins = self._faithful_twins(suspicion)
             if not (twins and self._unexcused(suspicion, twins)):
                 continue
@@ -274,7 +275,7 @@ class Expiries:
             are_old_enough = all(self._is_old_enough(one, suspicion) for one in twins)
             has_further_changes = len(self._objects.changes(question.key)) > suspicion.changes  # So have the twins.
             is_punctual = any(self._is_punctual(one.last.question.key, question.key) for one in twins)
-            is_certain = is_punctual if self.must_declare else suspicion.is_confirmed
+            is_certain = is_punctual if self._at_same_age else suspicion.is_confirmed
             if has_further_changes or self._objects.has_overlap(question.key) or not (are_old_enough and is_certain):
                 return False
         conclusion.findings += findings
@@ -332,7 +333,7 @@ class Expiries:
     def _is_altered(self, mismatch: Mismatch) -> bool:
         """Return whether an object has lost nothing, but differs in a field that age has changed in no twin."""
         before, after, paths = mismatch.expected, mismatch.actual, mismatch.differences
-        if not self.must_declare or after is None or EXISTENCE in paths:
+        if not self._at_same_age or after is None or EXISTENCE in paths:
             return False
         has_lost_values = any(after.count(path) < before.count(path) for path in before.fields)
         return not has_lost_values and self._ageing.isdisjoint((mismatch.question.read, field_of(at)) for at in paths)
@@ -376,7 +377,9 @@ def _explained_by(twin: _Aged, mismatch: Mismatch, habits: Habits, same_age_ns: 
             has_gained_elements = after.count(path) > max(before.count(path), twin.most(path))
             has_new_value = _has_new_value(path, before, after)
             has_gained_value = has_new_value and twin.only_loses(path, after.count(path), same_age_ns)
-            has_gained = habits.must_declare and (has_gained_time or has_gained_elements or has_gained_value)
+            has_gained = habits.criteria.compares.expiry_at_same_age and (
+                has_gained_time or has_gained_elements or has_gained_value
+            )
             is_explained = not (has_gained or (has_less and loss > max(0, loss_of_twin)))
         else:  # The twin may have lost it before it was first read.
             has_fewer = old.count(path) <= after.count(path) < before.count(path)

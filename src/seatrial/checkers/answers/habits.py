@@ -10,6 +10,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, S
 from fnmatch import fnmatchcase
 from typing import Final
 
+from seatrial.checkers.answers.criteria import ANY_ORDER, LATE_FIELD, Criteria
 from seatrial.checkers.answers.fields import (
     ORDER,
     WHOLE,
@@ -21,7 +22,7 @@ from seatrial.checkers.answers.fields import (
     without_suffix,
 )
 from seatrial.checkers.answers.habit_table import Habit, HabitTable, Reason
-from seatrial.checkers.answers.log import Declaration, Policy
+from seatrial.checkers.answers.log import Declaration
 from seatrial.checkers.answers.written import Written
 from seatrial.checkers.problems import Omission, OmissionKind
 
@@ -36,7 +37,6 @@ class Habits:
     """The habits of one read.
 
     Attributes:
-        must_declare: Whether an undeclared habit makes the run UNKNOWN.
         missing: Its answer about an object that was never created, or None if it fails for such an object.
         error_if_missing: Its first error about such an object.
         passing_errors: The errors after which a further attempt was answered, without their keys and ids.
@@ -45,10 +45,9 @@ class Habits:
         restless: The paths on which nodes had agreed, and which then kept changing during a check.
     """
 
-    def __init__(self, declared: Declaration, policy: Policy, table: HabitTable, written: Written) -> None:
+    def __init__(self, declared: Declaration, criteria: Criteria, table: HabitTable, written: Written) -> None:
         self.declared = declared
-        self.is_strict = policy is not Policy.LEARNED
-        self.must_declare = policy is Policy.DECLARED
+        self.criteria = criteria
         self.missing: Answer | None = None
         self.error_if_missing = ""
         self.passing_errors: set[str] = set()
@@ -60,7 +59,8 @@ class Habits:
         self._varying = self.paths(Reason.VARIES)
         # An earlier edition does not wait for a read to settle, and so cannot compare the fields that arrive late.
         self._changeable = [
-            self.paths(one) for one in (_OVER_TIME if self.is_strict else (*_OVER_TIME, Reason.SETTLES))
+            self.paths(one)
+            for one in (_OVER_TIME if LATE_FIELD in criteria.withheld_excuses else (*_OVER_TIME, Reason.SETTLES))
         ]
         self._shared: set[str] = set()  # the paths at which two nodes have ever had the same value
 
@@ -94,7 +94,7 @@ class Habits:
     @property
     def waiting_ns(self) -> int:
         """The time after a change within which the run does not rely on its answers."""
-        return self.settling_ns if self.is_strict else round(1e9 * self.declared.settles_within)
+        return self.settling_ns if self.criteria.waits.for_late_reads else round(1e9 * self.declared.settles_within)
 
     @property
     def appears_late(self) -> bool:
@@ -121,10 +121,10 @@ class Habits:
 
     def _is_learned(self, path: str, *entries: Collection[str]) -> bool:
         is_listed = any(is_within(path, paths) for paths in entries if paths)
-        return is_listed and not (self.is_strict and self.is_written(path))
+        return is_listed and not (self.criteria.compares.written_fields and self.is_written(path))
 
     def is_ignored(self, path: str) -> bool:
-        if not self.is_strict and path.endswith(ORDER):
+        if ANY_ORDER not in self.criteria.withheld_excuses and path.endswith(ORDER):
             return True
         return self._is_learned(path, self._varying) or self.is_declared_ignored(path)
 
@@ -160,7 +160,7 @@ class Habits:
         found = differences(one, other, is_ignored, is_exact)
         if self._differ_in_existence(one, other):
             return {EXISTENCE: "present and absent" if self.exists(one) else "absent and present", **found}
-        if not (found or self.is_strict):
+        if not (found or ANY_ORDER in self.criteria.withheld_excuses):
             self._note_order(one, other, is_ignored)
         return found
 
@@ -226,7 +226,7 @@ class Habits:
     def omissions(self) -> Iterator[Omission]:
         name, declared, varying = self.declared.name, self.declared, self._varying.keys()
         survival = "whether {} of {} survives a restart, because it "
-        late = () if self.is_strict else self.paths(Reason.SETTLES).keys() - {EXISTENCE}
+        late = () if LATE_FIELD in self.criteria.withheld_excuses else self.paths(Reason.SETTLES).keys() - {EXISTENCE}
         reasons: dict[str, tuple[str, Collection[str]]] = {
             "declared": ("{} of {}, as declared", [*declared.ignore, *(one + ORDER for one in declared.unordered)]),
             "volatile": (survival + "is declared volatile", declared.volatile),

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from seatrial.checkers.answers import rules
+from seatrial.checkers.answers.criteria import HabitCost
 from seatrial.checkers.answers.fields import (
     ELEMENTS,
     ORDER,
@@ -87,12 +88,13 @@ def is_refused_as_missing(replies: Replies, habits: Habits, survey: Mapping[Ques
     """Return whether all nodes refuse this object in particular. A busy system also refuses the unused key."""
     if replies.answers or any(reply.failure is not Failure.REFUSED for reply in replies.failures.values()):
         return False
-    if habits.is_strict and _is_error_if_missing(replies, habits):
-        return True
-    # An error of its own may mean that the object has expired. That is safe to assume only if the run is then UNKNOWN.
-    may_pass = any(general_error(reply.error) in habits.passing_errors for reply in replies.errors.values())
-    if habits.is_strict and (may_pass or not habits.must_declare):
-        return False
+    if habits.criteria.waits.for_busy_nodes:
+        if _is_error_if_missing(replies, habits):
+            return True
+        # An error of its own may mean that the object has expired. That is safe to assume only if it costs UNKNOWN.
+        may_pass = any(general_error(reply.error) in habits.passing_errors for reply in replies.errors.values())
+        if may_pass or habits.criteria.habit_cost is not HabitCost.UNKNOWN:
+            return False
     unused = survey.get(Question(replies.question.read, UNUSED_KEY))
     return unused is None or bool(unused.answers) or _is_error_if_missing(unused, habits)
 
@@ -121,7 +123,7 @@ class Learner:
         """Learn from a request that was repeated at once."""
         if self._objects.is_expiring(ageing.after.key):
             habits.learn(Reason.VARIES, dict(self._beyond_deadlines(ageing, habits)), "between two requests")
-        elif not (habits.is_strict and self._learn_arrival(ageing, habits)):
+        elif not (habits.criteria.waits.for_late_reads and self._learn_arrival(ageing, habits)):
             habits.learn(Reason.VARIES, ageing.differences, "between two requests")
 
     def from_expiring(self, ageing: Ageing, habits: Habits) -> None:
@@ -171,7 +173,7 @@ class Learner:
         if not (ageing.differences and self._objects.is_settled(key)) or self._learn_arrival(ageing, habits):
             return
         has_lost_data = any(map(habits.is_written, self._arrivals(ageing, habits)))
-        if habits.is_strict and has_lost_data and self._objects.changes(key):
+        if habits.criteria.compares.written_fields and has_lost_data and self._objects.changes(key):
             self._learn_expiry(key, habits, f"{describe_differences(ageing.differences)} {ageing.circumstance}")
         else:
             habits.learn(Reason.DRIFTS, ageing.differences, ageing.circumstance)
@@ -179,11 +181,12 @@ class Learner:
     def from_existence(self, ageing: Ageing, habits: Habits, *, has_fallen_counter: bool) -> None:
         """Learn from an object that has appeared or disappeared. A declared expiry matters only to its counters."""
         key = ageing.after.key
-        is_late_reset = habits.is_strict and self._ends_with_reset(key) and ageing.age_s <= SETTLING_S_MAX
+        may_be_late = habits.criteria.waits.for_late_reads and ageing.age_s <= SETTLING_S_MAX
+        is_late_reset = may_be_late and self._ends_with_reset(key)
         is_declared = any(self._declared[name].expires for name in self._objects.operations(key))
         if EXISTENCE in ageing.differences and (is_late_reset or not habits.exists(ageing.before)):
             habits.learn(Reason.SETTLES, {EXISTENCE: ageing.differences[EXISTENCE]}, ageing.circumstance, ageing.age_s)
-        elif has_fallen_counter or not (habits.is_strict and is_declared):
+        elif has_fallen_counter or not (habits.criteria.compares.expiring_objects and is_declared):
             self._learn_expiry(key, habits, f"an object disappeared {ageing.circumstance}")
 
     def from_listing(self, ageing: Ageing, habits: Habits, gone: Sequence[str]) -> None:
@@ -207,7 +210,8 @@ class Learner:
         arrivals = self._arrivals(ageing, habits)
         if ageing.age_s > SETTLING_S_MAX:  # Neither a periodic task nor an expiry adds what the client wrote.
             grown = [path for path in arrivals if ageing.after.count(path) > ageing.before.count(path)]
-            arrivals = {path: arrivals[path] for path in grown if habits.must_declare and habits.is_written(path)}
+            late_data = filter(habits.is_written, grown) if habits.criteria.compares.late_data else ()
+            arrivals = {path: arrivals[path] for path in late_data}
         if arrivals:
             habits.learn(Reason.SETTLES, arrivals, ageing.circumstance, ageing.age_s)
             habits.learn(Reason.SETTLES, ageing.differences, ageing.circumstance)

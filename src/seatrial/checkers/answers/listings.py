@@ -67,10 +67,15 @@ class Listings:
         if not has_met_fault:  # One may have expired since its own read. Only after a fault is that read repeated.
             unexpired.difference_update(self.no_longer_named(replies, earlier))
         steady = self._steady(earlier.position) | dict.fromkeys(unexpired, True)
-        volatile = self._partly_volatile(earlier.position) if habits.must_declare else {}
+        volatile = self._partly_volatile(earlier.position) if habits.criteria.compares.list_entries else {}
         names_in = partial(self._names_in, habits=habits)
         found = list(rules.of_named_objects(replies, earlier, names_in, steady, volatile, self.ids.name_of))
-        if not found and habits.must_declare and replies.answers and self._objects.last_at < earlier.position:
+        if (
+            not found
+            and habits.criteria.compares.list_entries
+            and replies.answers
+            and self._objects.last_at < earlier.position
+        ):
             return self._of_entries(replies, earlier, {key for key, is_so in steady.items() if is_so}, unexpired)
         moved = self._named_by_one(replies, earlier) if found else ()
         return [replace(one, named=tuple(key for key in moved if key in unexpired)) for one in found]

@@ -6,7 +6,7 @@ from the start of the log, which precedes the start of the history.
 
 from __future__ import annotations
 
-from enum import StrEnum
+from enum import Enum, StrEnum, auto
 from typing import Any, Final, NamedTuple, TypeAlias
 
 from msgspec import Struct, field
@@ -17,14 +17,6 @@ from seatrial.checkers.answers.sequences import Severity, Step
 PREFIX: Final = "operations."  # of the keys in the history. The log and the system know them without it.
 UNUSED_KEY: Final = "n1"  # No change names it, so its answers show how the system describes a missing object.
 TEXT_PREFIX: Final = 8  # characters, which identify a generated text
-
-
-class Policy(StrEnum):
-    """The ways in which a run treats a habit that the system has not declared."""
-
-    LEARNED = "learned"  # before edition 0.8: it waits for slow habits, and warns of each
-    DECLARED = "declared"  # The habit makes the run UNKNOWN.
-    NAMED = "named"  # Like DECLARED, but it only warns, because the user cannot edit a named system.
 
 
 class Declaration(Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -204,19 +196,34 @@ class Responded(_Entry, frozen=True):
     is_concurrent: bool = False
 
 
+class TwinPurpose(Enum):
+    """The questions that an experiment with twins can answer."""
+
+    COMPARISON = auto()  # Does the original differ from an object that met no fault?
+    EXPIRY = auto()  # Has the original merely expired?
+    RECURRENCE = auto()  # Does the difference return if the fault is repeated?
+
+
 class Twinned(_Entry, frozen=True):
     """A new key that is about to get the changes of another, apart from those with the indexes in `omitted`.
 
-    The twin of an elder gets only the changes before that object was first read. A twin that `is_for_expiry` shows
-    what its original may have lost with age. One that `is_for_recurrence` is to meet its original's fault.
+    If the original `is_reference`, the twin gets only the changes before that object was first read.
     """
 
     key: str
     original: str
     omitted: tuple[int, ...] = ()
-    is_of_elder: bool = field(default=False, name="is_of_witness")
+    is_reference: bool = field(default=False, name="is_of_witness")
     is_for_expiry: bool = False
     is_for_recurrence: bool = False
+
+    @classmethod
+    def of(cls, key: str, original: str, purpose: TwinPurpose) -> Twinned:
+        return cls(key, original, **_flags_of(purpose))
+
+    @property
+    def purpose(self) -> TwinPurpose:
+        return _purpose_of(self)
 
 
 class TwinsRead(_Entry, frozen=True):
@@ -238,9 +245,33 @@ class TwinsEnded(_Entry, frozen=True):
     is_for_expiry: bool = False
     is_for_recurrence: bool = False
 
+    @classmethod
+    def of(cls, purpose: TwinPurpose) -> TwinsEnded:
+        return cls(is_complete=True, **_flags_of(purpose))
 
-TwinEntry: TypeAlias = Responded | Twinned | TwinsRead | Retried | TwinsEnded | Controlled
+    @property
+    def purpose(self) -> TwinPurpose:
+        return _purpose_of(self)
+
+
+def _flags_of(purpose: TwinPurpose) -> dict[str, Any]:
+    return {"is_for_expiry": purpose is TwinPurpose.EXPIRY, "is_for_recurrence": purpose is TwinPurpose.RECURRENCE}
+
+
+def _purpose_of(entry: Twinned | TwinsEnded) -> TwinPurpose:
+    if entry.is_for_expiry:
+        return TwinPurpose.EXPIRY
+    return TwinPurpose.RECURRENCE if entry.is_for_recurrence else TwinPurpose.COMPARISON
+
+
+TwinEntry: TypeAlias = Responded | Twinned | TwinsRead | Retried | TwinsEnded
 Entry: TypeAlias = Change | Sent | Faulted | Peak | Survey | Reading | Surveyed | TwinEntry
+StoredEntry: TypeAlias = Entry | Controlled
+
+
+def converted(entry: StoredEntry) -> Entry:
+    """Return an entry of any release in today's form."""
+    return TwinsEnded(is_complete=True, keys=entry.keys) if isinstance(entry, Controlled) else entry
 
 
 class Repetition(Struct, frozen=True, kw_only=True):

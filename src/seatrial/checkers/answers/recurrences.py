@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Final
 
+from seatrial.checkers.answers.criteria import NOT_RECURRING
 from seatrial.checkers.answers.fields import ORDER, Answer, field_of, is_of_whole_list
 from seatrial.checkers.answers.habit_table import Reason
 from seatrial.checkers.answers.habits import EXISTENCE, HTTP_STATUS, Habits
@@ -77,7 +78,9 @@ class Recurrences:
         """A task that has changed an object since its first answer also makes it differ from a younger twin."""
         habits = self._habits.get(mismatch.question.read)
         is_over_time = mismatch.twins or (mismatch.may_be_expiry and not mismatch.is_beyond_expiry)
-        return bool(habits and habits.must_declare and is_over_time and is_excusable(mismatch, habits))
+        if habits is None or NOT_RECURRING in habits.criteria.withheld_excuses:
+            return False
+        return bool(is_over_time) and is_excusable(mismatch, habits)
 
     def add_twin(self, key: str, original: str) -> None:
         self._originals[key] = original

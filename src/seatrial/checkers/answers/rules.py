@@ -200,7 +200,7 @@ def without_edition(mismatch: Mismatch, habits: Habits) -> Iterator[Mismatch]:
     """
     if mismatch.signature.anomaly != UNREADABLE or not mismatch.replies.answers or is_broken(mismatch, habits):
         is_ignored = habits.is_ignored_over_time if mismatch.may_be_expiry else habits.is_ignored
-        yield _unless_rearranged(mismatch, is_ignored, is_strict=False)
+        yield _unless_rearranged(mismatch, is_ignored, any_row_numbers=True)
     elif not habits.is_declared_ignored(HTTP_STATUS):
         yield replace(mismatch, signature=refusal_by_one_node(mismatch.question.read))
 
@@ -212,14 +212,17 @@ def is_broken(mismatch: Mismatch, habits: Habits) -> bool:
     return any(reply.is_broken for reply in mismatch.errors.values())
 
 
-def _unless_rearranged(mismatch: Mismatch, is_ignored: Callable[[str], bool], *, is_strict: bool = True) -> Mismatch:
+def _unless_rearranged(
+    mismatch: Mismatch, is_ignored: Callable[[str], bool], *, any_row_numbers: bool = False
+) -> Mismatch:
     """Give a milder name to the mismatch of one field if a sound system could have rearranged its list in that way."""
     if mismatch.actual is None or mismatch.signature.anomaly not in (DIFFERENT_ANSWERS, ANSWER_CHANGED):
         return mismatch
     for path in mismatch.differences:
         if not path.endswith(ELEMENTS):
             return mismatch
-        if not is_rearrangement(mismatch.expected, mismatch.actual, field_of(path), is_ignored, is_strict=is_strict):
+        answers = mismatch.expected, mismatch.actual
+        if not is_rearrangement(*answers, field_of(path), is_ignored, any_row_numbers=any_row_numbers):
             return mismatch
     return replace(mismatch, signature=Signature(LIST_REARRANGED, mismatch.signature.error))
 

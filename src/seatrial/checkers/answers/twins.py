@@ -85,7 +85,7 @@ class Twins:
         return None if elder is None or elder.uncertain else elder
 
     def add_twin(self, entry: Twinned) -> None:
-        find = self.as_elder if entry.is_of_elder else self.as_original
+        find = self.as_elder if entry.is_reference else self.as_original
         original = self.originals.get(entry.original) or find(entry.original)
         assert original is not None
         self.originals[original.key] = original
@@ -100,7 +100,7 @@ class Twins:
     def learn(self) -> None:
         """Note the fields that differ although no fault lies between the objects' changes."""
         for original in self.originals.values():
-            if all(read.must_declare for read in self.reads.values()):
+            if all(read.criteria.compares.replaces_doubtful_objects for read in self.reads.values()):
                 original.drop_doubtful_twins()
             first, *others = original.twins
             found = list(self.differences_before_fault(original)) if original.is_elder else []
@@ -241,8 +241,8 @@ class Twins:
 
     def _has_known_damage(self, original: Original) -> bool:
         """Return whether a fault has altered what the client wrote to an object, which explains any other outcome."""
-        strict = ((read, habits) for read, habits in self.reads.items() if habits.is_strict)
-        disputed = ((habits, self._disputed.get(Question(read, original.key), ())) for read, habits in strict)
+        reads = ((read, habits) for read, habits in self.reads.items() if habits.criteria.compares.written_fields)
+        disputed = ((habits, self._disputed.get(Question(read, original.key), ())) for read, habits in reads)
         return any(any(map(habits.is_written, paths)) for habits, paths in disputed)
 
     def _impossible_answers(self, original: Original) -> Iterator[Difference]:

@@ -53,7 +53,7 @@ class Unfaulted:
     def learn_from_repetition(self, replies: Replies, habits: Habits) -> None:
         question = replies.question
         earlier = self._memory.since_last_change(question)
-        is_expiring = habits.must_declare and self._objects.is_expiring(question.key)
+        is_expiring = habits.criteria.compares.expiry_at_same_age and self._objects.is_expiring(question.key)
         if earlier is None or not (is_expiring or self._objects.is_settled(question.key)):
             return
         if not (habits.declared.has_key or self._listings.is_whole(earlier)):
@@ -65,9 +65,9 @@ class Unfaulted:
             self._memory.keep(replies)
 
     def learn_from_expiring(self, replies: Replies, habits: Habits) -> None:
-        """Learn from a watched object that may expire. Only a system that must declare its habits needs that."""
+        """Learn from a watched object that may expire."""
         earlier = self._memory.since_last_change(replies.question)
-        if habits.must_declare and earlier and not self._objects.has_fault_followed(earlier.position):
+        if earlier and not self._objects.has_fault_followed(earlier.position):
             for before, after in earlier.by_node_with(replies):
                 ageing = Ageing(before, after, habits.varying(before, after), self._age_s(replies, earlier))
                 self._learner.from_expiring(ageing, habits)
@@ -86,7 +86,8 @@ class Unfaulted:
         if earlier is None:
             return []
         if self._objects.has_fault_followed(earlier.position):
-            if question.key == UNUSED_KEY and habits.declared.has_key and not habits.is_strict:
+            is_missing_object = question.key == UNUSED_KEY and habits.declared.has_key
+            if is_missing_object and not habits.criteria.compares.server_fields:
                 learning.from_missing_object(replies, earlier, habits)
             return []
         if not (habits.declared.has_key or self._memory.is_unchanged_since(question, earlier.position)):

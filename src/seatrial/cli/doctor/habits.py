@@ -16,7 +16,7 @@ from seatrial.assumptions import Edition
 from seatrial.checkers.answers import proposals
 from seatrial.checkers.answers.anomalies import summary_of
 from seatrial.checkers.answers.comparison import Comparison
-from seatrial.checkers.answers.log import Policy
+from seatrial.checkers.answers.criteria import DECLARES_HABITS, HabitCost
 from seatrial.harness.cluster.driver_edition import edition_of
 from seatrial.harness.environments.registry import real_environment_for
 from seatrial.harness.faults.episodes import Episode, beyond_budget, plan_of
@@ -24,7 +24,7 @@ from seatrial.harness.faults.generators.rebuilds import DOWN_US
 from seatrial.harness.faults.plan import Load, PlannedFault
 from seatrial.harness.faults.targets import Target
 from seatrial.harness.operations.operations_workload import NAME, OperationsWorkload
-from seatrial.harness.operations.twin_experiment import SWEEP_S, WATCH_S_MAX
+from seatrial.harness.operations.twin_experiment import SWEEP_S
 from seatrial.harness.output.report.console import Console
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.search.draw.cohorts import COHORTS
@@ -49,9 +49,9 @@ def watch_s_for(prepared: Prepared) -> float:
         or not COHORTS.applies_in(edition := edition_of(prepared.driver))
     ):
         return 0
-    if workload.policy is Policy.DECLARED:
+    if workload.criteria.habit_cost is HabitCost.UNKNOWN:
         return SWEEP_S
-    return 0 if edition.includes(Edition.V0_8) else WATCH_S_MAX
+    return 0 if edition.includes(Edition.V0_8) else DECLARES_HABITS.waits.twin_watch_s_max
 
 
 def find_habits(prepared: Prepared, run: RunDirectory, watch_s: float) -> Comparison:

@@ -21,7 +21,6 @@ from seatrial.checkers.answers.log import (
     PREFIX,
     UNUSED_KEY,
     Failure,
-    Policy,
     Question,
     Reading,
     Reply,
@@ -66,7 +65,7 @@ class AnswerWatch:
         self._request_s = request_s
         self._rng = Rng(0)
         self._now = asyncio.get_running_loop().time
-        self._is_strict = self._comparison.policy is not Policy.LEARNED
+        self._waits = log.comparison.criteria.waits
         self._sender = ChangeSender(log, partial(new_client, request_s))
         self._discarded: set[str] = set()
 
@@ -78,7 +77,7 @@ class AnswerWatch:
         changes = [change for change in requests.changes if change.name in used] or requests.changes
         await self._survey(SurveyKind.UNTOUCHED, [], UNTOUCHED_S)
         first = changes[:1]
-        if self._comparison.policy is Policy.DECLARED and first and requests.reads:
+        if self._waits.for_service and first and requests.reads:
             await self._await_service(first)
         if self._comparison.has_cohort and (creators := await self._creators_among(changes)):
             requests.choice.creators, first = creators, creators[:1]
@@ -119,13 +118,13 @@ class AnswerWatch:
     def _may_show_changes_late(self) -> bool:
         """Return whether the run must look for that. A fault could otherwise destroy data that no read has shown."""
         is_undeclared = not all(read.settles_within for read in self._requests.reads)
-        return self._comparison.policy is Policy.DECLARED and is_undeclared and not self._requests.skips_late_data
+        return self._comparison.criteria.compares.late_data and is_undeclared and not self._requests.skips_late_data
 
     def changes_of(self, original: str, twin: str) -> list[Offer]:
         """Return the changes that an object may have received, as those of its twin."""
         nodes = sorted(self._requests.nodes, key=lambda node: node not in self._log.accepting)
         changes = self._comparison.objects.changes(original)
-        attempts = ATTEMPTS if self._is_strict else 1  # The system may be busy.
+        attempts = ATTEMPTS if self._waits.for_busy_nodes else 1
         return [Offer(twin, Step(change.operation, change.value), nodes, attempts) for change in changes]
 
     async def _send(self, requests: Iterable[Request]) -> None:
@@ -176,7 +175,7 @@ class AnswerWatch:
 
     async def settle(self) -> None:
         """Let the last changes show, unless the next survey waits for each read itself."""
-        if not (self._is_strict and self._comparison.has_cohort):
+        if not (self._waits.for_late_reads and self._comparison.has_cohort):
             await asyncio.sleep(SETTLE_S)
 
     async def take_baseline(self, keys: Sequence[str]) -> None:
@@ -234,7 +233,7 @@ class AnswerWatch:
             if timed_out := await self._ask(questions, request_s):
                 slow |= timed_out
                 request_s = max(request_s, min(2 * request_s, patience_s))
-            if self._is_strict:
+            if self._waits.for_busy_nodes:
                 await self._repeat_refused(closing, request_s)
             rounds += 1
             questions, waited_s = self._comparison.pending(), self._now() - began
@@ -254,7 +253,7 @@ class AnswerWatch:
     async def _await_settling(self, questions: Sequence[Question]) -> None:
         """Wait until the answers must show the last changes."""
         due_ns = self._comparison.memory.settled_ns(questions)
-        if self._is_strict:
+        if self._waits.for_late_reads:
             undeclared = (one for one in questions if not self._comparison.declared[one.read].settles_within)
             changed_ns = max((self._comparison.memory.changed_ns(one, math.inf) for one in undeclared), default=0)
             due_ns = max(due_ns, changed_ns and changed_ns + round(SETTLE_S * 1e9))

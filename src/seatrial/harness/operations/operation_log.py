@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import Final
 
 from seatrial.checkers.answers.comparison import Comparison
+from seatrial.checkers.answers.criteria import LEARNS_HABITS, Criteria
 from seatrial.checkers.answers.fields import Answer
 from seatrial.checkers.answers.log import (
     PREFIX,
@@ -17,7 +18,6 @@ from seatrial.checkers.answers.log import (
     Entry,
     Faulted,
     Peak,
-    Policy,
     Responded,
 )
 from seatrial.checkers.answers.sequences import Step
@@ -59,14 +59,14 @@ class OperationLog:
         store: Writes the entries so far to the run directory.
     """
 
-    def __init__(self, operations: Iterable[Operation], policy: Policy = Policy.LEARNED) -> None:
+    def __init__(self, operations: Iterable[Operation], criteria: Criteria = LEARNS_HABITS) -> None:
         self._declared = {one.f: one.declaration for one in operations}
         self._counters = list(dict.fromkeys(path for one in self._declared.values() for path in one.grows))
         self._sourced: dict[str, Operation] = {}
         self._began_s: float | None = None
         self._ranks: dict[str, tuple[bool, bool]] = {}  # of the outcomes
         self.entries: list[Entry] = []
-        self.comparison = Comparison(self._declared.values(), policy=policy)
+        self.comparison = Comparison(self._declared.values(), criteria=criteria)
         self.timed_out: dict[tuple[str, int | None], Request] = {}
         self.outcomes: dict[str, Completion] = {}
         self.accepting: set[int | None] = set()

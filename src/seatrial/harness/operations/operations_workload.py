@@ -10,7 +10,8 @@ from typing import Any, Final
 import httpx
 
 from seatrial.assumptions import Edition
-from seatrial.checkers.answers.log import PREFIX, Policy
+from seatrial.checkers.answers.criteria import DECLARES_HABITS, LEARNS_HABITS, NAMED_SYSTEM, Criteria
+from seatrial.checkers.answers.log import PREFIX
 from seatrial.checkers.answers.sequences import ChangeSequence, only_one_of
 from seatrial.checkers.base import Checker
 from seatrial.checkers.operations import AcceptedChanges
@@ -41,18 +42,18 @@ _NAMED_SYSTEMS: Final = (  # the modules of their drivers and clients
 )
 
 
-def policy_of(driver: object, edition: Edition, kind: type | None) -> Policy:
-    """Return how a run treats undeclared habits.
+def criteria_of(driver: object, edition: Edition, kind: type | None) -> Criteria:
+    """Return the criteria by which a run compares the answers of this client class.
 
     A named system's edition speaks neither for a user's own client, nor for the operations of edition 0.6.
     """
     if kind is None or not edition.includes(Edition.V0_8):
-        return Policy.LEARNED
+        return LEARNS_HABITS
     if kind.__module__.startswith(_NAMED_SYSTEMS):
         is_of_base_edition = kind is getattr(type(driver), "clients", {}).get(NAME)
-        return Policy.LEARNED if is_of_base_edition else Policy.NAMED
+        return LEARNS_HABITS if is_of_base_edition else NAMED_SYSTEM
     driver_class = type(driver).__mro__[1] if getattr(driver, "is_user_build", False) else type(driver)
-    return Policy.LEARNED if driver_class.__module__.startswith(_NAMED_SYSTEMS) else Policy.DECLARED
+    return LEARNS_HABITS if driver_class.__module__.startswith(_NAMED_SYSTEMS) else DECLARES_HABITS
 
 
 @dataclass(eq=False, kw_only=True)
@@ -67,7 +68,7 @@ class OperationsWorkload:
     rate: float = 40.0
     creates_schema: bool = True
     name: str = NAME
-    policy: Policy = Policy.LEARNED
+    criteria: Criteria = LEARNS_HABITS
 
     def __post_init__(self) -> None:
         source = None
@@ -75,7 +76,7 @@ class OperationsWorkload:
             source = self.kind.new_source()
             self.kind = type(self.kind.__name__, (self.kind,), {"__module__": self.kind.__module__, "source": source})
         self.requests = OperationRequests(operations_of(self.kind), source)
-        self.log = OperationLog(self.requests.operations.values(), self.policy)
+        self.log = OperationLog(self.requests.operations.values(), self.criteria)
         self.resolver = Resolver(self.requests.operations.values())
         self.watch: AnswerWatch | None = None
         self.objects: int | None = None
@@ -91,8 +92,8 @@ class OperationsWorkload:
 
     def look_for_habits(self, watch_s: float) -> None:
         """Watch the first objects of the cohort for this long, and compare them as edition 0.8 does."""
-        self.policy, self.requests.watch_s = Policy.DECLARED, watch_s
-        self.log = OperationLog(self.requests.operations.values(), self.policy)
+        self.criteria, self.requests.watch_s = DECLARES_HABITS, watch_s
+        self.log = OperationLog(self.requests.operations.values(), self.criteria)
         self.use_cohort(self.objects, self.sequences)
 
     def load_source(self) -> None:

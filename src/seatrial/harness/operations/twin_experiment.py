@@ -28,10 +28,10 @@ from seatrial.checkers.answers.lives import UNREADABLE
 from seatrial.checkers.answers.log import (
     UNUSED_KEY,
     ChangeOutcome,
-    Policy,
     Responded,
     Retried,
     Twinned,
+    TwinPurpose,
     TwinsEnded,
     TwinsRead,
 )
@@ -62,9 +62,7 @@ TWINS_FOR_EXPIRY: Final = 2  # A change may race with a deadline, and so have an
 TWINNINGS_MAX: Final = 3  # A twin is useless if one of its changes has an unknown outcome.
 # The times for which twins are watched.
 WATCH_S_MIN: Final = 2.0  # A clock that counts whole seconds must move.
-WATCH_S_MAX: Final = 4.0  # Edition 0.8 leaves slower habits to `doctor`. The others apply before that edition.
 LATE_DATA_S: Final = 8.0  # With the time for sending and reading, this stays below SETTLING_S_MAX.
-PATIENT_S_MAX: Final = 120.0
 PATIENT_COHORT_S_MAX: Final = 20.0  # A cohort waits in real time, and may do so after each episode.
 SWEEP_S: Final = 65.0  # Many periodic tasks run once a minute.
 Work = Callable[[], Awaitable[None]]
@@ -101,7 +99,7 @@ class TwinExperiment:
         self._rng = rng
         self._timeout = timeout
         self._has_script = has_script
-        self._is_patient = log.comparison.policy is Policy.LEARNED
+        self._criteria = log.comparison.criteria
 
     # -- the experiment
 
@@ -129,10 +127,8 @@ class TwinExperiment:
         """Return for how long to watch the twins of objects of this age. Earlier editions need `patient_s`."""
         if self._requests.is_hasty:
             return 0
-        if self._is_patient:
-            return max(WATCH_S_MIN, min(patient_s, PATIENT_S_MAX))
-        has_known_habits = self._comparison.policy is Policy.NAMED
-        return WATCH_S_MIN if has_known_habits else max(WATCH_S_MIN, min(age_s, WATCH_S_MAX))
+        waits = self._criteria.waits
+        return max(WATCH_S_MIN, min(patient_s if waits.for_slow_habits else age_s, waits.twin_watch_s_max))
 
     # -- answers that have changed although no change was sent
 
@@ -189,7 +185,7 @@ class TwinExperiment:
         age_s = now_s - min((comparison.objects.changed_ns(one.question.key) / 1e9 for one in new), default=now_s)
         if comparison.has_cohort:
             pause_s = self._pause_s(age_s, min(now_s, PATIENT_COHORT_S_MAX) if new else 0)
-            pause_s = pause_s if new or self._is_patient else 0
+            pause_s = pause_s if new or self._criteria.waits.for_slow_habits else 0
             batches = [self._originals(keys)] * (PHASES if new and not self._has_script else 1)
         else:
             pause_s, batches = self._pause_s(age_s, now_s), [[key] for key in keys]
@@ -231,7 +227,7 @@ class TwinExperiment:
             await self._watch.check([], self._timeout)
             remaining = self._new_suspects()
             is_returning = bool(remaining) and len(comparison.undecided_keys()) < len(undecided)
-            if comparison.policy is Policy.DECLARED:
+            if not self._criteria.waits.for_altered_objects:
                 remaining = [one for one in remaining if one.actual is None or EXISTENCE in one.differences]
             affected = len({one.question.key for one in remaining})
             is_widespread = objects >= MANY_OBJECTS and affected > WIDESPREAD_SHARE * objects
@@ -246,7 +242,7 @@ class TwinExperiment:
         Such a task affects most of the drawn objects that had some operation. Few bugs do, so few runs wait for it.
         """
         comparison = self._comparison
-        if self._has_script or not (comparison.has_cohort and self._is_patient):
+        if self._has_script or not (comparison.has_cohort and self._criteria.waits.for_slow_habits):
             return False
         affected: defaultdict[Signature, set[str]] = defaultdict(set)
         for suspect in comparison.suspects():
@@ -267,14 +263,14 @@ class TwinExperiment:
         twins = []
         for finding in findings:
             twin = self._twin_of(original := finding.mismatch.question.key)
-            self._log.add(Twinned(twin.key, original, is_for_recurrence=True))
+            self._log.add(Twinned.of(twin.key, original, TwinPurpose.RECURRENCE))
             twins.append(twin._replace(earlier=twin.earlier[: len(finding.changes)]))
         await self._repeat(twins)
         return [twin.key for twin in twins]
 
     async def conclude_recurrence(self, twins: Sequence[str]) -> None:
         await self._watch.read_again(twins, self._timeout)
-        self._log.add(TwinsEnded(is_complete=True, is_for_recurrence=True))
+        self._log.add(TwinsEnded.of(TwinPurpose.RECURRENCE))
 
     # -- the habits that `doctor` looks for
 
@@ -335,7 +331,7 @@ class TwinExperiment:
         """
         expiries, objects = self._comparison.expiries, self._comparison.objects
         originals = sorted(expiries.keys, key=lambda key: len(objects.changes(key)))
-        if expiries.must_declare:
+        if self._criteria.compares.expiry_at_same_age:
             for _ in range(TWINNINGS_MAX):
                 await self._repeat_at_same_ages(expiries.lacking_twins())
                 await self._await_ages()
@@ -346,7 +342,7 @@ class TwinExperiment:
         if originals:
             await self._await_ages()
             await self._watch.read_again(originals)
-            self._log.add(TwinsEnded(is_complete=True, is_for_expiry=True))
+            self._log.add(TwinsEnded.of(TwinPurpose.EXPIRY))
 
     async def _await_ages(self) -> None:
         """Wait until each twin has lost what its original has, or is as old as that was."""
@@ -358,7 +354,7 @@ class TwinExperiment:
 
     def _twin_for_expiry(self, original: str) -> _Twin:
         twin = self._twin_of(original)
-        self._log.add(Twinned(twin.key, original, is_for_expiry=True))
+        self._log.add(Twinned.of(twin.key, original, TwinPurpose.EXPIRY))
         return twin
 
     async def _repeat_at_same_ages(self, originals: Sequence[str]) -> None:
@@ -471,7 +467,7 @@ class TwinExperiment:
         self._log.add(Twinned(key, original.key, omitted, original.is_elder))
         for index, response in enumerate(original.responses):
             if index not in omitted:
-                insists = response.outcome is ChangeOutcome.ACCEPTED and not self._is_patient  # The system may be busy.
+                insists = response.outcome is ChangeOutcome.ACCEPTED and self._criteria.waits.for_busy_nodes
                 offer = Offer(key, response.step, self._nodes_for(response), ATTEMPTS if insists else 1)
                 (earlier if index < original.baseline.changes else later).append(offer)
         return _Twin(key, earlier, later)

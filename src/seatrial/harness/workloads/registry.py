@@ -12,7 +12,7 @@ from seatrial.checkers.base import Checker
 from seatrial.checkers.txn.levels import canonical
 from seatrial.checkers.weak_registers import REGISTER_LEVELS
 from seatrial.harness.operations.declaration import operations_of
-from seatrial.harness.operations.operations_workload import OperationsWorkload, policy_of
+from seatrial.harness.operations.operations_workload import OperationsWorkload, criteria_of
 from seatrial.harness.workloads import gossip
 from seatrial.harness.workloads.bad_answers import TolerantWorkload
 from seatrial.harness.workloads.bank import Bank
@@ -233,7 +233,7 @@ def create(name: str | Script, settings: Settings, **arguments: Any) -> Workload
         chosen |= {"kind": settings.client_of(str(name)), "threads": not settings.simulated}
     if row.make is OperationsWorkload:
         chosen["kind"] = settings.operations_client()
-        chosen["policy"] = policy_of(settings.driver, settings.edition, chosen["kind"])
+        chosen["criteria"] = criteria_of(settings.driver, settings.edition, chosen["kind"])
     if row.make is TemplateWorkload:
         chosen["driver"] = settings.driver
     workload: Workload = row.make(**chosen | arguments)

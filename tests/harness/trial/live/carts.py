@@ -5,7 +5,7 @@ from copy import deepcopy
 from dataclasses import replace
 
 from seatrial.api import Client, Driver, Evidence, Failed, Node, operation
-from seatrial.checkers.answers.log import Policy
+from seatrial.checkers.answers.criteria import CRITERIA, Policy
 from seatrial.checkers.operations import Operations
 from seatrial.env import RealClock, Rng
 from seatrial.harness.faults.episodes import Episode, plan_of
@@ -107,7 +107,7 @@ class Store:
             [],
         )
         workload = OperationsWorkload(
-            kind=self.client_class().configured(store=self), open_http=LeanHttp, policy=self.policy
+            kind=self.client_class().configured(store=self), open_http=LeanHttp, criteria=CRITERIA[self.policy]
         )
         if trial.has_cohort:
             workload.use_cohort(trial.objects, trial.sequences or (), is_hasty=bool(trial.is_hasty))

@@ -15,12 +15,12 @@ import msgspec
 
 from seatrial.api import Client, Driver, Evidence, Failed, Node
 from seatrial.assumptions import Edition
-from seatrial.checkers.answers.log import Policy
+from seatrial.checkers.answers.criteria import CRITERIA, Policy
 from seatrial.checkers.problems import Signature
 from seatrial.env import RealClock, Rng
 from seatrial.harness.cluster.status import UP, NodeStatus
 from seatrial.harness.operations.declaration import Operation
-from seatrial.harness.operations.operations_workload import OperationsWorkload, policy_of
+from seatrial.harness.operations.operations_workload import OperationsWorkload, criteria_of
 from seatrial.harness.trial.judge.checking import Checks, judge
 from seatrial.harness.trial.judge.run_record import Observations, RunRecord
 from seatrial.harness.trial.live.checks import LiveChecks, When
@@ -319,8 +319,8 @@ async def _run(store):
     case = store.case
     nodes = [Node(id=node) for node in range(1, case.nodes + 1)]
     kind = store.client_class()
-    policy = case.policy or policy_of(store.driver, case.edition, kind)
-    workload = OperationsWorkload(kind=kind, open_http=LeanHttp, policy=policy)
+    criteria = CRITERIA[case.policy] if case.policy else criteria_of(store.driver, case.edition, kind)
+    workload = OperationsWorkload(kind=kind, open_http=LeanHttp, criteria=criteria)
     if case.objects:
         workload.use_cohort(case.objects, ())
     workload.requests.skips_late_data = case.skips_late_data

@@ -7,7 +7,7 @@ import pytest
 from tests.harness.trial.live.carts import Carts, Store, counts_loads, keeps_16_items, trial_of
 
 from seatrial.api import operation
-from seatrial.checkers.answers.log import Policy
+from seatrial.checkers.answers.criteria import Policy
 from seatrial.checkers.answers.sequences import ChangeSequence, Step
 from seatrial.checkers.counts import CountKind, total
 from seatrial.harness.trial.settings.model import BadTrial, Trial

@@ -9,7 +9,7 @@ from tests.harness.trial.live.test_declared_stores import case_of, doubts_in, ve
 
 from seatrial.api import Failed
 from seatrial.assumptions import Edition
-from seatrial.checkers.answers.log import Policy
+from seatrial.checkers.answers.criteria import Policy
 from seatrial.checkers.problems import UNDECLARED_HABIT
 from seatrial.harness.trial.judge.checking import Checks, judge
 

@@ -18,7 +18,7 @@ from tests.harness.trial.live import declared_store, generated_store, journals, 
 from tests.harness.trial.live.generated_store import Case, now, record_of
 
 from seatrial.assumptions import Edition
-from seatrial.checkers.answers.log import Policy
+from seatrial.checkers.answers.criteria import Policy
 from seatrial.checkers.answers.proposals import all_lines
 from seatrial.checkers.counts import Count
 from seatrial.checkers.operations import Operations

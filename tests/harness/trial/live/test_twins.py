@@ -12,7 +12,8 @@ from tests.harness.trial.live.carts import trial_of
 from tests.harness.trial.live.journals import DAMAGES, HABITS, Journals, JournalStore, now
 
 from seatrial.api import Failed, operation
-from seatrial.checkers.answers.log import Policy, Twinned
+from seatrial.checkers.answers.criteria import Policy
+from seatrial.checkers.answers.log import Twinned
 from seatrial.checkers.answers.sequences import ChangeSequence, Step, Timing
 from seatrial.harness.operations.operation_requests import key_of
 from seatrial.harness.trial.shrinking.attempts import Bench

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from tests.harness.trial.live.carts import Carts, Store, counts_loads, trial_of
 
 from seatrial.api import operation
-from seatrial.checkers.answers.log import Policy
+from seatrial.checkers.answers.criteria import Policy
 from seatrial.checkers.answers.sequences import ChangeSequence, Severity, Step
 from seatrial.checkers.problems import Signature
 from seatrial.harness.trial.shrinking.attempts import Bench

@@ -12,7 +12,7 @@ from dataclasses import replace
 import msgspec
 
 from seatrial.checkers.answers.anomalies import summary_of
-from seatrial.checkers.answers.log import Entry
+from seatrial.checkers.answers.log import StoredEntry
 from seatrial.checkers.base import Evidence
 from seatrial.checkers.operations import Operations, OperationsRecord
 from seatrial.checkers.problems import Signature
@@ -62,7 +62,7 @@ def operations_in(run: RunDirectory) -> OperationsRecord | None:
         return None
     try:
         header, *entries = map(json.loads, lines)
-        log = msgspec.convert(entries, list[Entry], str_keys=True)
+        log = msgspec.convert(entries, list[StoredEntry], str_keys=True)
         return replace(msgspec.convert(header, OperationsRecord, str_keys=True), log=log)
     except (ValueError, RecursionError, msgspec.ValidationError) as error:
         raise MalformedRecord(f"{run.answers}: {error}") from error

@@ -8,7 +8,7 @@ from functools import partial
 from itertools import islice
 from typing import Final
 
-from seatrial.checkers.answers.log import ChangeOutcome, Faulted, Policy
+from seatrial.checkers.answers.log import ChangeOutcome, Faulted
 from seatrial.checkers.answers.rules import Finding
 from seatrial.checkers.answers.sequences import Severity, Step, Timing
 from seatrial.env import Rng
@@ -39,10 +39,11 @@ class CohortCheck:
         assert workload.watch is not None
         self._watch, self._requests, self._log = workload.watch, workload.requests, workload.log
         self._comparison = workload.log.comparison
+        self._compares = workload.criteria.compares
         self._rng = rng
         self._timeout = timeout
         drawing = self._requests, rng.child("cohort"), workload.objects, workload.sequences
-        self.cohort = Cohort(*drawing, must_decide_expiries=self._comparison.expiries.must_declare)
+        self.cohort = Cohort(*drawing, must_decide_expiries=self._compares.expiry_at_same_age)
         new_client = partial(workload.client, endpoints, 0, rng)
         self._sender = partial(CohortSender, self.cohort, self._requests, self._log, new_client, recorder)
         parts = self._watch, self._requests, self._log, new_client, rng.child("twins"), timeout
@@ -87,7 +88,7 @@ class CohortCheck:
     def _needs_quiet_episode(self) -> bool:
         """Return whether no drawn change may race. Once one is in doubt, a total of all objects cannot be compared."""
         has_keyless_read = not all(read.has_key for read in self._requests.reads)
-        return self._episodes == 1 and has_keyless_read and self._comparison.policy is not Policy.LEARNED
+        return self._episodes == 1 and has_keyless_read and self._compares.keyless_reads
 
     def on_fault(self, event: FaultEvent) -> None:
         if event.type == "heal":  # A response that the fault has cut off is not worth its timeout.
@@ -154,8 +155,7 @@ class CohortCheck:
 
     def _expiring_keys(self) -> list[str]:
         """Return the retired objects that await a twin. What has changed in one fault must not hide a later loss."""
-        expiries = self._comparison.expiries
-        return expiries.keys if expiries.must_declare else []
+        return self._comparison.expiries.keys if self._compares.expiry_at_same_age else []
 
     async def _make_last_changes(self) -> None:
         if not self._episodes:
@@ -180,7 +180,7 @@ class CohortCheck:
 
     async def _change(self, *, precedes_fault: bool) -> None:
         sender = self._sender(Timing.BEFORE)
-        needs_stand_ins = precedes_fault and self._comparison.policy is Policy.DECLARED and not self.cohort.is_small
+        needs_stand_ins = precedes_fault and self._compares.replaces_doubtful_objects and not self.cohort.is_small
         for members in (partial(self.cohort.due, Timing.BEFORE), self.cohort.keyless_changes):
             await sender.send(members())
             if needs_stand_ins:
@@ -210,7 +210,7 @@ class CohortCheck:
     async def _check(self, keys: Sequence[str]) -> None:
         """Read these objects. Compare those that have not failed with twins, where only that can show damage."""
         compare = partial(self._compare_with_twins, set(keys))
-        await self._twins.check(keys, compare if self._comparison.policy is Policy.NAMED else None)
+        await self._twins.check(keys, compare if self._comparison.criteria.waits.overlaps_experiments else None)
         while moved := [key for key in self._comparison.listings.moved if key not in self._moved]:
             self._moved.update(moved)
             await self._twins.check(moved)

@@ -14,7 +14,7 @@ from enum import Enum, auto
 from functools import partial
 from typing import Final
 
-from seatrial.checkers.answers.log import Policy, Repetition
+from seatrial.checkers.answers.log import Repetition
 from seatrial.checkers.operations import ENDLESS_S, REPLICATION, OperationsRecord
 from seatrial.env import Rng
 from seatrial.fault_traits import Trait
@@ -118,7 +118,7 @@ class OperationsCheck:
 
     def _slows_links(self, fault: PlannedFault) -> bool:
         """Return whether objects are changed through the targets of this fault, which needs edition 0.8."""
-        is_new = self._workload is not None and self._workload.policy is not Policy.LEARNED
+        is_new = self._workload is not None and self._workload.criteria.compares.slow_links
         return is_new and issubclass(by_name(fault.kind), Latency)
 
     def _absence_s(self, fault: PlannedFault) -> float:
@@ -172,7 +172,7 @@ class OperationsCheck:
             expects_replication=log.comparison.expects_replication,
             has_cohort=log.comparison.has_cohort,
             is_alone=log.comparison.memory.is_alone,
-            policy=log.comparison.policy,
+            policy=self._workload.criteria.policy,
             script=self._workload.script,
         )
 
