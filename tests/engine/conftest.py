@@ -1,8 +1,10 @@
 import shutil
 import subprocess
+import sys
 from pathlib import Path
 
 import pytest
+from tests.engine import short_races
 
 from seatrial.engine.blocks.cache import disassembling, table_directory
 from seatrial.engine.control import Request
@@ -41,3 +43,13 @@ def as_node(engine, tmp_path_factory):
         return execution, b"".join(lines).decode()
 
     return run
+
+
+@pytest.fixture(scope="session")
+def races(engine, tmp_path_factory):
+    return short_races.build(tmp_path_factory.mktemp("races"))
+
+
+@pytest.fixture(scope="session")
+def python(engine):
+    return [sys.executable, "-I", "-S"]

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from seatrial.engine.loops import Loop, endless, verdict_of_loops
 from seatrial.harness.environments.exact.trial.holds import describe_blocks
+from seatrial.harness.trial.judge.loops import endless, verdict_of_loops
 
 SECOND = 10**9
 ADDRESSES = """
@@ -83,9 +83,3 @@ def test_a_search_names_the_line_at_which_a_node_loops_at_its_start(mode, loop, 
     (doubt,) = json.loads(done.stdout)["unknown"]
     assert loop in doubt["message"]
     assert f"in {function} (loops.c:" in doubt["message"]
-
-
-@pytest.mark.parametrize(("began_s", "seen_s", "counts"), [(1, 11, True), (1, 10, False), (10, 11, False)])
-def test_a_loop_counts_only_if_it_has_lasted_and_has_outlived_the_faults(began_s, seen_s, counts):
-    loop = Loop(1, began_s * SECOND, seen_s * SECOND, "accept", None)
-    assert endless([loop], healed_ns=10 * SECOND) == ([loop] if counts else [])

@@ -43,7 +43,7 @@ MAY_IMPORT = {
     "applications": "harness checkers",
     "simtest": "harness checkers sim server",
     "checkers": "",
-    "engine": "checkers.base",
+    "engine": "",
     "sim": "",
     "server": "",
     "server.kafka": "server.state",

@@ -1,13 +1,8 @@
-"""Accounts in a verdict for the calls that the engine did not carry out."""
+"""The calls that the engine did not carry out."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from dataclasses import dataclass, field, replace
-
-from seatrial.checkers.base import Validity, Verdict, merge
-
-ENGINE = "engine"
+from dataclasses import dataclass, field
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,20 +29,3 @@ class Departures:
     def with_fallback(self) -> list[str]:
         """The calls that the program would probably use on a real host, and had to do without."""
         return [*self.refused, *(call for call in self.absent if "io_uring" in call)]
-
-    def review(self, verdicts: Sequence[Verdict]) -> list[Verdict]:
-        """Add the departures to the verdicts of a run that is not VALID. After a refusal, none stays INVALID."""
-        if merge(verdicts) is Validity.VALID or not self.describe():
-            return list(verdicts)
-        if not self.refused:
-            return [*verdicts, Verdict(checker=ENGINE, validity=Validity.VALID, reason=self.describe())]
-        return [*map(excuse, verdicts), Verdict(checker=ENGINE, validity=Validity.UNKNOWN, reason=self.describe())]
-
-
-def excuse(verdict: Verdict) -> Verdict:
-    """Turn INVALID into UNKNOWN, because the engine has refused a call."""
-    if verdict.validity is not Validity.INVALID:
-        return verdict
-    kinds = ", ".join(sorted({anomaly.name for anomaly in verdict.anomalies}))
-    reason = f"the check failed ({kinds}), but the engine may be the cause"
-    return replace(verdict, validity=Validity.UNKNOWN, anomalies=(), reason=reason)

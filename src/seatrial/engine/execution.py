@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import os
+import select
 import subprocess
 import tempfile
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence, Set
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import IO, Final, NamedTuple
@@ -25,6 +26,7 @@ HOME: Final = "/seatrial/home"
 PRIVATE: Final = frozenset({"dev", "proc", "run", "seatrial", "sys", "tmp"})
 STOP_TIMEOUT_S: Final = 60
 SPIN_S: Final = 60
+POLL_MS: Final = 50
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -51,6 +53,16 @@ class Settings:
         spin_s: The CPU time after which a thread that makes no system call ends the run.
         restless_calls: If set, the number of calls after which a node that neither waits nor moves data ends the run.
         lag_s: If set, the run ends when it is this far behind its virtual time, as `native/pace.c` measures that.
+        directory: If set, the command is a user's own, and starts there. The remaining settings apply only then, and
+            `command` fills them in.
+        program: The file to execute, if that is not the first argument.
+        layers: The mounts that can be written. `files_out` receives their changes, by the number of the mount.
+        tables: The directory of the tables of blocks.
+        holds: Each is the result of `schedules.Hold.encode`.
+        surveys: Whether the visits to all blocks are counted.
+        stop_at_hold: The number of holds after which the `inspector` takes over.
+        is_unscheduled: Whether the command only gets the sandbox, and runs natively in it.
+        omits_paths: Whether to save the cost of `Execution.paths`, which only a bundle needs.
     """
 
     seed: int
@@ -79,6 +91,18 @@ class Settings:
     spin_s: int = SPIN_S
     restless_calls: int | None = None
     lag_s: int | None = None
+    directory: Path | None = None
+    program: Path | None = None
+    date_ns: int | None = None
+    user: int | None = None
+    group: int | None = None
+    layers: Set[str] = frozenset()
+    tables: Path | None = None
+    holds: Sequence[str] = ()
+    surveys: bool = False
+    stop_at_hold: int | None = None
+    is_unscheduled: bool = False
+    omits_paths: bool = False
 
 
 class ErrorExit(NamedTuple):
@@ -90,13 +114,45 @@ class ErrorExit(NamedTuple):
     time_ns: int
 
 
+class Held(NamedTuple):
+    """A planned hold that has begun. `number` is its position in `Settings.holds`."""
+
+    number: int
+    process: int
+    thread: int
+    time_ns: int
+
+
+class BlockVisits(NamedTuple):
+    """How often a command has reached a block. The engine stops counting when no later visit matters."""
+
+    block: Block
+    traits: int
+    visits: int
+    may_have_more: bool
+
+
+class Contact(NamedTuple):
+    """An address that belongs to no socket of the run. `protocol` is "tcp", "udp" or "unix"."""
+
+    protocol: str
+    port: int
+    address: str
+
+    def __str__(self) -> str:
+        if self.protocol == "unix":
+            return self.address
+        return f"[{self.address}]:{self.port}" if ":" in self.address else f"{self.address}:{self.port}"
+
+
 @dataclass(slots=True, kw_only=True)
 class Execution:
     """The engine's report.
 
     Attributes:
-        ending: "exited", "until", "parked", "interrupted" or "failed". In the last case, `failure` says why.
+        ending: "exited", "until", "parked", "deadlock", "interrupted" or "failed", in which case `failure` says why.
         status: The command's exit status, if it exited.
+        signal: The signal that has ended it, or 0.
         has_begun: Whether the harness has begun the part of the execution that is recorded.
         digest: A hash of all system calls with their arguments, all bytes written, and the final files.
         checkpoints: The digest so far, every 100 ms of virtual time in which a call was made.
@@ -104,11 +160,15 @@ class Execution:
         paths: Each use ("named", "listed" or "opened") of a path of the host, whether or not the path exists.
         computing_at: Where a thread was when it had used up `spin_s` or `restless_calls`.
         lag_ns: The furthest that the run has been behind its virtual time.
+        stream_changes: The positions in the output at which stderr takes over from stdout, or stdout from stderr.
+        waiting: The system call of each thread at a deadlock or at `until_ns`.
+        read_only: The layers that could not be mounted, each with the reason.
     """
 
     ending: str = "failed"
     failure: str = ""
     status: int = 0
+    signal: int = 0
     has_begun: bool = False
     elapsed_ns: int = 0
     calls: int = 0
@@ -123,6 +183,13 @@ class Execution:
     stacks: list[Stack] = field(default_factory=list)
     computing_at: Block | None = None
     lag_ns: int = 0
+    held: list[Held] = field(default_factory=list)
+    block_visits: list[BlockVisits] = field(default_factory=list)
+    call_visits: dict[str, int] = field(default_factory=dict)
+    contacts: list[Contact] = field(default_factory=list)
+    stream_changes: list[int] = field(default_factory=list)
+    waiting: dict[int, str] = field(default_factory=dict)
+    read_only: dict[str, str] = field(default_factory=dict)
 
 
 def execute(
@@ -141,6 +208,42 @@ def execute(
         finally:
             stop_engine(process)
         return read_report(process, report, errors)
+
+
+def execute_until(
+    command: Sequence[str], settings: Settings, must_stop: Callable[[], bool], engine: Path | None = None
+) -> tuple[Execution, bytes, bytes]:
+    """Run the command until it ends or `must_stop` is true. Return the report, and the engine's stdout and stderr."""
+    with (
+        tempfile.NamedTemporaryFile(prefix="seatrial-exact-") as report,
+        tempfile.TemporaryFile("a+b") as output,
+        tempfile.TemporaryFile("a+b") as errors,
+    ):
+        process = start_engine(command, settings, engine, report=report, output=output, errors=errors)
+        try:
+            has_ended = _await_exit(process, must_stop)
+        finally:
+            stop_engine(process)
+        execution = read_report(process, report, errors)
+        if not has_ended and execution.ending == "failed":  # It was too early for the engine to handle the signal.
+            execution = Execution(ending="interrupted")
+        output.seek(0)
+        errors.seek(0)
+        return execution, output.read(), errors.read()
+
+
+def _await_exit(process: subprocess.Popen[bytes], must_stop: Callable[[], bool]) -> bool:
+    """Return whether the process has exited. `Popen.wait` with a timeout would notice that late."""
+    descriptor = os.pidfd_open(process.pid)
+    try:
+        poller = select.poll()
+        poller.register(descriptor, select.POLLIN)
+        while not must_stop():
+            if poller.poll(POLL_MS):
+                return True
+        return False
+    finally:
+        os.close(descriptor)
 
 
 def start_engine(
@@ -189,13 +292,20 @@ def host_mounts(shares: Sequence[str]) -> dict[str, Path]:
     return {path: Path(path).resolve() for path in (*visible, *shares) if os.path.exists(path)}  # noqa: PTH110
 
 
+def mounts_in_order(settings: Settings) -> dict[str, Path]:
+    mounts = host_mounts(settings.shares) if settings.mounts is None else settings.mounts
+    return {**mounts, **settings.more_mounts}
+
+
 def _options(settings: Settings) -> list[str]:
     """Return the engine's options, which have the names of the settings."""
     values = vars(settings) | {"seed": settings.seed % 2**64}
-    options = [f"--{name}={value}" for name, value in values.items() if isinstance(value, int | Path)]
-    mounts = host_mounts(settings.shares) if settings.mounts is None else settings.mounts
-    for path, source in {**mounts, **settings.more_mounts}.items():
-        options += [f"--share={path}", f"--source={source}"]
+    # The engine of an older bundle does not know the newer options, so those that are unset are omitted.
+    given = {name: value for name, value in values.items() if isinstance(value, int | Path) and value is not False}
+    options = [f"--{name}={1 if value is True else value}" for name, value in given.items()]
+    options += [f"--hold={hold}" for hold in settings.holds]
+    for path, source in mounts_in_order(settings).items():
+        options += [f"--{'layer' if path in settings.layers else 'share'}={path}", f"--source={source}"]
     return options
 
 
@@ -237,4 +347,29 @@ def _parse(lines: Iterable[str]) -> Execution:
         elif kind == "end":
             execution.ending, status, elapsed, calls, execution.digest = rest.split()
             execution.status, execution.elapsed_ns, execution.calls = int(status), int(elapsed), int(calls)
+        else:
+            _parse_of_command(execution, kind, rest)
     return execution
+
+
+def _parse_of_command(execution: Execution, kind: str, rest: str) -> None:
+    first, _, second = rest.partition(" ")
+    if kind == "block_visits":
+        program, offset, traits, visits, may_have_more = map(int, rest.split())
+        block = Block(execution.coverage.programs[program].hash, offset)
+        execution.block_visits.append(BlockVisits(block, traits, visits, bool(may_have_more)))
+    elif kind == "call_visits":
+        execution.call_visits[first] = int(second)
+    elif kind == "held":
+        execution.held.append(Held(*map(int, rest.split())))
+    elif kind == "stream":
+        execution.stream_changes.append(int(rest))
+    elif kind == "waiting":
+        execution.waiting[int(first)] = second
+    elif kind == "contact":
+        port, _, address = second.partition(" ")
+        execution.contacts.append(Contact(first, int(port), address))
+    elif kind == "read_only":
+        execution.read_only[second] = os.strerror(int(first))
+    elif kind == "killed":
+        execution.signal = int(rest)

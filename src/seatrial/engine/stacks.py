@@ -34,6 +34,8 @@ GO_SEND: Final = "runtime.chansend"
 class Occasion(StrEnum):
     START = "start"  # The cluster is up, and has had no request.
     OUTAGE = "outage"
+    END = "end"  # The run ends in a deadlock or at its time limit.
+    HOLD = "hold"
     SIGNAL = "signal"
     CAUSE = "cause"  # It follows a signal's stack that ordinary unwinding may have got wrong.
 

@@ -6,10 +6,10 @@ import pytest
 from tests.harness.search.simulated import SimulatedPool, loses_after_kill, search_in, sound
 
 from seatrial.checkers.problems import Doubt, DoubtKind
-from seatrial.engine.departures import ENGINE
 from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.search.coordinator import CannotSearch
 from seatrial.harness.search.draw.trials import Space
+from seatrial.harness.trial.judge.departures import ENGINE
 from seatrial.harness.trial.runners.finished import Finished
 from seatrial.harness.trial.settings.fallback import on_real_processes, without_engine_faults
 from seatrial.harness.trial.settings.prepared import Prepared

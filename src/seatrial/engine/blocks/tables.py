@@ -5,12 +5,12 @@ from __future__ import annotations
 import re
 import struct
 from collections.abc import Iterator
-from enum import IntFlag
 from typing import Final
 
 from seatrial.engine.blocks.decoding import Decoded, decode, slot_of_stub
 from seatrial.engine.blocks.elf import MALFORMED, Elf, Function
 from seatrial.engine.blocks.functions import Origin, Program
+from seatrial.engine.blocks.traits import Trait
 
 HEADER: Final = struct.Struct("16s")
 ENTRY: Final = struct.Struct("<II8s")
@@ -24,13 +24,6 @@ SYNCHRONIZING_NAMES: Final = re.compile(
 # The encodings of cpuid, and of rdrand or rdseed.
 HOST_OPCODES: Final = re.compile(rb"\x0f(\xa2|\xc7[\xf0-\xff])")
 SELF_CHECK: Final = b"FIPS integrity test failed"  # BoringSSL and AWS-LC then compare a hash of their code in memory.
-
-
-class Trait(IntFlag):
-    NEAR_SYNC = 1
-    OWN_CODE = 2
-    EMULATED = 4
-    PAUSE = 8
 
 
 def table_of(content: bytes) -> bytes:

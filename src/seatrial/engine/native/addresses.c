@@ -1,4 +1,5 @@
 /* IP addresses, and the sockets that are bound to them. */
+#include "command.h"
 #include "network.h"
 
 #define FIRST_PORT 32768
@@ -201,6 +202,7 @@ long bind_socket(Socket *socket, int fd, Address address) {
     MUST(!bind(fd, (void *)&name, sizeof name));
     socket->own = address;
     socket->bound = true;
+    note_bound_port(socket->type, address.port);
     socket->chose_ip = address.ip != INADDR_ANY;
     socket->next_bound = bound;
     bound = socket;

@@ -1,4 +1,5 @@
 /* Finds the table of a program's blocks by the hash of its file. If there is none, the caller is asked to write it. */
+#include "command.h"
 #include "blocks.h"
 #include "inspection.h"
 #include "portable.h"
@@ -19,7 +20,7 @@ long set_table_directory(const Thread *t, u64 address) {
 }
 
 bool has_tables(void) {
-    return *directory;
+    return *directory || options.tables;
 }
 
 static u64 hash_file(int file) {
@@ -75,11 +76,12 @@ static Program *find_by_content(int file, const char *name) {
     Program *program = map_get(&by_hash, 0, hash);
     if (program) return program;
     char path[PATH_BYTES];
-    snprintf(path, sizeof path, "%s/%016lx", directory, hash);
+    snprintf(path, sizeof path, "%s/%016lx", options.tables ?: directory, hash);
     if (options.disassembler && access(path, F_OK)) request_table(path, file);
     program = load_table(path);
     if (!program) return NULL;
     map_put(&by_hash, 0, hash, program);
+    if (options.directory) plan_blocks(program, hash);
     report("program %016lx %zu %.*s", hash, program->count, (int)strcspn(name, "\n"), name);
     return program;
 }
@@ -90,7 +92,7 @@ Program *find_program(int file, const char *path) {
     struct stat status;
     if (fstat(file, &status) || !S_ISREG(status.st_mode)) return NULL;
     /* A file of the run can be replaced within one tick of the kernel's clock. */
-    if (status.st_dev == private_device) return find_by_content(file, path);
+    if (is_private(&status)) return find_by_content(file, path);
     KnownFile *known = map_get(&by_inode, status.st_dev, status.st_ino);
     if (!known) {
         known = allocate(sizeof *known);

@@ -1,4 +1,5 @@
 /* Writes the breakpoints into the nodes' processes, and handles a thread that reaches one. */
+#include "command.h"
 #include "blocks.h"
 #include "portable.h"
 
@@ -21,6 +22,11 @@ static size_t first_from(const Program *program, u64 offset) {
 static Block *block_of(Program *program, size_t index) {
     program->blocks[index].program = program;
     return &program->blocks[index];
+}
+
+Block *block_with_offset(Program *program, u64 offset) {
+    size_t index = first_from(program, offset);
+    return index < program->count && program->table->entries[index].offset == offset ? block_of(program, index) : NULL;
 }
 
 const Code *code_at(const Process *process, u64 address) {
@@ -61,6 +67,10 @@ static void arm_mapping(const Thread *t, const Code *code) {
     if (next == end) return;
     int memory = open_of_thread(t, "mem", O_RDWR);
     while (next < end) {
+        if (program->blocks[next].disarmed) {
+            next++;
+            continue;
+        }
         unsigned char page[PAGE_SIZE];
         u64 start = address_in(code, &entries[next]) & PAGE_MASK;
         MUST(pread(memory, page, PAGE_SIZE, start) == PAGE_SIZE);
@@ -169,11 +179,7 @@ void rearm(Block *block) {
 
 static Block *block_at(const Process *process, u64 address) {
     const Code *code = code_at(process, address);
-    if (!code) return NULL;
-    Program *program = code->program;
-    size_t index = first_from(program, code->offset + address - code->start);
-    if (index == program->count || address_in(code, &program->table->entries[index]) != address) return NULL;
-    return block_of(program, index);
+    return code ? block_with_offset(code->program, code->offset + address - code->start) : NULL;
 }
 
 static void count_visit(Block *block) {
@@ -204,6 +210,8 @@ Visit visit_block(Thread *t) {
         return shared->budget < 0 ? HELD_AT_BLOCK : PASSED_BLOCK; /* A loop that polls it must let others run. */
     }
     set_pc(t->tid, address);
+    if (options.directory && !(entry->traits & PAUSE))
+        return visit_planned_block(t, block) ? HELD_AT_BLOCK : PASSED_BLOCK;
     if (!block->disarmed) { /* Otherwise another process was first. */
         block->disarmed = true;
         count_visit(block);

@@ -22,7 +22,8 @@ typedef struct {
 
 typedef struct Block {
     struct Program *program;
-    uint32_t visits; /* Each arming adds at most one. */
+    uint32_t visits;     /* Each arming adds at most one. */
+    uint32_t last_visit; /* In a command, the block loses its breakpoint for good at this visit. */
     bool disarmed;
     bool stalls_others; /* Another thread has spun while one was held here. */
 } Block;
@@ -56,6 +57,7 @@ Program *find_program(int file, const char *path);
 typedef enum { NO_BLOCK, PASSED_BLOCK, HELD_AT_BLOCK } Visit;
 void instrument_image(Thread *t);
 void instrument_mapping(Thread *t, u64 start);
+Block *block_with_offset(Program *program, u64 offset);
 const Code *code_at(const Process *process, u64 address);
 const Block *own_block_at(const Process *process, u64 address);
 void rearm(Block *block);
@@ -71,5 +73,6 @@ void arm_by_key(uint32_t key);
 bool has_preemption_started(void);
 void queue_block(Block *block);
 bool preempt(Thread *t, Block *block);
+void begin_hold(Thread *t, Block *block);
 bool await_held_threads(Thread *t);
 void end_preemptions(int node);

@@ -122,9 +122,10 @@ void show_signal(const Thread *t, int signal) {
 void show_exit(pid_t pid, int status) {
     if (pid != debugged) return;
     obey((Resumption){.detached = true});
-    report_downtime(status);
     awaits_restart = true;
     last_status = status;
+    if (options.directory) end_debugging(); /* Nothing restarts a command. */
+    else report_downtime(status);
 }
 
 static bool is_restart(const Thread *t) {

@@ -184,7 +184,7 @@ static bool visit_mapped_files(const Thread *t, bool sync) {
             continue;
         if (end <= args[0] || start >= args[0] + args[1]) continue;
         struct stat file = {.st_dev = makedev(major, minor), .st_ino = number};
-        if (!sync && access[1] == 'w' && access[3] == 's' && file.st_dev == private_device) touch(t, &file);
+        if (!sync && access[1] == 'w' && access[3] == 's' && is_private(&file)) touch(t, &file);
         if (access[3] != 's' || !disk_has_path(t->process->node, line + name)) continue;
         found = true;
         if (sync) sync_file(t->process->node, inode_of(file.st_dev, file.st_ino), t->call.sync_began);

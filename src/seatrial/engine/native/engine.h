@@ -147,8 +147,12 @@ typedef struct Thread {
     u64 restless_calls; /* The number of its calls since it last waited or moved data. */
     u64 last_file_call; /* A hash of its latest file operation. */
     u64 hold_debt_until;
-    struct Block *held_at;  /* The block at which its latest turn has ended, if any. */
-    struct pollfd *watched; /* The engine's duplicates of the descriptors that the thread waits for. */
+    u64 wakes_at;             /* The end of the delay after its latest wake-up. */
+    const struct Hold *hold;  /* The planned hold that has ended its latest step, if any. */
+    struct Block *resumes_at; /* The block of that hold, whose visit has been counted already. */
+    int hurried_naps;         /* The number of its naps that were cut short since a planned hold began. */
+    struct Block *held_at;    /* The block at which its latest turn has ended, if any. */
+    struct pollfd *watched;   /* The engine's duplicates of the descriptors that the thread waits for. */
     size_t watched_count, watched_capacity;
 } Thread;
 
@@ -173,7 +177,10 @@ typedef struct {
     u64 inspector, disassembler, parking; /* Sockets to the caller, or 0. */
     u64 template;                         /* The engine that keeps the template of the harness, or 0. */
     const char *report, *trace, *capture, *flow, *import, *export;
+    const char *directory, *program, *tables; /* These and the next line are for a command (command.h). */
+    u64 date, user, group, surveys, stop_at_hold, is_unscheduled, omits_paths;
     char **shares, **sources, **command;
+    bool *is_layer; /* For each share. */
     size_t share_count;
 } Options;
 extern Options options;
@@ -211,13 +218,16 @@ void digest_written(const void *data, size_t size);
 void begin_recording(void);
 void record_call(const Thread *t, const Call *call, long result);
 _Noreturn void finish(const char *how, int status);
+_Noreturn void finish_with(int wait_status);
 _Noreturn void fail(const char *format, ...) __attribute__((format(printf, 1, 2)));
 _Noreturn void unsupported(const Thread *t, const char *what);
 
-/* sandbox.c and copy.c */
+/* sandbox.c, layers.c and copy.c */
 extern Shared *shared;
 extern dev_t private_device, proc_device;
 extern ino_t output_inode;
+bool is_private(const struct stat *status);
+void require(bool ok, const char *action);
 void enter_sandbox(void);
 bool export_files(void);
 bool copy_tree(int from, int to);
@@ -226,6 +236,7 @@ bool copy_tree(int from, int to);
 extern bool io_happened, sockets_are_shared;
 void note_traffic(int node);
 bool may_have_woken(int node);
+void delay_wake_up(Thread *t);
 void set_stalls(u64 one_in, u64 longest);
 _Noreturn void schedule(void);
 Handler call_sched_yield;
@@ -254,6 +265,7 @@ u64 allow_only_faults(Thread *t);
 void start_watchdog(void);
 void check_progress(Thread *t, u64 ticks);
 int probe(Thread *t, u64 *ticks);
+bool step_instruction(Thread *t);
 
 /* loops.c */
 const struct Block *innermost_own_block(const Thread *t);
@@ -370,6 +382,7 @@ Handler call_kill, call_tgkill, call_pidfd_send_signal, call_pause, call_sigtime
 
 /* processes.c and machine.c */
 Handler call_clone, call_execve, call_exit, call_wait, call_set_tid_address, call_prctl;
+int cpu_count(void);
 Handler call_times, call_getrusage, call_getcpu, call_sched_getaffinity, call_sysinfo, call_statfs, call_getpriority,
     call_uname;
 
@@ -387,7 +400,7 @@ Handler call_read_write, call_send_receive, call_message, call_messages, call_se
 /* files.c, metadata.c, listing.c, procfs.c, disk.c, names.c and aio.c */
 typedef struct Inode {
     u64 number, modified, accessed, size; /* Reading does not change `accessed`, as with the mount option noatime. */
-    bool reported;
+    bool reported, is_written;
     struct Dirty *dirty;
 } Inode;
 typedef enum { DISK_FULL, DISK_SYNC_DELAY, DISK_FAIL_WRITE, DISK_FAIL_SYNC, DISK_SETTINGS } DiskSetting;

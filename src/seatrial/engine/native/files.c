@@ -37,7 +37,7 @@ bool stat_descriptor(const Thread *t, int fd, struct stat *status) {
 }
 
 void note_input(const char *path, const struct stat *status) {
-    if (status->st_dev == private_device || status->st_dev == proc_device || starts_with(path, "/proc/")) return;
+    if (is_private(status) || status->st_dev == proc_device || starts_with(path, "/proc/")) return;
     if (!S_ISREG(status->st_mode) && !S_ISDIR(status->st_mode)) return;
     Inode *inode = inode_of(status->st_dev, status->st_ino);
     if (!inode->reported) report_input(path);
@@ -59,7 +59,7 @@ static void translate_self(const Thread *t, const char *path, char *own) {
 /* A read-only mount does not prevent writes to a named pipe. */
 static bool is_pipe_of_host(const char *path, const struct stat *status) {
     struct statfs system;
-    if (!S_ISFIFO(status->st_mode) || status->st_dev == private_device) return false;
+    if (!S_ISFIFO(status->st_mode) || is_private(status)) return false;
     return statfs(path, &system) || system.f_type != PIPEFS_MAGIC;
 }
 
@@ -73,8 +73,7 @@ static long check_opened(Thread *t, long fd, const char *path, int flags) {
         native_as(t, SYS_close, fd, 0, 0, 0);
         return refuse(t, "a named pipe of the host", -EACCES);
     }
-    if (S_ISFIFO(status.st_mode) && status.st_dev == private_device && !(flags & O_PATH))
-        wake_fifo_waiters(status.st_ino, flags);
+    if (S_ISFIFO(status.st_mode) && is_private(&status) && !(flags & O_PATH)) wake_fifo_waiters(status.st_ino, flags);
     if (*path && status.st_nlink) note_input(path, &status);
     return fd;
 }
@@ -98,10 +97,11 @@ static long open_path(Thread *t, int directory, u64 name, const char *path, int 
     translate_self(t, path, own);
     bool exists = !stat(own, &status);
     if (exists && is_pipe_of_host(own, &status)) return refuse(t, "a named pipe of the host", -EACCES);
-    if (exists && status.st_dev == private_device) {
+    if (exists && (is_private(&status) || options.directory)) {
         bool may_wait = !(flags & (O_NONBLOCK | O_PATH | O_RDWR));
-        if (S_ISFIFO(status.st_mode) && may_wait) return open_fifo(t, directory, name, flags, own, status.st_ino);
-        if (S_ISREG(status.st_mode) && flags & O_TRUNC) return truncate_path(t, own, 0);
+        if (S_ISFIFO(status.st_mode) && may_wait && is_private(&status))
+            return open_fifo(t, directory, name, flags, own, status.st_ino);
+        if (S_ISREG(status.st_mode) && flags & O_TRUNC && status.st_dev != proc_device) return truncate_path(t, own, 0);
     }
     if (starts_with(path, "/proc/")) return open_proc(t, path, flags);
     if (!strcmp(path, "/etc/mtab")) return open_proc(t, "/proc/mounts", flags);

@@ -3,11 +3,8 @@
 
 #include <linux/futex.h>
 
-#define WAKE_NS_MAX (400 * MICROSECOND)
-
-/* As on Linux, a woken thread needs some time to start. A runtime then wakes fewer idle threads, which saves calls. */
 static void wake(Thread *t) {
-    t->stalled_until = NOW + draw(SCHEDULE, WAKE_NS_MAX);
+    delay_wake_up(t);
     t->call.futex = 0;
     t->blocked = false;
 }

@@ -1,4 +1,5 @@
 /* Starts the first program, and prepares each new program image. */
+#include "command.h"
 #include "blocks.h"
 #include "portable.h"
 #include "template.h"
@@ -58,8 +59,9 @@ static bool reset_process(void) {
     sigset_t none;
     sigemptyset(&none);
     for (int number = 1; number < NSIG; number++) signal(number, SIG_DFL);
-    return !sigprocmask(SIG_SETMASK, &none, NULL) && setsid() > 0 && dup2(open("/dev/null", O_RDONLY), 0) == 0 &&
-           dup2(open(OUTPUT_FILE, O_WRONLY | O_APPEND), 1) == 1 && dup2(1, 2) == 2 &&
+    return !sigprocmask(SIG_SETMASK, &none, NULL) && dup2(open("/dev/null", O_RDONLY), 0) == 0 &&
+           dup2(open(OUTPUT_FILE, O_WRONLY | O_APPEND), 1) == 1 &&
+           (options.directory ? become_command() : setsid() > 0 && dup2(1, 2) == 2) &&
            !syscall(SYS_close_range, 3, ~0u, 0) && allow_open_files(0, first_limits.files.rlim_cur) &&
            set_limit(RLIMIT_STACK, STACK_BYTES) && set_limit(RLIMIT_CORE, 0) && personality(ADDR_NO_RANDOMIZE) >= 0;
 }
@@ -71,8 +73,17 @@ static void fix_other_limits(void) {
     set_limit(RLIMIT_MEMLOCK, 64 << 10);
 }
 
+/* Add a setting to a variable with a list. A command keeps the user's own settings, which come later. */
+static bool prepend(const char *name, const char *setting) {
+    const char *users = options.directory ? getenv(name) : NULL;
+    char *list;
+    return asprintf(&list, "%s%s%s", setting, users ? ":" : "", users ?: "") >= 0 && !setenv(name, list, 1);
+}
+
 /* The check for leaks needs ptrace, which a traced process cannot use on itself. */
 static bool configure_sanitizers(void) {
+    if (options.directory)
+        return prepend("ASAN_OPTIONS", "verify_asan_link_order=0") && prepend("LSAN_OPTIONS", "detect_leaks=0");
     return !setenv("ASAN_OPTIONS", "verify_asan_link_order=0", 0) && !setenv("LSAN_OPTIONS", "detect_leaks=0", 0);
 }
 
@@ -81,10 +92,10 @@ static _Noreturn void become_program(int gate) {
     struct sock_fprog program = {LENGTH(filter), filter};
     fix_other_limits();
     bool is_ready = read(gate, &go, 1) == 1 && (!options.parking || keep_capabilities());
-    if (is_ready && reset_process() && hide_cpu() && !setenv("LD_PRELOAD", PRELOAD_FILE, 1) && configure_sanitizers() &&
+    if (is_ready && reset_process() && hide_cpu() && prepend("LD_PRELOAD", PRELOAD_FILE) && configure_sanitizers() &&
         !prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) &&
         !syscall(SYS_seccomp, SECCOMP_SET_MODE_FILTER, SECCOMP_FILTER_FLAG_SPEC_ALLOW, &program))
-        syscall(SYS_execve, options.command[0], options.command, environ);
+        syscall(SYS_execve, options.program, options.command, environ);
     dprintf(2, "cannot prepare the first process (it needs 8 MiB of stack): %s\n", strerror(errno));
     _exit(ENGINE_FAILED);
 }
@@ -100,12 +111,12 @@ void launch(void) {
         fail("ptrace is denied: %s; set the sysctl kernel.yama.ptrace_scope to 2 or less, or start the container "
              "with --privileged",
              strerror(errno));
-    Thread *t = add_thread(pid, NULL, 0);
+    Thread *t = add_thread(pid, NULL, options.directory ? COMMAND_NODE : 0);
     MUST(write(gate[1], "", 1) == 1 && !close(gate[0]) && !close(gate[1]));
     MUST(next_stop(t, false) >> 8 == PTRACE_EVENT_SECCOMP);
-    note_program(options.command[0]);
+    note_program(options.program);
     long result = native(t);
-    if (result) fail("cannot execute %s: %s", options.command[0], strerror(-result));
+    if (result) fail("cannot execute %s: %s", options.program, strerror(-result));
     complete_call(t, 0);
 }
 

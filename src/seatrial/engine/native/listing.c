@@ -1,5 +1,5 @@
 /* Lists a directory in the order of its names, whatever the file system and the kernel. */
-#include "engine.h"
+#include "command.h"
 
 #include <dirent.h>
 
@@ -41,7 +41,7 @@ static long give_entries(Thread *t, int fd, const struct stat *status, struct di
     for (int i = 0; i < count; i++) {
         const char *name = entries[i]->d_name;
         if (last && strcmp(name, last) <= 0) continue;
-        if (is_host && is_cache(name)) continue;
+        if (is_host && is_cache(name) && !is_in_layer(status)) continue;
         struct dirent entry;
         memset(&entry, 0, sizeof entry);
         entry.d_reclen = (offsetof(struct dirent, d_name) + strlen(name) + 8) / 8 * 8;

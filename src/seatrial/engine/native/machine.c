@@ -1,5 +1,5 @@
 /* The calls that would reveal the host's size or load. They describe the same idle machine everywhere. */
-#include "engine.h"
+#include "command.h"
 
 #include <linux/magic.h>
 #include <sys/resource.h>
@@ -32,8 +32,12 @@ long call_getcpu(Thread *t) {
     return give(t, t->call.args[1], &zero, sizeof zero);
 }
 
+int cpu_count(void) {
+    return options.directory ? COMMAND_CPUS : CPUS;
+}
+
 long call_sched_getaffinity(Thread *t) {
-    u64 mask = (1ul << CPUS) - 1;
+    u64 mask = (1ul << cpu_count()) - 1;
     if ((unsigned)t->call.args[1] < sizeof mask) return -EINVAL;
     TRY(give(t, t->call.args[2], &mask, sizeof mask));
     return (long)sizeof mask;

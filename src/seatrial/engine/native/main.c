@@ -1,4 +1,5 @@
 /* The command line. execution.py is its only caller, and describes the options. */
+#include "command.h"
 #include "template.h"
 
 #include <getopt.h>
@@ -28,6 +29,15 @@ static void add_share(char *path) {
     options.shares[options.share_count] = path;
     options.sources[options.share_count] = path;
     options.share_count++;
+}
+
+static void add_layer(char *path) {
+    options.is_layer[options.share_count] = true;
+    add_share(path);
+}
+
+static void add_hold(const char *text) {
+    if (!add_planned_hold(text)) usage();
 }
 
 /* Take the previous share from another path of the host. */
@@ -63,10 +73,23 @@ static void parse(int argc, char **argv) {
         {"disassembler", 1, NULL, 'D'},
         {"parking", 1, NULL, 'p'},
         {"template", 1, NULL, 'P'},
+        {"directory", 1, NULL, 'd'},
+        {"program", 1, NULL, 'g'},
+        {"tables", 1, NULL, 'a'},
+        {"date_ns", 1, NULL, 'A'},
+        {"user", 1, NULL, 'U'},
+        {"group", 1, NULL, 'G'},
+        {"surveys", 1, NULL, 'v'},
+        {"stop_at_hold", 1, NULL, 'k'},
+        {"is_unscheduled", 1, NULL, 'n'},
+        {"omits_paths", 1, NULL, 'm'},
+        {"hold", 1, NULL, 'o'},
+        {"layer", 1, NULL, 'l'},
         {NULL, 0, NULL, 0},
     };
     options.shares = resize(NULL, argc, sizeof *options.shares);
     options.sources = resize(NULL, argc, sizeof *options.sources);
+    options.is_layer = allocate(argc * sizeof *options.is_layer);
     for (;;) {
         int option = getopt_long(argc, argv, "+", known, NULL);
         if (option == -1) break;
@@ -96,11 +119,24 @@ static void parse(int argc, char **argv) {
         case 'D': options.disassembler = number(optarg); break;
         case 'p': options.parking = number(optarg); break;
         case 'P': options.template = number(optarg); break;
+        case 'd': options.directory = optarg; break;
+        case 'g': options.program = optarg; break;
+        case 'a': options.tables = optarg; break;
+        case 'A': options.date = number(optarg); break;
+        case 'U': options.user = number(optarg); break;
+        case 'G': options.group = number(optarg); break;
+        case 'v': options.surveys = number(optarg); break;
+        case 'k': options.stop_at_hold = number(optarg); break;
+        case 'n': options.is_unscheduled = number(optarg); break;
+        case 'm': options.omits_paths = number(optarg); break;
+        case 'o': add_hold(optarg); break;
+        case 'l': add_layer(optarg); break;
         default: usage();
         }
     }
     if (optind == argc || !options.report) usage();
     options.command = argv + optind;
+    if (!options.program) options.program = options.command[0];
 }
 
 /* Take one of a core's places, unless another engine has it. The place is an abstract socket name, which the kernel
@@ -132,8 +168,10 @@ int main(int argc, char **argv) {
     parse(argc, argv);
     open_report();
     seed_streams(options.seed);
-    stay_on_one_core();
+    if (!options.is_unscheduled) stay_on_one_core();
     enter_sandbox();
+    if (options.directory) prepare_command();
+    if (options.is_unscheduled) run_unscheduled();
     signal(SIGPIPE, SIG_IGN);
     if (options.template) adopt_copy();
     else launch();

@@ -30,6 +30,7 @@ u64 known_inode_number(const struct stat *status) {
 void touch(const Thread *t, const struct stat *status) {
     Inode *inode = inode_of(status->st_dev, status->st_ino);
     inode->modified = time_of(t->process->node, CLOCK_REALTIME);
+    inode->is_written = true;
     if (!t->process->node) keep_changes(inode); /* What the harness writes is durable. */
 }
 
@@ -47,20 +48,21 @@ void touch_parent(const Thread *t, const char *path) {
 
 static void normalize(const Thread *t, struct stat *status) {
     Inode *inode = inode_of(status->st_dev, status->st_ino);
-    bool is_private = status->st_dev == private_device;
+    bool is_own = is_private(status);
     if (S_ISDIR(status->st_mode)) {
         /* The size of a directory in a tmpfs counts its entries. This notices those that `mknod` and `bind` add. */
-        if (is_private && inode->size != (u64)status->st_size) touch(t, status);
+        if (is_own && inode->size != (u64)status->st_size) touch(t, status);
         inode->size = status->st_size;
         status->st_size = PAGE_SIZE;
         status->st_nlink = 1;
     }
     /* Installed files keep their times, which caches of compiled code compare. */
-    bool is_installed = S_ISREG(status->st_mode) && !is_private && status->st_dev != proc_device && status->st_nlink;
+    bool is_installed = S_ISREG(status->st_mode) && !is_own && status->st_dev != proc_device && status->st_nlink;
     if (is_installed) status->st_nlink = 1;
-    else status->st_mtim = (struct timespec){inode->modified / SECOND, inode->modified % SECOND};
+    if (!is_installed || inode->is_written)
+        status->st_mtim = (struct timespec){inode->modified / SECOND, inode->modified % SECOND};
     status->st_atim = status->st_ctim = status->st_mtim;
-    if (is_private) status->st_atim = (struct timespec){inode->accessed / SECOND, inode->accessed % SECOND};
+    if (is_own) status->st_atim = (struct timespec){inode->accessed / SECOND, inode->accessed % SECOND};
     status->st_dev = 1;
     status->st_ino = inode->number;
     status->st_blksize = PAGE_SIZE;
@@ -98,6 +100,7 @@ long call_utimensat(Thread *t) {
     if (!found) return 0;
     Inode *inode = inode_of(status.st_dev, status.st_ino);
     inode->size = status.st_size;
+    inode->is_written |= times[1].tv_nsec != UTIME_OMIT;
     set_time(t, &inode->accessed, times[0]);
     set_time(t, &inode->modified, times[1]);
     return 0;

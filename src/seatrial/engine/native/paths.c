@@ -1,4 +1,5 @@
 /* Reports how a run uses each of the host's paths, so that bundle.py can pack them. */
+#include "command.h"
 #include "portable.h"
 
 #include <elf.h>
@@ -30,28 +31,31 @@ static bool expand_link(const char *link, const char *rest, char *expanded) {
     return snprintf(expanded, PATH_BYTES, "%.*s%s%s", parent_size, link, target, rest) < PATH_BYTES;
 }
 
-/* Follow a path through the run's own directories and links, and report it from where it reaches the host's files. */
+/* Follow a path through the run's own directories and links, and report it from where it reaches the host's files.
+ * A layer has files of both, so a path in it is followed further, to the end or to one of the run's links. */
 static void follow(const char *use, const char *path, int links) {
-    char start[PATH_BYTES], resolved[PATH_BYTES];
+    char start[PATH_BYTES], resolved[PATH_BYTES] = "";
+    const char *in_host = NULL;
     for (const char *rest = path; *rest;) {
         struct stat status;
         rest = strchrnul(rest + 1, '/');
         snprintf(start, sizeof start, "%.*s", (int)(rest - path), path);
-        if (lstat(start, &status) || status.st_dev == proc_device) return;
-        if (status.st_dev != private_device) {
-            if (realpath(start, resolved)) report_once(use, resolved, rest);
-            return;
+        if (lstat(start, &status) || status.st_dev == proc_device) break;
+        if (S_ISLNK(status.st_mode) && is_private(&status)) {
+            char target[PATH_BYTES];
+            if (links < LINKS_MAX && expand_link(start, rest, target)) follow(use, target, links + 1);
+            break;
         }
-        if (S_ISLNK(status.st_mode)) {
-            if (links < LINKS_MAX && expand_link(start, rest, resolved)) follow(use, resolved, links + 1);
-            return;
-        }
+        if (is_private(&status)) continue;
+        if (!in_host && realpath(start, resolved)) in_host = rest;
+        if (!is_in_layer(&status)) break;
     }
+    if (in_host) report_once(use, resolved, in_host);
 }
 
 /* `use` is "named", "listed" or "opened". */
 void note_path(const char *use, const char *path) {
-    if (*path == '/') follow(use, path, 0);
+    if (*path == '/' && !options.omits_paths) follow(use, path, 0);
 }
 
 /* Read the path on a script's first line, or that of a program's loader. */
@@ -84,12 +88,20 @@ void note_program(const char *path) {
     }
 }
 
+/* In a layer, a file of the host can get another name, or lose its end, before it is opened. */
+static bool needs_content(long number) {
+    const char *name = call_name(number);
+    bool changes_file = !strncmp(name, "rename", 6) || !strncmp(name, "link", 4) || !strcmp(name, "truncate");
+    return !strncmp(name, "open", 4) || (options.directory && changes_file);
+}
+
 static void note_argument(long number, const char *path) {
     if (number == SYS_execve || number == SYS_execveat) note_program(path);
-    else note_path(number == SYS_open || number == SYS_openat ? "opened" : "named", path);
+    else note_path(needs_content(number) ? "opened" : "named", path);
 }
 
 void note_paths_of_call(const Thread *t) {
+    if (options.omits_paths) return;
     const Call *call = &t->call;
     char path[PATH_BYTES];
     if (call->number == SYS_getdents64 && descriptor_path(t, call->args[0], path)) note_path("listed", path);

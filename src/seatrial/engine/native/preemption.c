@@ -188,7 +188,7 @@ void preempt_call(Thread *t) {
     t->stalled_until = MAX(t->stalled_until, NOW + duration);
 }
 
-static void begin_hold(Thread *t, Block *block) {
+void begin_hold(Thread *t, Block *block) {
     t->held_at = block;
     while (passed_pauses.count) arm_queued(&passed_pauses, 0);
 }

@@ -3,6 +3,7 @@
  * The digest covers the time, thread, number, arguments and result of each call, every byte written, and the final
  * files. What a program reads was either written during the run, or is an input.
  */
+#include "command.h"
 #include "blocks.h"
 #include "debugger.h"
 #include "inspection.h"
@@ -78,7 +79,7 @@ void record_call(const Thread *t, const Call *call, long result) {
     log_call(t, call, result);
 }
 
-/* End the run. `how` is "exited", "until", "interrupted" or "failed". */
+/* End the run. `how` is "exited", "until", "deadlock", "interrupted" or "failed". */
 _Noreturn void finish(const char *how, int status) {
     signal(SIGALRM, SIG_IGN);
     end_debugging();
@@ -88,6 +89,8 @@ _Noreturn void finish(const char *how, int status) {
         how = "failed";
     }
     report_pace();
+    report_visits();
+    report_contacts();
     report("end %s %d %lu %lu %016lx", how, status, shared ? NOW : 0, calls, hash);
     bool written = !fclose(report_file);
     written &= close_call_log();
@@ -95,6 +98,12 @@ _Noreturn void finish(const char *how, int status) {
     written &= close_flow();
     end_processes();
     _exit(written && strcmp(how, "failed") ? 0 : ENGINE_FAILED);
+}
+
+/* End the run because its first process has ended. */
+_Noreturn void finish_with(int wait_status) {
+    if (WIFSIGNALED(wait_status)) report("killed %d", WTERMSIG(wait_status));
+    finish("exited", WIFEXITED(wait_status) ? WEXITSTATUS(wait_status) : 128 + WTERMSIG(wait_status));
 }
 
 _Noreturn void fail(const char *format, ...) {

@@ -1,7 +1,9 @@
 /* The namespaces and the file system of a run. None of this needs a privilege.
  *
  * The root directory is a new tmpfs. The host's directories that were named with --share appear in it read-only.
+ * Those named with --layer can be written, without an effect on the host.
  */
+#include "command.h"
 #include "template.h"
 
 #include <linux/mount.h>
@@ -25,7 +27,7 @@ dev_t private_device, proc_device;
 ino_t output_inode;
 static int work_directory = -1, export_directory = -1;
 
-static void require(bool ok, const char *action) {
+void require(bool ok, const char *action) {
     if (ok) return;
     fail(
         "cannot %s: %s. The exact environment needs Linux 5.12 or later with unprivileged user namespaces: set the "
@@ -146,6 +148,19 @@ static void attach(int tree, const char *path) {
     close(tree);
 }
 
+/* A directory that the kernel cannot overlay stays read-only. One that has just been removed is omitted. */
+static void attach_layer(int lower, const char *path, size_t number) {
+    if (lower < 0) return;
+    make_directories(path + 1, true);
+    if (!mount_layer(lower, path + 1, number)) {
+        char own[64];
+        report("read_only %d %.*s", errno, (int)strcspn(path, "\n"), path);
+        snprintf(own, sizeof own, "/proc/self/fd/%d", lower);
+        attach(detach(own), path);
+    }
+    close(lower);
+}
+
 static void populate_root(void) {
     static const char *const directories[] = {
         "proc", "run", "tmp", "dev/shm", "sys/devices/system/cpu", "seatrial/home", &WORK_DIRECTORY[1]};
@@ -154,19 +169,24 @@ static void populate_root(void) {
     for (size_t i = 0; i < LENGTH(devices); i++) attach(detach(devices[i]), devices[i]);
     MUST(!chmod("tmp", 01777) && !symlink("/proc/self/fd", "dev/fd") && !symlink("fd/0", "dev/stdin"));
     MUST(!symlink("fd/1", "dev/stdout") && !symlink("fd/2", "dev/stderr"));
-    _Static_assert(CPUS == 2, "these files list the CPUs");
-    MUST(write_file("sys/devices/system/cpu/online", "0-1\n") &&
-         write_file("sys/devices/system/cpu/possible", "0-1\n"));
+    char cpus[16];
+    snprintf(cpus, sizeof cpus, "0-%d\n", cpu_count() - 1);
+    MUST(write_file("sys/devices/system/cpu/online", cpus) && write_file("sys/devices/system/cpu/possible", cpus));
+    if (options.directory) make_directories(&CHANGES_DIRECTORY[1], true);
     require(!syscall(SYS_mount, "proc", "proc", "proc", MS_NOSUID | MS_NODEV | MS_NOEXEC, NULL), "mount /proc");
 }
 
 static void build_root(void) {
     require(!syscall(SYS_mount, NULL, "/", NULL, MS_REC | MS_PRIVATE, NULL), "make mounts private");
     int *trees = resize(NULL, options.share_count, sizeof *trees);
-    for (size_t i = 0; i < options.share_count; i++) trees[i] = detach(options.sources[i]);
+    for (size_t i = 0; i < options.share_count; i++)
+        trees[i] = options.is_layer[i] ? open(options.sources[i], O_PATH | O_DIRECTORY) : detach(options.sources[i]);
     require(!syscall(SYS_mount, "tmpfs", NEW_ROOT, "tmpfs", 0, "mode=755") && !chdir(NEW_ROOT), "mount a tmpfs");
     populate_root();
-    for (size_t i = 0; i < options.share_count; i++) attach(trees[i], options.shares[i]);
+    for (size_t i = 0; i < options.share_count; i++) {
+        if (options.is_layer[i]) attach_layer(trees[i], options.shares[i], i);
+        else attach(trees[i], options.shares[i]);
+    }
     free(trees);
     MUST(!chroot(".") && !chdir(WORK_DIRECTORY));
     struct stat status;
@@ -215,6 +235,7 @@ void enter_sandbox(void) {
     export_directory = open_directory(options.export);
     umask(022);
     if (options.template) join_template();
+    else if (options.directory) enter_namespaces_as_user(CLONE_NEWUSER | CLONE_NEWPID | OWN_NAMESPACES);
     else enter_namespaces();
     MUST(!prctl(PR_SET_PDEATHSIG, SIGKILL) && getppid() == caller);
     become_first_process();
@@ -223,7 +244,7 @@ void enter_sandbox(void) {
     create_shared_page();
     close(create_library(PRELOAD_FILE, preload_start, preload_end));
     close(create_library(SUBREAPER_FILE, subreaper_start, subreaper_end));
-    int work = open_directory(WORK_DIRECTORY);
+    int work = open_directory(options.directory ? CHANGES_DIRECTORY : WORK_DIRECTORY);
     if (options.import && !copy_tree(import_directory, work))
         fail("cannot copy %s: %s", options.import, strerror(errno));
     work_directory = work;

@@ -11,7 +11,9 @@
  * 6. A rule or a watched site can hold a thread before a call (holds.h). Its process's other threads run on.
  * 7. A thread can also be held between two calls, at a basic block (preemption.c).
  * 8. A thread that loops without progress pauses (loops.c).
+ * 9. The threads of a command are held only as the caller has planned (planned_holds.c).
  */
+#include "command.h"
 #include "blocks.h"
 #include "holds.h"
 #include "network.h"
@@ -24,6 +26,8 @@
 #define STALL_RARITY_AT_CALLS 100
 #define EMPTY_POLLS_FREE 4
 #define YIELD_NS_MAX MILLISECOND
+#define WAKE_NS_MAX (400 * MICROSECOND)
+#define COMMAND_WAKE_NS_MAX (100 * MICROSECOND) /* The timeouts of tests are shorter than those of servers. */
 
 bool io_happened;        /* Any descriptor may have become ready. */
 bool sockets_are_shared; /* A process uses a TCP socket of another node. */
@@ -37,6 +41,11 @@ void note_traffic(int node) {
 
 bool may_have_woken(int node) {
     return io_happened || sockets_are_shared || had_traffic[node];
+}
+
+/* As on Linux, a woken thread needs some time to start. A runtime then wakes fewer idle threads, which saves calls. */
+void delay_wake_up(Thread *t) {
+    t->stalled_until = t->wakes_at = NOW + draw(SCHEDULE, options.directory ? COMMAND_WAKE_NS_MAX : WAKE_NS_MAX);
 }
 
 void set_stalls(u64 one_in, u64 longest) {
@@ -117,6 +126,7 @@ static void take_turn(Thread *t) {
     show_clock(node);
     shared->clock_sites = stops_at_clock(node);
     choose_blocks(t);
+    wake_dormant_blocks(t);
     watch_flow_buffer(t);
     u64 began = NOW;
     resume(t);
@@ -129,6 +139,7 @@ static void take_turn(Thread *t) {
         visit_site(t);
         cue_call(t);
         preempt_call(t);
+        hold_at_call(t, false);
     }
     if (turn != TURN_BEFORE_STALL || !t->in_call) return;
     bool stalls = t->call.number == SYS_sched_yield;
@@ -140,8 +151,9 @@ static void step(Thread *t) {
     t->blocked = false;
     if (t->tid == t->process->pid) t->process->leader_first = false;
     if (t->call.held_until > NOW) return;
+    t->hold = NULL;
     bool can_run = true;
-    if (t->in_call) can_run = finish_call(t);
+    if (t->in_call) can_run = finish_call(t) && !hold_at_call(t, true);
     if (can_run && !t->process->paused) take_turn(t); /* A process can stop itself. */
 }
 
@@ -203,7 +215,12 @@ _Noreturn void schedule(void) {
             last = t->tid;
             step(t);
             collect_dead();
+            stop_at_chosen_hold();
+        } else if (advance_without_waiting()) {
+            continue;
         } else if (next == NEVER) {
+            report_waiting_threads();
+            if (options.directory) finish("deadlock", 0);
             fail("deadlock: every thread waits without a timeout");
         } else {
             NOW = MAX(NOW, NOW < options.until ? MIN(next, options.until) : next);

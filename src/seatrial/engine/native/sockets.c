@@ -1,4 +1,5 @@
 /* The calls that create, bind, connect, accept and close sockets. Unix and netlink sockets are left to the kernel. */
+#include "command.h"
 #include "network.h"
 
 #include <linux/netlink.h>
@@ -159,8 +160,16 @@ static long connect_descriptor(Thread *t, int fd) {
     return 0;
 }
 
+static long connect_and_note(Thread *t, int fd) {
+    const Socket *socket = socket_of(fd);
+    long result = connect_descriptor(t, fd);
+    if (socket || result == -ENOENT || result == -EACCES || result == -ECONNREFUSED)
+        note_contact(t, socket ? socket->type : SOCK_STREAM, t->call.args[1], t->call.args[2]);
+    return result;
+}
+
 long call_connect(Thread *t) {
-    return with_descriptor(t, connect_descriptor);
+    return with_descriptor(t, connect_and_note);
 }
 
 static long accept_inet(Thread *t, Socket *listener, int fd) {

@@ -108,6 +108,21 @@ static int step_through(Thread *t, u64 limit) {
     return stop;
 }
 
+/* Execute the thread's next instruction. Return false if it cannot be executed alone. */
+bool step_instruction(Thread *t) {
+    Regs regs;
+    if (!get_registers(t->tid, &regs) || !is_steppable(t, PC(regs))) return false;
+    if (emulate_step(t, &regs)) return true;
+    u64 mask = allow_only_faults(t);
+    int stop;
+    do {
+        ptrace(PTRACE_SINGLESTEP, t->tid, 0, 0);
+        stop = next_stop(t, false);
+    } while (stop >> 8 == PTRACE_EVENT_STOP); /* The interrupt of a probe can arrive late. */
+    swap_signal_mask(t, mask);
+    return stop == SIGTRAP; /* A fault recurs when the thread continues. */
+}
+
 /* Examine a thread that is overdue. Return SPINNING, a stop that the caller must handle, or 0 if it makes progress.
  *
  * Most such threads only compute, and stepping is slow. So the probes become rarer, and longer, as `ticks` grows. */

@@ -43,10 +43,17 @@ static bool report_thread(const Thread *t, const Modules *modules, const char *o
     if (!t->in_call) get_registers(t->tid, &regs);
     char frames[32 * FRAMES_MAX];
     bool has_frame_pointers = format_frames(t, modules, innermost_frame(&regs), frames);
-    bool is_blocked = t->in_call && t->call.deadline == NEVER && NOW >= t->call.began + BLOCKED_NS_MIN;
+    bool has_waited = NOW >= t->call.began + BLOCKED_NS_MIN || !strcmp(occasion, "end");
+    bool is_blocked = t->in_call && t->call.deadline == NEVER && has_waited;
     pid_t owner = is_blocked ? lock_owner(t) : 0;
     report("stack %s %d %lu %d %d %d%s", occasion, t->process->node, NOW, t->tid, is_blocked, owner, frames);
     return has_frame_pointers;
+}
+
+void report_stack_of(const Thread *t, const char *occasion) {
+    Modules modules = {0};
+    if (t->process->code) modules = list_modules(t);
+    report_thread(t, &modules, occasion);
 }
 
 /* Return the frames of a thread that is in a call. The caller frees them. */

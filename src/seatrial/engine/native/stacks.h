@@ -33,5 +33,6 @@ Unwound unwind(const Thread *t, const Modules *modules, Registers *frame);
 
 /* stacks.c */
 void report_stacks(const char *occasion);
+void report_stack_of(const Thread *t, const char *occasion);
 char *stack_of(const Thread *t);
 void report_fatal_signal(const Thread *t, int signal);

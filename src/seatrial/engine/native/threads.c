@@ -48,7 +48,7 @@ const char *program_name(const Thread *t) {
 void note_exit(pid_t tid, int status) {
     Thread *t = find_thread(tid);
     if (t) t->dead = any_died = true;
-    if (tid == root) finish("exited", WIFEXITED(status) ? WEXITSTATUS(status) : 128 + WTERMSIG(status));
+    if (tid == root) finish_with(status);
 }
 
 /* The kernel would also end the remaining processes when the engine exits, but it would discard their CPU time. */

@@ -1,4 +1,5 @@
 /* Reads and writes. The engine performs them on a duplicate of the descriptor, without blocking. */
+#include "command.h"
 #include "network.h"
 #include "portable.h"
 
@@ -100,6 +101,7 @@ static long send_udp(Thread *t, Transfer *x, const char *data, size_t size) {
     if (x->name) {
         TRY(peek_address(t, socket, x->name, x->name_size, &target));
         if (!target.port) return -EINVAL;
+        note_contact(t, SOCK_DGRAM, x->name, x->name_size);
         TRY(route(t, socket, &target));
     } else if (!socket->connected) {
         return -EDESTADDRREQ;
@@ -204,7 +206,9 @@ static long on_file(Thread *t, Transfer *x, char *data, size_t size) {
     if (!x->writing) return or_error(preadv2(x->fd, &whole, 1, offset_of(x), x->options));
     long done = write_to_file(t, x->fd, whole, offset_of(x), x->options);
     bool is_output = x->status.st_dev == private_device && x->status.st_ino == output_inode;
-    if (done > 0 && is_output) mirror_output(data, done);
+    if (done <= 0 || (!is_output && !is_error_output(&x->status))) return done;
+    note_output(done, !is_output);
+    mirror_output(data, done);
     return done;
 }
 

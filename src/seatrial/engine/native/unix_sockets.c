@@ -1,4 +1,5 @@
 /* The programs' own Unix sockets. The kernel carries their data, but they must not block or lead to the host. */
+#include "command.h"
 #include "network.h"
 
 #define BACKLOG_RETRY_NS MILLISECOND
@@ -18,7 +19,7 @@ long check_unix_address(Thread *t, u64 address, socklen_t size) {
     u64 path = SCRATCH_ADDRESS + (lookup.name.sun_path - (char *)&lookup);
     TRY(native_as(t, SYS_newfstatat, AT_FDCWD, path, SCRATCH_ADDRESS, 0));
     memcpy(&lookup.status, shared->scratch, sizeof lookup.status);
-    if (lookup.status.st_dev == private_device || !S_ISSOCK(lookup.status.st_mode)) return 0;
+    if (is_private(&lookup.status) || !S_ISSOCK(lookup.status.st_mode)) return 0;
     return refuse(t, "a Unix socket of the host", -EACCES);
 }
 

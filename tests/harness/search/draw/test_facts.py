@@ -7,11 +7,11 @@ from msgspec import structs
 from tests.harness.search.simulated import SimulatedPool, search_in
 
 from seatrial.checkers.problems import Signature
-from seatrial.engine.departures import ENGINE
 from seatrial.env import Rng
 from seatrial.harness.output.report.summary import CheckerSummary, RunSummary
 from seatrial.harness.search.draw.facts import Facts
 from seatrial.harness.search.findings.item_outcome import ItemOutcome, ItemState
+from seatrial.harness.trial.judge.departures import ENGINE
 from seatrial.harness.trial.runners.finished import Finished
 from seatrial.harness.trial.settings.facts import Fact, Topic
 from seatrial.harness.trial.settings.model import Trial

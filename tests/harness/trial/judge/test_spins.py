@@ -5,8 +5,9 @@ from tests.harness.trial.judge.records import SECOND
 
 from seatrial.assumptions import Edition
 from seatrial.checkers.base import Evidence
-from seatrial.engine.loops import Loop, verdict_of_loops
+from seatrial.engine.loops import Loop
 from seatrial.harness.trial.judge.checking import Checks, judge
+from seatrial.harness.trial.judge.loops import verdict_of_loops
 from seatrial.harness.trial.judge.run_record import EnvironmentRecord, Observations, RunRecord
 from seatrial.history import History, Op, OpType
 

@@ -4,8 +4,9 @@ import pytest
 
 from seatrial.checkers.base import Anomaly, Validity, Verdict
 from seatrial.checkers.problems import Doubt, DoubtKind
-from seatrial.engine.departures import ENGINE, Departures
+from seatrial.engine.departures import Departures
 from seatrial.harness.output.report.summary import RunSummary
+from seatrial.harness.trial.judge.departures import ENGINE, review
 from seatrial.harness.trial.judge.result import Result
 from seatrial.harness.trial.runners.pace import why_unsuited
 from seatrial.history import History
@@ -25,7 +26,7 @@ REFUSAL = Departures(refused=["sendto with MSG_OOB"])
     ],
 )
 def test_a_checked_run(departures, verdict, reason):
-    doubts = Result.of(departures.review([verdict]), History([])).doubts
+    doubts = Result.of(review(departures, [verdict]), History([])).doubts
     assert why_unsuited(RunSummary(doubts=tuple(doubts))) == reason
 
 

@@ -10,7 +10,6 @@ import msgspec
 
 from seatrial.checkers.problems import Doubt, DoubtKind, Harm, Problem
 from seatrial.engine.coverage import Coverage
-from seatrial.engine.departures import ENGINE
 from seatrial.harness.cluster.logs import LINE_MAX, message_of
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.output.log_lines import (
@@ -25,6 +24,7 @@ from seatrial.harness.output.report.summary import RunSummary, Story
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.search.findings.effects import fatal_kinds, has_deposed_leader, majority_stops
 from seatrial.harness.search.findings.item_outcome import ItemOutcome
+from seatrial.harness.trial.judge.departures import ENGINE
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.history import FaultEvent, StatusSample
 

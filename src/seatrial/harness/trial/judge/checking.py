@@ -35,7 +35,6 @@ from seatrial.checkers.problems import (
 from seatrial.checkers.raft_invariants import RaftInvariants
 from seatrial.checkers.replica_equality import ReplicaEquality
 from seatrial.checkers.stops import Stop, StopKind
-from seatrial.engine.departures import ENGINE
 from seatrial.frames import LOCK, Waiters
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.cluster.errors import NodeExited
@@ -49,6 +48,7 @@ from seatrial.harness.trial.judge.cross_check import (
     find_failed_undos,
 )
 from seatrial.harness.trial.judge.dead_threads import under_edition
+from seatrial.harness.trial.judge.departures import ENGINE, review
 from seatrial.harness.trial.judge.established import account_of_maintenance, established_by
 from seatrial.harness.trial.judge.io_errors import with_advice_on_io_errors
 from seatrial.harness.trial.judge.large_values import (
@@ -146,7 +146,7 @@ def judge(record: RunRecord, checks: Checks) -> Result:
     if observed.host_warning and merge(verdicts) is Validity.UNKNOWN:
         verdicts.append(Verdict(checker=HOST, validity=Validity.UNKNOWN, reason=observed.host_warning))
     # If the engine refused a syscall, it may have caused the violations, so `review` turns INVALID into UNKNOWN.
-    result = _result_of(observed.environment.departures.review(verdicts), assessment, record)
+    result = _result_of(review(observed.environment.departures, verdicts), assessment, record)
     result = result.with_warnings(problem_of(anomaly, evidence.history) for anomaly in warnings)
     result = with_causes(result, stops, [verdict.checker for verdict in history_verdicts])
     accounts: list[Count | Omission] = [*result.not_tested, *skipped, *established_by(evidence)]

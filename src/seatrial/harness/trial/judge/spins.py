@@ -10,7 +10,7 @@ from seatrial.assumptions import Assumption, Check, Edition
 from seatrial.checkers.access import access_of
 from seatrial.checkers.base import Anomaly, Evidence, Validity, Verdict
 from seatrial.checkers.problems import Harm
-from seatrial.engine.loops import CHECKER, SPINNING
+from seatrial.harness.trial.judge.loops import CHECKER, SPINNING
 from seatrial.harness.trial.judge.result import defects_of, signature_of
 from seatrial.harness.trial.judge.run_record import RunRecord
 from seatrial.history import OpType

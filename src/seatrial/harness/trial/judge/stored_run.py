@@ -18,13 +18,13 @@ from seatrial.checkers.problems import Doubt, DoubtKind
 from seatrial.checkers.registry import by_model
 from seatrial.checkers.stops import Stop, StopKind
 from seatrial.checkers.weak_registers import REGISTER_LEVELS
-from seatrial.engine import departures
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.drivers import registry as systems
 from seatrial.harness.output import assertion_files
 from seatrial.harness.output.report.loading import read_records
 from seatrial.harness.output.report.summary import CheckerSummary, RunSummary, load_summary
 from seatrial.harness.output.rundir import RunDirectory
+from seatrial.harness.trial.judge import departures
 from seatrial.harness.trial.judge.checking import Checks, judge
 from seatrial.harness.trial.judge.conditions import ASSUMPTIONS, Claims
 from seatrial.harness.trial.judge.result import Result, signature_of

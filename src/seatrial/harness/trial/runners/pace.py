@@ -11,8 +11,8 @@ from contextlib import suppress
 import psutil
 
 from seatrial.checkers.problems import DoubtKind
-from seatrial.engine.departures import ENGINE
 from seatrial.harness.output.report.summary import RunSummary
+from seatrial.harness.trial.judge.departures import ENGINE
 
 
 def why_unsuited(summary: RunSummary) -> str:

@@ -27,13 +27,13 @@ from msgspec.structs import asdict, replace
 from seatrial.checkers.operations import Operations
 from seatrial.engine.bundle import Bundle
 from seatrial.engine.coverage import Coverage
-from seatrial.engine.departures import ENGINE
 from seatrial.env import RealClock
 from seatrial.exit_status import EXIT_STATUS, INTERRUPTED, print_error
 from seatrial.harness.environments.local.footprint import Footprint
 from seatrial.harness.output.report.console import Console, Progress
 from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.output.rundir import RunDirectory
+from seatrial.harness.trial.judge.departures import ENGINE
 from seatrial.harness.trial.judge.stored_run import check_run
 from seatrial.harness.trial.judge.verdict import relocate, write
 from seatrial.harness.trial.live.phases import EngineFailed

@@ -21,10 +21,10 @@ from seatrial.engine.blocks.functions import Origin
 from seatrial.engine.blocks.sources import Location, Sources
 from seatrial.engine.coverage import Block, Coverage, Hold, ProgramCoverage
 from seatrial.engine.execution import ErrorExit
-from seatrial.engine.loops import Place as Place
 from seatrial.harness.output.explain.hangs import HANG_NS, first_hung_request
 from seatrial.harness.output.report.summary import AnomalySummary, Explanation, RunSummary, Step, load_summary
 from seatrial.harness.output.rundir import RunDirectory
+from seatrial.harness.trial.judge.loops import Place as Place
 from seatrial.harness.trial.judge.run_record import Observations
 from seatrial.history import History, Json, Op
 

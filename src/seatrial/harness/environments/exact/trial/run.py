@@ -30,7 +30,6 @@ from seatrial.engine import messages
 from seatrial.engine.bundle import Bundle, can_trap_cpuid
 from seatrial.engine.coverage import Block, Coverage
 from seatrial.engine.execution import SPIN_S, WORK_DIRECTORY, ErrorExit, Execution, Settings
-from seatrial.engine.loops import endless, verdict_of_loops
 from seatrial.engine.recording import Recording
 from seatrial.engine.stacks import Occasion, Symbols, crashed_frame, waiters_of
 from seatrial.engine.template import templates
@@ -57,6 +56,7 @@ from seatrial.harness.output.report.html import render
 from seatrial.harness.output.report.life import Life
 from seatrial.harness.output.report.summary import RunSummary, load_summary
 from seatrial.harness.output.rundir import RunDirectory, settle_client_log, writing
+from seatrial.harness.trial.judge.loops import endless, verdict_of_loops
 from seatrial.harness.trial.judge.run_record import EnvironmentRecord, load_crashes
 from seatrial.harness.trial.judge.verdict import amended, write_with_report
 from seatrial.harness.trial.live.phases import Collected, CouldNotRun, EngineFailed

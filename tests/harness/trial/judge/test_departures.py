@@ -4,6 +4,7 @@ import pytest
 
 from seatrial.checkers.base import Anomaly, Validity, Verdict, merge
 from seatrial.engine.departures import Departures
+from seatrial.harness.trial.judge.departures import review
 
 PASSED = Verdict(checker="kv", validity=Validity.VALID)
 UNDECIDED = Verdict(checker="set", validity=Validity.UNKNOWN, reason="no write succeeded")
@@ -11,19 +12,19 @@ FAILED = Verdict(checker="set", validity=Validity.INVALID, anomalies=(Anomaly(na
 
 
 def test_a_valid_run_and_a_run_without_departures_are_unchanged():
-    assert Departures(["sendto with MSG_OOB"], ["splice"]).review([PASSED]) == [PASSED]
-    assert Departures().review([FAILED]) == [FAILED]
+    assert review(Departures(["sendto with MSG_OOB"], ["splice"]), [PASSED]) == [PASSED]
+    assert review(Departures(), [FAILED]) == [FAILED]
 
 
 @pytest.mark.parametrize("verdict", [UNDECIDED, FAILED])
 def test_an_optional_feature_is_named_but_excuses_nothing(verdict):
-    kept, remark = Departures(absent=["splice"]).review([verdict])
+    kept, remark = review(Departures(absent=["splice"]), [verdict])
     assert kept == verdict
     assert "lacks splice" in remark.reason
 
 
 def test_a_violation_after_a_refusal_is_unknown():
-    passed, excused, remark = Departures(refused=["sendto with MSG_OOB"]).review([PASSED, FAILED])
+    passed, excused, remark = review(Departures(refused=["sendto with MSG_OOB"]), [PASSED, FAILED])
     assert passed == PASSED
     assert merge([excused, remark]) is Validity.UNKNOWN
     assert "lost-write" in excused.reason

@@ -1,0 +1,10 @@
+"""What a table says about each block. `native/blocks.h` has the same numbers."""
+
+from enum import IntFlag
+
+
+class Trait(IntFlag):
+    NEAR_SYNC = 1
+    OWN_CODE = 2
+    EMULATED = 4
+    PAUSE = 8

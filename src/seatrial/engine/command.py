@@ -1,0 +1,257 @@
+"""Runs a user's command, such as a test, under a schedule. It sees what it would see natively, but changes nothing."""
+
+from __future__ import annotations
+
+import fnmatch
+import os
+import re
+import shutil
+import tempfile
+import threading
+import time
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass, field, replace
+from enum import StrEnum
+from itertools import pairwise
+from pathlib import Path
+from typing import Any, Final, Self
+
+import msgspec
+
+from seatrial.engine import contacts, layers
+from seatrial.engine.blocks.cache import disassembling, table_directory
+from seatrial.engine.execution import Execution, Settings, execute_until, host_mounts, mounts_in_order
+from seatrial.engine.schedules import Hold, Schedule
+
+NOT_FOUND: Final = 127
+NOT_EXECUTABLE: Final = 126
+WILDCARD: Final = re.compile(r"[*?[]")
+
+
+class Command(msgspec.Struct, frozen=True, kw_only=True):
+    """A program with its surroundings. All of these are part of an execution.
+
+    Attributes:
+        date_ns: The wall clock at the start.
+        writable: Directories that it can write to, besides `layers.usual_directories`.
+        limit_s: The virtual time after which it is stopped.
+        spin_s: The CPU time after which a thread that makes no system call ends the run.
+    """
+
+    arguments: tuple[str, ...]
+    directory: str
+    environment: dict[str, str]
+    date_ns: int
+    writable: tuple[str, ...] = ()
+    limit_s: float = 3600
+    spin_s: int = 10
+    user: int = msgspec.field(default_factory=os.geteuid)
+    group: int = msgspec.field(default_factory=os.getegid)
+
+    @classmethod
+    def here(cls, arguments: Sequence[str], **changes: Any) -> Self:
+        """Return a command with the directory and the environment of this process, and today's date."""
+        usual = {"directory": str(Path.cwd()), "environment": dict(os.environ), "date_ns": time.time_ns()}
+        return cls(arguments=tuple(arguments), **usual | changes)
+
+    def program(self) -> str | None:
+        """Return the path that a shell would execute, or None if there is no such file."""
+        name = self.arguments[0]
+        if "/" in name:
+            path = Path(self.directory, name)
+            return str(path) if path.exists() else None
+        search = [str(Path(self.directory, entry)) for entry in os.get_exec_path(self.environment)]
+        return shutil.which(name, path=os.pathsep.join(search))
+
+
+class Ending(StrEnum):
+    EXITED = "exited"
+    DEADLOCK = "deadlock"  # Every thread waits without a timeout.
+    TIMEOUT = "timeout"
+    LIMIT = "limit"  # The engine could not go on.
+    CANCELLED = "cancelled"
+
+
+_ENDINGS: Final = {
+    "exited": Ending.EXITED,
+    "deadlock": Ending.DEADLOCK,
+    "until": Ending.TIMEOUT,
+    "failed": Ending.LIMIT,
+    "interrupted": Ending.CANCELLED,
+}
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Outcome:
+    """What happened in one run.
+
+    Attributes:
+        status: The exit status, or the negated signal that ended the command.
+        output: Both streams, in the order of their writes.
+        holds: Those that took place, in that order.
+        contacts: The services that it tried to reach, on this host or on others.
+    """
+
+    ending: Ending
+    status: int = 0
+    output: bytes = b""
+    stdout: bytes = b""
+    stderr: bytes = b""
+    holds: tuple[Hold, ...] = ()
+    contacts: tuple[str, ...] = ()
+    execution: Execution = field(default_factory=Execution, repr=False)
+
+    @classmethod
+    def of(cls, execution: Execution, schedule: Schedule, output: bytes) -> Self:
+        pieces = [output[start:end] for start, end in pairwise([0, *execution.stream_changes, len(output)])]
+        return cls(
+            ending=_ENDINGS[execution.ending],
+            status=-execution.signal or execution.status,
+            output=output,
+            stdout=b"".join(pieces[::2]),
+            stderr=b"".join(pieces[1::2]),
+            holds=tuple(schedule.holds[held.number] for held in execution.held),
+            contacts=contacts.services(execution.contacts),
+            execution=execution,
+        )
+
+    @property
+    def limit(self) -> str:
+        """The reason for `Ending.LIMIT`."""
+        return self.execution.failure
+
+    @property
+    def refused(self) -> list[str]:
+        """The calls that Linux would have carried out. The command is not to blame for a failure after one."""
+        return self.execution.departures.refused
+
+    @property
+    def absent(self) -> list[str]:
+        """The features that the command had to do without, as on some hosts."""
+        return self.execution.departures.absent
+
+    @property
+    def elapsed_ns(self) -> int:
+        return self.execution.elapsed_ns
+
+    @property
+    def digest(self) -> str:
+        return self.execution.digest
+
+
+def settings_of(command: Command, schedule: Schedule, program: str) -> Settings:
+    """Return the settings of a run, apart from its files."""
+    return Settings(
+        seed=schedule.seed,
+        environment=command.environment,
+        directory=Path(os.path.realpath(command.directory)),
+        program=Path(program),
+        date_ns=command.date_ns,
+        user=command.user,
+        group=command.group,
+        until_ns=int(command.limit_s * 1e9),
+        spin_s=command.spin_s,
+        holds=[hold.encode() for hold in schedule.holds],
+        surveys=schedule.surveys,
+        omits_paths=True,
+    )
+
+
+@contextmanager
+def on_this_host(command: Command, settings: Settings) -> Iterator[Settings]:
+    """Yield the settings with this host's files, and with a disassembler for its programs."""
+    tables = table_directory().resolve()
+    tables.mkdir(parents=True, exist_ok=True)
+    wanted = [*layers.usual_directories(str(settings.directory), command.environment), *command.writable]
+    mentioned = "\0".join([str(settings.program), *command.arguments, *command.environment.values()])
+    with layers.writable(wanted, mentioned) as layout, disassembling() as channel:
+        # The tables have a mount of their own, because an overlay would not show those that are written later.
+        mounts = host_mounts([]) | layout.read_only | layout.layers | {str(tables): tables}
+        mounts = {path: mounts[path] for path in sorted(mounts)}
+        yield replace(settings, mounts=mounts, layers=frozenset(layout.layers), tables=tables, disassembler=channel)
+
+
+def run(
+    command: Command, schedule: Schedule, *, keep: Sequence[str] = (), cancel: threading.Event | None = None
+) -> Outcome:
+    """Run a command under a schedule. Raises CannotRunHere.
+
+    Args:
+        keep: Files and directories, or patterns for them. What the run writes there is copied to the host.
+        cancel: An event that ends the run.
+    """
+    program = command.program()
+    if failure := cannot_start(command, program):
+        return failure
+    with on_this_host(command, settings_of(command, schedule, str(program))) as settings:
+        if not keep:
+            return run_with(command, schedule, settings, cancel=cancel)
+        with tempfile.TemporaryDirectory(prefix="seatrial-changes-") as changes:
+            outcome = run_with(command, schedule, replace(settings, files_out=Path(changes)), cancel=cancel)
+            _keep(Path(changes), mounts_in_order(settings), keep)
+            return outcome
+
+
+def run_with(
+    command: Command,
+    schedule: Schedule,
+    settings: Settings,
+    *,
+    cancel: threading.Event | None = None,
+    engine: Path | None = None,
+) -> Outcome:
+    """Run a command with complete settings."""
+    execution, output, _ = execute_until(command.arguments, settings, cancel.is_set if cancel else bool, engine)
+    for path, reason in execution.read_only.items():
+        is_needed = path in layers.TEMPORARY or Path(str(settings.directory)).is_relative_to(path)
+        departures = execution.departures.refused if is_needed else execution.departures.absent
+        departures.append(f"writes to {path}, on which Linux mounts no overlay ({reason})")
+    return Outcome.of(execution, schedule, output)
+
+
+def run_natively(command: Command, *, timeout_s: float, cancel: threading.Event | None = None) -> Outcome:
+    """Run a command in the same sandbox, but with Linux's own scheduler and clocks. Raises CannotRunHere."""
+    program = command.program()
+    if failure := cannot_start(command, program):
+        return failure
+    deadline = time.monotonic() + timeout_s
+
+    def is_cancelled() -> bool:
+        return cancel is not None and cancel.is_set()
+
+    with on_this_host(command, settings_of(command, Schedule(0), str(program))) as settings:
+        execution, stdout, stderr = execute_until(
+            command.arguments,
+            replace(settings, is_unscheduled=True),
+            lambda: is_cancelled() or time.monotonic() > deadline,
+        )
+    if execution.ending == "interrupted" and not is_cancelled():
+        execution.ending = "until"
+    execution.stream_changes = [len(stdout)]
+    return Outcome.of(execution, Schedule(0), stdout + stderr)
+
+
+def cannot_start(command: Command, program: str | None) -> Outcome | None:
+    """Return what a shell would report if the program is missing or is not executable, and otherwise None."""
+    if program is None:
+        status, problem = NOT_FOUND, "command not found"
+    elif not Path(program).is_file() or not os.access(program, os.X_OK):
+        status, problem = NOT_EXECUTABLE, "not an executable file"
+    else:
+        return None
+    message = os.fsencode(f"{command.arguments[0]}: {problem}\n")
+    return Outcome(ending=Ending.EXITED, status=status, output=message, stderr=message)
+
+
+def _keep(changes: Path, mounts: Mapping[str, Path], wanted: Sequence[str]) -> None:
+    """Copy files to the host. The engine has put those of each layer into a directory with its mount's number."""
+    patterns = [each for each in wanted if WILDCARD.search(each)]
+    roots = [Path(os.path.realpath(each)) for each in wanted]
+    for number, mount in enumerate(mounts):
+        for file in (changes / str(number)).rglob("*"):
+            path = mount / file.relative_to(changes / str(number))
+            matches = any(fnmatch.fnmatchcase(str(path), pattern) for pattern in patterns)
+            if file.is_file() and not file.is_symlink() and (matches or any(map(path.is_relative_to, roots))):
+                path.parent.mkdir(parents=True, exist_ok=True)
+                shutil.copyfile(file, path)

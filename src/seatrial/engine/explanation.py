@@ -1,0 +1,106 @@
+"""Gives the source lines at which the threads of a command were held, were stuck, or crashed."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable
+from functools import cached_property
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from seatrial.engine.command import Ending, Outcome
+from seatrial.engine.schedules import Hold, Where
+from seatrial.engine.stacks import Occasion, Symbols, crashed_frame
+from seatrial.frames import LOCK, Frame
+
+COMMAND_NODE: Final = 1
+FRAMES_KEPT: Final = 8
+
+
+def _name(frame: Frame) -> str:
+    return frame.location if frame.file else frame.function
+
+
+class HeldAt(NamedTuple):
+    """A hold, with the innermost frame of the program's own code. An interpreted program has no frames."""
+
+    hold: Hold
+    frame: Frame | None
+
+    @property
+    def call(self) -> str:
+        return "" if self.hold.place.where is Where.BLOCK else self.hold.place.name
+
+    @property
+    def text(self) -> str:
+        if not self.call:
+            return f"at {_name(self.frame)}" if self.frame else "in a library"
+        when = self.hold.place.where.value
+        return (
+            f"{when} its call of {self.call} at {_name(self.frame)}" if self.frame else f"{when} a call of {self.call}"
+        )
+
+
+class Stuck(NamedTuple):
+    """The threads or goroutines that were at one place when a run was ended.
+
+    Attributes:
+        frames: The calls in the program's own code, the innermost first.
+        waits_for: "a lock" or the like, or "" if that is not known.
+        call: The system call in which they were, or "".
+    """
+
+    frames: tuple[Frame, ...]
+    waits_for: str
+    call: str
+    count: int = 1  # type: ignore[assignment]
+
+    @property
+    def text(self) -> str:
+        subject = "a thread waits" if self.count == 1 else f"{self.count} threads wait"
+        what = f" for {self.waits_for}" if self.waits_for else f" in a call of {self.call}" if self.call else ""
+        calls = [f"{one.function} ({one.location})" if one.file else one.function for one in self.frames]
+        return subject + what + (f" in {', called from '.join(calls)}" if calls else "")
+
+
+class Explanation:
+    """The places of one run. `find_file` returns the file that the run saw at a path."""
+
+    def __init__(self, outcome: Outcome, find_file: Callable[[str], Path | None] = Path) -> None:
+        self._outcome = outcome
+        self._stacks = outcome.execution.stacks
+        self._symbols = Symbols(self._stacks, outcome.execution.coverage.programs, find_file)
+
+    @cached_property
+    def holds(self) -> list[HeldAt]:
+        threads = [self._symbols.thread_of(stack) for stack in self._stacks if stack.occasion is Occasion.HOLD]
+        pairs = zip(self._outcome.holds, threads, strict=True)
+        return [HeldAt(hold, next(iter(thread.frames), None)) for hold, thread in pairs]
+
+    @cached_property
+    def stuck(self) -> list[Stuck]:
+        """The threads at a deadlock or a timeout. Those that wait for a lock are first."""
+        if self._outcome.ending not in (Ending.DEADLOCK, Ending.TIMEOUT):
+            return []
+        calls = self._outcome.execution.waiting
+        threads = [self._symbols.thread_of(stack) for stack in self._stacks if stack.occasion is Occasion.END]
+        groups = Counter(
+            Stuck(thread.frames[:FRAMES_KEPT], thread.waits_for, calls.get(thread.stack.thread, ""))
+            for thread in threads
+            if thread.frames
+        )
+        # Beside the program's own threads, those of its runtime say nothing.
+        groups = groups or Counter(Stuck((), "", call) for call in calls.values())
+        counted = [group._replace(count=count) for group, count in groups.items()]
+        return sorted(counted, key=lambda group: (group.waits_for != LOCK, not group.waits_for))
+
+    @cached_property
+    def crash(self) -> Frame | None:
+        """The place at which the signal arose that ended the command."""
+        if self._outcome.status == 0:
+            return None
+        frames = (
+            crashed_frame(self._stacks, self._symbols, COMMAND_NODE, self._outcome.elapsed_ns, occasion)
+            for occasion in (Occasion.CAUSE, Occasion.SIGNAL)
+        )
+        return next(filter(None, frames), None)

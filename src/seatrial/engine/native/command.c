@@ -1,0 +1,124 @@
+/* What a command sees in place of a trial's fixed surroundings, and its run without the scheduler. */
+#include "command.h"
+#include "portable.h"
+#include "stacks.h"
+
+#define STOP_POLL_NS (50 * MILLISECOND)
+#define CANNOT_EXECUTE 126
+
+static ino_t errors_inode;
+
+static bool write_of(pid_t pid, const char *name, const char *text) {
+    char path[64];
+    snprintf(path, sizeof path, "/proc/%d/%s", pid, name);
+    int fd = open(path, O_WRONLY);
+    bool written = fd >= 0 && write(fd, text, strlen(text)) >= 0;
+    close(fd);
+    return written;
+}
+
+/* Give a process's new namespace all IDs that this one has. */
+static bool map_all(pid_t pid, const char *name) {
+    char own[1024], map[1024] = "";
+    if (!read_proc(getpid(), name, own, sizeof own)) return false;
+    unsigned first, count;
+    int used;
+    for (const char *line = own; sscanf(line, "%u %*u %u%n", &first, &count, &used) == 2; line += used)
+        snprintf(map + strlen(map), sizeof map - strlen(map), "%u %u %u\n", first, first, count);
+    return write_of(pid, name, map);
+}
+
+/* Root may write the files of other users, so it needs their IDs. Only a process outside can map those. */
+static pid_t start_mapper(int *gate) {
+    int ends[2];
+    MUST(!pipe(ends));
+    pid_t engine = getpid(), mapper = fork();
+    MUST(mapper >= 0);
+    if (!mapper) {
+        char go;
+        close(ends[1]);
+        _exit(read(ends[0], &go, 1) != 1 || !map_all(engine, "gid_map") || !map_all(engine, "uid_map"));
+    }
+    close(ends[0]);
+    *gate = ends[1];
+    return mapper;
+}
+
+void enter_namespaces_as_user(int namespaces) {
+    char users[64], groups[64];
+    snprintf(users, sizeof users, "%lu %u 1", options.user, geteuid());
+    snprintf(groups, sizeof groups, "%lu %u 1", options.group, getegid());
+    int gate, status = 1;
+    pid_t mapper = !geteuid() && !options.user ? start_mapper(&gate) : 0;
+    require(!unshare(namespaces), "create namespaces");
+    if (mapper) MUST(write(gate, "", 1) == 1 && !close(gate) && waitpid(mapper, &status, 0) == mapper);
+    if (!status) return;
+    if (write_of(getpid(), "setgroups", "deny")) write_of(getpid(), "gid_map", groups); /* Unless the mapper did. */
+    require(write_of(getpid(), "uid_map", users), "map the user into a namespace");
+}
+
+/* Called in the finished sandbox. */
+void prepare_command(void) {
+    struct stat status;
+    MUST(!mknod(ERRORS_FILE, S_IFREG | 0644, 0) && !stat(ERRORS_FILE, &status));
+    errors_inode = status.st_ino;
+    if (chdir(options.directory)) fail("cannot enter %s: %s", options.directory, strerror(errno));
+    note_path("named", options.directory);
+    for (int node = 0; node <= COMMAND_NODE; node++) skew_clock(node, options.date - EPOCH - UPTIME, 0);
+}
+
+/* Called in the first process. As in a shell, it leads a process group but no session. */
+bool become_command(void) {
+    return !setpgid(0, 0) && dup2(open(ERRORS_FILE, O_WRONLY | O_APPEND), 2) == 2;
+}
+
+bool is_error_output(const struct stat *status) {
+    return options.directory && status->st_dev == private_device && status->st_ino == errors_inode;
+}
+
+/* Both streams reach the caller as one. Report the position at which the other one takes over. */
+void note_output(size_t size, bool is_error) {
+    static u64 position;
+    static bool was_error;
+    if (is_error != was_error) report("stream %lu", position);
+    was_error = is_error;
+    position += size;
+}
+
+/* Called when a run ends while its threads are still there. */
+void report_waiting_threads(void) {
+    report_stacks("end");
+    EACH_THREAD(t) {
+        if (!t->dead && !t->retired && t->in_call) report("waiting %d %s", t->tid, call_name(t->call.number));
+    }
+}
+
+static _Noreturn void become_unscheduled(void) {
+    sigset_t none;
+    sigemptyset(&none);
+    for (int number = 1; number < NSIG; number++) signal(number, SIG_DFL);
+    if (!sigprocmask(SIG_SETMASK, &none, NULL) && !setpgid(0, 0) && !syscall(SYS_close_range, 3, ~0u, 0))
+        execv(options.program, options.command);
+    dprintf(2, "cannot execute %s: %s\n", options.program, strerror(errno));
+    _exit(CANNOT_EXECUTE);
+}
+
+/* Run the command in the sandbox with Linux's own scheduler, clocks and network. */
+_Noreturn void run_unscheduled(void) {
+    sigset_t exits;
+    sigemptyset(&exits);
+    sigaddset(&exits, SIGCHLD);
+    MUST(!sigprocmask(SIG_BLOCK, &exits, NULL));
+    if (!mkdir("/dev/pts", 0755) && !syscall(SYS_mount, "devpts", "/dev/pts", "devpts", 0, "ptmxmode=666"))
+        MUST(!symlink("pts/ptmx", "/dev/ptmx"));
+    pid_t command = fork();
+    MUST(command >= 0);
+    if (!command) become_unscheduled();
+    while (!stop_requested) {
+        int status;
+        pid_t ended = waitpid(-1, &status, WNOHANG);
+        if (ended == command) finish_with(status);
+        if (ended <= 0) sigtimedwait(&exits, NULL, &(struct timespec){0, STOP_POLL_NS});
+    }
+    finish("interrupted", 0);
+}

@@ -1,0 +1,43 @@
+/* A run of a user's command, as opposed to a harness with its nodes. `options.directory` is set in such a run.
+ *
+ * The command is node 1. It has the user's identity, directory and date, and its writes go to layers that are
+ * discarded. Its threads are held only where the caller has planned it.
+ */
+#pragma once
+#include "engine.h"
+
+#define COMMAND_NODE 1
+#define COMMAND_CPUS 4 /* Go runs this many goroutines at once, so three of them can be held. */
+#define CHANGES_DIRECTORY "/seatrial/changes"
+#define ERRORS_FILE "/seatrial/errors"
+
+struct Block;
+struct Program;
+
+/* command.c */
+void enter_namespaces_as_user(int namespaces);
+void prepare_command(void);
+bool become_command(void);
+bool is_error_output(const struct stat *status);
+void note_output(size_t size, bool is_error);
+void report_waiting_threads(void);
+_Noreturn void run_unscheduled(void);
+
+/* contacts.c */
+void note_bound_port(int type, uint16_t port);
+void note_contact(const Thread *t, int type, u64 address, socklen_t size);
+void report_contacts(void);
+
+/* layers.c */
+bool mount_layer(int lower, const char *path, size_t number);
+bool is_in_layer(const struct stat *status);
+
+/* planned_holds.c */
+bool add_planned_hold(const char *text);
+void plan_blocks(struct Program *program, u64 hash);
+void wake_dormant_blocks(const Thread *t);
+bool visit_planned_block(Thread *t, struct Block *block);
+bool hold_at_call(Thread *t, bool has_returned);
+bool advance_without_waiting(void);
+void stop_at_chosen_hold(void);
+void report_visits(void);

@@ -1,0 +1,57 @@
+import pytest
+from msgspec.structs import replace
+from tests.engine.short_races import build, command_of, first_failure, has_failed, line_of, schedules
+
+from seatrial.engine.command import run
+from seatrial.engine.explanation import Explanation
+from seatrial.engine.schedules import Hold, Place, Planner, Schedule, Where
+
+pytestmark = pytest.mark.full
+
+
+@pytest.mark.parametrize("case", ["gap", "third_round", "inversion", "withdrawal"])
+def test_a_race_that_needs_a_hold_is_found_and_its_holds_repeat_it(races, case):
+    command = command_of(races, case)
+    schedule, outcome = first_failure(command)
+    assert not has_failed(run(command, Schedule(schedule.seed)))
+    again = run(command, Schedule(schedule.seed, outcome.holds))
+    assert (again.digest, again.holds, again.ending) == (outcome.digest, outcome.holds, outcome.ending)
+
+
+def test_neither_a_survey_nor_a_hold_that_is_not_reached_changes_a_run(races):
+    command = command_of(races, "third_round")
+    for schedule, outcome in schedules(command, 12):
+        late = tuple(replace(hold, visit=1000) for hold in schedule.holds)
+        other = run(command, Schedule(schedule.seed, outcome.holds + late, surveys=not schedule.surveys))
+        assert (other.digest, other.holds) == (outcome.digest, outcome.holds)
+
+
+def test_only_a_slow_hold_lets_a_timeout_expire(races):
+    command = command_of(races, "deadline")
+    outcomes = [outcome for _, outcome in schedules(command, 60)]
+    assert sum(len(outcome.holds) for outcome in outcomes) > 30
+    assert not any(map(has_failed, outcomes))
+    _, outcome = first_failure(command, planner=Planner(1, slow=True))
+    assert sum(hold.duration_ns for hold in outcome.holds) > 3_000_000
+
+
+def test_a_thread_is_held_before_and_after_a_call(races):
+    command = command_of(races, "ticker", limit_s=30)
+    for where in (Where.BEFORE_CALL, Where.AFTER_CALL):
+        hold = Hold(Place(where, "clock_nanosleep"), 1, 10 * 10**9, is_slow=True)
+        outcome = run(command, Schedule(1, (hold,)))
+        assert outcome.execution.call_visits["clock_nanosleep"] == 30 + 20
+        line = line_of("the endless wait")
+        assert Explanation(outcome).holds[0].text == f"{where} its call of clock_nanosleep at short_races.c:{line}"
+
+
+def test_a_rebuilt_program_is_held_near_the_line_of_an_earlier_hold(races, tmp_path):
+    _, outcome = first_failure(command_of(races, "gap"))
+    held = next(held for held in Explanation(outcome).holds if held.frame and held.frame.function == "add")
+    for flags, is_buggy in ((["-fstack-protector-all"], True), (["-DFIXED"], False)):
+        command, planner = command_of(build(tmp_path, *flags), "gap"), Planner(2)
+        planner.learn(run(command, planner.next()))
+        outcomes = [run(command, planner.near(held.frame, held.hold)) for _ in range(15)]
+        assert {each.frame.function for outcome in outcomes for each in Explanation(outcome).holds} == {"add"}
+        assert any(map(has_failed, outcomes)) == is_buggy
+        assert planner.near(held.frame._replace(function="removed"), held.hold) is None
