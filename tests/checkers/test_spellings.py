@@ -129,6 +129,56 @@ def test_any_other_unknown_field_gets_a_warning(check, operations, validity):
     assert (verdict["validity"], verdict["warnings"]) == (validity, ["ignored the unknown field 'Mystery'"])
 
 
+def with_field(name, values, last_read, *, in_output):
+    """Return a put, a cas and a read, which have these values in a further field."""
+    history = after_put((CAS, {}), got(last_read))
+    for record, value in zip(history, values, strict=True):
+        if in_output:
+            record["Output"] = record["Output"] | {name: value}
+        else:
+            record |= record.pop("Input") | record.pop("Output") | {name: value}
+    return history
+
+
+@pytest.mark.parametrize("in_output", [False, True])
+@pytest.mark.parametrize(
+    ("name", "values"),
+    [
+        ("endpoint", ["east", "west", "east"]),
+        ("via", ["n1", "n2", "http://10.0.0.1:2379"]),
+        ("revision", [0, 1, 1]),
+        ("mod_revision", [1, 409, 410]),
+        ("peer", ["0", "1", "2"]),
+        ("took", [0.5, 1.0, 0.25]),
+        ("header", [{"raft_term": 7, "member": "8e9e05c52164694d"}] * 3),
+    ],
+)
+def test_a_field_whose_values_cannot_be_an_outcome_changes_no_verdict(check, name, values, in_output):
+    verdict = check(with_field(name, values, 2, in_output=in_output))
+    assert (verdict["validity"], verdict["warnings"]) == ("VALID", [f"ignored the unknown field '{name}'"])
+    assert check(with_field(name, values, 1, in_output=in_output))["validity"] == "INVALID"
+
+
+@pytest.mark.parametrize("in_output", [False, True])
+@pytest.mark.parametrize(
+    ("name", "values", "if_sound"),
+    [
+        ("rows", [1, 0, 1], "UNKNOWN"),
+        ("http", [200, 412, 200], "UNKNOWN"),
+        ("code", [0, 22, 0], "UNKNOWN"),
+        ("reply", ["done", "PreconditionFailed", "done"], "UNKNOWN"),
+        ("prev", [0, 7, 2], "UNKNOWN"),
+        ("http", [200, 200, 200], "VALID"),
+        ("prev", [0, 1, 2], "VALID"),
+        ("zone", ["east", "west", "east"], "VALID"),
+    ],
+)
+def test_a_field_whose_values_could_be_the_outcome_is_doubted(check, name, values, if_sound, in_output):
+    assert check(with_field(name, values, 2, in_output=in_output))["validity"] == if_sound
+    verdict = check(with_field(name, values, 1, in_output=in_output))
+    assert verdict["validity"] == "UNKNOWN" and f"'{name}'" in verdict["reason"]
+
+
 @pytest.mark.parametrize(("operation", "read"), [((PUT_2, False), 1), ((CAS, 1), 2), ((CAS, {"Result": "lost"}), 2)])
 def test_a_result_without_a_clear_meaning_decides_nothing(check, operation, read):
     verdict = check(after_put(operation, got(read)))

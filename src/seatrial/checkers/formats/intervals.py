@@ -19,6 +19,7 @@ from seatrial.checkers.formats import spellings
 from seatrial.checkers.formats.decoding import UnreadableHistory
 from seatrial.checkers.formats.spellings import READS, RETURNED, WRITTEN, Doubt, Guess, first, flag
 from seatrial.checkers.formats.transaction_values import is_transaction
+from seatrial.checkers.formats.unknown_values import guesses_about
 from seatrial.history import Json
 
 _CALL: Final = ("call", "start", "invoke", "begin", "called", "started", "invoked")
@@ -53,7 +54,7 @@ class Interval(NamedTuple):
 
     Attributes:
         events: Its invocation, and its completion if the outcome is known.
-        ignored: Its unknown fields.
+        ignored: Its unknown fields, with their values.
         guesses: What had to be assumed about it.
         results: What a write returned, if that was read as a failure. It may be the previous value instead.
         has_null_error: Whether it has a field for an error, and null in it.
@@ -61,7 +62,7 @@ class Interval(NamedTuple):
     """
 
     events: list[dict[str, Json]]
-    ignored: list[str]
+    ignored: Mapping[str, Json]
     guesses: Sequence[Guess]
     results: Sequence[Json]
     has_null_error: bool
@@ -128,7 +129,7 @@ def read(record: dict[str, Json], line: int, is_stored: Callable[[Json, Json], b
         returned, remark = output, None
     envelope = None if returned == output or is_stored(key, output) else output
     of_record, of_input, of_output = _unknown(record), _unknown(given), _unknown(envelope)
-    ignored = [*of_record, *of_input, *of_output]
+    ignored = of_record | of_input | of_output
     lacks_value = value is None and f in spellings.WRITES and request.keys().isdisjoint(WRITTEN)
     guesses = [Guess(f, tuple(of_input), Doubt.VALUE)] if lacks_value and of_input else []
     common = {"f": f, "client": first(flat, *_CLIENT) or 0, "key": key, "node": flat.get("node")}
@@ -161,11 +162,10 @@ def read(record: dict[str, Json], line: int, is_stored: Callable[[Json, Json], b
     if f != "cas":
         if remark is False:  # A write may return false on success.
             suspects["result = false"] = remark
-        unclear = _unclear(f, suspects, returned, is_stated=outcome.is_stated)
-        guesses += [Guess(f, unclear)] if unclear else []
+        guesses += _guesses_about_other(f, suspects, returned, is_stated=outcome.is_stated)
     elif flag(response, spellings.SWAPPED) is None and remark is not True:
         result = first(_fields(output), *RETURNED) if remark is None else remark
-        guesses += filter(None, [_guess_about_cas(suspects, result, value, is_stated=outcome.is_stated)])
+        guesses += _guesses_about_cas(suspects, result, value, is_stated=outcome.is_stated)
     is_respelled = f in READS and returned not in (None, output, value) and first(response, *_USUAL_VALUE) is None
     return Interval(events, ignored, guesses, results, has_null_error, is_respelled)
 
@@ -182,14 +182,14 @@ def _may_be_value(f: str, value: Json, outcome: _Outcome) -> bool:
     return not value if f in READS and outcome.kind != "ok" else outcome.kind != "ok" or outcome.is_contradictory
 
 
-def _guess_about_cas(unknown: Mapping[str, Json], result: Json, arguments: Json, *, is_stated: bool) -> Guess | None:
-    """Return the guess that a `cas` needs if no field says whether it swapped."""
+def _guesses_about_cas(unknown: Mapping[str, Json], result: Json, arguments: Json, *, is_stated: bool) -> list[Guess]:
+    """Return the guesses that a `cas` needs if no field says whether it swapped."""
     if is_stated:
-        return spellings.guess_about_flags(unknown)
-    names = list(unknown)
+        return list(filter(None, [spellings.guess_about_flags(unknown)]))
+    guesses = guesses_about("cas", unknown, arguments)
     if not _is_echo(result, arguments):
-        names.append(f"result = {json.dumps(result, default=str):.40}")
-    return Guess("cas", tuple(names), is_decisive=True) if names else None
+        guesses.append(Guess("cas", (f"result = {json.dumps(result, default=str):.40}",), is_decisive=True))
+    return guesses
 
 
 def _arguments_of_cas(request: Mapping[str, Json]) -> list[Json] | None:
@@ -202,14 +202,14 @@ def _is_echo(result: Json, arguments: Json) -> bool:
     return is_argument or result in (None, "", arguments)
 
 
-def _unclear(f: str, unknown: Mapping[str, Json], returned: Json, *, is_stated: bool) -> tuple[str, ...]:
-    """Return the unknown fields that may hold the result of an operation, because no known field does."""
+def _guesses_about_other(f: str, unknown: Mapping[str, Json], returned: Json, *, is_stated: bool) -> list[Guess]:
+    """Return the guesses about the fields that may hold the result of an operation, because no known field does."""
     if f in READS and returned is None:
-        return tuple(unknown)
+        return [Guess(f, tuple(unknown))] if unknown else []
     if is_stated or (f in READS and returned):
-        return ()
+        return []
     # A read that failed often has the zero value of its type, and a flag that says so.
-    return tuple(name for name, one in unknown.items() if not spellings.is_metadata(name) and (one or f not in READS))
+    return guesses_about(f, {name: one for name, one in unknown.items() if one or f not in READS}, None)
 
 
 def _operation(request: Mapping[str, Json], value: Json, line: int) -> str:

@@ -45,10 +45,13 @@ or false under a name that may be an amount, such as `failed` or `applied`.
 The result of a write may be a word such as `failed` or `pending`. It names the outcome, unless the history also writes
 or reads it as a value of that key. An `error` of `{}` counts as one if another such operation has null there.
 
-**Unknown fields.** An operation may have an unknown field, and no known field for its result. The verdict is then
-UNKNOWN if it is a `cas`, or if a violation depends on that result. The message names the field. The verdict is also
-UNKNOWN in these cases:
+**Unknown fields.** An operation may have an unknown field, and no known field for its result. The field matters only if
+its values could be that result. An address, a name such as `n1`, a counter or a duration cannot be an outcome. The
+verdict is UNKNOWN in these cases, and the message names the field:
 
+- A violation depends on the result that the field may hold.
+- The field belongs to a `cas`, and is a flag, an error code, a word such as `conflict`, or a previous value that
+  the `cas` did not expect.
 - The fields of a `cas` contradict each other, or an unknown flag such as `didSwap` is false although the `cas` is ok.
 - A violation depends on any other unknown flag of a `cas` that is only marked as ok, or on an unclear `error` of `{}`.
 - A write has an unknown field and no value, and there is a violation or no write has a value.

@@ -21,6 +21,7 @@ from seatrial.checkers.formats.decoding import DEPTH_MAX, TOO_DEEP, TOO_LONG, St
 from seatrial.checkers.formats.extra_fields import Extras, extras_of
 from seatrial.checkers.formats.spellings import Doubt, Guess
 from seatrial.checkers.formats.transaction_values import TransactionValues, is_transaction
+from seatrial.checkers.formats.unknown_values import counters_in
 from seatrial.history import Json, OpType
 from seatrial.text.wording import plural
 
@@ -83,6 +84,7 @@ class StoredRecords:
     stored: frozenset[tuple[Json, str]] = frozenset()  # the results of writes that are values, as (key, repr)
     _results: set[tuple[Json, str]] = field(default_factory=set)  # the results of writes that were read as failures
     _with_null_error: set[str] = field(default_factory=set)  # the operations that write null for no error
+    _counters: set[str] = field(default_factory=set)  # the unknown fields whose numbers are no outcomes
     _names: dict[str, str] = field(default_factory=dict)
     _keys: dict[str, str] = field(default_factory=dict)
     _transactions: TransactionValues = field(default_factory=TransactionValues)
@@ -113,6 +115,7 @@ class StoredRecords:
         interval = intervals.read(record, line, lambda key, result: (key_text(key), repr(result)) in self.stored)
         ops = [_event(one, line) for one in interval.events]
         self.ignored |= dict.fromkeys(interval.ignored)
+        self._counters.update(counters_in(interval.ignored))
         self.guesses += [(ops[0 if one.doubt is Doubt.VALUE else -1], one) for one in interval.guesses]
         self._results.update((key_text(ops[0].key), repr(result)) for result in interval.results)
         if interval.has_null_error:
@@ -161,7 +164,7 @@ class StoredRecords:
                 raise UnreadableHistory(guess.describe(), op.line)
             if guess.doubt is Doubt.EMPTY_ERROR and op.f in self._with_null_error:
                 op.type, op.error = OpType.INFO, "error"
-            else:
+            elif not (guess.may_be_counter and self._counters.issuperset(guess.fields)):
                 remaining.append((op, guess))
         self.guesses = [(op, guess) for op, guess in remaining if op.type is not OpType.INFO]
 

@@ -27,6 +27,7 @@ UNANSWERED: Final = ("unknown", "timeout", "timedout", "indeterminate", "ambiguo
 METADATA: Final = frozenset({
     *("id", "opid", "requestid", "index", "seq", "term", "version", "revision", "rev", "server", "leader", "host"),
     *("latency", "duration", "elapsed", "attempt", "attempts", "retries", "metadata", "time", "timestamp"),
+    *("endpoint", "address", "replica", "shard", "partition", "nodeid", "serverid", "leaderid"),
 })  # fmt: skip
 # A number under one of these names may be a count, a position or a duration.
 _AMOUNTS: Final = frozenset({"timeout", "failed", "pending", "missing", "absent", "present", "applied", "matched"})
@@ -48,13 +49,15 @@ class Doubt(Enum):
 class Guess(NamedTuple):
     """The fields of an operation whose meaning is unclear, and that were therefore ignored.
 
-    A guess matters only to a violation, unless it `is_decisive`: then it also rules out a VALID verdict.
+    A guess matters only to a violation, unless it `is_decisive`: then it also rules out a VALID verdict. If it
+    `may_be_counter`, it is about one field with a number, which the field's other values may show to be no outcome.
     """
 
     f: str
     fields: tuple[str, ...] = ()
     doubt: Doubt = Doubt.RESULT
     is_decisive: bool = False
+    may_be_counter: bool = False
 
     def describe(self) -> str:
         if self.doubt is Doubt.VALUE:
