@@ -86,6 +86,7 @@ class RegisterGenerator:
         self.has_several_writers = False  # whether several nodes have accepted writes at the same time
         self.writers: set[int | None] = set()  # the nodes that have accepted a write
         self._keys: dict[str, _Key] = {}
+        self._failed_writes: dict[tuple[str, int | None], OpType] = {}  # by key and node, until that node accepts one
         self._to_delete: deque[_Key] = deque()
         self._read_for_deletion: set[str | None] = set()
         self._deletion_steps: deque[Request] = deque()
@@ -110,6 +111,14 @@ class RegisterGenerator:
         latest = [*refused[-(count // 4) :], *self.keys[-(count // 4) :]]
         others = rng.sample(self.keys, min(count, len(self._keys)))
         return list(dict.fromkeys([*latest, *others]))[:count]
+
+    def failed_writes(self, count: int) -> list[tuple[str, int | None]]:
+        """Return up to `count` pairs of a key and a node at which its last write failed. The node may have locked it.
+
+        If there are more, writes with an unknown outcome are preferred to refused ones, and later to earlier ones.
+        """
+        pairs = sorted(self._failed_writes, key=lambda pair: self._failed_writes[pair] is OpType.INFO)
+        return pairs[-count:]
 
     def spare_key(self) -> str:
         """Return a new key that no request of this generator will use."""
@@ -225,6 +234,12 @@ class RegisterGenerator:
     def _note_write(self, key: _Key, request: Request, completion: Completion) -> None:
         if completion.type is OpType.INFO:
             key.uncertain += (request.value[1] if request.f == "cas" else request.value,)
+        if completion.type is OpType.OK:
+            self._failed_writes.pop((key.name, completion.node), None)
+        elif completion.type is OpType.INFO:
+            self._failed_writes[key.name, completion.node] = OpType.INFO
+        elif completion.is_refusal and completion.error != "mismatch":  # Any other request did not reach the node.
+            self._failed_writes.setdefault((key.name, completion.node), OpType.FAIL)
         if request.f != "write":  # A compare-and-set can fail on a healthy node.
             return
         key.is_refused = completion.type is not OpType.OK

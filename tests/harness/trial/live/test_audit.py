@@ -122,6 +122,32 @@ def test_a_refusal_names_a_few_keys_and_the_error():
     assert reason.count("kv.") == 6 and " and 3 more " in reason and "(last error: read-only)" in reason
 
 
+@pytest.mark.parametrize("failure", [{"type": OpType.INFO}, {"type": OpType.FAIL, "is_refusal": True}], ids=str)
+@pytest.mark.parametrize(
+    ("writers", "locked_at", "reason"),
+    [
+        ((1, 2, 3), (), ""),
+        ((1, 2, 3), (2,), "node 2 accepted no write of kv.4 "),
+        ((3,), (), ""),
+        ((3,), (3,), "no node accepted a write of kv.4 "),
+    ],
+)
+def test_every_failed_write_is_repeated_although_many_others_have_failed_since(failure, writers, locked_at, reason):
+    async def fail_writes(workload):
+        for _ in range(400):
+            workload.registers.completed(workload.registers.single_write(None), Completion(node=2, **failure))
+        workload.registers.completed(Request("write", "kv.4", -1), Completion(type=OpType.OK, value=-1, node=1))
+
+    def accepts(node, key):
+        return node in writers and not (key == "kv.4" and node in locked_at)
+
+    store = Store(accepts=lambda node, key: node in writers)
+    verdict = audited(store, act=fail_writes, accepts=accepts)
+    assert verdict.validity is (Validity.UNKNOWN if reason else Validity.VALID)
+    assert verdict.reason.startswith(reason)
+    assert reason or verdict.stats["requests"] < 400 + 24 * 9
+
+
 def test_a_node_may_refuse_until_the_timeout():
     store = Store()
     verdict = audited(store, accepts=lambda node, key: node != 2 or now() > store.healed_at + TIMEOUT - 0.1)

@@ -116,10 +116,14 @@ class Audit:
         self._sent: defaultdict[str | None, list[Json]] = defaultdict(list)  # the fresh values of each key
         self._accepted: defaultdict[str | None, dict[int | None, Json]] = defaultdict(dict)  # by key and node
         self._was_redirected = False
+        self._last_writer: int | None = None  # the node to which the last accepted write was sent
         self._clients: dict[tuple[int | None, int], Client] = {}
 
     async def check_keys_in_use(self, count: int) -> None:
-        """Write up to `count` keys, each first through another node, and read them. Then write through the rest."""
+        """Write up to `count` keys, each first through another node, and read them. Then write through the rest.
+
+        Finally, repeat the writes that failed during the run, because a sample would miss a key that stays locked.
+        """
         keys = self._registers.sample(count, self._rng)
         keys += self._spare_keys(len(self._nodes) - len(keys))
         self.keys = len(keys)
@@ -129,6 +133,8 @@ class Audit:
                 await self._read_everywhere(keys)
             if not (self.refusals or self.stale_reads):
                 await self._write_everywhere(self._keys_for_every_node(keys))
+            if not (self.refusals or self.stale_reads):
+                await self._repeat_failed_writes(self._registers.failed_writes(KEYS_MAX))
         finally:
             await self._close()
 
@@ -163,13 +169,14 @@ class Audit:
     def _spare_keys(self, count: int) -> list[str]:
         return [self._registers.spare_key() for _ in range(count)]
 
-    async def _write_once(self, keys: Sequence[str]) -> None:
-        """Try one node after another for each key, until one accepts it."""
+    async def _write_once(self, keys: Sequence[str], *, starts_at_writer: bool = False) -> None:
+        """Try one node after another for each key, until one accepts it. By default, each key starts at another."""
+        starts = [self._nodes.index(self._last_writer) if starts_at_writer else place for place in range(len(keys))]
 
         def next_writes(_: Outcomes) -> list[Request]:
             return [
-                Request("write", key, node=self._nodes[(place + len(self._sent[key])) % len(self._nodes)])
-                for place, key in enumerate(keys)
+                Request("write", key, node=self._nodes[(start + len(self._sent[key])) % len(self._nodes)])
+                for start, key in zip(starts, keys, strict=True)
                 if not self._accepted[key]
             ]
 
@@ -178,7 +185,7 @@ class Audit:
     async def _write_everywhere(self, keys: Sequence[str]) -> None:
         def next_writes(outcomes: Outcomes) -> list[Request]:
             accepted = self._accepted
-            needs_all = self._registers.has_several_writers or any(len(accepted[key]) > 1 for key in keys)
+            needs_all = self._has_several_writers(keys)
             writers = self._registers.writers
             self.read_only = set(self._nodes) - writers if needs_all else set()
             required = [node for node in self._nodes if node in writers] if needs_all else []
@@ -189,6 +196,18 @@ class Audit:
             return writes
 
         self._report_writes(await self._repeat(next_writes))
+
+    def _has_several_writers(self, keys: Iterable[str | None]) -> bool:
+        return self._registers.has_several_writers or any(len(self._accepted[key]) > 1 for key in keys)
+
+    async def _repeat_failed_writes(self, failed: Sequence[tuple[str, int | None]]) -> None:
+        """Write each key through the node at which it failed, or through any node if only one need accept it."""
+        writers = self._registers.writers if self._has_several_writers(list(self._accepted)) else set()
+        writes = [Request("write", key, node=node) for key, node in failed if node in writers and node in self._nodes]
+        refused = await self._repeat(lambda _: [one for one in writes if one.node not in self._accepted[one.key]])
+        await self._write_once(list(dict.fromkeys(key for key, _ in failed)), starts_at_writer=True)
+        if not self.refusals:
+            self._report_writes(refused)
 
     async def _read_everywhere(self, keys: Sequence[str], *, may_rewrite: bool = True) -> None:
         everywhere = self._keys_for_every_node(keys)
@@ -280,6 +299,7 @@ class Audit:
         elif request.f == "write":
             self._accepted[request.key][request.node] = request.value
             self._registers.writers.add(request.node)
+            self._last_writer = request.node
             self.acknowledged_by.add(outcome.node)
             self._was_redirected |= request.node is not None and outcome.node not in (None, request.node)
         return outcome
