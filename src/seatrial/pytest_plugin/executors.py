@@ -192,10 +192,14 @@ def _overdue(coroutine: Coroutine[Any, Any, Any], timeout_s: float) -> str:
 
 @dataclass(slots=True, kw_only=True)
 class Running:
-    """The state of a running test. `executor` is set when the `cluster` fixture is set up."""
+    """The state of a running test. `executor` is set when the `cluster` fixture is set up.
+
+    `new_call` names a call in the test's body at which releases before 0.8.0 skipped it (see `former_skips`).
+    """
 
     wanted: ClusterRequest
     directory: Path
     keep: bool
     executor: Executor | None = None
     failed: bool = False
+    new_call: str = ""

@@ -22,6 +22,7 @@ import pytest
 from _pytest.runner import runtestprotocol
 
 from seatrial.harness.cluster.errors import CannotRunHere
+from seatrial.pytest_plugin import former_skips
 from seatrial.pytest_plugin.artifacts import leave_behind
 from seatrial.pytest_plugin.executors import Executor, Running, TestDeadlineExceeded, open_executor
 from seatrial.pytest_plugin.hang_detector import BESIDE, REAL
@@ -32,7 +33,7 @@ from seatrial.pytest_plugin.shared_cluster import SHARED, SharedCluster
 from seatrial.pytest_plugin.unawaited import nothing_forgotten
 from seatrial.scenario import NotSupported
 from seatrial.sim.sandbox import SimEscape
-from seatrial.text.terminal import printable_line
+from seatrial.text.terminal import printable, printable_line
 
 FIXTURE_TIMEOUT_S: Final = 60.0
 
@@ -102,7 +103,8 @@ def _run_test(item: pytest.Function, running: Running) -> None:
         if item.cls is not None and issubclass(item.cls, unittest.TestCase):
             _run_unittest(item)
         else:
-            item.ihook.pytest_pyfunc_call(pyfuncitem=item)
+            with _noting_new_calls(item, running):
+                item.ihook.pytest_pyfunc_call(pyfuncitem=item)
     except NotSupported as refused:
         if running.wanted.system_chosen:
             pytest.skip(str(refused))
@@ -127,6 +129,28 @@ def _run_test(item: pytest.Function, running: Running) -> None:
         _report_warning(item, printable_line(text))
     checks.edition_warnings.clear()
     checks.live_records.clear()
+
+
+@contextmanager
+def _noting_new_calls(item: pytest.Item, running: Running) -> Iterator[None]:
+    """Set `running.new_call`. A call in a fixture does not count, because it has never skipped a test."""
+    assert running.executor is not None
+    cluster, shared = running.executor.cluster, item.stash.get(SHARED, None)
+    members, cluster._new_call = cluster.nodes, ""
+    try:
+        yield
+    finally:
+        running.new_call = running.executor.cluster._new_call  # Hypothesis gives each example another cluster.
+        if shared is not None and running.new_call and cluster.nodes != members:
+            shared.membership_call = "cluster.members in an earlier test"
+
+
+def _skip_without_edition(report: pytest.TestReport, item: pytest.Item, error: BaseException | None) -> None:
+    running, shared = item.stash[RUNNING], item.stash.get(SHARED, None)
+    call = running.new_call or (shared.membership_call if shared else "")
+    if call and running.executor and former_skips.needs_edition(running.wanted, running.executor.cluster, error):
+        _report_warning(item, printable(former_skips.skip(report, item, call, error)))
+        running.executor.cluster.node_checks.have_failed = True  # A shared cluster is then replaced.
 
 
 def _report_warning(item: pytest.Item, text: str) -> None:
@@ -200,7 +224,7 @@ def provide_executor(item: pytest.Item) -> Iterator[Executor]:
     except CannotRunHere as error:
         pytest.skip(str(error))
     if shared is not None:
-        shared.executor, shared.has_failed = executor, False
+        shared.executor, shared.has_failed, shared.membership_call = executor, False, ""
     try:
         yield executor
     finally:
@@ -288,6 +312,8 @@ def complete(report: pytest.TestReport, item: pytest.Item, error: BaseException 
     running = item.stash[RUNNING]
     if report.when == "call" and running.executor is not None and (digest := running.executor.digest()) is not None:
         _add_property(report, item, "trace", digest)
+    if report.failed:
+        _skip_without_edition(report, item, error)
     if not report.failed and not (running.keep and report.when == "call" and report.passed):
         return
     running.failed = running.failed or report.failed

@@ -313,6 +313,11 @@ class Members:
         driver = self._cluster.driver
         if reason := operations_lack(driver, "membership") or options_lack(driver, "membership"):
             raise NotSupported(reason)
+        self._note_call()
+
+    def _note_call(self) -> None:
+        if self._cluster.system != "own":
+            self._cluster._new_call = "cluster.members"
 
     # -- requests
 
@@ -389,6 +394,7 @@ class Members:
             raise NotSupported(
                 f"{self._cluster.system} supports only add, remove and replace, without learners; use system builtin"
             )
+        self._note_call()
 
 
 def _states(report: Mapping[str, Any]) -> dict[int, str]:

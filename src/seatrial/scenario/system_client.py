@@ -51,6 +51,10 @@ class SystemClient:
                 self._workload = await self._set_up()
             return self._workload
 
+    @property
+    def is_linearizable(self) -> bool:
+        return self._workload is not None and not self._workload.needs_quiet
+
     async def _set_up(self) -> KvWorkload:
         driver = self._cluster.driver
         settings = registry.Settings(use="test", clients=driver.clients, open_http=self._open_http, driver=driver)
@@ -78,6 +82,7 @@ class SystemClient:
 
     async def require(self, operation: str) -> None:
         """Raise NotSupported if the client lacks this operation."""
+        self._cluster._new_call = "cluster.kv"
         kind = (await self.prepare()).kind
         if operation in METHODS and kind is not None and not hasattr(kind, operation):
             raise NotSupported(f"the client of {self._cluster.system} has no method {operation}")
