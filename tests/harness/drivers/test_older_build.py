@@ -96,11 +96,22 @@ def test_an_older_jar_replaces_one_entry_of_a_class_path(command, expected):
 
 
 @pytest.mark.parametrize(
+    ("command", "expected"),
+    [
+        ("java -cp dep.jar:app-2.0.jar Main", "java -cp /old/app.jar Main"),
+        ("java -classpath lib/* Main", "java -classpath /old/app.jar Main"),
+        ("java -cp a/app.jar:b/app.jar Main", "java -cp /old/app.jar Main"),
+        ("java --class-path=a.jar:conf Main", "java --class-path=/old/app.jar Main"),
+        ("java -p a.jar:b.jar -m store", "java -p /old/app.jar -m store"),
+    ],
+)
+def test_an_older_jar_that_is_named_like_no_single_entry_replaces_the_whole_path(command, expected):
+    assert substituted(command, Path("/old/app.jar")) == expected
+
+
+@pytest.mark.parametrize(
     "command",
     [
-        "java -cp lib/* Main",
-        "java -cp dep.jar:app-2.0.jar Main",
-        "java -cp a/app.jar:b/app.jar Main",
         "./start",
         "sh -c 'java -jar b/app.jar'",
     ],

@@ -16,6 +16,8 @@ from seatrial.harness.drivers.toml_driver import TomlDriver
 from seatrial.inputs import plugins
 
 OPTION: Final = "upgrade_from"  # the option that `--upgrade-from` sets
+_CLASS_PATH_OPTIONS: Final = ("-cp", "-classpath", "--class-path")
+_CLASS_PATH_PREFIXES: Final = ("--class-path=", "CLASSPATH=")
 PROGRAM_OPTION: Final = "seatrial.program"  # With this option, `verify` runs the program from a failure's bundle.
 _VERSION: Final = re.compile(r"v?\d+(\.\d[\w+~-]*)*")
 _WRAPPERS: Final = (
@@ -89,26 +91,37 @@ def substitute_program(driver: Driver, program: Path) -> None:
 def with_program(command: Sequence[object], program: Path) -> list[object]:
     """Return the command with another build of its program. If its place is unclear, it replaces the first word.
 
-    A jar replaces only one jar, and never a whole class path or the JVM. Raises ValueError if its place is unclear.
+    A jar replaces the entry of the class path that has its name, or else the whole class path. It never replaces the
+    JVM. Raises ValueError if its place is unclear.
     """
     words = list(map(str, command))
     place = _place_of(program, words)
     replacement: object = program
     if program.suffix == ".jar" and (place is None or _is_compound(words[place]) or not words[place].endswith(".jar")):
-        place, replacement = _class_path_with(program, words)
+        place, replacement = _entry_with(program, words) or _whole_path_with(program, words, place)
     return [replacement if at == (place or 0) else word for at, word in enumerate(command)]
 
 
-def _class_path_with(jar: Path, words: Sequence[str]) -> tuple[int, str]:
+def _entry_with(jar: Path, words: Sequence[str]) -> tuple[int, str] | None:
     """Return the index of the only word that lists a jar of this name, and that word with `jar` in its place."""
     entry = re.compile(rf"(?<![^:=])(?:[^:=]*/)?{re.escape(jar.name)}(?![^:])")
     places = [at for at, word in enumerate(words) for _ in entry.finditer(word) if words[at - 1] != "-c"]
-    if len(places) != 1:
-        raise ValueError(
-            f"cannot tell which jar of `{' '.join(words):.300}` the file {jar.name} replaces; give it the name of one "
-            "entry of the class path, or describe that build in a system file of its own"
-        )
-    return places[0], entry.sub(lambda _: str(jar), words[places[0]])
+    return (places[0], entry.sub(lambda _: str(jar), words[places[0]])) if len(places) == 1 else None
+
+
+def _whole_path_with(jar: Path, words: Sequence[str], place: int | None) -> tuple[int, str]:
+    """Return the index and the new text of the word that a jar with all its dependencies replaces."""
+    for at, word in enumerate(words):
+        if at and words[at - 1] in _CLASS_PATH_OPTIONS:
+            return at, str(jar)
+        if word.startswith(_CLASS_PATH_PREFIXES):
+            return at, f"{word.partition('=')[0]}={jar}"
+    if place is not None and words[place - 1] != "-c" and (words[place].endswith(".jar") or os.access(jar, os.X_OK)):
+        return place, str(jar)  # It is a module path, or a program for which a jar with a launch script stands in.
+    raise ValueError(
+        f"cannot tell which jar of `{' '.join(words):.300}` the file {jar.name} replaces; name the jar or the class "
+        "path in the command, or describe that build in a system file of its own"
+    )
 
 
 def has_clear_place(program: Path, commands: Sequence[Sequence[str]]) -> bool:
