@@ -1,0 +1,1 @@
+../../../src/seatrial/systems/openraft/src/main.rs
