@@ -6,15 +6,11 @@ Invariant: a failure ends as reported, as accepted, or as listed with its direct
 from __future__ import annotations
 
 from collections import Counter, deque
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass, replace
-from typing import Any, Final, NamedTuple
-
-from msgspec import structs
+from typing import Final, NamedTuple
 
 from seatrial.checkers.problems import DoubtKind, Signature
-from seatrial.harness.faults.plan import FaultPlan, PlannedFault
-from seatrial.harness.faults.process import KillAll
 from seatrial.harness.faults.targets import Target
 from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.search.findings.examination import Failure, doubts_of
@@ -30,11 +26,10 @@ from seatrial.harness.trial.runners.finished import Finished
 from seatrial.harness.trial.runners.pace import why_unsuited
 from seatrial.harness.trial.settings.fallback import on_real_processes, without_engine_faults
 from seatrial.harness.trial.settings.model import Trial
-from seatrial.harness.trial.settings.planned import with_plan
 from seatrial.harness.trial.shrinking.attempts import Attempt, Steps
-from seatrial.harness.trial.shrinking.script import Fidelity, Script, without_kinds
+from seatrial.harness.trial.shrinking.milder_faults import TRIES, milder_trials, with_seeds
+from seatrial.harness.trial.shrinking.script import Script, without_kinds
 
-TRIES: Final = 2  # for a failure to recur in another form
 REPORTED_TESTS_MAX: Final = 3  # for each signature that is not accepted
 
 FaultsOf = Callable[[Failure, Collection[str], int], frozenset[str]]
@@ -219,7 +214,7 @@ def _without(faults_of: FaultsOf, task: Task, run: Finished, failures: Sequence[
             by_kinds.setdefault(kinds, []).append(failure)
     for kinds, alike in by_kinds.items():
         if trial := without_kinds(_script_until(alike, attempt), kinds):
-            yield Variant(_with_seeds(trial), frozenset(failure.problem.signature for failure in alike))
+            yield Variant(with_seeds(trial), frozenset(failure.problem.signature for failure in alike))
 
 
 def _script_until(failures: Sequence[Failure], run: Attempt) -> Script:
@@ -228,31 +223,10 @@ def _script_until(failures: Sequence[Failure], run: Attempt) -> Script:
     return Script.of(run.trial, run.events, max(seen_ns) if len(seen_ns) == len(failures) else None)
 
 
-def _with_seeds(trial: Trial) -> list[Trial]:
-    return [structs.replace(trial, seed=trial.seed + step) for step in range(TRIES)]
-
-
 def _milder_trials(of_run: Sequence[Finding], entry: StoredFinding) -> Iterator[Trial]:
-    """Yield a run's own trial and then its script, with the entry's faults in place of the harsher ones."""
+    """Return a run's own trial and then its script, with the entry's faults in place of the harsher ones."""
     run, failures = of_run[0].example, [finding.failure for finding in of_run]
     milder = milder_faults_for(entry.known, of_run[0].cause)
     one_node = Target.LEADER if run.summary.reached.elections else Target.ONE
     instead_of_all = Target.ALL if entry.known.has_stopped_majority else one_node
-    script = _script_until(failures, run)
-    for trial in (run.trial, *_with_seeds(script.part(script.removable, Fidelity()))):
-        faults = [_milder_fault(fault, milder, instead_of_all) for fault in FaultPlan.from_data(trial.plan).faults]
-        yield with_plan(trial, FaultPlan(tuple(faults)))
-
-
-def _milder_fault(fault: PlannedFault, milder: Mapping[str, str], instead_of_all: Target) -> PlannedFault:
-    if fault.kind in milder:
-        target = instead_of_all if fault.kind == KillAll.name else fault.target
-        return replace(fault, kind=milder[fault.kind], target=target, settings={})
-    settings = dict(fault.settings)
-    for name in settings.keys() & {"reactions", "script"}:  # those of a storm
-        settings[name] = [_milder_rule(rule, milder) for rule in settings[name]]
-    return replace(fault, settings=settings)
-
-
-def _milder_rule(rule: dict[str, Any], milder: Mapping[str, str]) -> dict[str, Any]:
-    return rule | {"kind": milder[rule["kind"]], "settings": {}} if rule["kind"] in milder else rule
+    return milder_trials(run.trial, _script_until(failures, run), milder, instead_of_all)

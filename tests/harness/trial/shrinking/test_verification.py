@@ -196,7 +196,7 @@ def crashes_before_the_loss_shows(trial, kinds):
 
 
 def loses_under_one_seed(trial, kinds):
-    return [LOST] * ("power-failure" in kinds and trial.seed == VARIED_SEEDS + FOR_LOOSE_FAULTS.drawn_period - 1)
+    return loses_at_any_crash(trial, kinds) * (trial.seed == VARIED_SEEDS + FOR_LOOSE_FAULTS.drawn_period - 1)
 
 
 @pytest.mark.parametrize("rule", [loses_at_any_crash, crashes_before_the_loss_shows, loses_under_one_seed])

@@ -22,6 +22,7 @@ from seatrial.env import Rng
 from seatrial.fault_traits import Trait
 from seatrial.harness.faults.base import log_uniform
 from seatrial.harness.faults.plan import FaultPlan, PlannedFault
+from seatrial.harness.faults.process import Kill
 from seatrial.harness.faults.storm import Aim, Step
 from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.trial.settings.model import Trial
@@ -34,13 +35,13 @@ from seatrial.harness.trial.shrinking.baseline import (
     shortfalls_of_all,
     shortfalls_of_run,
 )
+from seatrial.harness.trial.shrinking.milder_faults import milder_trials
 from seatrial.harness.trial.shrinking.reproduction import Reproduction, in_one_run, portable, repeats_of, with_new_seeds
-from seatrial.harness.trial.shrinking.script import Fidelity, Script, as_kill, making_room, with_steps_changed
+from seatrial.harness.trial.shrinking.script import Script, making_room, with_steps_changed
 from seatrial.text.wording import plural
 
 INCONCLUSIVE_RUNS_MAX: Final = 10  # more than the passing ones
 UNDECIDED_SHARE_MAX: Final = 0.2  # of all runs
-CONTROL_RUNS: Final = 3  # with power failures, and as many with kills in their place
 SHORTFALLS_SHOWN: Final = 4
 VARIED_SEEDS: Final = 500_000  # the distance of their seeds from those of the script's own runs
 TIME_SCALES: Final = (1 / 6, 6.0)
@@ -314,28 +315,17 @@ def _is_another_bug(drawn: Attempt, script: Trial, limits: Limits, recurs: Calla
     """
     if not recurs(drawn):
         return True
-    power_failures = _kinds_that_lose_data(drawn.trial).intersection(event.fault for event in drawn.events)
-    if not power_failures or _kinds_that_lose_data(script):
+    power_failures = _kinds_that_lose_data(drawn.trial)
+    if _kinds_that_lose_data(script) or power_failures.isdisjoint(event.fault for event in drawn.events):
         return False
     injected = Script.of(drawn.trial, drawn.events)
-    with_losses = injected.part(injected.removable, Fidelity())
-    kills = map(as_kill, FaultPlan.from_data(with_losses.plan).faults)
-    with_kills = with_plan(with_losses, FaultPlan(tuple(kills)))
+    controls = list(milder_trials(drawn.trial, injected, dict.fromkeys(power_failures, Kill.name)))
     passes = 0
-    for batch in limits.batches(_with_control_seeds(with_kills)):
+    for batch in limits.batches(controls):
         if not all(map(_is_clean, (yield batch))):
             return False
         passes += len(batch)
-    if passes < CONTROL_RUNS:
-        return False
-    recurrences = 0  # A rare failure would have been absent from those runs by chance.
-    for batch in limits.batches(_with_control_seeds(with_losses)):
-        recurrences += sum(map(recurs, (yield batch)))
-    return recurrences > CONTROL_RUNS / 2
-
-
-def _with_control_seeds(trial: Trial) -> list[Trial]:
-    return [structs.replace(trial, seed=trial.seed + step) for step in range(CONTROL_RUNS)]
+    return passes == len(controls)
 
 
 def _is_clean(run: Attempt) -> bool:
