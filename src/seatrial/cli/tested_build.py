@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import os
-import shlex
 from pathlib import Path
 from typing import Final
 
@@ -12,29 +10,41 @@ import msgspec
 from seatrial.engine import trust
 from seatrial.engine.bundle import Bundle
 from seatrial.engine.recording import Recording
+from seatrial.engine.sharing import ELF, KEYED
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.drivers.older_build import PROGRAM_OPTION
 from seatrial.harness.environments.exact.trial.stored import changed_own_files
 from seatrial.harness.output.report.summary import load_summary
 from seatrial.harness.output.rundir import RunDirectory
-from seatrial.harness.trial.settings.checkout import relocation
+from seatrial.harness.trial.runners.program_files import files_in_command, stored_digests, with_imports
+from seatrial.harness.trial.settings.file_digests import has_another_key, part_of
 from seatrial.harness.trial.settings.model import RECORDING, BadTrial, Trial
 from seatrial.harness.trial.settings.planned import with_stored_plan
 from seatrial.inputs.system_names import shown_name
 
 CHANGES_SHOWN: Final = 4
+UNCHANGED: Final = "unchanged since the failure"
 
 
 class Build(msgspec.Struct, frozen=True):
-    """The files of a node's command, or else the system's name, and their differences from those of the failure."""
+    """The files of a node's command, or else the system's name, and their differences from those of the failure.
+
+    Attributes:
+        compared: The files whose contents were compared.
+        may_omit_files: Whether the program may load further files, which were not compared.
+    """
 
     programs: list[str]
     changes: list[str]
     is_compared: bool = True
+    compared: list[str] = []
+    may_omit_files: bool = False
 
     def describe(self) -> str:
-        without_change = "unchanged since the failure" if self.is_compared else "not compared with the failure's build"
-        return f"{', '.join(map(_shown, self.programs))} ({'; '.join(self.changes) or without_change})"
+        remarks = self.changes or [UNCHANGED if self.is_compared else "not compared with the failure's build"]
+        if remarks[0] == UNCHANGED and self.may_omit_files:
+            remarks = [f"{UNCHANGED}, but Seatrial compared only {_names(self.compared)}", *remarks[1:]]
+        return f"{', '.join(map(_shown, self.programs))} ({'; '.join(remarks)})"
 
 
 def build_of(trial: Trial, driver: Driver, failure: RunDirectory) -> Build:
@@ -48,14 +58,15 @@ def build_of(trial: Trial, driver: Driver, failure: RunDirectory) -> Build:
         return Build([name], [f"the failure had version {earlier_version}", *changes])
     if summary.program and driver.program_path != summary.program:
         return Build(program or [name], [f"the failure had {_shown(summary.program)}", *changes])
-    files = list(dict.fromkeys([*program, *_files_in_command(failure)]))
-    changed = [Path(file).name for file in _changed_files(files, failure)]
-    if changed:
-        more = f" and {len(changed) - CHANGES_SHOWN} more" if len(changed) > CHANGES_SHOWN else ""
-        changes.insert(0, f"changed since the failure: {', '.join(changed[:CHANGES_SHOWN])}{more}")
-    elif changes and files:
-        changes.insert(0, "unchanged since the failure")
-    return Build(files or [name], changes, is_compared=bool(files))
+    files = list(dict.fromkeys([*program, *files_in_command(failure)]))
+    has_changed = _compare(with_imports(files), failure)
+    if changed := [file for file in has_changed if has_changed[file]]:
+        changes.insert(0, f"changed since the failure: {_names(changed)}")
+    elif changes and has_changed:
+        changes.insert(0, UNCHANGED)
+    is_traced = (failure.root / RECORDING).exists()  # The engine has recorded every file that the nodes opened.
+    is_whole = all(file in has_changed and (is_traced or _is_compiled(file)) for file in files)
+    return Build(files or [name], changes, bool(has_changed), list(has_changed), may_omit_files=not is_whole)
 
 
 def with_old_program(failure: RunDirectory) -> Trial | None:
@@ -63,8 +74,10 @@ def with_old_program(failure: RunDirectory) -> Trial | None:
 
     A program that has been rebuilt is taken from the run's bundle, if the user has packed that on this host.
     """
-    trial, files = with_stored_plan(failure.trial), _files_in_command(failure)
-    changed = [file for file in _changed_files(files, failure) if file in files]
+    trial, files = with_stored_plan(failure.trial), files_in_command(failure)
+    has_changed, began = _compare(files, failure), failure.trial.stat().st_mtime
+    # For a file without a digest, only the time of its last change is known.
+    changed = [file for file in files if has_changed.get(file, Path(file).stat().st_ctime > began)]
     if not changed:
         return trial
     try:
@@ -79,29 +92,39 @@ def with_old_program(failure: RunDirectory) -> Trial | None:
     return msgspec.structs.replace(trial, options={**trial.options, PROGRAM_OPTION: str(program)})
 
 
-def _files_in_command(run: RunDirectory) -> list[str]:
-    """Return the files outside the run that the first node's command named, such as an interpreter's script."""
-    if not run.command_line(1).is_file():
-        return []
-    words = shlex.split(run.command_line(1).read_text(errors="replace"))
-    paths = map(relocation(run.root.absolute()), (word for word in words if word.startswith("/")))
-    files = [path for path in paths if os.path.isfile(path)]  # noqa: PTH113 (never raises)
-    return [file for file in files if not run.holds(Path(file))]
-
-
-def _changed_files(files: list[str], run: RunDirectory) -> list[str]:
-    """Compare the contents that the engine has recorded. For other files, only the time of the last change is known."""
-    began = run.trial.stat().st_mtime
-    touched = [file for file in files if Path(file).stat().st_ctime > began]
-    if not (run.root / RECORDING).exists():
-        return touched
+def _compare(files: list[str], run: RunDirectory) -> dict[str, bool]:
+    """Return whether each file has other contents than in a run, as far as that has stored digests. Raises BadTrial."""
     try:
-        recorded = Recording.load(run.root / RECORDING)
+        digests = stored_digests(run)
+        recorded = Recording.load(run.root / RECORDING) if (run.root / RECORDING).exists() else None
     except ValueError as error:
         raise BadTrial(str(error)) from error
-    changed = [file for file in files if file in recorded.inputs and recorded.has_changed(Path(file))]
-    changed += [file for file in touched if file not in recorded.inputs]
-    return list(dict.fromkeys([*changed, *changed_own_files(recorded)]))
+    has_changed = {file: _differs(file, digest) for file, digest in digests.items() if not has_another_key(digest)}
+    if recorded is not None:
+        plain = [file for file in files if not recorded.inputs.get(file, KEYED).startswith(KEYED)]
+        has_changed |= {file: recorded.has_changed(Path(file)) for file in plain}
+        has_changed |= dict.fromkeys(changed_own_files(recorded), True)
+    return has_changed
+
+
+def _differs(file: str, digest: str) -> bool:
+    try:
+        return digest not in part_of(Path(file), is_script=False).known_as
+    except OSError:  # The file has been removed.
+        return True
+
+
+def _is_compiled(file: str) -> bool:
+    try:
+        with Path(file).open("rb") as opened:
+            return opened.read(len(ELF)) == ELF
+    except OSError:
+        return False
+
+
+def _names(files: list[str]) -> str:
+    more = f" and {len(files) - CHANGES_SHOWN} more" if len(files) > CHANGES_SHOWN else ""
+    return ", ".join(Path(file).name for file in files[:CHANGES_SHOWN]) + more
 
 
 def _shown(path: str) -> str:

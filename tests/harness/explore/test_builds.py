@@ -9,6 +9,7 @@ from seatrial.cli.parser import run_arguments
 from seatrial.harness.explore import builds
 from seatrial.harness.explore.programs import Commands
 from seatrial.harness.explore.subject import Subject
+from seatrial.harness.trial.settings.file_digests import part_of
 from seatrial.harness.trial.settings.model import BadTrial
 
 FILES = {
@@ -48,7 +49,7 @@ def build_of(tmp_path, monkeypatch):
         for name, text in files.items():
             (path := tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
             path.write_text(text)
-            parts[str(path)] = builds.part_of(path, is_script=name.endswith(".sh"))
+            parts[str(path)] = part_of(path, is_script=name.endswith(".sh"))
         return builds.Build(parts, **how)
 
     return identify

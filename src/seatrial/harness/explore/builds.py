@@ -1,12 +1,7 @@
-"""Identifies the build that an exploration tests, so that `--resume` does not count the passes of another one.
-
-Invariant: only compiled programs, and code that a finding would copy anyway, have a digest that anyone can compute.
-Any other file may hold a password, so its digest is keyed.
-"""
+"""Identifies the build that an exploration tests, so that `--resume` does not count the passes of another one."""
 
 from __future__ import annotations
 
-import hashlib
 import os
 import re
 import shutil
@@ -14,12 +9,13 @@ import sys
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Final
 
-from seatrial.engine.sharing import CODE_FILES, ELF, KEYED, keyed_digest
+from seatrial.engine.sharing import CODE_FILES
 from seatrial.harness.environments.local.linux.seccomp_confinement import OUTSIDE, Observation
 from seatrial.harness.explore.bench import Bench
 from seatrial.harness.explore.subject import Subject
+from seatrial.harness.trial.settings.file_digests import Part, has_another_key, part_of
 from seatrial.harness.trial.settings.model import BadTrial
 from seatrial.inputs import plugins
 
@@ -31,15 +27,6 @@ _WORD: Final = re.compile(r"""[^\s'"`=:;,&|<>()\[\]\0]+""")  # A possible path i
 _KERNEL_FILES: Final = ("/proc/", "/sys/", "/dev/")
 _OUR_FILES: Final = re.compile(r"/bin/sh|.*/seatrial/(harness|systems)/[\w/]+\.py")  # Commands start in that shell.
 _PYTHON: Final = re.compile(r".*/(python|pypy)[\d.]*")
-_INTERPRETER_DIRECTORY: Final = re.compile(rb"\A#! *\S*/")  # An installer writes its own location into a script.
-_WITHOUT_KEY: Final = f"{KEYED}none"
-
-
-class Part(NamedTuple):
-    """A file, an image or a version: the text to store for it, and each text that an exploration may have stored."""
-
-    stored: str
-    known_as: frozenset[str]
 
 
 @dataclass(frozen=True)
@@ -67,7 +54,7 @@ class Build:
             candidates = [name] if name in self.parts else self.parts  # The file may have been installed elsewhere.
             if same := next((one for one in candidates if digest in self.parts[one].known_as), None):
                 stored[same] = self.parts[same].stored
-            elif _has_another_key(digest):
+            elif has_another_key(digest):
                 stored[name] = digest
                 not_compared.append(name)
             else:
@@ -101,33 +88,6 @@ def identify(bench: Bench) -> Build:
             is_script = path in copied and bool(bench.subject.program or CODE_FILES.search(path.name))
             parts[str(path)] = part_of(path, is_script=is_script)
     return Build(parts, runs_our_python=sys.executable in argv)
-
-
-def part_of(path: Path, *, is_script: bool) -> Part:
-    """Return the digests of a file. `is_script` says whether the subject runs it, so that findings hold a copy."""
-    with path.open("rb") as file:
-        whole = hashlib.file_digest(file, "sha256")  # Release 0.7.0 stored this one for every file.
-        file.seek(0)
-        start = file.read(len(ELF))
-        portable = whole
-        if start.startswith(b"#!"):
-            portable = hashlib.sha256(_INTERPRETER_DIRECTORY.sub(b"#!", start + file.read()))
-    plain, keyed = portable.hexdigest()[:16], _keyed(portable.digest())
-    known_as = frozenset([whole.hexdigest()[:16], plain, keyed]) - {_WITHOUT_KEY}
-    return Part(plain if is_script or start == ELF else keyed, known_as)
-
-
-def _keyed(content: bytes) -> str:
-    """Return a keyed digest, followed by the digest of no content, which identifies the key."""
-    try:
-        return f"{keyed_digest(content)}/{keyed_digest(b'').removeprefix(KEYED)}"
-    except (OSError, RuntimeError):  # An exploration needs no writable cache.
-        return _WITHOUT_KEY
-
-
-def _has_another_key(digest: str) -> bool:
-    key = digest.partition("/")[2]
-    return digest.startswith(KEYED) and (not key or key != _keyed(b"").partition("/")[2])
 
 
 def files_of(subject: Subject, argv: Sequence[str], search_path: str | None) -> list[Path]:

@@ -9,6 +9,7 @@ harness.jsonl    the intervals in which the harness itself was stalled (real pro
 log-sizes.jsonl  the size of each node's log files over time, which puts log lines on the history's clock
 crashes.json     the processes that crashed, with the end of their logs; only if any did
 reproduction.json  how often the script of a shrunk failure has failed under other seeds
+programs.json    the digests of the files that the nodes' command names; only after a failure on real processes
 observations.json  the other facts that the verdict depends on, such as the results of probes and of the audit
 answers.jsonl    the answers to declared reads so far; only if they differed, and until observations.json has them
 exact.json       the digests and inputs of an execution with `--env exact`, which a replay is compared with
@@ -80,6 +81,10 @@ class RunDirectory:
     @property
     def crashes(self) -> Path:
         return self.root / "crashes.json"
+
+    @property
+    def programs(self) -> Path:
+        return self.root / "programs.json"
 
     @property
     def reproduction(self) -> Path:

@@ -62,6 +62,7 @@ from seatrial.harness.trial.live.online_check import checked_online
 from seatrial.harness.trial.live.participation import ParticipationWatch
 from seatrial.harness.trial.live.phases import Collected, CouldNotRun, Sinks, carry_out, files_of, prepare
 from seatrial.harness.trial.live.probes import Probes
+from seatrial.harness.trial.runners.program_files import store_digests
 from seatrial.harness.trial.runners.slow_start import STARTING, announcing_start
 from seatrial.harness.trial.settings.deletions import omitted_deletions
 from seatrial.harness.trial.settings.model import Trial
@@ -88,7 +89,11 @@ def run_trial(prepared: Prepared, run: RunDirectory, *, console: Console, keep_g
         collected, cluster = cancellation.run(on_processes(prepared, run, console, keep_going))
     # Check outside the event loop, where an interrupt would have to wait for the last checker.
     console.phase("checking")
-    return conclude(prepared, run, collected, cluster, started)
+    verdict = conclude(prepared, run, collected, cluster, started)
+    if verdict["validity"] != "VALID" or verdict.get("problems"):
+        with writing(run.programs):
+            store_digests(run, cluster.driver.program_path)
+    return verdict
 
 
 async def on_processes(
