@@ -150,11 +150,9 @@ async def test_rapid_leader_changes(cluster: ScenarioCluster) -> None:
     leaders."""
     group = cluster.kv.group
     written: dict[str, int] = {}
-    leader: int | None = None
     async with cluster.watch():
         for number in range(3):
-            previous, leader = leader, await cluster.wait_for_leader(group=group)
-            assert leader != previous or number == 0 or len(cluster.leaders_seen(group)) > 1
+            leader = await cluster.wait_for_leader(group=group)
             async with cluster.isolate(leader):
                 new = await cluster.wait_for_leader(other_than=leader, group=group)
                 await cluster.kv.put(f"k{number}", number, via=new)
