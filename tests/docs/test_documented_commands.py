@@ -38,7 +38,7 @@ ROOT = Path(__file__).resolve().parents[2]
 # scripts/readme_story.py runs the commands of the README and of the tutorial.
 TUTORIAL = {ROOT / "docs/start/tutorial.md"}
 PAGES = sorted({*(ROOT / "docs").rglob("*.md"), *(ROOT / "src").rglob("*.md")} - TUTORIAL)
-LATEST_RELEASE = "01106e1a"
+LATEST_RELEASE = "9601cd7e"
 COMMAND_S_MAX = 1200  # It ends a hang. The longest search needs over 400 CPU seconds, and shares its cores.
 Page = Path | zipfile.Path
 # The exit statuses that each comment allows. The last two occur in earlier releases, whose pages cannot change.

@@ -1,7 +1,7 @@
-"""Every sound but unusual user in corpus/users.toml passes.
+"""Every sound but unusual user in corpus/users.toml passes, and every store in corpus/broken.toml fails.
 
 With SEATRIAL_RELEASE=0.4.0, the users run on that release from the git history instead. Each script must then pass or
-fail as users.toml records, and each search must pass.
+fail as those files record, and each search must pass.
 """
 
 import io
@@ -24,7 +24,9 @@ from seatrial.harness.environments.registry import EXACT
 
 CORPUS = Path(__file__).with_name("corpus")
 USERS = tomllib.loads((CORPUS / "users.toml").read_text())
-COMMITS = {"0.4.0": "1268d4fa", "0.5.0": "6c81ff5d", "0.6.0": "ae385a67", "0.7.0": "01106e1a"}  # oldest first
+BROKEN = tomllib.loads((CORPUS / "broken.toml").read_text())
+# The oldest release comes first.
+COMMITS = {"0.4.0": "1268d4fa", "0.5.0": "6c81ff5d", "0.6.0": "ae385a67", "0.7.0": "01106e1a", "0.8.0": "9601cd7e"}
 RELEASE = os.environ.get("SEATRIAL_RELEASE")
 COMMANDS = """
 seatrial() { python3 -m seatrial "$@"; }
@@ -68,14 +70,13 @@ def cases():
 
 def run_script(script, **settings):
     """Run a script in a shell, unless it is a single command of this checkout, which can start from a warm process."""
-    if RELEASE is None and re.fullmatch(r"(seatrial|pytest) [\w ,.:=-]+", script):
+    if RELEASE is None and re.fullmatch(r"(seatrial|pytest) [\w ,.:=+-]+", script):
         program, *arguments = script.split()
         return warm.run([sys.executable, "-m", program, *arguments], **settings)
     return subprocess.run(["bash", "-ec", COMMANDS + script], capture_output=True, text=True, **settings)
 
 
-@pytest.mark.parametrize(("script", "passes"), list(cases()))
-def test_the_user_passes(script, passes, programs, tmp_path):
+def run_in_corpus(script, programs, tmp_path):
     if "exact" in script and (reason := EXACT.unavailable()):
         pytest.skip(reason)
     if "explore" in script and (reason := without_disk_faults()):
@@ -85,5 +86,20 @@ def test_the_user_passes(script, passes, programs, tmp_path):
     shutil.copytree(CORPUS, tmp_path, dirs_exist_ok=True)
     environment = {name: value for name, value in os.environ.items() if not name.startswith(("PYTEST_", "COV"))}
     environment["PATH"] = f"{programs}:{environment['PATH']}"
-    done = run_script(script, cwd=tmp_path, env=environment, timeout=DEADLINE_S)
+    return run_script(script, cwd=tmp_path, env=environment, timeout=DEADLINE_S)
+
+
+@pytest.mark.parametrize(
+    "name", [name for name in BROKEN if RELEASE is None or BROKEN[name]["since"] in releases_until(RELEASE)]
+)
+def test_the_broken_store_fails(name, programs, tmp_path):
+    store = BROKEN[name]
+    done = run_in_corpus(store["script"], programs, tmp_path)
+    is_caught = done.returncode == 1 and store["anomaly"] in done.stdout
+    assert is_caught is (RELEASE not in store.get("missed_in", ())), f"{done.stdout[-4000:]}{done.stderr[-2000:]}"
+
+
+@pytest.mark.parametrize(("script", "passes"), list(cases()))
+def test_the_user_passes(script, passes, programs, tmp_path):
+    done = run_in_corpus(script, programs, tmp_path)
     assert (done.returncode == 0) is passes, f"{script}\n{done.stdout[-4000:]}{done.stderr[-2000:]}"

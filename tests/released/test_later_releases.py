@@ -1,12 +1,13 @@
 """The interface and the stored runs of the releases from 0.2.0 on work. `RELEASES` lists their commits in order.
 
-Each archive lists the interface in api.txt, one `KIND item` a line, and explored/ is an exploration of journal.py with
-one finding. In 0.2.0, episodes/ is a simulated run with a plan of episodes. Since 0.3.0, planned/ is a VALID run of a
+Each archive lists the interface in api.txt, one `KIND item` a line. Until 0.7.0, explored/ is an exploration of
+journal.py with one finding.
+In 0.2.0, episodes/ is a simulated run with a plan of episodes. Since 0.3.0, planned/ is a VALID run of a
 TOML system, and exact/ an INVALID one. 0.4.0 adds a search, searched/, and an exploration of a request, requested/.
 0.5.0 adds stormed/, a VALID run with a storm, and its runs test examples/raftkv.c.
 0.6.0 adds operated/ and scripted/, which are VALID, and found/, a search whose findings are scripts. Its searched/
 tests the declared operations of examples/onekv.c. test_aaf3af6.py checks data/.
-test_01106e1a.py checks the stored runs of 0.7.0.
+test_01106e1a.py checks the stored runs of 0.7.0, and test_9601cd7e.py those of 0.8.0.
 """
 
 import enum
@@ -31,7 +32,7 @@ from seatrial.cli.parser import command_line, run_arguments
 from seatrial.harness.environments.local.linux.disk_faults import unavailable
 from seatrial.harness.environments.registry import EXACT
 
-RELEASES = ("10572d9d", "f97a83e3", "1268d4fa", "6c81ff5d", "ae385a67", "01106e1a")
+RELEASES = ("10572d9d", "f97a83e3", "1268d4fa", "6c81ff5d", "ae385a67", "01106e1a", "9601cd7e")
 ARCHIVES = {name: zipfile.ZipFile(Path(__file__).with_name(f"{name}.zip")) for name in RELEASES}
 LINES = {line for archive in ARCHIVES.values() for line in archive.read("api.txt").decode().splitlines()}
 API = [line.split(maxsplit=1) for line in sorted(LINES)]
@@ -102,6 +103,13 @@ def test_every_name_is_still_listed(capsys):
         assert set(listed(kind)) <= printed_words(capsys, "list", f"{kind}s", "--json"), kind
 
 
+def test_the_checkout_has_what_the_rust_tutorial_of_a_release_builds():
+    """Its commands are `cd examples/openraft`, `cargo build` and `cargo test`."""
+    names = [name for name in ARCHIVES["01106e1a"].namelist() if name.startswith("examples/openraft/")]
+    assert "examples/openraft/Cargo.toml" in names
+    assert [name for name in names if not (Path(__file__).parents[2] / name).exists()] == []
+
+
 def break_in(item):
     """Return how a line of api.txt is no longer true, or None."""
     name, _, parameters = item.partition(" ")
@@ -153,6 +161,7 @@ def test_the_stored_episodes_are_reported_checked_and_replayed_with_the_same_fau
 @pytest.mark.slow
 @pytest.mark.full
 @pytest.mark.skipif(unavailable() is not None, reason=str(unavailable()))
+@pytest.mark.parametrize("release", [name for name in RELEASES if name != "9601cd7e"], indirect=True)
 def test_the_stored_finding_is_reproduced(release):
     status, output = seatrial(release, "explore", "--replay", "explored/findings/1", "--allow-code")
     assert status == 1, output

@@ -33,7 +33,7 @@ operations.list = { path = "/bins/{key}" }
 """
 TOLERANCE = 2  # A real run's numbers depend on the speed of the host. The two releases differ by a factor of over 14.
 # The record of 0.6.0 has the most writes in 400 of its random plans, 2,757. In 1,200 of them, the most are 3,453.
-SAMPLING = 3453 / 2757
+SAMPLING = {"0.6": 3453 / 2757}
 pytestmark = [pytest.mark.slow, pytest.mark.full]
 
 
@@ -50,10 +50,10 @@ def planned_trials(space):
         yield from (one.trial for one in iter(lambda: opening.further_trial(space), None))  # noqa: B023
 
 
-def load_of(trial):
+def load_of(trial, edition):
     writes = written_bytes(FaultPlan.from_data(trial.plan), RATE, None) / RECORD_BYTES
     return {
-        "writes": round(writes / SAMPLING),
+        "writes": round(writes / SAMPLING.get(edition, 1)),
         "objects": (trial.objects or 0) * len({fault.get("episode") for fault in trial.plan}),
         "value_size": trial.value_size or 0,
         "workloads": set(trial.workloads),
@@ -77,7 +77,7 @@ def excess(load, edition, part):
 def excesses(directory, declared, held_to, **options):
     (file := directory / "s.toml").write_text(f'edition = "{declared}"{SYSTEM}')
     space = Space.of({"system": str(file), "seed": 1, **options})
-    return [found for trial in planned_trials(space) if (found := excess(load_of(trial), held_to, "planned"))]
+    return [found for trial in planned_trials(space) if (found := excess(load_of(trial, held_to), held_to, "planned"))]
 
 
 @pytest.mark.parametrize("edition", SENT)
