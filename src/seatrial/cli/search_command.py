@@ -42,6 +42,7 @@ from seatrial.harness.trial.runners.repeat import Repeats, Runner
 from seatrial.harness.trial.runners.shared_host import SharedHost
 from seatrial.harness.trial.settings.output_directory import fresh_directory, new_output, require_place_for_junit
 from seatrial.output_files import write_output
+from seatrial.text.preparations import preparations
 from seatrial.text.wording import plural
 
 
@@ -67,7 +68,7 @@ def search_command(
     if "seed" not in space.fixed and earlier.memory.seed is not msgspec.UNSET:
         space = replace(space, base=structs.replace(space.base, seed=earlier.memory.seed))
     space = with_accepted_operations(space, earlier.stored)
-    with new_output(out, fresh_directory(space.base)) as root:
+    with new_output(out, fresh_directory(space.base)) as root, preparations.noted_by(progress.note):
         pool = (
             Runner(repeats)
             if repeats.on

@@ -19,6 +19,7 @@ from typing import Final
 from seatrial.cache import cache_directory
 from seatrial.engine.cache_lock import making
 from seatrial.errors import CannotRunHere
+from seatrial.text.preparations import preparations
 
 SOURCES: Final = Path(__file__).with_name("native")
 BUILD_TIMEOUT_S: Final = 300
@@ -62,7 +63,11 @@ def built(flags: Sequence[str] = FLAGS) -> Path:
         return engine
     try:
         engine.parent.mkdir(parents=True, exist_ok=True)
-        with making(engine), tempfile.TemporaryDirectory(dir=engine.parent) as scratch:
+        with (
+            preparations.of("compiling the exact engine"),
+            making(engine),
+            tempfile.TemporaryDirectory(dir=engine.parent) as scratch,
+        ):
             if not engine.exists():
                 compile_engine(_find_compiler(), Path(scratch), flags).replace(engine)
     except (OSError, subprocess.TimeoutExpired) as error:
@@ -74,8 +79,6 @@ def _find_compiler() -> str:
     compiler = shutil.which("cc") or shutil.which("gcc") or shutil.which("clang")
     if compiler is None:
         raise CannotRunHere("there is no C compiler; install one (cc, gcc or clang)")
-    if sys.stderr.isatty():
-        print("compiling the exact engine, which is needed only once …", file=sys.stderr, flush=True)
     return compiler
 
 

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import math
+import sys
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Annotated
 
@@ -89,11 +91,13 @@ def search(
     from seatrial.cli.search_command import search_command
     from seatrial.harness.search.draw.trials import Space
     from seatrial.harness.trial.runners.repeat import Repeats
+    from seatrial.text.preparations import preparations
 
     if budget is None and repeat is None:
         budget = time_limit or "10m"
     budget_s = None if budget is None else parse_duration(budget)
-    space = replace(Space.of(changes, system_binary, upgrade_from), counts_trials=budget is None)
+    with preparations.noted_by(partial(print, file=sys.stderr, flush=True)):
+        space = replace(Space.of(changes, system_binary, upgrade_from), counts_trials=budget is None)
     repeats = Repeats(runs=repeat, budget_s=budget_s, jobs=jobs, on=on)
     return search_command(
         space,

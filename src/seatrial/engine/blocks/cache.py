@@ -15,6 +15,7 @@ from typing import Final
 from seatrial.cache import cache_directory
 from seatrial.engine.build import short_digest
 from seatrial.engine.cache_lock import making
+from seatrial.text.preparations import preparations
 
 ANALYSIS_SOURCES: Final = ("elf.py", "golang.py", "functions.py", "decoding.py", "tables.py")
 PACKET_BYTES: Final = 4096
@@ -49,7 +50,8 @@ def _serve(channel: socket.socket) -> None:
                 return
             try:
                 table = Path(os.fsdecode(path))
-                with making(table):
+                program = Path(f"/proc/self/fd/{descriptors[0]}").readlink().name
+                with preparations.of(f"disassembling {program}"), making(table):
                     if not table.exists():
                         _write_table(table, descriptors[0])
             except Exception as error:  # The engine ends the run with this message.

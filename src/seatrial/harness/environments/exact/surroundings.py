@@ -23,6 +23,7 @@ from seatrial.engine.sharing import INHERITED, PACKAGE
 from seatrial.harness.cluster.errors import CannotRunHere
 from seatrial.harness.drivers.packages import installer
 from seatrial.harness.environments.exact import bytecode_reuse
+from seatrial.text.preparations import preparations
 
 FIXED: Final = {
     "HOME": HOME,
@@ -73,8 +74,14 @@ def compile_modules(modules: Sequence[str], variables: Mapping[str, str], warm_u
     paths = [*PACKAGE.rglob("*.py"), *filter(Path.exists, map(Path, [*site.getsitepackages(), *fetched]))]
     installed = str(sum(path.stat().st_mtime_ns for path in paths))  # An edit or an installation changes it.
     stamp = Path(variables["PYTHONPYCACHEPREFIX"], "stamp")
-    with making(stamp.parent):
-        if stamp.exists() and stamp.read_text() == installed:
+
+    def is_current() -> bool:
+        return stamp.exists() and stamp.read_text() == installed
+
+    if is_current():
+        return
+    with preparations.of("compiling the Python modules that run under the engine"), making(stamp.parent):
+        if is_current():
             return
         imports = f"import sys; sys.path += {fetched!r}; import {', '.join(modules)}"
         _run_python(f"import {bytecode_reuse.__name__} as reuse; reuse.install()\n{imports}\n{warm_up}", variables)

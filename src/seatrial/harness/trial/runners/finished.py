@@ -30,3 +30,4 @@ class Finished:
     lost: Lost | None = None  # why its worker gave no result
     usage: Usage | None = None
     is_suspect: bool = False  # whether the clusters beside it may have caused its failure
+    preparing_s: float = 0.0  # the part of its time in which it compiled or disassembled something

@@ -52,6 +52,7 @@ from seatrial.harness.trial.settings.output_directory import fresh_directory, re
 from seatrial.harness.trial.settings.prepared import Prepared
 from seatrial.harness.trial.settings.resolver import resolve
 from seatrial.output_files import write_output
+from seatrial.text.preparations import preparations
 
 OVERTIME_S: Final = 3600.0  # the time beyond its duration that a run has to download its system, start, read and check
 PROGRESS_EVERY_S: Final = 1.0
@@ -326,7 +327,7 @@ def _run_here(root: Path, keep_going: bool, job: Job) -> Finished:
     """Run a job, and measure its CPU time."""
     run = _directory(root, job.seed)
     before_s, began_s, load = own_cpu_s(), time.monotonic(), Load()
-    footprint = Footprint()
+    footprint, prepared_s = Footprint(), preparations.spent_s
     summary = _result_of(job, run, keep_going, footprint)
     examination = None if job.examine is None else job.examine(run, summary)
     has_passed = summary.validity == "VALID" and not summary.problems
@@ -337,7 +338,8 @@ def _run_here(root: Path, keep_going: bool, job: Job) -> Finished:
         summary = RunSummary.of(verdict)
     cpu_s, wall_s = round(own_cpu_s() - before_s, 3), time.monotonic() - began_s
     usage = Usage(cpu_s=cpu_s, wall_s=wall_s, busy_share=load.busy_share(), footprint=footprint)
-    return Finished(summary, cpu_s, examination, usage=None if job.trial.runs_in.is_deterministic else usage)
+    measured = None if job.trial.runs_in.is_deterministic else usage
+    return Finished(summary, cpu_s, examination, usage=measured, preparing_s=preparations.spent_s - prepared_s)
 
 
 class _SparseConsole(Console):

@@ -1,6 +1,7 @@
 """Worker processes that stay between calls, so that a trial starts no interpreter and imports no module.
 
-Invariant: no worker outlives its `Workers`, even if the caller is interrupted or killed.
+Invariant: no worker outlives its `Workers`, even if the caller is interrupted or killed. The caller owns each
+worker's temporary directory, because a worker that is killed cannot remove its files.
 """
 
 from __future__ import annotations
@@ -9,6 +10,7 @@ import gc
 import math
 import os
 import pickle
+import shutil
 import signal
 import subprocess
 import sys
@@ -21,9 +23,12 @@ from multiprocessing.connection import Connection, Pipe, wait
 from typing import IO, Any, Final, Generic, NoReturn, TypeVar
 
 from seatrial.engine.template import templates
+from seatrial.harness.environments.local.temp_dirs import TemporaryWorkspace, sweep
 from seatrial.harness.trial.runners.process_pool import init_worker
+from seatrial.text.preparations import preparations
 
 Result = TypeVar("Result")
+_Answer = tuple[Any, Exception | None]
 REPORT_EVERY_S: Final = 10.0
 EXIT_TIMEOUT_S: Final = 10.0
 OUTPUT_BYTES_KEPT: Final = 2000
@@ -59,13 +64,22 @@ class _Worker:
 
     def __init__(self, *, forks: bool) -> None:
         self._output = tempfile.TemporaryFile(buffering=0)  # noqa: SIM115
+        self._scratch = TemporaryWorkspace()
+        self._scratch.root.chmod(0o711)  # A node may run as another user.
         self.connection, theirs = Pipe()
         self._popen: subprocess.Popen[bytes] | None = None
         with theirs:
             if forks:
-                self._pid = _fork_worker(theirs, self._output)
+                self._pid = _fork_worker(theirs, self._output, str(self._scratch.root))
             else:
-                command = [sys.executable, "-m", __name__, str(theirs.fileno()), str(os.getpid())]
+                command = [
+                    sys.executable,
+                    "-m",
+                    __name__,
+                    str(theirs.fileno()),
+                    str(os.getpid()),
+                    str(self._scratch.root),
+                ]
                 self._popen = subprocess.Popen(
                     command,
                     stdin=subprocess.DEVNULL,
@@ -82,6 +96,13 @@ class _Worker:
         self._output.seek(0)  # The worker shares this offset.
         self._output.truncate()
         self.connection.send(call.function)
+
+    def receive(self) -> str | _Answer | EOFError | None:
+        """Return the name of a preparation or the answer, an error if the process has died, or else None."""
+        try:
+            return self.connection.recv() if self.connection.poll() else None
+        except (EOFError, ConnectionError):
+            return EOFError()
 
     def printed(self) -> str:
         size = os.fstat(self._output.fileno()).st_size
@@ -112,6 +133,8 @@ class _Worker:
         status = self._popen.wait() if self._popen else os.waitstatus_to_exitcode(os.waitpid(self._pid, 0)[1])
         self.connection.close()
         self._output.close()
+        shutil.rmtree(self._scratch.root, ignore_errors=True)
+        self._scratch.close()
         return status
 
 
@@ -122,6 +145,7 @@ class Workers:
     """
 
     def __init__(self, *, forks: bool = True) -> None:
+        sweep()  # A worker sees only its own temporary directory.
         self._forks = forks
         self._idle: list[_Worker] = []
         self._busy: list[_Worker] = []
@@ -144,11 +168,15 @@ class Workers:
 
     def wait(self, timeout_s: float = math.inf) -> tuple[Any, Any] | None:
         """Return the key and the result of the next call that ends in time. An exception of its function is raised."""
-        worker = _first_to_end(self._busy, time.monotonic() + timeout_s)
-        if worker is None:
-            return None
-        self._busy.remove(worker)
-        return worker.call.key, self._result_of(worker)
+        until = time.monotonic() + timeout_s
+        while worker := _first_to_end(self._busy, until):
+            message = worker.receive()
+            if isinstance(message, str):
+                preparations.announce(message)
+                continue
+            self._busy.remove(worker)
+            return worker.call.key, self._result_of(worker, message)
+        return None
 
     def _idle_worker(self) -> _Worker:
         while self._idle:
@@ -158,15 +186,14 @@ class Workers:
             worker.kill()  # Only its death makes the connection readable.
         return _Worker(forks=self._forks)
 
-    def _result_of(self, worker: _Worker) -> Any:
-        if not worker.connection.poll():
+    def _result_of(self, worker: _Worker, message: _Answer | EOFError | None) -> Any:
+        if message is None:
             worker.kill()
             return Lost(f"it did not end within {worker.call.timeout_s:g} s")
-        try:
-            result, error = worker.connection.recv()
-        except (EOFError, ConnectionError):
+        if isinstance(message, EOFError):
             printed = worker.printed()
             return Lost(f"it ended with status {worker.kill()}: {printed}", has_died=True)
+        result, error = message
         if worker.call.may_change_process:
             worker.stop()
         else:
@@ -189,7 +216,7 @@ def _first_to_end(busy: list[_Worker], until: float) -> _Worker | None:
             return None
 
 
-def _fork_worker(connection: Connection, output: IO[bytes]) -> int:
+def _fork_worker(connection: Connection, output: IO[bytes], scratch: str) -> int:
     parent = os.getpid()
     if pid := os.fork():
         return pid
@@ -198,15 +225,17 @@ def _fork_worker(connection: Connection, output: IO[bytes]) -> int:
         os.dup2(output.fileno(), 1)
         os.dup2(output.fileno(), 2)
         sys.stdout = sys.stderr = open(2, "w", buffering=1, errors="backslashreplace", closefd=False)  # noqa: SIM115
-        _serve(connection, parent)
+        _serve(connection, parent, scratch)
     except BaseException:
         traceback.print_exc()
     finally:
         os._exit(1)
 
 
-def _serve(connection: Connection, parent: int) -> NoReturn:
+def _serve(connection: Connection, parent: int, scratch: str) -> NoReturn:
     init_worker(parent)
+    tempfile.tempdir = scratch
+    preparations.announce = connection.send
     gc.freeze()  # A collection would copy all pages of the parent.
     with templates.kept():
         while (function := connection.recv()) is not None:
@@ -220,4 +249,4 @@ def _serve(connection: Connection, parent: int) -> NoReturn:
 
 
 if __name__ == "__main__":
-    _serve(Connection(int(sys.argv[1])), int(sys.argv[2]))
+    _serve(Connection(int(sys.argv[1])), int(sys.argv[2]), sys.argv[3])
