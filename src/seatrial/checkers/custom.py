@@ -25,6 +25,10 @@ def as_checker(given: Any) -> Checker:
     return _Function(given)
 
 
+def is_users(checker: Checker) -> bool:
+    return isinstance(checker, _Object | _Function)
+
+
 def _as_requested(evidence: Evidence) -> Evidence:
     """Return the evidence with the faults of each generated storm, but without the events that enclose them.
 

@@ -5,11 +5,16 @@ from dataclasses import replace
 import pytest
 from msgspec import structs
 from tests.harness.search.simulated import SimulatedPool, accept_all, ran_in, search_in
-from tests.harness.trial.shrinking.pretend import injections_of
+from tests.harness.trial.shrinking.pretend import injections_of, planned
 
+from seatrial.api import Anomaly
 from seatrial.checkers.problems import Signature
+from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.search.work.purposes import Control
+from seatrial.harness.trial.judge.stored_run import check_run
+from seatrial.harness.trial.runners.repeat import Job
+from seatrial.harness.trial.settings.model import Trial
 from seatrial.history import Op, OpType
 from seatrial.text.surrogates import encode_json
 
@@ -89,3 +94,18 @@ def test_an_accepted_failure_that_was_not_yet_repeated_alone_allows_a_pass(kind,
     findings = accepted_after_kill(tmp_path / "first", outage)
     result = search_in(tmp_path / "out", pool, runs=3, limit_s=30, plans=[["pause"], [kind]], findings=findings)
     assert result.validity == validity
+
+
+def every_write_is_read_twice(run):
+    if sum(op.f == "read" and op.type == "ok" for op in run.history) < 2:
+        yield Anomaly(name="lost-number", message="no final read returned the key")
+
+
+@pytest.mark.slow
+def test_a_users_checker_does_not_judge_a_history_without_its_final_reads(tmp_path):
+    pool = RecordingPool(1)
+    pool.start(Job(planned(["kill"]), 2), tmp_path)
+    run = RunDirectory(tmp_path / "seed-2")
+    structs.replace(Trial.load(run.trial), checkers=(f"{__file__}:every_write_is_read_twice",)).save(run.trial)
+    verdict = RunSummary.of(check_run(run, allow_code=True))
+    assert (verdict.validity, verdict.problems) == ("UNKNOWN", ()) and "needs the whole history" in verdict.reason

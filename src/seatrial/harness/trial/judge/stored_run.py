@@ -27,6 +27,7 @@ from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.judge import departures
 from seatrial.harness.trial.judge.checking import Checks, judge
 from seatrial.harness.trial.judge.conditions import ASSUMPTIONS, Claims
+from seatrial.harness.trial.judge.prefixes import for_prefix
 from seatrial.harness.trial.judge.result import Result, signature_of
 from seatrial.harness.trial.judge.run_record import Observations, RunRecord, load_crashes
 from seatrial.harness.trial.judge.seen_damage import operations_in
@@ -37,12 +38,13 @@ from seatrial.history import FaultEvent, History, Json, Op, Standstill, StatusSa
 from seatrial.inputs import plugins
 
 ALLOW_CODE: Final = "pass --allow-code if you trust this run directory"
+UNFINISHED: Final = "it needs the whole history, and the run did not finish"
 RECORDED: Final = "copied from the stored verdict"
 
 
 @dataclass(frozen=True, slots=True)
 class _Unloaded:
-    """A checker that could not be loaded."""
+    """A checker that could not be loaded, or cannot judge this run."""
 
     name: str
     reason: str
@@ -67,6 +69,8 @@ def check_run(run: RunDirectory, *, allow_code: bool = False, consistency: str |
     driver = _driver(trial, allow_code)
     with _code(allow_code):
         checkers = _history_checkers(trial, driver)
+        if observed is None and not run.verdict.exists():
+            checkers = [for_prefix(checker) or _Unloaded(checker.name, UNFINISHED) for checker in checkers]
         system = driver if observed is None else observed.statuses
         checks = Checks.of(system, (), checkers, statuses=evidence.statuses, gap_max_s=trial.unavailability_max_s)
         if observed is None:

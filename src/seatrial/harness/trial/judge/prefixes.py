@@ -1,0 +1,31 @@
+"""Chooses the checks of a history that was cut short.
+
+Invariant: an anomaly counts only if no continuation of the history could remove it.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Final
+
+from seatrial.checkers.base import Checker
+from seatrial.checkers.custom import is_users
+from seatrial.checkers.eventual import EventualCounter, SetFull
+from seatrial.checkers.gossip import AfterQuiet, Broadcasts
+from seatrial.checkers.queues import Queue
+from seatrial.checkers.txn.checker import Transactional
+from seatrial.checkers.weak_registers import Convergence, WeakRegisters
+from seatrial.harness.workloads.key_scope import ScopedChecker
+
+# These take the last reads for the final state, or an element that was never received for a lost one.
+_NEED_THE_END: Final = (AfterQuiet, Broadcasts, Convergence, EventualCounter, Queue, SetFull, WeakRegisters)
+
+
+def for_prefix(checker: Checker) -> Checker | None:
+    """Return the part of a checker that is sound for a prefix, if any. A user's checker may expect the final reads."""
+    if not isinstance(checker, ScopedChecker):
+        return None if is_users(checker) or isinstance(checker, _NEED_THE_END) else checker
+    if for_prefix(checker.checker) is None:
+        return None
+    # A weak isolation level allows stale reads, which would seem to have lost writes if they were taken for final.
+    return replace(checker, has_final_reads=False) if isinstance(checker.checker, Transactional) else checker
