@@ -13,11 +13,11 @@ from msgspec import structs
 from seatrial.assumptions import Edition
 from seatrial.harness.cluster.driver_edition import edition_of
 from seatrial.harness.faults.plan import FaultPlan
-from seatrial.harness.search.checklist.item_runs import item_run
+from seatrial.harness.search.checklist.item_runs import item_run, why_size_is_unusable
 from seatrial.harness.search.checklist.items import Checklist, ShownItem
 from seatrial.harness.search.checklist.opening import Opening, with_evidence
 from seatrial.harness.search.checklist.table import ItemName
-from seatrial.harness.search.draw.facts import Facts
+from seatrial.harness.search.draw.facts import Facts, has_reached_load
 from seatrial.harness.search.draw.trials import Space
 from seatrial.harness.search.probes import PROBES, first_facts
 from seatrial.harness.search.record.campaign import examination_of
@@ -45,6 +45,9 @@ def run_checklist(
             trial = _with_certain_restart(item.trial) if item.name == ItemName.RESTART else item.trial
             job = Job(trial, trial.seed, place="again" if item.name in tried else "")
             ((_, run),) = runner.run_all([with_evidence(job, item.name, space)], root)
+            if trial.nodes != space.base.nodes and not has_reached_load(run.summary):
+                checklist.exclude({item.name: why_size_is_unusable(run.summary, trial.nodes)})
+                continue
             of_item = item_run(run.summary, examination_of(run), trial.nodes)
             checklist.add(item.name, of_item, run.cpu_s)
             facts.add_trial(trial, run.summary)

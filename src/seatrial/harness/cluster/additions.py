@@ -11,7 +11,7 @@ from enum import Enum, auto
 from typing import Final
 
 from seatrial.assumptions import Edition
-from seatrial.harness.cluster.driver_edition import edition_of
+from seatrial.harness.cluster.driver_edition import declared_by, edition_of
 
 _ATTRIBUTE: Final = "_seatrial_additions"
 
@@ -20,9 +20,16 @@ class Addition(Enum):
     """One such change."""
 
     WHOLE_CHECKLIST = auto()  # Every item runs first, and VALID needs all of them.
+    STALE_LOG = auto()  # the item of that name
+    EVEN_SPLIT = auto()  # the item of that name
+    EARLY_SNAPSHOTS = auto()  # Items that transfer state write until there is a snapshot, and `snapshot` runs early.
+    MAJORITY_SERVES = auto()  # That setting is true by default, and brief outages that stall are judged too.
+    FAILED_RENAMES = auto()  # `write-failed` also fails renames, and it waits for a node that writes late.
+    WRITE_AFTER_LARGE_VALUE = auto()  # Writes must resume before the fault of `large-value`.
 
 
-OF_NAMED_SYSTEMS: Final[Mapping[str, frozenset[Addition]]] = {}
+_SCENARIOS: Final = frozenset(Addition) - {Addition.WHOLE_CHECKLIST}
+OF_NAMED_SYSTEMS: Final[Mapping[str, frozenset[Addition]]] = {"etcd": _SCENARIOS}
 
 
 def limit_to_named(driver: object, system: str) -> None:
@@ -34,3 +41,9 @@ def additions_of(driver: object) -> Collection[Addition]:
         return frozenset()
     additions: frozenset[Addition] = vars(driver).get(_ATTRIBUTE, frozenset(Addition))
     return additions
+
+
+def majority_serves(driver: object) -> bool | None:
+    """Return the system's setting of that name. With None, only a run can show whether a majority must serve."""
+    declared = declared_by(driver, "majority_serves", bool)
+    return True if declared is None and Addition.MAJORITY_SERVES in additions_of(driver) else declared

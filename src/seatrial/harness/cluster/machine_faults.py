@@ -33,7 +33,7 @@ WITHOUT_PACKETS: Final = "packet faults require network namespaces: use --env ne
 WITHOUT_ENGINE: Final = "only the engine can hold threads: use --env exact, or --cluster-env=exact in pytest"
 NO_RINGS: Final = "no-rings"  # Not a capability: a cluster with this need starts its nodes without io_uring.
 
-CallKind: TypeAlias = Literal["write", "sync", "fsync", "fdatasync", "ftruncate", "fallocate"]
+CallKind: TypeAlias = Literal["write", "sync", "fsync", "fdatasync", "ftruncate", "fallocate", "rename"]
 FileCall: TypeAlias = Literal["write", "sync", "create", "rename", "unlink", "truncate", "mkdir", "link", "any"]
 # A function that describes the syscall that is being held, or returns None if there is none yet.
 HeldCall: TypeAlias = Callable[[], Awaitable[str | None]]

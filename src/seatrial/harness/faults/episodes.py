@@ -17,6 +17,7 @@ from typing import Final
 from seatrial.assumptions import Edition
 from seatrial.env import Rng
 from seatrial.fault_traits import Trait
+from seatrial.harness.cluster.additions import Addition
 from seatrial.harness.cluster.driver import TOTAL_CRASHES
 from seatrial.harness.cluster.machine_faults import FileCall
 from seatrial.harness.cluster.status import majority_of
@@ -82,6 +83,7 @@ class Setting:
         is_leaderless: Whether the system declares that it has no leader.
         has_sole_writer: Whether an earlier run has shown that only one node acknowledges writes.
         edition: The system's edition, without which it gets no newer scenario.
+        additions: The scenarios of edition 0.9 that it gets.
     """
 
     nodes: int
@@ -105,6 +107,7 @@ class Setting:
     is_leaderless: bool = False
     has_sole_writer: bool = False
     edition: Edition = Edition.BASE
+    additions: Collection[Addition] = frozenset()
 
     @property
     def can_probe_leader(self) -> bool:

@@ -124,7 +124,7 @@ class OnCalls(Fault):
     times: Annotated[int, msgspec.Meta(ge=0)] = 0  # 0 means all
 
     async def hit(
-        self, cluster: Cluster, nodes: tuple[int, ...], does: str, **how: Any
+        self, cluster: Cluster, nodes: tuple[int, ...], does: str, *, renames: bool = False, **how: Any
     ) -> AsyncGenerator[Effect, None]:
         """Delay or fail the matching system calls of these nodes, and yield the evidence.
 
@@ -133,9 +133,12 @@ class OnCalls(Fault):
         which = f"each {self.on}" if self.nth == 1 else f"each {self.on} from number {self.nth} on"
         if self.times:
             which = f"{self.on} {self.nth}" + (f" to {self.nth + self.times - 1}" if self.times > 1 else "")
+        kinds: list[CallKind] = [self.on, "rename"] if renames else [self.on]
+        which += " or rename" if renames else ""
         effect = Effect(description=f"{which} of {node_names(nodes)} to {self.files} {does}")
         how |= {"files": self.files, "nth": self.nth, "times": self.times}
-        async with _on_each(cluster.machines.hit_calls(node, self.on, effect.counted, **how) for node in nodes):
+        hit_calls = partial(cluster.machines.hit_calls, counted=effect.counted, **how)
+        async with _on_each(hit_calls(node, kind) for node in nodes for kind in kinds):
             yield effect
         _require_calls(effect, self.on if (self.nth, self.files) == (1, "*") else None)
 
@@ -162,19 +165,21 @@ class FailCall(OnCalls):
     """Fail the targets' writes or syncs to the files that match a pattern.
 
     `on` selects writes or syncs, and `files` is the glob pattern. The failures begin with the `nth` matching call.
-    `times` is the number of calls that fail, or 0 for no limit.
+    `times` is the number of calls that fail, or 0 for no limit. With `renames`, renames fail too, which reaches a node
+    that writes a temporary file outside its data directory.
     """
 
     may_exit: ClassVar[bool] = True
     times: Annotated[int, msgspec.Meta(ge=0)] = 1
     error: Literal["EIO", "ENOSPC", "EDQUOT", "EFBIG", "EROFS", "EINTR"] = "EIO"
+    renames: bool = False
 
     @classmethod
     def draw(cls, rng: Rng) -> dict[str, Any]:
         return {"on": rng.choice(("sync", "write")), "nth": rng.integer(1, 10), "error": rng.choice(("EIO", "ENOSPC"))}
 
     def inject(self, cluster: Cluster, nodes: tuple[int, ...], rng: Rng) -> AsyncGenerator[Effect, None]:
-        return self.hit(cluster, nodes, f"fails with {self.error}", error=self.error)
+        return self.hit(cluster, nodes, f"fails with {self.error}", renames=self.renames, error=self.error)
 
 
 class ShortWrite(Fault):

@@ -53,6 +53,7 @@ class Load(StrEnum):
     QUIET_RECOVERY = "quiet-recovery"  # They stop during the last fault, so that no new write repairs its target.
     READ_BACK = "read-back"  # They send throughout, and all registers are read afterwards.
     SERVED = "served"  # They send throughout, and the nodes that are up must acknowledge their writes.
+    SERVED_SINGLE_WRITES = "served-single-writes"  # The same, and each write gets a key of its own.
     BACKLOG = "backlog"  # They send rapidly until the fault's `until` has counted its writes, and rest until it ends.
     BACKLOG_THEN_QUIET = "backlog-then-quiet"  # They also rest while its target catches up.
     COHORT = "cohort"  # They have changed and read many objects before it, and may be idle during it.

@@ -15,6 +15,7 @@ from typing import Final
 from msgspec import structs
 
 from seatrial.assumptions import Edition
+from seatrial.harness.cluster.additions import majority_serves
 from seatrial.harness.cluster.driver_edition import edition_of
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.search import cut_runs
@@ -192,6 +193,9 @@ class Coordinator:
         state.running.remove(task)
         del self._jobs[task]
         seconds = self._limit.spent_s - task.began_s
+        if preparing_s := min(seconds, run.preparing_s):
+            self.accounts.refund(task, preparing_s / seconds)
+            seconds -= preparing_s
         self._longest_s = max(self._longest_s, seconds)
         if isinstance(task.purpose, Item):
             self._items_s.append(seconds)
@@ -313,4 +317,5 @@ def _beginning_of(space: Space, repeats: Repeats, earlier: Earlier, limit: TimeL
         given=earlier.given,
         checklist=planned_items(space, space.base.seed + earlier.memory.drawn, obstacle),
         facts=first_facts(space),
+        majority_serves=majority_serves(space.driver),
     )

@@ -109,7 +109,7 @@ def test_a_sound_run_passes_but_not_without_writes(name, last):
         ("minority", {"writes": [BEFORE, DURING]}, "no write went to node 3"),
         ("minority", {"writes": [BEFORE, (12, 3, True)], "readers": []}, "not all read back"),
         ("minority", {"writes": [(12, 3, True)], "readers": [], "has_registers": False}, "not all read back"),
-        ("leader-killed", {"writes": [BEFORE, LATER]}, "or false if it is intended"),
+        ("leader-killed", {"writes": [BEFORE, LATER]}, "set majority_serves = false"),
         ("restart", {"writes": [LATER]}, "no write from before"),
         ("snapshot", {"readers": []}, "no write from before"),
         ("snapshot", {"last": None}, "the contents of node 3 were not seen"),

@@ -5,8 +5,12 @@ import asyncio
 import pytest
 
 from seatrial.env import Rng
+from seatrial.harness.cluster.additions import majority_serves
+from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.faults.targets import NEED_LEADER
-from seatrial.harness.search.checklist.opening import planned_items, trial_of
+from seatrial.harness.search.checklist.items import Checklist
+from seatrial.harness.search.checklist.opening import Opening, planned_items, trial_of
+from seatrial.harness.search.draw.facts import Facts
 from seatrial.harness.search.draw.trials import Space
 from seatrial.harness.search.record.campaign import Campaign
 from seatrial.harness.search.record.memory import Memory
@@ -103,3 +107,52 @@ def test_no_item_expects_writes_without_a_node_from_a_client_that_waits_for_all(
     assert not obstacles["restart"] and not obstacles["snapshot"]
     for name in ("follower-down", "leader-killed", "three-leaders"):
         assert not obstacles[name] if is_tried else "add kv to --workload" in obstacles[name]
+
+
+def first_trials(tmp_path, lines, **options):
+    """Return the first trial of each item that applies, in the order in which they start."""
+    (file := tmp_path / "s.toml").write_text(f'name = "s"\ncommand = ["true"]\nports.peer = 7000\n{STATUS}\n{lines}')
+    space = Space.of({"system": str(file), "environment": "local", "seed": 1, **options})
+    opening = Opening(Checklist(planned_items(space, 1)), Facts())
+    return dict(iter(lambda: opening.next_quick_trial(space), None))
+
+
+TRANSFERS = """
+tunables.snapshot_every = [10000, {threshold}]
+operations.add_member = "http://{{peer_address}}/add"
+operations.remove_member = "http://{{peer_address}}/remove"
+"""
+
+
+@pytest.mark.parametrize(("threshold", "writes_max"), [(50, 1200), (2000, 2200)])
+def test_with_edition_0_9_each_transfer_of_state_waits_for_a_snapshot(tmp_path, threshold, writes_max):
+    trials = first_trials(tmp_path, 'edition = "0.9"' + TRANSFERS.format(threshold=threshold))
+    assert list(trials).index("snapshot") == 2
+    assert [name for name, trial in trials.items() if trial.tunables] == ["snapshot", "member-replaced"]
+    for name in ("snapshot", "member-replaced"):
+        waits = [fault.snapshot_wait for fault in FaultPlan.from_data(trials[name].plan).faults if fault.snapshot_wait]
+        assert trials[name].tunables == {"snapshot_every": str(threshold)} and waits[0].writes_max == writes_max
+
+
+def test_edition_0_8_gets_none_of_the_scenarios_of_0_9(tmp_path):
+    trials = first_trials(tmp_path, 'edition = "0.8"' + TRANSFERS.format(threshold=50))
+    assert list(trials)[-1] == "snapshot" and not trials["member-replaced"].tunables
+    assert trials.keys().isdisjoint({"stale-log", "even-split"})
+    assert not any(word in str([trial.plan for trial in trials.values()]) for word in ("renames", "served-single"))
+
+
+@pytest.mark.parametrize(
+    ("line", "options", "nodes"),
+    [("", {}, 4), ("", {"nodes": 4}, 4), ("", {"nodes": 3}, None), ("node_count = 3", {}, None)],
+)
+def test_the_even_split_has_four_nodes_unless_the_size_is_fixed(tmp_path, line, options, nodes):
+    trial = first_trials(tmp_path, f'edition = "0.9"\n{line}', **options).get("even-split")
+    assert (trial and trial.nodes) == nodes
+
+
+@pytest.mark.parametrize(
+    ("line", "serves"),
+    [('edition = "0.8"', None), ('edition = "0.9"', True), ('edition = "0.9"\nmajority_serves = false', False)],
+)
+def test_with_edition_0_9_a_majority_serves_unless_the_system_denies_it(tmp_path, line, serves):
+    assert majority_serves(space_of(tmp_path, "kill", line=line).driver) is serves

@@ -1,4 +1,4 @@
-"""Each item of edition 0.8 passes on the example store, with or without its status, and fails with its own mistake."""
+"""Each item since edition 0.8 passes on the example store, with or without its status, and fails with its mistake."""
 
 import re
 import shutil
@@ -72,6 +72,19 @@ ADD_AGAIN = """
 NO_LIMIT = {"size > REQUEST_BYTES_MAX": "0"}
 
 
+# The log is written to a temporary file outside the data directory, which is then renamed.
+RENAMED_LOG = {
+    "    put(wal, &r, sizeof r);\n": "",
+    '    if (wal > 0) close(wal);\n    must((wal = open("wal.new",': """
+        char name[64];
+        sprintf(name, "../wal-%d.new", me);
+        if (wal > 0) close(wal);
+        must((wal = open(name,""",
+    'must(!fdatasync(wal), "sync");': "rewrite();",
+}
+CHECKED_RENAME = 'must(!fsync(wal) && !rename("wal.new", "wal"), "sync");'
+
+
 def run_items(directory, names, old="", new="", *, has_status=True, features=None, declared="", **options):
     """Build the store with one change and some further `features`, and return these items of its checklist by name."""
     source, system = (RAFT / "raftkv.c").read_text(), (RAFT / "raftkv.toml").read_text()
@@ -83,7 +96,7 @@ def run_items(directory, names, old="", new="", *, has_status=True, features=Non
     (directory / "raftkv.c").write_text(source)
     subprocess.run([shutil.which("cc") or "gcc", "-w", "-o", "raftkv", "raftkv.c"], cwd=directory, check=True)
     (file := directory / "raftkv.toml").write_text(system if has_status else re.sub(r"\[status\][^[]*", "", system))
-    options |= {"system": str(file), "environment": "exact", "seed": 1, "bundle": False, "deletions": "never"}
+    options = {"system": str(file), "environment": "exact", "seed": 1, "bundle": False, "deletions": "never"} | options
     space = Space.of(options)
     checklist = Checklist(item for item in planned_items(space, 1) if item.name in names)
     facts = Facts(first_facts(space))
@@ -174,3 +187,41 @@ def test_the_other_items_do_not_run_on_a_cluster_that_accepts_no_write(engine, t
     refusal = f'if (now - (began = began ?: now) < {refuses_until_ms}) return respond(c, 503, "", "read-only");'
     items = run_items(tmp_path, ["replication", "leader-partitioned"], old, f"static long began; {refusal} {old}")
     assert (items["leader-partitioned"].detail == NO_WRITE) is is_skipped
+
+
+@pytest.mark.parametrize("has_status", [True, False])
+@pytest.mark.parametrize(
+    ("mistake", "name"),
+    [("no-prev-term", "stale-log"), ("vote-by-length", "stale-log"), ("half-is-majority", "even-split")],
+)
+def test_an_item_of_edition_0_9_fails_with_its_mistake(engine, tmp_path, mistake, name, has_status):
+    names = [name] if has_status else ["replication", name]
+    item = run_items(tmp_path, names, has_status=has_status, options={"mistake": mistake})[name]
+    assert item.state == "failed", item.detail
+
+
+def test_the_even_split_does_not_apply_to_a_store_that_asserts_its_size(engine, tmp_path):
+    item = run_items(tmp_path, ["even-split"], "    load();\n", "if (nodes != 3) abort(); load();")["even-split"]
+    assert item.state == "not tested" and item.detail.startswith("the system does not run with 4 nodes")
+
+
+def test_a_stall_after_quick_changes_of_leader_is_a_failure_without_a_status(engine, tmp_path):
+    """A node campaigns only once, so no leader is left in the end."""
+    old, new = "now >= election_at) campaign", "now >= election_at && !restarted && term < 2) campaign"
+    item = run_items(tmp_path, ["replication", "three-leaders"], old, new, has_status=False)["three-leaders"]
+    assert item.state == "failed", item.detail
+
+
+def test_a_store_that_a_large_value_stops_fails_its_item(engine, tmp_path):
+    """The leader refuses the value and all later writes, until the item's kill replaces it."""
+    old = 'if (size > REQUEST_BYTES_MAX) respond(c, 413, "", "too large");'
+    new = 'static int stuck; if ((stuck |= size > REQUEST_BYTES_MAX) && *head == \'P\') respond(c, 503, "", "stuck");'
+    item = run_items(tmp_path, ["large-value"], old, new)["large-value"]
+    assert item.state == "failed" and "after a write of 2 MiB" in item.detail, item.detail
+
+
+@pytest.mark.parametrize("environment", ["exact", "local"])
+def test_a_failed_write_reaches_a_store_that_renames_a_temporary_file(engine, tmp_path, environment):
+    new = 'must(!fsync(wal) && !rename(name, "wal"), "sync");'
+    items = run_items(tmp_path, ["write-failed"], CHECKED_RENAME, new, features=RENAMED_LOG, environment=environment)
+    assert items["write-failed"].state == "passed", items

@@ -1,5 +1,6 @@
 """The text and the JUnit XML that a search prints."""
 
+from dataclasses import replace
 from pathlib import Path
 from xml.etree import ElementTree
 
@@ -8,6 +9,7 @@ from msgspec import structs
 from tests.harness.search.made_up import failure, finished, searched, summary_of
 
 from seatrial.checkers.stops import StopKind
+from seatrial.harness.output.report.summary import FaultCounts
 from seatrial.harness.search.checklist.items import ShownItem
 from seatrial.harness.search.findings.item_outcome import ItemState
 from seatrial.harness.search.present.reports import render_page
@@ -66,9 +68,13 @@ def test_a_long_message_is_wrapped_but_a_command_stays_on_one_line():
     assert f"verify      seatrial verify '{directory}'" in lines
 
 
-def test_a_fault_that_never_took_effect_is_listed_as_not_tested():
-    summary = summary_of(searched(finished(), kinds=["kill", "pause"]))
-    assert "faults kill 1 " in summary and "not tested faults that never took effect: pause" in summary
+def test_a_fault_that_never_took_effect_is_told_from_one_that_was_not_tried():
+    run = finished()
+    faults = FaultCounts(injected={"kill": 1, "pause": 1}, bit={"kill": 1})
+    run = replace(run, summary=structs.replace(run.summary, faults=faults))
+    summary = summary_of(searched(run, kinds=["kill", "pause", "cut"]))
+    assert "faults kill 1 " in summary and "faults that never took effect: pause not tested" in summary
+    assert "faults that were not tried: cut" in summary
 
 
 def test_only_a_long_script_that_may_be_reducible_comes_with_the_command_that_shrinks_it():

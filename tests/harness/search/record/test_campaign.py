@@ -39,7 +39,11 @@ def test_a_campaign_adds_up_its_runs():
 
 @pytest.mark.parametrize(
     ("required", "run", "reason"),
-    [((), {"doubt": "stuck"}, "had no verdict"), (["pause"], {}, "no pause took"), ((), {"faults": {}}, "no fault")],
+    [
+        ((), {"doubt": "stuck"}, "had no verdict"),
+        (["pause"], {}, "no pause was tried"),
+        ((), {"faults": {}}, "no fault"),
+    ],
 )
 def test_a_search_that_tested_too_little_is_unknown(required, run, reason):
     result = searched(finished(**run), kinds=["kill", "pause"], required=required).to_data()

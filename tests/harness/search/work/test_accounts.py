@@ -2,6 +2,7 @@
 
 import math
 import os
+from dataclasses import replace
 
 import pytest
 from tests.harness.search.simulated import SimulatedPool, WithEdition, begun, ran_in, search_in
@@ -99,3 +100,12 @@ def test_an_item_that_outlasts_all_accounts_takes_nothing_from_the_budget(driver
     pool.driver, pool.seconds_of = driver, lambda job: item_s if job.seed >= 1_000_000 else 2
     assert search_in(tmp_path / "out", pool, budget_s=10).validity == "INVALID"
     assert sum(isinstance(ran.purpose, Drawn) for ran in ran_in(tmp_path / "out")) == 5
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("preparing_s", "items"), [(0, 1), (28, 5)])
+def test_disassembling_takes_nothing_from_the_share_of_the_checklist(preparing_s, items, tmp_path):
+    pool = SimulatedPool(spoils=lambda job, run: replace(run, preparing_s=preparing_s * (job.seed == 1_000_000)))
+    pool.seconds_of = lambda job: 30 if job.seed == 1_000_000 else 2
+    search_in(tmp_path / "out", pool, budget_s=1000, limit_s=100)
+    assert [ran.purpose for ran in ran_in(tmp_path / "out")].index(Drawn(0)) == items

@@ -4,6 +4,7 @@ import pytest
 from tests.harness.trial.live.in_memory import Bench, in_virtual_time
 
 from seatrial.api import Failed
+from seatrial.checkers.base import Evidence
 from seatrial.checkers.counts import added_up
 from seatrial.harness.faults.plan import LARGE_VALUE_BYTES
 from seatrial.harness.trial.judge.large_values import (
@@ -83,4 +84,6 @@ async def test_a_store_may_trim_the_padding_but_not_truncate_the_value(name):
         await read_large_value(bench.run, bench.workload)
     events = large_value_events(bench.recorder.history)
     anomalies = [anomaly.name for verdict in verdicts_of_large_values(events) for anomaly in verdict.anomalies]
-    assert [*anomalies, *(count.kind for count in added_up(counts_of_large_values(events)))] == expected
+    whole_reads = bench.run.collected.observed.whole_reads if bench.run.collected.observed else ()
+    counts = counts_of_large_values(events, Evidence(history=bench.recorder.history), whole_reads)
+    assert [*anomalies, *(count.kind for count in added_up(counts))] == expected

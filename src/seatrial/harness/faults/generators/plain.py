@@ -13,6 +13,7 @@ from typing import Final
 from msgspec import structs
 
 from seatrial.fault_traits import Trait
+from seatrial.harness.cluster.additions import Addition
 from seatrial.harness.cluster.status import majority_of
 from seatrial.harness.cluster.survival import total_crash_of
 from seatrial.harness.faults.episodes import (
@@ -28,7 +29,7 @@ from seatrial.harness.faults.episodes import (
     without_delivery,
 )
 from seatrial.harness.faults.machine import FailCall, ShortWrite, SlowDisk
-from seatrial.harness.faults.network import Latency, OneWayCut
+from seatrial.harness.faults.network import Latency, OneWayCut, Partition
 from seatrial.harness.faults.operations import Maintenance, ReplaceNode
 from seatrial.harness.faults.plan import SECOND_US, Choice, FaultPlan, Load, PlannedFault
 from seatrial.harness.faults.process import KillAll, Restart
@@ -44,6 +45,7 @@ MARGIN: Final = 1.1
 DOWN_US: Final = 200_000
 SLOW_US: Final = 300_000  # No sync ends in this time before a power failure.
 FEW_WRITES: Final = 200
+ENOUGH_WRITES: Final = 1_200  # Small stores often take a snapshot after a fixed 1,000 entries.
 MORE_WRITES: Final = 5_500  # openraft takes a snapshot after 5,000 entries.
 # hashicorp/raft takes a snapshot after 8,192 entries, but keeps the last 10,240. It looks every 120 to 240 s.
 MANY_WRITES: Final = 12_000
@@ -55,10 +57,14 @@ SNAPSHOT_OPERATIONS: Final = ("snap", "compact", "checkpoint")
 FAILED_LEADERS: Final = 3
 FEW: Final = 3  # writes, of which one may have been in flight before a fault
 UNCOMMITTED_WRITES: Final = 6
+STALE_WRITES: Final = 60  # They must outnumber those that the successor commits.
+SPLIT_NODES: Final = 4
 # These times are in failover times.
 UNNOTICED: Final = 0.1  # A node is cut off so briefly that the others hold no election.
 FOLLOWER_DELAYS: Final = (0.25, 0.6)  # in each direction
 LEADER_DELAY: Final = 0.15
+LATE_WRITE: Final = 0.5  # A follower may get its entries only with a heartbeat, or store them on a timer.
+SPLIT: Final = 2.5
 
 Nodes = Target | tuple[int, ...]
 
@@ -140,7 +146,8 @@ def all_without_power(scope: Scope) -> list[Episode]:
     return episodes
 
 
-def member_replaced(scope: Scope) -> list[Episode]:
+def member_replaced(scope: Scope, effort: Effort | None = None) -> list[Episode]:
+    """With an `effort`, first write until there is a snapshot, which the new member then needs."""
     _require_three_nodes(scope)
     kind = _kind(scope, lambda choice: choice.is_a(ReplaceNode), Target.FOLLOWER)
     if kind is None:
@@ -148,17 +155,15 @@ def member_replaced(scope: Scope) -> list[Episode]:
             "it requires a status, the operations add_member and remove_member, and the fault replace-node"
         )
     replacement = _outage(scope, kind, _follower(scope), _patience_us(scope))
-    episode = Episode(faults=[_after_writes(scope, replacement)], load=Load.STEADY)
-    return [episode, *(_promotion(scope) or _witness(scope))]
+    faults = [_after_writes(scope, replacement)]
+    if effort is not None:
+        faults = [*_snapshot_operations(scope), _after_snapshot(scope, replacement, effort)]
+    return [Episode(faults=faults, load=Load.STEADY), *(_promotion(scope) or _witness(scope))]
 
 
 def snapshot_used(scope: Scope, effort: Effort | None = None) -> list[Episode]:
     """Write until there is a snapshot, if possible while a follower is away. Then restart all nodes, if possible."""
     setting, effort = scope.setting, effort or Effort()
-    wait = SnapshotWait(writes_max=effort.writes_max, wait_us=effort.wait_us)
-    seen = Trigger(writes=effort.writes, snapshot=wait, delay_us=setting.failover_us)
-    writes_per_s = WRITES_PER_VIRTUAL_S_MIN if setting.has_engine else WRITES_PER_S_MIN
-    limit_us = _patience_us(scope) + effort.writes_max * SECOND_US // writes_per_s + effort.wait_us
     kind = _kind(scope, lambda choice: is_crash(choice) or is_cut(choice), Target.FOLLOWER)
     restarts = []
     with suppress(Impossible):  # The item then says that it lacks the restart.
@@ -166,15 +171,28 @@ def snapshot_used(scope: Scope, effort: Effort | None = None) -> list[Episode]:
     can_spare_a_node = setting.nodes >= 3 and setting.may_spare_a_node and not setting.writes_need_all_nodes
     only_restarts = bool(restarts) and not effort.has_absence
     if kind is None or not can_spare_a_node or only_restarts:
-        when = structs.replace(seen, within_us=limit_us, otherwise="inject")
-        restart = replace(_restart(scope), at_us=ARMED_US, when=when)
+        restart = _after_snapshot(scope, _restart(scope), effort)
         return [Episode(faults=[*_snapshot_operations(scope), restart], load=Load.BACKLOG)]
+    seen, limit_us = _snapshot_seen(scope, effort)
     absence = PlannedFault(at_us=ARMED_US, duration_us=limit_us, kind=kind, target=_follower(scope), until=seen)
     episode = Episode(faults=[*_snapshot_operations(scope), without_delivery(absence)], load=Load.BACKLOG)
     promotion = _promotion(scope)
     # Real processes run the costly systems. Without a position, only a promotion shows that the follower has caught up.
     optional = promotion if setting.has_engine else [*map(_requiring_snapshot, promotion)]
     return [episode, *(optional if setting.tells_state else promotion), *restarts, *optional]
+
+
+def _snapshot_seen(scope: Scope, effort: Effort) -> tuple[Trigger, int]:
+    """Return the trigger that waits for a snapshot, and the longest time for that wait."""
+    wait = SnapshotWait(writes_max=effort.writes_max, wait_us=effort.wait_us)
+    writes_per_s = WRITES_PER_VIRTUAL_S_MIN if scope.setting.has_engine else WRITES_PER_S_MIN
+    limit_us = _patience_us(scope) + effort.writes_max * SECOND_US // writes_per_s + effort.wait_us
+    return Trigger(writes=effort.writes, snapshot=wait, delay_us=scope.setting.failover_us), limit_us
+
+
+def _after_snapshot(scope: Scope, fault: PlannedFault, effort: Effort) -> PlannedFault:
+    seen, limit_us = _snapshot_seen(scope, effort)
+    return replace(fault, at_us=ARMED_US, when=structs.replace(seen, within_us=limit_us, otherwise="inject"))
 
 
 def quorum_lost(scope: Scope) -> list[Episode]:
@@ -237,13 +255,69 @@ def leaders_killed(scope: Scope) -> list[Episode]:
     _require_spare_node(scope)
     kind = _required(_kind(scope, _is_abrupt, Target.LEADER), "kill")
     until = Trigger(writes=WRITES, patient=True, elsewhere=True, after_us=DOWN_US)
-    outages = [replace(_brief_outage(scope, kind, target), until=until) for target in _leaders(scope)]
+    wait_us, load = _wait_for_successor(scope)
+    outages = [replace(_outage(scope, kind, target, wait_us), until=until) for target in _leaders(scope)]
     kills = [_after_writes(scope, outage, 1) for outage in FAILED_LEADERS * outages]
-    return [Episode(faults=_one_after_another(kills), load=Load.SINGLE_WRITES)]
+    return [Episode(faults=_one_after_another(kills), load=load)]
+
+
+def _wait_for_successor(scope: Scope) -> tuple[int, Load]:
+    """Return the longest outage of a leader in a quick series, and the load. If a stall is a bug, both can show it."""
+    if Addition.MAJORITY_SERVES in scope.setting.additions and scope.setting.majority_wait_us:
+        return _judged_outage_us(scope), Load.SERVED_SINGLE_WRITES
+    return _patience_us(scope), Load.SINGLE_WRITES
+
+
+def stale_log_campaigns(scope: Scope) -> list[Episode]:
+    """Cut off a leader with many uncommitted writes, and kill its successor just before it returns.
+
+    Its log is then the longest, but it must lose the election, and must discard those entries. The second time, it
+    restarts while it is cut off, so that it already campaigns when it returns.
+    """
+    _require_spare_node(scope)
+    setting, kill = scope.setting, _crash_of_majority(scope)
+    cut = _required(_kind(scope, is_cut, Target.LEADER), "partition")
+    if not setting.has_registers:
+        raise Impossible("it requires the workload kv or set")
+    wait_us, load = _wait_for_successor(scope)
+    moment_us = round(UNNOTICED * setting.failover_us)
+    # The same writes start the crash of the new leader and, a moment later, end the outage of the former one.
+    when = Trigger(writes=FEW, patient=True, after_us=moment_us, within_us=wait_us)
+    until = Trigger(writes=FEW, patient=True, after_us=moment_us, elsewhere=True, delay_us=moment_us)
+    # A probe for the leader would take longer than that moment, so the node that acknowledged the write stands for it.
+    successor = Target.LEADER if setting.tells_leader else Target.TRIGGER
+    crash = PlannedFault(at_us=ARMED_US, duration_us=wait_us, kind=kill, target=successor, when=when, until=until)
+    crash = beyond_budget(crash)
+    plain = [crash]
+    if setting.nodes == 3 and not setting.tells_digest:  # Only the former leader can then win, and show its data.
+        plain.append(replace(crash, at_us=wait_us, when=structs.replace(when, after_us=0)))
+    restart = PlannedFault(at_us=moment_us, duration_us=ARMED_US, kind=kill, target=Target.SAME, over_budget=True)
+    with_restart = [restart, replace(crash, at_us=moment_us + ARMED_US)]
+    episodes = []
+    for target in _leaders(scope):
+        stale = PlannedFault(at_us=0, duration_us=wait_us, kind=cut, target=target, until=until, flood=STALE_WRITES)
+        episodes += [Episode(faults=[without_delivery(stale), *then], load=load) for then in (plain, with_restart)]
+    return episodes
+
+
+def split_evenly(scope: Scope) -> list[Episode]:
+    """Split four nodes in halves, neither of which is a majority. Then do so again, and make both halves campaign."""
+    _require_spare_node(scope)
+    setting = scope.setting
+    cut = _required(Partition.name if Choice(Partition.name) in scope.choices else None, Partition.name)
+    half = Target.LEADER_AND_FOLLOWER if setting.finds_leader else (1, 2)
+    split = PlannedFault(at_us=0, duration_us=round(SPLIT * setting.failover_us), kind=cut, target=half)
+    split = beyond_budget(without_delivery(split))
+    episodes = [Episode(faults=[split], load=Load.SINGLE_WRITES)]
+    with suppress(Impossible):
+        restart = PlannedFault(at_us=ARMED_US, duration_us=ARMED_US, kind=_crash_of_majority(scope), target=Target.SAME)
+        episodes.append(Episode(name=WITNESS, faults=[split, beyond_budget(restart)], load=Load.SINGLE_WRITES))
+    return episodes
 
 
 def writes_failed(scope: Scope) -> list[Episode]:
-    return _damaged_logs(scope, FailCall.name, restarts=1)
+    renames = {"renames": True} if Addition.FAILED_RENAMES in scope.setting.additions else {}
+    return _damaged_logs(scope, FailCall.name, restarts=1, **renames)
 
 
 def writes_cut_short(scope: Scope) -> list[Episode]:
@@ -251,12 +325,14 @@ def writes_cut_short(scope: Scope) -> list[Episode]:
     return _damaged_logs(scope, ShortWrite.name, restarts=2)
 
 
-def _damaged_logs(scope: Scope, kind: str, *, restarts: int) -> list[Episode]:
+def _damaged_logs(scope: Scope, kind: str, *, restarts: int, **settings: object) -> list[Episode]:
     """Hit the writes of each node in turn, so that no intact replica hides a loss. Then restart all nodes."""
     _required(kind if Choice(kind) in scope.choices else None, kind)
-    until, limit_us = Trigger(writes=FEW, patient=True), scope.setting.failover_us
+    limit_us, settings = scope.setting.failover_us, {"times": 0, **settings}
+    least_us = round(LATE_WRITE * limit_us) if Addition.FAILED_RENAMES in scope.setting.additions else 0
+    until = Trigger(writes=FEW, patient=True, after_us=least_us)
     damages = [
-        PlannedFault(at_us=0, duration_us=limit_us, kind=kind, target=node, settings={"times": 0}, until=until)
+        PlannedFault(at_us=0, duration_us=limit_us, kind=kind, target=node, settings=settings, until=until)
         for node in _each_node(scope)
     ]
     faults = [_after_writes(scope, fault, FEW) for fault in (*damages, *restarts * [_restart(scope)])]
@@ -309,7 +385,7 @@ def is_auxiliary(fault: PlannedFault) -> bool:
 
 
 def has_many_writes(plan: FaultPlan) -> bool:
-    return any(fault.snapshot_wait.writes_max > FEW_WRITES for fault in plan.faults if fault.snapshot_wait)
+    return any(fault.snapshot_wait.writes_max > ENOUGH_WRITES for fault in plan.faults if fault.snapshot_wait)
 
 
 def _snapshot_operations(scope: Scope) -> list[PlannedFault]:

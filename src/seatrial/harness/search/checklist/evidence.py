@@ -101,7 +101,13 @@ def shown_by(name: ItemName, records: Records) -> ItemOutcome:
     outcome = _of_needs((needs.WRITTEN, *CHECKLIST[name].needs), records)
     if records.run.writes and (missed := next(_missed_faults(records, outcome.lack), None)):
         outcome = missed
+    elif CHECKLIST[name].awaits_writes and (stall := next(filter(_has_stalled, records.outages), None)):
+        outcome = ItemOutcome(ItemState.NOT_TESTED, needs.SERVED.missing.format(nodes=_named(stall.nodes)))
     return structs.replace(outcome, failover_s=_failover_s(name, records))
+
+
+def _has_stalled(outage: Span) -> bool:
+    return "ended_by" not in (outage.heal.evidence or {})
 
 
 def _of_needs(needed: Sequence[Need], records: Records) -> ItemOutcome:

@@ -12,6 +12,7 @@ from seatrial.checkers.problems import ONLY_WARNINGS, DoubtKind, Signature
 from seatrial.checkers.recovery_audit import ACKNOWLEDGED_BY
 from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.search.checklist.items import ItemRun
+from seatrial.harness.search.draw.facts import why_not_started
 from seatrial.harness.search.findings.effects import effects_of
 from seatrial.harness.search.findings.examination import Examination, doubts_of
 from seatrial.harness.search.findings.item_outcome import ItemOutcome, ItemState, Lack
@@ -28,6 +29,11 @@ def item_run(summary: RunSummary, examination: Examination, nodes: int) -> ItemR
         effects=effects_of((kind for kind, count in summary.faults.injected.items() if count), nodes),
         ended_by=frozenset(doubt.caused_by for doubt in summary.doubts if doubt.caused_by),
     )
+
+
+def why_size_is_unusable(summary: RunSummary, nodes: int) -> str:
+    """Return why an item with its own number of nodes does not apply, given that its trial never reached its load."""
+    return f"the system does not run with {nodes} nodes: {why_not_started(summary)}"[:REASON_CHARACTERS]
 
 
 def _outcome_without(summary: RunSummary, examination: Examination, signatures: Collection[Signature]) -> ItemOutcome:

@@ -69,8 +69,8 @@ REPLICATED: Final = Need(
 )
 SERVED: Final = Need(
     {CountKind.WRITES_WITHOUT: "{n} write{s} without {nodes}"},
-    "writes stalled without {nodes}; set majority_serves = true if that is a bug, or false if it is intended; for a "
-    "slow election, raise failover_time",
+    "writes stalled without {nodes}; for a slow election, raise failover_time, and if the system needs all its nodes, "
+    "set majority_serves = false",
     Nodes.ABSENT,
     Lack.WRITES,
 )
@@ -144,6 +144,10 @@ LEFT_IN_DOUBT: Final = Need(
     "no write was left without a response, and read later; that requires --workload kv and --consistency "
     "linearizable, without --clients",
 )
+LEFT_WITH_TAIL: Final = Need(
+    {CountKind.WRITES_AT_HIT_NODES: "{n} write{s} sent to a node that was cut off"},
+    "no write went to the leader while it was cut off; use --workload kv or set, with a client that can choose nodes",
+)
 TWINS_COMPARED: Final = Need(
     {CountKind.TWINS_COMPARED: "{n} object{s} compared with twins"},
     "no object was compared with a twin; that requires a declared change and a declared read that both name {{key}}",
@@ -152,8 +156,9 @@ TWINS_COMPARED: Final = Need(
 LARGE_VALUE_SEEN: Final = Need(
     {
         CountKind.LARGE_VALUES_READ: "the value was read back whole",
-        CountKind.LARGE_VALUES_REFUSED: "no node accepted the value",
+        CountKind.LARGE_VALUES_REFUSED: "no node accepted the value, and other writes continued",
     },
-    "the value was neither refused in time nor read back; the read requires --consistency linearizable, a store "
-    "that trims no spaces, and a client that writes str(value) and returns the whole text",
+    "the value was neither read back, nor refused in time by a cluster that then accepted other writes; the read "
+    "requires --consistency linearizable, a store that trims no spaces, and a client that writes str(value) and "
+    "returns the whole text",
 )

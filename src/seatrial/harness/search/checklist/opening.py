@@ -15,22 +15,25 @@ from seatrial.harness.cluster.additions import Addition, additions_of
 from seatrial.harness.cluster.driver_edition import edition_of
 from seatrial.harness.faults.episodes import Episode, Scope, plan_of
 from seatrial.harness.faults.generators.plain import (
+    ENOUGH_WRITES,
     FEW_WRITES,
     MANY_WRITES,
     MORE_WRITES,
     PATIENCE_US,
+    SNAPSHOT_OPERATIONS,
     TIMER_US,
     Effort,
     Impossible,
     has_many_writes,
     leader_killed_after_election,
+    member_replaced,
     snapshot_used,
 )
 from seatrial.harness.faults.plan import CHECKLIST_PURPOSE, SECOND_US, FaultPlan
 from seatrial.harness.faults.upgrade_plans import UPGRADE
 from seatrial.harness.search.checklist.evidence import examine_item
 from seatrial.harness.search.checklist.items import Checklist, PlannedItem
-from seatrial.harness.search.checklist.table import CHECKLIST, ItemName, items_of
+from seatrial.harness.search.checklist.table import CHECKLIST, Item, ItemName, items_of
 from seatrial.harness.search.draw.facts import Facts
 from seatrial.harness.search.draw.trials import Space
 from seatrial.harness.search.findings.item_outcome import Lack
@@ -66,11 +69,11 @@ def planned_items(space: Space, first_seed: int, obstacle: str = "") -> list[Pla
         PlannedItem(
             name=name,
             title=item.title_for(scope.setting),
-            seed=first_seed + number * SEED_STEP,
-            obstacle=obstacle or _obstacle_to(name, scope),
+            seed=first_seed + (list(CHECKLIST).index(name) + 1) * SEED_STEP,
+            obstacle=obstacle or _obstacle_to(item, space),
             is_required=Addition.WHOLE_CHECKLIST in additions_of(space.driver),
         )
-        for number, (name, item) in enumerate(items_of(scope.setting.edition).items(), start=1)
+        for name, item in items_of(scope.setting).items()
     ]
 
 
@@ -89,16 +92,15 @@ def why_no_checklist(space: Space, repeats: Repeats, limit_s: float) -> str:
 def trial_of(
     item: PlannedItem, space: Space, scenario: Scenario | None = None, *, has_sole_writer: bool = False
 ) -> Trial:
-    """Return the trial of an item, with the system's default options. Only snapshots need its smallest limits."""
+    """Return the trial of an item, with the system's default options. A transfer of state needs its smallest limits."""
     row = CHECKLIST[ItemName(item.name)]
-    trial = _plain_trial(space, row.workload, [need.workload for need in row.needs])
+    trial = _plain_trial(space, row.workload, [need.workload for need in row.needs], row.nodes)
     scope = Scope(space.choices, replace(setting_of(trial, space.driver), has_sole_writer=has_sole_writer))
-    is_snapshot = item.name == ItemName.SNAPSHOT
     episodes = (scenario or row.generate)(scope)
     plan = plan_of(
         [replace(episode, name=episode.name or item.name, purpose=CHECKLIST_PURPOSE) for episode in episodes]
     )
-    tunables = space.smallest_limits(plan) if is_snapshot else {}
+    tunables = space.smallest_limits(plan) if any(fault.snapshot_wait for fault in plan.faults) else {}
     return with_plan(structs.replace(trial, seed=item.seed, tunables=tunables), plan)
 
 
@@ -122,7 +124,6 @@ class Opening:
         self._budget_s = budget_s
         self._is_long = is_long
         self._waiting = [item for item in checklist.items if not item.obstacle]
-        self._waiting.sort(key=lambda item: item.name == ItemName.SNAPSHOT)  # It is the costliest.
         self._started: Counter[str] = Counter()
         self._efforts: list[Effort] = []  # of the long trials
         self._can_follower_be_away = True
@@ -133,11 +134,21 @@ class Opening:
 
     def next_quick_trial(self, space: Space) -> ItemTrial | None:
         while self.has_quick_trials:
+            is_early = Addition.EARLY_SNAPSHOTS in additions_of(space.driver)
+            self._waiting.sort(key=lambda item: _turn_of(item.name, is_snapshot_early=is_early))
             name = self._waiting.pop(0).name
-            effort = Effort(has_absence=self._has_absence(space))
-            scenario = partial(snapshot_used, effort=effort) if name == ItemName.SNAPSHOT else None
-            if started := self._start(name, space, scenario):
+            if started := self._start(name, space, self._first_scenario(name, space, has_enough_writes=is_early)):
                 return started
+        return None
+
+    def _first_scenario(self, name: str, space: Space, *, has_enough_writes: bool) -> Scenario | None:
+        """Return the scenario of an item that transfers state. The others have that of their row."""
+        writes_max = _writes_for_snapshot(space) if has_enough_writes else FEW_WRITES
+        effort = Effort(writes_max=writes_max, has_absence=self._has_absence(space))
+        if name == ItemName.SNAPSHOT:
+            return partial(snapshot_used, effort=effort)
+        if name == ItemName.MEMBER_REPLACED and has_enough_writes:
+            return partial(member_replaced, effort=effort)
         return None
 
     def further_trial(self, space: Space) -> ItemTrial | None:
@@ -187,21 +198,40 @@ class Opening:
         return self._can_follower_be_away and space.base.nodes >= 3
 
 
-def _obstacle_to(name: ItemName, scope: Scope) -> str:
+def _turn_of(name: str, *, is_snapshot_early: bool) -> int:
+    """`snapshot` is the costliest item, but finds the most. Its plan depends on the outcomes of the first two."""
+    if name == ItemName.SNAPSHOT:
+        return 1 if is_snapshot_early else 3
+    return 0 if name in (ItemName.REPLICATION, ItemName.FOLLOWER_DOWN) else 2
+
+
+def _writes_for_snapshot(space: Space) -> int:
+    """Return the most writes that an item waits for. A tunable with a larger threshold in entries raises that."""
+    limits = space.smallest_tunables().items()
+    thresholds = [value for name, value in limits if any(word in name.lower() for word in SNAPSHOT_OPERATIONS)]
+    return max([ENOUGH_WRITES, *(round(value) + FEW_WRITES for value in thresholds if value <= MORE_WRITES)])
+
+
+def _obstacle_to(item: Item, space: Space) -> str:
+    has_fixed_size = "nodes" in space.fixed or space.driver.node_count
+    if item.nodes not in (None, space.base.nodes) and has_fixed_size:
+        setting = "node_count" if space.driver.node_count else "--nodes"
+        return f"it requires {item.nodes} nodes, but {setting} is {space.base.nodes}"
     try:
-        CHECKLIST[name].generate(scope)
+        item.generate(_scope_of(space, item.nodes))
     except Impossible as reason:
         return str(reason)
     return ""
 
 
-def _plain_trial(space: Space, preferred: str = "kv", beside: Collection[str] = ()) -> Trial:
+def _plain_trial(space: Space, preferred: str = "kv", beside: Collection[str] = (), nodes: int | None = None) -> Trial:
     workloads = space.base.workloads
     if "workloads" not in space.fixed:
         first = preferred if preferred in workloads else workloads[0]
         workloads = (first, *(name for name in workloads if name in beside and name != first))
-    return space.paced(structs.replace(space.base, workloads=workloads, faults=(), load_shape="bursts", rate=RATE))
+    trial = structs.replace(space.base, nodes=nodes or space.base.nodes, workloads=workloads, faults=())
+    return space.paced(structs.replace(trial, load_shape="bursts", rate=RATE))
 
 
-def _scope_of(space: Space) -> Scope:
-    return Scope(space.choices, setting_of(_plain_trial(space), space.driver))
+def _scope_of(space: Space, nodes: int | None = None) -> Scope:
+    return Scope(space.choices, setting_of(_plain_trial(space, nodes=nodes), space.driver))

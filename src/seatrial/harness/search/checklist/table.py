@@ -8,6 +8,7 @@ from enum import StrEnum
 from typing import Final
 
 from seatrial.assumptions import Edition
+from seatrial.harness.cluster.additions import Addition
 from seatrial.harness.faults.episodes import Episode, Scope, Setting
 from seatrial.harness.faults.generators import plain
 from seatrial.harness.search.checklist import needs
@@ -34,6 +35,8 @@ class ItemName(StrEnum):
     WRITE_CUT_SHORT = "write-cut-short"
     LATE_REPLIES = "late-replies"
     LARGE_VALUE = "large-value"
+    STALE_LOG = "stale-log"
+    EVEN_SPLIT = "even-split"
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,6 +48,9 @@ class Item:
         workload: The workload that its trial prefers.
         without_state: Its title if the nodes report neither a position nor a digest, so that it can show less.
         without_spare_node: Its title for fewer than three nodes.
+        awaits_writes: Whether each fault that lasts until the other nodes have served must have ended that way.
+        nodes: The number of nodes that it needs, if not the usual one.
+        addition: The addition of edition 0.9 without which a system does not get it.
     """
 
     generate: Callable[[Scope], list[Episode]]
@@ -53,6 +59,9 @@ class Item:
     workload: str = "kv"
     without_state: str = ""
     without_spare_node: str = ""
+    awaits_writes: bool = False
+    nodes: int | None = None
+    addition: Addition | None = None
 
     def title_for(self, setting: Setting) -> str:
         if self.without_state and setting.tells_state is False:
@@ -135,8 +144,25 @@ _ITEMS_OF_0_8: Final = {
         plain.large_value_replicated, "a value of 2 MiB is replicated or refused", [needs.LARGE_VALUE_SEEN]
     ),
 }
-CHECKLIST: Final = _FIRST_ITEMS | _ITEMS_OF_0_8
+_ITEMS_OF_0_9: Final = {
+    ItemName.STALE_LOG: Item(
+        plain.stale_log_campaigns,
+        "a former leader returns with a stale log, just as its successor dies",
+        [needs.LEFT_WITH_TAIL, needs.RESUMED, needs.KEPT],
+        awaits_writes=True,
+        addition=Addition.STALE_LOG,
+    ),
+    ItemName.EVEN_SPLIT: Item(
+        plain.split_evenly,
+        "four nodes are split in halves, and no acknowledged write is lost",
+        [needs.WRITTEN_MEANWHILE, needs.RESUMED, needs.REPLICATED],
+        nodes=plain.SPLIT_NODES,
+        addition=Addition.EVEN_SPLIT,
+    ),
+}
+CHECKLIST: Final = _FIRST_ITEMS | _ITEMS_OF_0_8 | _ITEMS_OF_0_9
 
 
-def items_of(edition: Edition) -> Mapping[ItemName, Item]:
-    return CHECKLIST if edition.includes(Edition.V0_8) else _FIRST_ITEMS
+def items_of(setting: Setting) -> Mapping[ItemName, Item]:
+    items = CHECKLIST if setting.edition.includes(Edition.V0_8) else _FIRST_ITEMS
+    return {name: item for name, item in items.items() if item.addition in (None, *setting.additions)}

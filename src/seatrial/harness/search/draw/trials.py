@@ -278,14 +278,14 @@ class Space:
     def smallest_limits(self, plan: FaultPlan) -> dict[str, str]:
         """Return the option values under which the plan's writes are likeliest to cause snapshots."""
         written = written_bytes(plan, RATE, self.base.value_size)
-        return self._as_texts(within_quotas(self._smallest_tunables(), self.driver.explore_options, written))
+        return self._as_texts(within_quotas(self.smallest_tunables(), self.driver.explore_options, written))
 
     def small_limits_for_many_writes(self) -> dict[str, Any]:
         """Return `explore_options`. They are meant for a few writes, so a tunable's smallest value takes precedence."""
-        smallest = self._smallest_tunables()
+        smallest = self.smallest_tunables()
         return {name: smallest.get(name, value) for name, value in self.driver.explore_options.items()}
 
-    def _smallest_tunables(self) -> dict[str, Any]:
+    def smallest_tunables(self) -> dict[str, Any]:
         numbers = {name: _numbers_among(values) for name, values in self.driver.tunables.items()}
         return {name: _smallest_limit(name, values) for name, values in numbers.items() if values}
 

@@ -17,10 +17,8 @@ from seatrial.harness.search.record.result import SearchResult
 from seatrial.harness.trial.settings.facts import Source, Topic
 from seatrial.text.wording import plural
 
-STALLED: Final = (
-    "writes stopped while one node was away ({items}); if the system needs only a majority, that is a bug: "
-    "set majority_serves = true to fail on it"
-)
+STALLED: Final = "writes stopped while one node was away ({items}); if the system needs only a majority, that is a bug"
+SET_MAJORITY_SERVES: Final = ": set majority_serves = true to fail on it"
 
 
 def has_run(checklist: Sequence[ShownItem]) -> bool:
@@ -46,8 +44,9 @@ def known_facts(result: SearchResult) -> list[str]:
 
 
 def warnings_of(result: SearchResult) -> list[str]:
-    stalled = [item.name for item in result.checklist if item.has_stalled]
-    return [*result.edition_warnings, *([STALLED.format(items=", ".join(stalled))] if stalled else [])]
+    stalled = ", ".join(item.name for item in result.checklist if item.has_stalled)
+    advice = "" if result.majority_serves else SET_MAJORITY_SERVES
+    return [*result.edition_warnings, *([STALLED.format(items=stalled) + advice] if stalled else [])]
 
 
 def _unused_faults(result: SearchResult) -> list[str]:
@@ -65,8 +64,10 @@ def _other_omissions(result: SearchResult) -> list[str]:
 
 def not_tested(result: SearchResult) -> list[str]:
     """Return each thing that the search did not test, apart from single items of the checklist."""
-    unused = _unused_faults(result)
-    return [*([f"faults that never took effect: {', '.join(unused)}"] if unused else []), *_other_omissions(result)]
+    ineffective = [kind for kind in _unused_faults(result) if kind not in result.untried_faults]
+    faults = {"never took effect": ineffective, "were not tried": result.untried_faults}
+    texts = [f"faults that {outcome}: {', '.join(kinds)}" for outcome, kinds in faults.items() if kinds]
+    return [*texts, *_other_omissions(result)]
 
 
 def count_of_not_tested(result: SearchResult) -> str:
@@ -95,6 +96,8 @@ def best_setting(result: SearchResult) -> str:
         return result.checklist[0].detail
     if has_file and max(result.nodes, default=1) > 1 and not total(result.established, CountKind.STATUS_FIELDS):
         return "add term and last_applied under [status] in the system file, so that the nodes' states are compared"
+    if untried := result.untried_faults:
+        return f"use a longer --time-limit: the search did not try {plural(len(untried), 'kind')} of fault"
     if unused := _unused_faults(result):
         return f"use a longer --time-limit: {plural(len(unused), 'kind')} of fault never took effect"
     if result.is_still_gaining:

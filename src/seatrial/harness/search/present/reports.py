@@ -52,6 +52,7 @@ class Reports:
             options=dict(base.options),
             requested_faults=list(base.faults),
             why_not_exact=moved.reason if moved else self.began.why_not_exact,
+            majority_serves=self.began.majority_serves,
             kept_rounds=self.kept_rounds,
         )
 

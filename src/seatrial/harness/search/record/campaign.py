@@ -26,9 +26,9 @@ from seatrial.harness.faults.process import Preempt
 from seatrial.harness.output.log_lines import template_of
 from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.output.rundir import RunDirectory
-from seatrial.harness.search.checklist.item_runs import item_run
+from seatrial.harness.search.checklist.item_runs import item_run, why_size_is_unusable
 from seatrial.harness.search.checklist.items import Checklist, ShownItem
-from seatrial.harness.search.draw.facts import Facts, has_reached_load, why_not_started
+from seatrial.harness.search.draw.facts import Facts, has_reached_load
 from seatrial.harness.search.findings.effects import like
 from seatrial.harness.search.findings.examination import Examination, doubts_of
 from seatrial.harness.search.findings.finding_set import Finding, FindingSet, Tunable, tunables_of
@@ -289,8 +289,7 @@ class Campaign:
                 self._unvouched = [*self._unconfirmed, example]
         has_failed_item = bool(failures and ran.examination.item)
         if isinstance(ran.purpose, Item) and may_be_unusable and not ran.is_attempt:
-            reason = f"the system does not run with {ran.trial.nodes} nodes: {why_not_started(ran.summary):.300}"
-            self.checklist.exclude({ran.purpose.name: reason})
+            self.checklist.exclude({ran.purpose.name: why_size_is_unusable(ran.summary, ran.trial.nodes)})
         elif isinstance(ran.purpose, Item) and (has_failed_item or not ran.is_attempt):
             of_item = item_run(ran.summary, ran.examination, ran.trial.nodes)
             self.checklist.add(ran.purpose.name, of_item, ran.cpu_s)
@@ -444,7 +443,10 @@ class Campaign:
         avoided = self._avoided_for_accepted()
         required = [kind for kind in self.required if kind not in avoided]
         if missing := [kind for kind in required if not self.effective[kind]]:
-            return f"no {' or '.join(missing)} took effect: use a longer --budget"
+            untried = [kind for kind in missing if kind not in self.totals.injected]
+            outcome = "took effect" if len(untried) < len(missing) else "was tried"
+            named = [kind for kind in missing if kind not in untried] or untried
+            return f"no {' or '.join(named)} {outcome}: use a longer --budget"
         if self.findings.reported():
             return ""
         for entry in self._unseen():
@@ -463,7 +465,8 @@ class Campaign:
             remedy = 'raise --budget or --repeat, or set volatile = ["*"] in a read whose answer need not survive'
             return f"no answer to {' or '.join(reads)} was compared across a fault: {remedy}"
         if not self.effective:
-            return "no fault took effect: use a longer --budget, or choose other --faults"
+            outcome = "took effect" if self.totals.injected else "was tried"
+            return f"no fault {outcome}: use a longer --budget, or choose other --faults"
         if not self.has_hit_usual_size:
             return "no fault took effect on a cluster of the usual size: use a longer --time-limit or --budget"
         return ""
@@ -603,6 +606,7 @@ class Campaign:
             large_values_refused=self.facts.large_values_refused,
             unusable_nodes={str(nodes): why for nodes, why in self.facts.unusable_nodes.items()},
             facts=self.facts.shown(),
+            untried_faults=[kind for kind in self.kinds if kind not in self.totals.injected],
             faults={kind: self.totals.effective[kind] for kind in self.kinds},
         )
 

@@ -52,6 +52,7 @@ class Began(msgspec.Struct, frozen=True, kw_only=True, tag="began"):
     stored: Sequence[StoredFinding] = ()
     given: int = 0  # The first so many of them are those of `--findings`.
     checklist: Sequence[PlannedItem] = ()
+    majority_serves: bool | None = None
     facts: Sequence[Fact] = ()  # those that were known without a run
 
 

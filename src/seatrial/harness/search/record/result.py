@@ -106,6 +106,7 @@ class SearchResult(msgspec.Struct, frozen=True, kw_only=True):
     faults: dict[str, int]
     checklist: list[ShownItem] = []
     sufficient_time_limit_s: int = 0  # for the whole checklist, if some of its items had no time
+    untried_faults: list[str] = []  # those of `faults` that no trial injected
     facts: list[Fact] = []
     system: str = ""
     environment: str = ""
@@ -115,6 +116,7 @@ class SearchResult(msgspec.Struct, frozen=True, kw_only=True):
     why_not_exact: str = ""
     report: str = ""
     findings_file: str = ""
+    majority_serves: bool | None = None  # the system's setting, or its edition's default
     remedy: str = ""  # for a `reason` that does not end with one
     wall_s: float = 0.0  # 0 for a merge
     # These two keys are released, but a search no longer varies its earlier episodes.

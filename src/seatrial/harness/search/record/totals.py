@@ -33,6 +33,7 @@ class Totals:
     novel_cpu_s: float = 0.0  # when the system last ran new code or logged a new message
     established: tuple[Count, ...] = ()
     effective: Counter[str] = field(default_factory=Counter)
+    injected: set[str] = field(default_factory=set)  # the kinds of fault
     coverage: Coverage = field(default_factory=Coverage)
     progress: list[tuple[float, int]] = field(default_factory=list)  # the CPU time and the depth after each trial
     _situations: dict[str, set[str]] = field(default_factory=dict)  # by kind
@@ -52,6 +53,7 @@ class Totals:
         self.elections += summary.reached.elections or 0
         self.established = added_up([*self.established, *summary.established])
         self.effective += Counter(summary.faults.bit)
+        self.injected.update(kind for kind, count in summary.faults.injected.items() if count)
         self._forget_other_builds(examination.coverage)
         before = self._depth
         for situation in examination.situations:

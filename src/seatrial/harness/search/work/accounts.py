@@ -114,9 +114,15 @@ class Accounts:
             share_s = seconds / len(running)
             own_s = min(share_s, max(0, self.left_s(task.phase))) if task.decides else share_s
             self._spent_s[task.phase] += own_s
+            task.charged_s += own_s
             self._spent_s[Phase.DECIDING] += share_s - own_s
         for inquiry in {task.inquiry[0] for task in running if task.inquiry}:
             inquiry.effort.seconds += seconds
+
+    def refund(self, task: Task, share: float) -> None:
+        """Move this share of a run's time out of its phase, because the run spent it on compiling or disassembling."""
+        self._spent_s[task.phase] -= share * task.charged_s
+        self._spent_s[Phase.DECIDING] += share * task.charged_s
 
     def charge_tracing(self) -> None:
         self._spent_s[Phase.FOLLOWING_UP] += self._elapse()

@@ -40,6 +40,7 @@ class Task:
         decides: Whether the verdict needs it, so that it runs even if its phase has no time.
         inquiry: The inquiry that waits for its result, with its place in that inquiry's batch.
         stand_ins: The controls through which it has come to replace earlier runs, in their order.
+        charged_s: The time that the account of its phase has paid for it.
     """
 
     trial: Trial
@@ -49,6 +50,7 @@ class Task:
     inquiry: tuple[Inquiry, int] | None = None
     stand_ins: tuple[StandIn, ...] = ()
     began_s: float = 0.0
+    charged_s: float = 0.0
 
     def latest_stand_in(self, control: Control) -> StandIn | None:
         return next((one for one in reversed(self.stand_ins) if one.control is control), None)

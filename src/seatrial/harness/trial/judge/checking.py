@@ -150,7 +150,7 @@ def judge(record: RunRecord, checks: Checks) -> Result:
     result = result.with_warnings(problem_of(anomaly, evidence.history) for anomaly in warnings)
     result = with_causes(result, stops, [verdict.checker for verdict in history_verdicts])
     accounts: list[Count | Omission] = [*result.not_tested, *skipped, *established_by(evidence)]
-    accounts += counts_of_large_values(large_values)
+    accounts += counts_of_large_values(large_values, evidence, observed.claims.whole_reads if observed.claims else ())
     accounts += account_of_maintenance(evidence.faults)
     for call in observed.environment.departures.with_fallback:
         text = f"not tested: the code that needs {call}, which the engine lacks; use --env local"

@@ -68,6 +68,7 @@ class Claims:
         outage: A sentence on the writes that the healed cluster never accepted again, if there were such.
         operations: The observations of the system's declared operations, if any were checked.
         majority: The faults during which a majority had to serve, if there were any.
+        whole_reads: The client numbers of the reads that compared a whole large value. Other reads see only its number.
     """
 
     kinds: Mapping[str, str] = field(default_factory=dict)
@@ -84,6 +85,7 @@ class Claims:
     outage: str = ""
     operations: OperationsRecord | None = None
     majority: MajorityRecord | None = None
+    whole_reads: Sequence[int] = ()
     disclaimed: str = ""
     participation: Participation | None = None
 

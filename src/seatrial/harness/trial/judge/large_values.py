@@ -6,11 +6,13 @@ of registers therefore ignore it, and the damage has an anomaly that no stale re
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+import math
+from collections.abc import Collection, Iterator, Sequence
 from typing import Final
 
-from seatrial.checkers.base import Anomaly, Validity, Verdict
+from seatrial.checkers.base import Anomaly, Evidence, Validity, Verdict
 from seatrial.checkers.counts import Count, CountKind
+from seatrial.harness.trial.judge.timeline import Timeline
 from seatrial.harness.workloads.generators import LARGE_KEY, LARGE_TIMEOUT_S
 from seatrial.history import History, Op, OpType
 
@@ -34,17 +36,27 @@ def verdicts_of_large_values(events: Sequence[Op]) -> Iterator[Verdict]:
         yield Verdict(checker=CHECKER, validity=Validity.INVALID, anomalies=(anomaly,))
 
 
-def counts_of_large_values(events: Sequence[Op]) -> Iterator[Count]:
-    """A read between two writes precedes the fault, so only those after the last write count as read back."""
+def counts_of_large_values(events: Sequence[Op], evidence: Evidence, whole_reads: Collection[int]) -> Iterator[Count]:
+    """Count the evidence of the item. `whole_reads` are the clients that have compared the whole value.
+
+    A read between two writes precedes the fault, so only those after the last write count as read back.
+    """
     writes = _responses(events, "write")
     if not writes:
         return
     answered = [read for read in _responses(events, "read") if read.type is OpType.OK]
-    whole = [read for read in answered if read.value is not None]
-    yield Count(CountKind.LARGE_VALUES_READ, "", sum(read.index > writes[-1].index for read in whole))
-    is_accepted = bool(whole) or any(write.type is OpType.OK for write in writes)
-    if answered and not is_accepted and not _has_timed_out(events):
+    later = [read for read in answered if read.index > writes[-1].index]
+    yield Count(CountKind.LARGE_VALUES_READ, "", sum(read.client in whole_reads for read in later))
+    is_accepted = any(read.value is not None for read in answered) or any(write.type is OpType.OK for write in writes)
+    if answered and not is_accepted and not _has_timed_out(events) and _has_written_since(writes, evidence):
         yield Count(CountKind.LARGE_VALUES_REFUSED, "", 1)
+
+
+def _has_written_since(refusals: Sequence[Op], evidence: Evidence) -> bool:
+    """Return whether a write succeeded between the refusals and the first fault. A stuck cluster refuses everything."""
+    fault_ns = min((event.time_ns for event in evidence.faults if event.type == "inject"), default=math.inf)
+    refused = max((refusal.index for refusal in refusals if refusal.time_ns <= fault_ns), default=math.inf)
+    return any(one.request.index > refused and one.response.time_ns <= fault_ns for one in Timeline(evidence).writes)
 
 
 def _has_timed_out(events: Sequence[Op]) -> bool:

@@ -168,6 +168,9 @@ class Collected:
     def note_majority(self, record: MajorityRecord) -> None:
         self.observed = replace(self._claims, majority=record)
 
+    def note_whole_read(self, client: int) -> None:
+        self.observed = replace(self._claims, whole_reads=(*self._claims.whole_reads, client))
+
     def note_probes(self, probed: Claims) -> None:
         self.observed = replace(self._claims, bypasses=probed.bypasses, unserved=probed.unserved, pauses=probed.pauses)
 

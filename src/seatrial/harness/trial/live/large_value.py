@@ -6,19 +6,24 @@ number only if the whole value came back, and `trial/judge/large_values` reports
 
 from __future__ import annotations
 
+import asyncio
+from contextlib import suppress
 from dataclasses import replace
 from typing import Final
 
+from seatrial.harness.cluster.additions import Addition, additions_of
 from seatrial.harness.faults.plan import LARGE_VALUE_BYTES
-from seatrial.harness.trial.live.context import RunContext
+from seatrial.harness.trial.live.context import RunContext, broken
+from seatrial.harness.trial.live.serving import SILENT_S
 from seatrial.harness.workloads.base import Client, Completion, Request
 from seatrial.harness.workloads.generators import LARGE_KEY, LARGE_TIMEOUT_S
 from seatrial.harness.workloads.kv_register import KvWorkload
 from seatrial.harness.workloads.load import PaddingClient
-from seatrial.harness.workloads.runner import attempt
+from seatrial.harness.workloads.runner import attempt, run_one
 from seatrial.history import OpType
 
 SHOWN_CHARACTERS: Final = 20
+PAUSE_S: Final = 0.5
 UNPADDED: Final = "the client returned only the number, without its padding"
 TRIMMED: Final = "the client returned the number with only a part of its padding"
 
@@ -47,6 +52,38 @@ async def _offer(run: RunContext, workload: KvWorkload, *, aligns_right: bool) -
     return None
 
 
+async def await_other_writes(run: RunContext, workload: KvWorkload) -> None:
+    """Wait for a sign that the large value has not stopped the cluster, before a fault can repair that."""
+    if Addition.WRITE_AFTER_LARGE_VALUE in additions_of(run.cluster.driver):
+        await _require_write(run, workload)
+    elif not run.collected.faults:
+        with suppress(TimeoutError):
+            async with asyncio.timeout(SILENT_S):
+                for _ in range(workload.clients + 1):  # Each client may have had a write in flight.
+                    await run.collected.activity.next_write(SILENT_S)
+
+
+async def _require_write(run: RunContext, workload: KvWorkload) -> None:
+    """Offer a small value to one node after another, and end the run unless one accepts it in time."""
+    now = asyncio.get_running_loop().time
+    deadline = now() + run.timeout
+    while not broken(run):
+        is_last_attempt = now() >= deadline
+        for node in workload.addressed_nodes(run.endpoints):
+            write = workload.registers.single_write(node)
+            rng = run.rng.child(f"after large value {write.key}")
+            completion = await run_one(workload, run.endpoints, write, record=run.collected.recorder, rng=rng)
+            workload.registers.completed(write, completion)
+            if completion.type is OpType.OK:
+                return
+        if is_last_attempt:  # Stopping makes the run `broken`, which ends the loop.
+            run.stop_at_outage(
+                f"after a write of {LARGE_VALUE_BYTES >> 20} MiB, no node accepted a small value for {run.timeout:g} s "
+                f"while no fault was active (last error: {completion.error}): see the system's logs, and {run.advice}"
+            )
+        await asyncio.sleep(PAUSE_S)
+
+
 async def read_large_value(run: RunContext, workload: KvWorkload) -> None:
     for read in workload.reads_of([f"{workload.prefix}{LARGE_KEY}"], run.endpoints):
         await _perform(run, workload, read)
@@ -61,7 +98,11 @@ async def _perform(
     plain = large.client(run.endpoints, number, run.rng.child(f"large value {recorder.events}"))
     client = _Measuring(PaddingClient(plain, LARGE_VALUE_BYTES, aligns_right=aligns_right))
     try:
-        return await attempt(client, request, recorder, recorder.new_client())
+        reader = recorder.new_client()
+        completion = await attempt(client, request, recorder, reader)
+        if request.f == "read" and completion.type is OpType.OK and completion.value is not None:
+            run.collected.note_whole_read(reader)
+        return completion
     finally:
         await client.close()
 

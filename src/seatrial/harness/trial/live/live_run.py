@@ -16,8 +16,8 @@ from typing import Final
 from seatrial.checkers.access import DECLARED_CHANGE
 from seatrial.checkers.majority import MajorityRecord, limit_of
 from seatrial.checkers.stops import StopKind
+from seatrial.harness.cluster.additions import majority_serves
 from seatrial.harness.cluster.cues import Cue, CueKind
-from seatrial.harness.cluster.driver_edition import declared_by
 from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.cluster.machine_faults import WRITTEN_BACK_S
 from seatrial.harness.faults.generators.obligations import IDLE_S
@@ -28,7 +28,7 @@ from seatrial.harness.trial.live.audit import auditable, linearizable
 from seatrial.harness.trial.live.checks import LiveChecks, When
 from seatrial.harness.trial.live.contention import Contention
 from seatrial.harness.trial.live.context import broken, not_healed
-from seatrial.harness.trial.live.large_value import read_large_value, write_large_value
+from seatrial.harness.trial.live.large_value import await_other_writes, read_large_value, write_large_value
 from seatrial.harness.trial.live.leader_probe import probe_write
 from seatrial.harness.trial.live.serving import SILENT_S, drained, require_writes
 from seatrial.harness.workloads.kv_register import KvWorkload
@@ -120,7 +120,7 @@ class LiveRun(Observer):
             record = MajorityRecord(
                 faults=tuple(self._faults_to_serve),
                 limit_s=limit_s,
-                declared=declared_by(driver, "majority_serves", bool),
+                declared=majority_serves(driver),
             )
             collected.note_majority(record)
 
@@ -185,7 +185,7 @@ class LiveRun(Observer):
         checks, shape = self.checks, self.collected.shape
         self._do_checks_follow = self._stops_load
         checks.reads.are_all_due = first.load is Load.READ_BACK
-        self._must_serve = first.load is Load.SERVED
+        self._must_serve = first.load in (Load.SERVED, Load.SERVED_SINGLE_WRITES)
         if first.flood and first.purpose == CHECKLIST_PURPOSE:  # The item is about each of these few writes.
             for workload in auditable(self.run.workloads):
                 workload.samples = False
@@ -220,7 +220,7 @@ class LiveRun(Observer):
     async def _follow(self, load: Load) -> None:
         """Bring the clients into the state in which an episode with this load begins."""
         run, shape = self.run, self.collected.shape
-        if load is Load.SINGLE_WRITES:
+        if load in (Load.SINGLE_WRITES, Load.SERVED_SINGLE_WRITES):
             for workload in auditable(run.workloads):
                 # A trial limits its keys.
                 allowed = workload.single_writes if self.checks.script is When.TRIAL else SLOW_WRITES
@@ -233,6 +233,7 @@ class LiveRun(Observer):
                 # Weaker levels compare every key after a quiet period, and the final reads omit this one.
                 for workload in linearizable(run.workloads)[:1]:
                     await write_large_value(run, workload)
+                    await await_other_writes(run, workload)
                     self._has_large_value = True
         elif load is Load.IDLE:
             shape.burst_for(IDLE_S)  # This gives the background tasks something to do.

@@ -18,9 +18,9 @@ from seatrial.checkers.majority import MajorityRecord, has_long_outage, limit_of
 from seatrial.checkers.registry import by_model
 from seatrial.checkers.stops import Stop, StopKind
 from seatrial.env import RealClock
+from seatrial.harness.cluster.additions import majority_serves
 from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.driver import Driver
-from seatrial.harness.cluster.driver_edition import declared_by
 from seatrial.harness.cluster.errors import ClusterError, DeadlineExceeded, NodeExited
 from seatrial.harness.cluster.fatal_errors import has_panicked
 from seatrial.harness.cluster.spec import ClusterSpec
@@ -332,7 +332,7 @@ def _majority_record(prepared: Prepared, evidence: Evidence) -> MajorityRecord |
     """Return the record for a run without the episode `minority`, or None if no outage lasted long enough to judge."""
     driver = prepared.driver
     limit_s = limit_of(convergence_timeout(prepared.trial, driver), driver.failover_time)
-    record = MajorityRecord(limit_s=limit_s, declared=declared_by(driver, "majority_serves", bool))
+    record = MajorityRecord(limit_s=limit_s, declared=majority_serves(driver))
     return record if has_long_outage(evidence, limit_s) else None
 
 

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from seatrial.checkers.majority import ANY_MINORITY, limit_of
 from seatrial.checkers.problems import Omission, OmissionKind
 from seatrial.env import Rng
+from seatrial.harness.cluster.additions import additions_of, majority_serves
 from seatrial.harness.cluster.driver import TOTAL_CRASHES, Driver
 from seatrial.harness.cluster.driver_edition import declared_by, edition_of
 from seatrial.harness.drivers import registry as systems
@@ -170,6 +171,7 @@ def setting_of(trial: Trial, driver: Driver) -> Setting:
         has_registers=not {"kv", "set", "lin-kv"}.isdisjoint(trial.workloads),
         is_leaderless=bool(driver.leaderless),
         edition=edition_of(driver),
+        additions=additions_of(driver),
         majority_wait_us=round(majority_wait_s * SECOND_US) if _majority_may_serve(driver) else 0,
     )
 
@@ -202,7 +204,7 @@ def omitted_minorities(trial: Trial, driver: Driver) -> list[Omission]:
 
 def _majority_may_serve(driver: Driver) -> bool:
     """Return whether the system claims to serve without one node, or a run may observe that it should."""
-    if (declared := declared_by(driver, "majority_serves", bool)) is not None:
+    if (declared := majority_serves(driver)) is not None:
         return declared
     if not isinstance(driver, TomlDriver):
         return driver.tells_leader

@@ -88,9 +88,11 @@ class CallFault:
         classes = {
             "write": call.name in seccomp_exec.WRITES and not is_exempt,
             "sync": request.durable or request.kind in ("sync", "flush"),
+            "rename": request.kind == "rename",
             "": request.kind not in ("map", "close", "flush"),
         }
-        names = (operation.path, operation.target) if self.action == "hold" and operation.target else (operation.path,)
+        has_two_names = operation.target and (self.action == "hold" or self.on == "rename")
+        names = (operation.path, operation.target) if has_two_names else (operation.path,)
         if not (
             classes.get(self.on, self.on == call.name)
             and (self.action != "short" or request.kind == "write")
