@@ -143,3 +143,8 @@ def test_an_election_implies_a_quorum_under_the_edition(views, is_election):
     run = {"commit_index": None, "views": [(0, 1, 1, 1), *views]}
     assert judged(**run) == (["warns", "fails"] if is_election else ["omitted", "omitted"])
     assert judged(**run, declared=False) == ["omitted", "omitted"]
+
+
+@pytest.mark.parametrize(("nodes", "expected"), [((2,), "fails"), ((2, 3), "passes")])
+def test_the_time_in_which_another_outage_left_no_majority_does_not_count(nodes, expected):
+    assert judged(declared=True, more_faults=outage(2, "kill", nodes, 11, 20)) == [expected, expected]

@@ -131,13 +131,21 @@ class MajorityServes:
             if not self._is_judged(outage, evidence):
                 continue
             acknowledged = [write.time_ns for write in _writes_during(outage, evidence) if write.type is OpType.OK]
-            rest = outage._replace(begin_ns=max(acknowledged, default=outage.begin_ns))
+            rest = outage._replace(begin_ns=max([outage.begin_ns, *acknowledged, *_quorum_regained(outage, evidence)]))
             running_ns = rest.end_ns - rest.begin_ns - stalled_ns(evidence, rest.begin_ns, rest.end_ns)
             elsewhere = [write for write in _writes_during(rest, evidence) if write.node not in rest.nodes]
             if running_ns < limit_ns or len(elsewhere) < WRITES_MIN:
                 continue
             if outage.fault.id in self.record.faults or _were_spread(elsewhere, rest, limit_ns):
                 yield rest
+
+
+def _quorum_regained(outage: _Outage, evidence: Evidence) -> Iterator[int]:
+    """Yield the end of each part of an outage in which another outage left no majority."""
+    for other in _outages(evidence):
+        overlaps = other.begin_ns < outage.end_ns and outage.begin_ns < other.end_ns
+        if overlaps and 2 * len({*outage.nodes, *other.nodes}) >= len(evidence.nodes):
+            yield min(other.end_ns, outage.end_ns)
 
 
 def has_long_outage(evidence: Evidence, limit_s: float) -> bool:

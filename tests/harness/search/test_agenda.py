@@ -170,9 +170,11 @@ def test_failing_fast_awaits_the_control_that_tells_an_accepted_finding_from_the
 
 
 @pytest.mark.slow
-def test_failing_fast_explains_a_stored_finding_that_recurs_during_the_first_item(tmp_path):
+@pytest.mark.parametrize("driver", [WithEdition(), WithWholeChecklist()])
+def test_failing_fast_explains_a_stored_finding_that_recurs_during_the_first_item(driver, tmp_path):
     search_in(tmp_path / "first", SimulatedPool(loses_after_kill), runs=2)
     pool = SimulatedPool(loses_after_kill, width=4)
+    pool.driver = driver
     pool.seconds_of = lambda job: 100 if job.seed == 1_000_000 else 1
     options = {"budget_s": 10, "findings": tmp_path / "first/findings.toml", "fails_fast": True}
     (finding,) = search_in(tmp_path / "a", pool, **options).findings

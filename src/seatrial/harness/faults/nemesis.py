@@ -343,6 +343,8 @@ class _Nemesis:
             return False
         began_ns, event = self._now_ns(), None
         nodes = turn.target if isinstance(turn.target, tuple) else self._cluster.nodes
+        if trigger.elsewhere and not isinstance(turn.target, tuple):
+            nodes = tuple(self._cluster.others(*self._outages.previous))
         try:
             nodes = await self._watched(trigger, turn, nodes)
             wait = await turn.trigger.enter_async_context(armed(trigger, self._cluster, nodes))

@@ -45,7 +45,7 @@ class Outages:
         self._out: dict[int, tuple[int, ...]] = {}
         self._planned_end_ns: dict[int, int] = {}
         self._healed_ns = 0
-        self._previous: tuple[int, ...] = ()  # the nodes that were chosen last
+        self.previous: tuple[int, ...] = ()  # the nodes that were chosen last
 
     def release(self, number: int) -> None:
         """Give back the nodes that were chosen for a fault."""
@@ -60,9 +60,9 @@ class Outages:
         self, number: int, planned: PlannedFault, fault: Fault, rng: Rng, deadline_ns: int
     ) -> tuple[int, ...]:
         """Choose targets so that at most a minority is unavailable, waiting if necessary. Raises NoTarget."""
-        if planned.target is Target.SAME and not self._previous:
+        if planned.target is Target.SAME and not self.previous:
             raise Never("the target `same` requires an earlier fault")
-        choose = partial(choose_nodes, planned.target, self._cluster, rng, previous=self._previous)
+        choose = partial(choose_nodes, planned.target, self._cluster, rng, previous=self.previous)
         if not fault.takes_out or planned.over_budget:
             if fault.takes_out and not planned.ordered and planned.when is None:
                 await self._others_healed(planned)
@@ -106,7 +106,7 @@ class Outages:
                 self.overlapped |= {number, *others}
             self._out[number] = targets
             self._planned_end_ns[number] = (planned.at_us + planned.duration_us) * 1000
-        self._previous = targets
+        self.previous = targets
         return targets
 
     async def _require_survival(self, fault: Fault, targets: tuple[int, ...]) -> None:

@@ -75,7 +75,8 @@ class Agenda:
         reported = self._state.campaign.findings.reported() if self._fails_fast else []
         if any(finding.entry is None for finding in reported):
             return True
-        is_deciding = any(task.phase is Phase.DECIDING for task in self._state.running)
+        running = self._state.running
+        is_deciding = any(task.phase is Phase.DECIDING and not isinstance(task.purpose, Item) for task in running)
         return bool(reported) and self._retries.is_finished and not is_deciding
 
     @property

@@ -154,7 +154,7 @@ class Coordinator:
         while len(running) < width and (task := self._agenda.next_task()):
             if isinstance(task.purpose, Drawn | Cohort):
                 self._save_memory()  # A resumed search must not count this seed again.
-            task.began_s = self._limit.spent_s
+            task.began_s, task.charged_s = self._limit.spent_s, 0
             running.append(task)
             self._jobs[task] = self._job_of(task)
             self._pool.start(self._jobs[task], self._root)

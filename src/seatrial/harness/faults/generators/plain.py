@@ -282,7 +282,7 @@ def stale_log_campaigns(scope: Scope) -> list[Episode]:
     wait_us, load = _wait_for_successor(scope)
     moment_us = round(UNNOTICED * setting.failover_us)
     # The same writes start the crash of the new leader and, a moment later, end the outage of the former one.
-    when = Trigger(writes=FEW, patient=True, after_us=moment_us, within_us=wait_us)
+    when = Trigger(writes=FEW, patient=True, after_us=moment_us, elsewhere=True, within_us=wait_us)
     until = Trigger(writes=FEW, patient=True, after_us=moment_us, elsewhere=True, delay_us=moment_us)
     # A probe for the leader would take longer than that moment, so the node that acknowledged the write stands for it.
     successor = Target.LEADER if setting.tells_leader else Target.TRIGGER
