@@ -134,7 +134,6 @@ STANDARD_LIBRARY_ONLY = {
 # Each of these third-party packages is confined to the listed modules.
 STANDS_IN = {
     "jinja2": {"harness.output.report.html"},
-    "hiredis": {"harness.operations.resp.connection", "harness.recorder.resp_tap"},
     "click": {"cli.parser", "inputs.click_commands"},
     "prometheus_client": {"server.metrics", "harness.proxy.metrics"},
     "uvloop": {"server.process", "harness.proxy.process"},

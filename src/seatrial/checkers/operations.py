@@ -28,6 +28,7 @@ from seatrial.checkers.base import Anomaly, Evidence, Verdict
 from seatrial.checkers.counts import Count, CountKind
 from seatrial.checkers.findings import Findings
 from seatrial.checkers.problems import REQUEST_HANGS, Omission, OmissionKind
+from seatrial.checkers.replays import ReplayedStep
 from seatrial.fault_traits import Trait
 from seatrial.history import OpType
 from seatrial.text.wording import plural
@@ -75,6 +76,7 @@ class OperationsRecord:
     is_alone: bool = False
     policy: Policy = Policy.LEARNED
     script: str = ""
+    replayed: Sequence[ReplayedStep] = ()
     repetitions: Sequence[Repetition] = ()
     survives: Sequence[str] = ()
     allows_slow_operations: bool = False

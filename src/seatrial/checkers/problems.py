@@ -189,6 +189,7 @@ class OmissionKind(StrEnum):
     CHECK = "check"  # a check that could not be made, by its name
     FAULT = "fault"  # a kind of fault, or a part of the plan
     OPERATION = "operation"  # an operation that was never sent or never accepted
+    STEP = "step"  # a recorded step whose replays were all refused, by its operation and line
     FIELD = "field"  # a part of the answers or statuses that was not compared
     RESTART = "restart"  # a declared read of which no object was compared across a restart
     READ = "read"  # a declared read that a search must compare in some other trial, by its name

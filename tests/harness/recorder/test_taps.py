@@ -7,11 +7,11 @@ import pytest
 
 from seatrial.harness.cluster.node import Address
 from seatrial.harness.operations.recorded.file import MESSAGE_BYTES_MAX, HttpExchange, line_of_row, rows_of
-from seatrial.harness.operations.resp.connection import packed
-from seatrial.harness.recorder.credentials import Credentials
+from seatrial.harness.operations.resp.framing import packed
+from seatrial.harness.recorder.http_rows import HttpRows
 from seatrial.harness.recorder.http_tap import HttpTap
 from seatrial.harness.recorder.relay import Recorder
-from seatrial.harness.recorder.resp_tap import RespTap
+from seatrial.harness.recorder.resp_tap import DISCARDED, RespTap
 
 
 def fed(tap, requests, responses, size):
@@ -23,7 +23,7 @@ def fed(tap, requests, responses, size):
 
 def http_rows(requests, responses, size=1 << 20):
     rows = []
-    fed(HttpTap(Credentials(), rows.append), requests, responses, size)
+    fed(HttpTap(HttpRows(), rows.append), requests, responses, size)
     return rows
 
 
@@ -46,7 +46,7 @@ def test_pipelined_http_is_parsed_however_it_is_split(size):
     responses += response(gzip.compress(b"3"), "Content-Encoding: gzip") + b"HTTP/1.0 200 OK\r\n\r\nto the end"
     rows = http_rows(requests, responses, size)
     assert [(row.method, row.headers, row.body or row.binary, row.status, row.response) for row in rows] == [
-        ("PUT", {}, "hi", 200, "1"),
+        ("PUT", {"transfer-encoding": "chunked"}, "hi", 200, "1"),
         ("HEAD", {}, b"", 404, ""),
         ("POST", {"x-kind": "b"}, b"\xff", 200, "3"),
         ("GET", {}, b"", 200, "to the end"),
@@ -149,13 +149,34 @@ def test_another_protocol_ends_the_parsing():
 
 @pytest.mark.parametrize("size", [1, 1 << 20])
 def test_resp_commands_get_their_replies_also_in_transactions(size):
-    commands = ["MULTI", "INCR a", "EXEC", "MULTI", "INCR b", "DISCARD", "GET a"]
-    replies = b"+OK\r\n+QUEUED\r\n*1\r\n:1\r\n+OK\r\n+QUEUED\r\n+OK\r\n>2\r\n+invalidate\r\n_\r\n$1\r\n1\r\n"
-    answered = []
-    fed(RespTap(answered.append), b"".join(packed(line.encode().split()) for line in commands), replies, size)
-    assert [tuple(one) for one in answered if len(one.words) > 1] == [([b"INCR", b"a"], 1), ([b"GET", b"a"], b"1")]
+    commands = ["GET q", "MULTI", "INCR a", "EXEC", "MULTI", "INCR b", "DISCARD", "SELECT 1", "GET a"]
+    replies = b"+QUEUED\r\n+OK\r\n+QUEUED\r\n*1\r\n:1\r\n+OK\r\n+QUEUED\r\n+OK\r\n"
+    replies += b"+OK\r\n>2\r\n+invalidate\r\n_\r\n$1\r\n1\r\n"
+    performed = []
+    fed(RespTap(performed.append), b"".join(packed(line.encode().split()) for line in commands), replies, size)
+    assert [tuple(one) for one in performed if one.words[0] in (b"GET", b"INCR")] == [
+        ([b"GET", b"q"], b"QUEUED", ()),
+        ([b"INCR", b"a"], 1, ("transaction",)),
+        ([b"INCR", b"b"], DISCARDED, ("transaction",)),
+        ([b"GET", b"a"], b"1", ("database",)),
+    ]
 
 
-def test_a_subscription_ends_the_parsing():
-    with pytest.raises(ValueError, match="no longer correspond"):
-        fed(RespTap(pytest.fail), packed([b"subscribe", b"a"]), b"*1\r\n+subscribe\r\n", 99)
+@pytest.mark.parametrize("name", ["X-Partition-Key", "X-Routing-Key", "Idempotency-Key", "X-Author", "X-Page-Token"])
+def test_a_header_that_is_no_credential_is_kept(name):
+    (row,) = http_rows(request("PUT /a/orders-12", b"", f"{name}: orders-12"), response())
+    assert (row.path, row.headers, row.altered) == ("/a/orders-12", {name.lower(): "orders-12"}, ())
+
+
+@pytest.mark.parametrize("name", ["X-Meili-Key", "X-Auth", "X-Authorization", "X-Session-Id", "X-Secret-Row-Key"])
+def test_any_other_key_is_still_removed_and_counted(name):
+    (row,) = http_rows(request("PUT /a", b"", f"{name}: hunter-12"), response())
+    assert (row.headers, row.altered) == ({}, ("credential-header",))
+
+
+@pytest.mark.parametrize("encoding", ["gzip", "gzip, identity"])
+def test_a_credential_is_removed_from_a_compressed_body(encoding):
+    body = gzip.compress(b'{"password": "hunter", "max_tokens": 5}')
+    (row,) = http_rows(request("PUT /a", body, f"Content-Encoding: {encoding}"), response())
+    assert (row.body, row.binary) == ('{"password": "REDACTED", "max_tokens": 5}', b"")
+    assert row.altered == (("recompressed",) if encoding == "gzip" else ("decompressed",))

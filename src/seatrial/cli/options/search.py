@@ -7,10 +7,14 @@ import sys
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated, Any
 
 from seatrial.harness.trial.settings.table import BadTrial, key_and_value, parse_duration, parse_options
 from seatrial.inputs.click_commands import Argument, Json, Option, SystemBinary, UpgradeFrom
+
+if TYPE_CHECKING:
+    from seatrial.harness.search.draw.trials import Space
+    from seatrial.harness.search.work.time_limit import TimeLimit
 
 Budget = Annotated[
     str | None,
@@ -89,15 +93,12 @@ def search(
 
     limit = TimeLimit(RealClock(), _seconds_of(time_limit))  # It includes the time of the imports below.
     from seatrial.cli.search_command import search_command
-    from seatrial.harness.search.draw.trials import Space
     from seatrial.harness.trial.runners.repeat import Repeats
-    from seatrial.text.preparations import preparations
 
     if budget is None and repeat is None:
         budget = time_limit or "10m"
     budget_s = None if budget is None else parse_duration(budget)
-    with preparations.noted_by(partial(print, file=sys.stderr, flush=True)):
-        space = replace(Space.of(changes, system_binary, upgrade_from), counts_trials=budget is None)
+    space = replace(_space_of(changes, system_binary, upgrade_from, limit), counts_trials=budget is None)
     repeats = Repeats(runs=repeat, budget_s=budget_s, jobs=jobs, on=on)
     return search_command(
         space,
@@ -112,6 +113,17 @@ def search(
         limit=limit,
         fails_fast=fail_fast,
     )
+
+
+def _space_of(changes: dict[str, Any], system_binary: Path | None, upgrade_from: str | None, limit: TimeLimit) -> Space:
+    """Resolve the settings, which may build the engine and read a large recording."""
+    from seatrial.harness.operations.recorded.progress import reading_checked_by
+    from seatrial.harness.search.draw.trials import Space
+    from seatrial.text.preparations import preparations
+
+    announce = partial(print, file=sys.stderr, flush=True)
+    with preparations.noted_by(announce), reading_checked_by(limit.require_time_to_read):
+        return Space.of(changes, system_binary, upgrade_from)
 
 
 def _seconds_of(time_limit: str | None) -> float:

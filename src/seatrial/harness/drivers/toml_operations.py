@@ -29,6 +29,7 @@ from seatrial.harness.workloads.described_client import (
     send,
     text_of,
 )
+from seatrial.harness.workloads.http_responses import text_or_digest
 from seatrial.harness.workloads.kv_api import read_error
 from seatrial.harness.workloads.program_client import ProgramClient
 from seatrial.harness.workloads.user_client import Client, Failed
@@ -177,8 +178,8 @@ def _answer_of(response: Any) -> Json:
     """Return the fields of a JSON object, or else the whole body as one field, together with the status."""
     try:
         body = response.json()
-    except ValueError:
-        body = response.content.decode(errors="replace")
+    except (ValueError, RecursionError):
+        body = text_or_digest(response.content)
     return {"http_status": response.status_code, **(body if isinstance(body, dict) else {"body": body})}
 
 

@@ -41,8 +41,16 @@ def sourced_client(
         new_source = partial(RespSource, recording=file, omitted=omitted_in(system))
     else:
         assert file is not None
+        assert recording is not None
         judge = Responses(table.refused, Edition.V0_8)
-        new_source = partial(HttpSource, recording=file, rules=rules_of(system), headers=table.headers, judge=judge)
+        new_source = partial(
+            HttpSource,
+            recording=file,
+            rules=rules_of(system),
+            headers=table.headers,
+            judge=judge,
+            secrets=recording.secrets,
+        )
     settings = {name: _settings_of(entry) for name, entry in system.sourced_operations.items()}
     try:
         client = with_source(base or DescribedClient, new_source, settings)
@@ -65,6 +73,7 @@ def rules_of(system: SystemFile) -> Rules:
         omitted=omitted_in(system),
         reads=frozenset(name for name, entry in entries.items() if entry.reads),
         changes=frozenset(name for name, entry in entries.items() if entry.reads is False),
+        replays_logins=Edition.parse(system.edition).includes(Edition.V0_9),
     )
 
 
@@ -86,6 +95,11 @@ def _errors(system: SystemFile, base: type[Client] | None) -> Iterator[str]:
             yield f"[operations] {name} cannot have reads"
         if entry.omit and name == READ:
             yield f"[operations] {name} cannot have omit"
+    if system.recording and system.recording.secrets:
+        if system.speaks_resp:
+            yield "[recording] omit secrets, and set password under [client]"
+        elif not Edition.parse(system.edition).includes(Edition.V0_9):
+            yield '[recording] secrets requires edition = "0.9"'
     objects = system.recording.objects if system.recording else ()
     if system.speaks_resp:
         yield from ["[recording] omit object, because a RESP server names its keys itself"] if objects else ()

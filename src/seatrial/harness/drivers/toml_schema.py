@@ -15,7 +15,7 @@ from seatrial.assumptions import Edition
 from seatrial.harness.cluster.driver import OPERATIONS, TOTAL_CRASHES, Companion, Failpoints
 from seatrial.harness.cluster.spec import NODES_MAX
 from seatrial.harness.drivers.packages.installer import Packages
-from seatrial.harness.operations.recorded.http_source import KIND
+from seatrial.harness.operations.recorded.http_requests import KIND
 from seatrial.harness.operations.resp.commands import NAME
 from seatrial.harness.operations.sources import READ
 from seatrial.harness.proxy.messages.format import MessageFormat
@@ -105,6 +105,7 @@ class ClientTable(Table, frozen=True):
 class RecordingTable(Table, frozen=True):
     file: Name
     object: Annotated[str | tuple[str, ...], Meta(description='a path such as "/tables/{key}", or a list of them')] = ()
+    secrets: dict[str, Text] = {}
 
     @property
     def objects(self) -> tuple[str, ...]:

@@ -11,6 +11,9 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from typing import Any, ClassVar, Final, NamedTuple
 
+import msgspec
+
+from seatrial.checkers.replays import ReplayedStep
 from seatrial.env import Rng
 from seatrial.harness.operations.declaration import Operation
 from seatrial.harness.workloads.user_client import Client
@@ -25,6 +28,11 @@ class Call(NamedTuple):
 
     operation: str
     arguments: Json
+
+    @property
+    def identity(self) -> bytes:
+        """A key that equal calls share."""
+        return msgspec.json.encode(self, order="sorted")
 
 
 class Row(NamedTuple):
@@ -97,6 +105,10 @@ class Source(ABC):
     @abstractmethod
     def summary(self) -> list[Row]:
         """Return what it has understood of its recording, after `load`."""
+
+    @abstractmethod
+    def replayed(self) -> list[ReplayedStep]:
+        """Return the outcomes so far of the steps of its recording."""
 
     @abstractmethod
     def changes(self) -> list[str]:

@@ -4,21 +4,28 @@ from __future__ import annotations
 
 import re
 from base64 import b64decode
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from contextlib import suppress
 from functools import lru_cache
 from typing import Final
 
 from seatrial.harness.operations.recorded import http_values
+from seatrial.harness.operations.recorded.file import REDACTED
 from seatrial.harness.operations.recorded.http_values import Value
+from seatrial.harness.recorder.logins import Pairs
 
-REDACTED: Final = "REDACTED"
 _SECRET: Final = re.compile(
-    r"passw|passphrase|\b(?:pass|pwd|sig|auth)\b|secret|credential|(?:api|access|private)[_-]?key|authoriz|cookie"
-    r"|signature|jwt|(?<!page)(?<!page_)(?<!next)(?<!next_)token",
+    r"passw|passphrase|\b(?:pass|pwd|sig|auth)\b|secret(?!ar[iy])|credential|(?:api|access|private)[_-]?key|authoriz"
+    r"|cookie|signature|jwt|(?<!page)(?<!page[_-])(?<!next)(?<!next[_-])(?<!continuation)(?<!continuation[_-])"
+    r"(?!(?<=max[_-])tokens|(?<=max)tokens|(?<=separator)tokens|(?<=separator[_-])tokens)token(?!i[sz](?:er|ation))",
     re.IGNORECASE,
 )
-_SECRET_HEADER: Final = re.compile(r"auth|session|(?<!idempotency)-key$")
+_SECRET_HEADER: Final = re.compile(r"auth(?!ors?\b)|session")
+# Any other header that ends in "-key" is taken for a credential.
+_KEY_OF_DATA: Final = re.compile(
+    r"(?:^|-)(?:idempotency|partition(?:ing)?|routing|shard(?:ing)?|sort|row|range|cache|surrogate|object|message"
+    r"|record|document|item|entity|ordering|group(?:ing)?|dedup(?:e|lication)?|correlation|lookup|start|end|next)-key$"
+)
 _LOGIN_IN_URL: Final = re.compile(r"(:\\?/\\?/|%3A%2F%2F)[^\s/\"]{1,300}(@|%40)", re.IGNORECASE)
 # A named value in any text: in a part of a multipart form, or after "=", ":" or an XML tag.
 _NAMED_VALUE: Final = re.compile(
@@ -42,20 +49,20 @@ class Credentials:
         self._values: set[str] = set()
         self._in_headers: set[str] = set()  # Even a plain word among these is removed where it is a whole value.
 
-    def in_request_headers(self, headers: Mapping[str, str]) -> dict[str, str]:
+    def in_request_headers(self, headers: Pairs) -> Pairs:
         kept = self.in_headers(headers)
-        for name in headers.keys() - kept.keys():
-            self.headers.add(name)
-            if len(value := headers[name].rpartition(" ")[2]) >= len(REDACTED):
-                self._in_headers.add(value)
+        for name, text in headers:
+            if is_secret_header(name):
+                self.headers.add(name)
+                if len(value := text.rpartition(" ")[2]) >= len(REDACTED):
+                    self._in_headers.add(value)
         return kept
 
-    def in_headers(self, headers: Mapping[str, str]) -> dict[str, str]:
-        secret = {name for name in headers if _is_secret(name) or _SECRET_HEADER.search(name)}
-        for name in secret:
-            for value in _carried_by(name, headers[name]):
+    def in_headers(self, headers: Pairs) -> Pairs:
+        for name, text in headers:
+            for value in _carried_by(name, text) if is_secret_header(name) else ():
                 self._learn(value)
-        return {name: self._in_text(_without_logins(text)) for name, text in headers.items() if name not in secret}
+        return [(name, self._in_text(_without_logins(text))) for name, text in headers if not is_secret_header(name)]
 
     def in_path(self, path: str) -> str:
         resource, mark, query = _without_logins(path).partition("?")
@@ -97,6 +104,12 @@ class Credentials:
 @lru_cache(maxsize=256)
 def _is_secret(name: str) -> bool:
     return bool(_SECRET.search(name))
+
+
+@lru_cache(maxsize=256)
+def is_secret_header(name: str) -> bool:
+    is_key = name.endswith("-key") and not _KEY_OF_DATA.search(name)
+    return is_key or _is_secret(name) or bool(_SECRET_HEADER.search(name))
 
 
 def _carried_by(name: str, header: str) -> Iterator[str]:

@@ -8,7 +8,8 @@ from typing import Final
 from urllib.parse import unquote
 
 from seatrial.harness.operations.recorded.file import HttpExchange
-from seatrial.harness.operations.recorded.http_slices import KEY, creations_by, is_accepted_change, objection_to
+from seatrial.harness.operations.recorded.http_requests import KEY
+from seatrial.harness.operations.recorded.http_slices import creations_by, is_accepted_change, objection_to
 from seatrial.harness.operations.recorded.http_values import segments_of
 
 PATHS_MAX: Final = 6

@@ -6,9 +6,10 @@ Invariant: a connection that cannot be parsed is still forwarded.
 from __future__ import annotations
 
 import asyncio
+import re
 import tempfile
 from collections.abc import AsyncIterator, Callable, Iterable
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager, closing, suppress
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -22,30 +23,33 @@ from seatrial.harness.operations.recorded.file import (
     HttpExchange,
     line_of_row,
 )
-from seatrial.harness.recorder.credentials import Credentials
+from seatrial.harness.recorder.http_rows import HttpRows
 from seatrial.harness.recorder.http_tap import HttpTap
-from seatrial.harness.recorder.resp_tap import Answered, KeyFinder, RespTap
+from seatrial.harness.recorder.resp_tap import KeyFinder, Performed, RespTap
+from seatrial.harness.recorder.upstream import READ_BYTES, RoutedUpstream, Router, Upstream
 from seatrial.lifetimes.cancellation import cancel_and_wait
 from seatrial.output_files import write_output
 
-READ_BYTES: Final = 64 << 10
 DRAIN_S: Final = 30.0
+_OPENS_SESSION: Final = re.compile(r', "opens_session": (\d+)(?=[,}])')
 
 
 class Recorder:
-    """One recording. It has `keys` if its protocol is RESP.
+    """One recording. It has `keys` if its protocol is RESP, and a `router` if the leader is unknown.
 
     Attributes:
         unparsed: The number of connections that were not recorded to their end, and `last_error` says why.
         dropped: The number of requests for which the file had no room.
+        unanswered: The number of requests whose connection ended before their response.
     """
 
-    def __init__(self, path: Path, keys: KeyFinder | None) -> None:
-        self.credentials = Credentials()
-        self.requests = self.unparsed = self.dropped = 0
+    def __init__(self, path: Path, keys: KeyFinder | None, router: Router | None = None) -> None:
+        self._rows, self._router = HttpRows(), router
+        self.credentials = self._rows.credentials
+        self.requests = self.unparsed = self.dropped = self.unanswered = 0
         self.last_error = ""
         self._path, self._keys = path, keys
-        self._answered: asyncio.Queue[HttpExchange | Answered] = asyncio.Queue()
+        self._answered: asyncio.Queue[HttpExchange | Performed] = asyncio.Queue()
         self._servers: list[asyncio.Server] = []
         self._connections: set[asyncio.Task[None]] = set()
 
@@ -77,13 +81,19 @@ class Recorder:
 
     def _finish(self, rows: Iterable[bytes]) -> None:
         """Copy the rows. A value may have turned out to be a credential only after the response that issued it."""
-        write_output(self._path, b"".join(self.credentials.without_known(row.decode()).encode() for row in rows))
+        write_output(self._path, b"".join(self._cleaned(row.decode()).encode() for row in rows))
+
+    def _cleaned(self, row: str) -> str:
+        """Remove the credentials, and the number of a session that no later request has used."""
+        used = self._rows.logins.used
+        row = _OPENS_SESSION.sub(lambda field: field[0] if int(field[1]) in used else "", row)
+        return self.credentials.without_known(row)
 
     async def _write(self, write: Callable[[bytes], int]) -> None:
         room = FILE_BYTES_MAX - READ_BYTES
         while True:
             answered = await self._answered.get()
-            if isinstance(answered, Answered):
+            if isinstance(answered, Performed):
                 assert self._keys is not None
                 line = line_of_row(await self._keys.row_of(answered))
             else:
@@ -106,37 +116,39 @@ class Recorder:
         self._connections.add(task := asyncio.create_task(self._relay(upstream, reader, writer)))
         task.add_done_callback(self._connections.discard)
 
-    async def _relay(self, upstream: Address, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def _relay(self, node: Address, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         emit = self._answered.put_nowait
-        tap = RespTap(emit) if self._keys else HttpTap(self.credentials, emit)
+        tap = RespTap(emit) if self._keys else HttpTap(self._rows, emit)
+        upstream = RoutedUpstream(self._router, tap) if self._router and isinstance(tap, HttpTap) else Upstream()
         is_parsed = True
 
-        async def forward(source: asyncio.StreamReader, target: asyncio.StreamWriter, *, is_request: bool) -> None:
+        def parse(feed: Callable[[bytes], None], data: bytes) -> None:
             nonlocal is_parsed
-            with suppress(OSError):
-                while True:
-                    data = await source.read(READ_BYTES)
-                    try:
-                        if is_parsed and (data or not is_request):
-                            (tap.from_client if is_request else tap.from_server)(data)
-                    except (ValueError, TypeError) as error:  # hiredis raises TypeError for a map with a list as key.
-                        is_parsed, self.last_error = False, str(error)
-                        self.unparsed += 1
-                    if not data:
-                        break
-                    target.write(data)
-                    await target.drain()
-            with suppress(OSError):
-                target.write_eof()
+            try:
+                if is_parsed:
+                    feed(data)
+            except ValueError as error:
+                is_parsed, self.last_error = False, str(error)
+                self.unparsed += 1
 
-        writers, sending = [writer], []
-        try:
-            with suppress(OSError):  # The node is down.
-                responses, requests = await asyncio.open_connection(upstream.host, upstream.port)
-                writers.append(requests)
-                sending.append(asyncio.create_task(forward(reader, requests, is_request=True)))
-                await forward(responses, writer, is_request=False)
-        finally:
-            for one in writers:
-                one.close()
-            await cancel_and_wait(sending)
+        async def forward_requests() -> None:
+            with suppress(OSError):
+                while data := await reader.read(READ_BYTES):
+                    upstream.write(data)
+                    parse(tap.from_client, data)
+                    await upstream.drain()
+            upstream.write(b"")
+
+        with closing(writer), suppress(OSError):  # The node may be down, and the client may leave.
+            await upstream.connect(node)
+            sending = asyncio.create_task(forward_requests())
+            try:
+                while data := await upstream.read():
+                    parse(tap.from_server, data)
+                    writer.write(data)
+                    await writer.drain()
+                parse(tap.from_server, b"")
+            finally:
+                self.unanswered += tap.unanswered if is_parsed else 0
+                upstream.close()
+                await cancel_and_wait([sending])

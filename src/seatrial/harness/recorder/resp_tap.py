@@ -3,71 +3,74 @@
 from __future__ import annotations
 
 import asyncio
-from collections import deque
+from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
+from itertools import zip_longest
 from typing import Any, Final, NamedTuple
 
 from seatrial.harness.cluster.node import Address
-from seatrial.harness.operations.recorded.file import MESSAGE_BYTES_MAX, RespExchange
+from seatrial.harness.operations.recorded.file import MESSAGE_BYTES_MAX, Alteration, RespExchange
 from seatrial.harness.operations.resp.commands import NAME, Description
-from seatrial.harness.operations.resp.connection import INCOMPLETE, Connection, Login, is_error, new_parser
+from seatrial.harness.operations.resp.connection import Connection, Login
+from seatrial.harness.operations.resp.framing import Command, Conversation, ErrorReply, Parser, is_error
 from seatrial.harness.operations.resp.words import line_of
 from seatrial.inputs.plugins import PlainError
 
 ID_BYTES_MAX: Final = 100
 LOOKUP_S: Final = 5.0
-# After these, the replies no longer correspond to the commands.
-STREAMING: Final = (b"SUBSCRIBE", b"PSUBSCRIBE", b"SSUBSCRIBE", b"MONITOR", b"SYNC", b"PSYNC")
+MARKER: Final = b"seatrial-marker"
+NOT_QUEUED: Final = (b"MULTI", b"EXEC", b"DISCARD", b"RESET", b"WATCH", b"QUIT")  # even in a transaction
+DISCARDED: Final = ErrorReply("the transaction was not executed")
 
 
-class Answered(NamedTuple):
-    words: list[bytes]
+class Performed(NamedTuple):
+    """A command with its result. In a transaction, that is a part of the reply to EXEC."""
+
+    words: Command
     reply: Any
+    altered: tuple[Alteration, ...] = ()
 
 
 class RespTap:
     """Its methods raise ValueError if the connection does not, or does no longer, carry commands and their replies."""
 
-    def __init__(self, emit: Callable[[Answered], None]) -> None:
-        import hiredis
-
+    def __init__(self, emit: Callable[[Performed], None]) -> None:
         self._emit = emit
-        self._push = hiredis.PushNotification
-        self._commands, self._replies = new_parser(), new_parser()
-        self._unanswered: deque[list[bytes]] = deque()
-        self._queued: list[list[bytes]] = []  # since MULTI
+        self._commands, self._conversation = Parser(of_commands=True), Conversation()
+        self._queued: list[Command] = []  # since MULTI
+        self._has_other_database = False
+
+    @property
+    def unanswered(self) -> int:
+        return len(self._conversation.unanswered) + len(self._queued)
 
     def from_client(self, data: bytes) -> None:
-        self._commands.feed(data)
-        while (words := self._commands.gets()) is not INCOMPLETE:
-            if not (isinstance(words, list) and words and all(isinstance(word, bytes) for word in words)):
+        for words in filter(None, self._commands.feed(data)):
+            if not all(isinstance(word, bytes) for word in words):
                 raise ValueError("a command is not an array of strings")
-            self._unanswered.append(words)
+            self._conversation.unanswered.append(words)
 
     def from_server(self, data: bytes) -> None:
-        self._replies.feed(data)
-        while (reply := self._replies.gets()) is not INCOMPLETE:
-            if self._unanswered and _ends_pairing(self._unanswered[0]):
-                raise ValueError("the replies no longer correspond to the commands")
-            if self._unanswered and not isinstance(reply, self._push):
-                self._answered(self._unanswered.popleft(), reply)
+        for words, reply in self._conversation.received(data):
+            if not words:
+                continue
+            if not self._conversation.in_transaction:
+                self._end_transaction(reply if isinstance(reply, list) else [])
+            if self._conversation.in_transaction and words[0].upper() not in NOT_QUEUED and not is_error(reply):
+                self._queued.append(words)
+            else:
+                self._performed(words, reply)
 
-    def _answered(self, words: list[bytes], reply: Any) -> None:
-        name = words[0].upper()
-        if name in (b"EXEC", b"DISCARD", b"RESET"):
-            queued, self._queued = self._queued, []
-            for command, result in zip(queued, reply if isinstance(reply, list) else (), strict=False):
-                self._emit(Answered(command, result))
-        if reply == b"QUEUED":
-            self._queued.append(words)
-        else:
-            self._emit(Answered(words, reply))
+    def _end_transaction(self, results: Sequence[Any]) -> None:
+        queued, self._queued = self._queued, []
+        for words, result in zip_longest(queued, results[: len(queued)], fillvalue=DISCARDED):
+            self._performed(words, result, Alteration.TRANSACTION)
 
-
-def _ends_pairing(words: Sequence[bytes]) -> bool:
-    start = [word.upper() for word in words[:2]]
-    return start[0] in STREAMING or start == [b"CLIENT", b"REPLY"]
+    def _performed(self, words: Any, reply: Any, *altered: Alteration) -> None:
+        if words[0].upper() in (b"SELECT", b"RESET") and not is_error(reply):
+            self._has_other_database = words[1:] not in ([], [b"0"])
+        self._emit(Performed(words, reply, (*altered, Alteration.DATABASE) if self._has_other_database else altered))
 
 
 class KeyFinder:
@@ -77,13 +80,15 @@ class KeyFinder:
         self._commands, self._address, self._login = commands, address, login
         self._connection: Connection | None = None
 
-    async def row_of(self, answered: Answered) -> RespExchange:
+    async def row_of(self, performed: Performed) -> RespExchange:
         """Any command other than a change or a read of keys keeps only its name, because it may have a password."""
-        words, reply = answered
+        words, reply, altered = performed
         name, subcommand = (b" ".join(words[:length])[:80].decode(errors="replace").upper() for length in (1, 2))
         command = self._commands.get(name) or self._commands.get(subcommand)
         if command is None or not (command.is_change or command.is_read):
             return RespExchange(command=command.name if command else name if NAME.fullmatch(name) else "?")
+        if reply is DISCARDED:
+            return RespExchange(command=command.name, is_discarded=True)
         if sum(map(len, words)) > MESSAGE_BYTES_MAX:
             return RespExchange(command=command.name, is_cut=True)
         skipped = len(command.words)
@@ -95,23 +100,29 @@ class KeyFinder:
             reads=command.is_read,
             is_rejected=is_error(reply),
             reply=reply.decode() if is_id else "",
+            altered=altered,
         )
 
-    async def _key_positions(self, command: Description, words: list[bytes]) -> Sequence[int]:
+    async def _key_positions(self, command: Description, words: Command) -> Sequence[int]:
+        """The server returns only the names of the keys, and another argument may have the same text."""
         if not command.has_movable_keys:
             first, last, step = command.keys
             return range(len(words))[first : (last + 1) or None : step]
-        keys = await self._keys_of(words)
-        return [at for at, word in enumerate(words) if word in keys]
+        keys, uses = Counter(await self._keys_of(words)), Counter(words)
+        candidates = [at for at, word in enumerate(words) if word in keys]
+        return [at for at in candidates if uses[words[at]] == keys[words[at]] or await self._is_key(words, at)]
 
-    async def _keys_of(self, words: list[bytes]) -> list[bytes]:
+    async def _is_key(self, words: Command, position: int) -> bool:
+        return MARKER in await self._keys_of([*words[:position], MARKER, *words[position + 1 :]])
+
+    async def _keys_of(self, words: Command) -> list[bytes]:
         """Return no keys if the server is away. A test may also have closed this connection, so it is opened again."""
         for _ in range(2):
             with suppress(OSError, ValueError, PlainError):
                 async with asyncio.timeout(LOOKUP_S):
                     self._connection = self._connection or await Connection.open(self._address, self._login)
                     (keys,) = await self._connection.exchange([[b"COMMAND", b"GETKEYS", *words]])
-                    return keys if isinstance(keys, list) else []
+                    return [key for key in keys if isinstance(key, bytes)] if isinstance(keys, list) else []
             self.close()
         return []
 

@@ -11,8 +11,9 @@ from typing import Final
 
 from seatrial.harness.drivers.toml_recording import omitted_in, rules_of
 from seatrial.harness.drivers.toml_schema import SystemFile
-from seatrial.harness.operations.recorded.file import HttpExchange, rows_of
+from seatrial.harness.operations.recorded.file import Alteration, HttpExchange, rows_of
 from seatrial.harness.operations.recorded.http_slices import http_slices_of
+from seatrial.harness.operations.recorded.library import Understanding
 from seatrial.harness.operations.recorded.resp_slices import resp_slices_of
 from seatrial.harness.operations.recorded.summary import summary_rows
 from seatrial.harness.recorder.objects import object_paths
@@ -33,7 +34,11 @@ def summary_of(path: Path, system: SystemFile, file: Path, credentials: Collecti
         yield _labelled(label, text)
     if found.objects and not (found.reads or system.speaks_resp):
         yield _labelled("problem", "no request reads an object; if a change only reads, set `reads = true` for it")
-    lines = list(_lines_to_add(path, system, file, objects, credentials))
+    if credentials:
+        yield _labelled("removed", f"the headers that may have credentials: {', '.join(sorted(credentials))}")
+    if found.logins and not rules_of(system).replays_logins:
+        yield _labelled("problem", f'a login is replayed only if {file} has edition = "0.9"')
+    lines = [*_lines_for_recording(path, system, file, objects), *_lines_for_credentials(system, found, credentials)]
     if found.objects and lines:
         yield from ("", f"Add these lines to {file}:", "", *lines)
 
@@ -42,19 +47,21 @@ def _labelled(label: str, text: str) -> str:
     return label.ljust(LABEL_WIDTH) + text.replace("\n", "\n" + " " * LABEL_WIDTH)
 
 
-def _lines_to_add(
-    path: Path,
-    system: SystemFile,
-    file: Path,
-    objects: tuple[str, ...],
-    credentials: Collection[str],
-) -> Iterator[str]:
+def _lines_for_recording(path: Path, system: SystemFile, file: Path, objects: tuple[str, ...]) -> Iterator[str]:
     relative = os.path.relpath(path, file.parent)
     if system.recording is None or (file.parent / system.recording.file).resolve() != path.resolve():
         yield from ("[recording]", f"file = {json.dumps(relative, ensure_ascii=False)}")
         if objects:
             yield f"object = {json.dumps(objects[0] if len(objects) == 1 else objects)}"
-    if credentials and not (system.client and system.client.headers):
-        names = sorted(set(credentials) - {"cookie"}) or ["authorization"]  # A session would not outlast its cluster.
-        headers = ", ".join(f'{json.dumps(name)} = "..."' for name in names)
-        yield from ("[client]", f"headers = {{ {headers} }}  # fill in the credentials, which are not recorded")
+
+
+def _lines_for_credentials(system: SystemFile, found: Understanding, headers: Collection[str]) -> Iterator[str]:
+    known = system.recording.secrets if system.recording else {}
+    secrets = dict.fromkeys(name for names in found.logins.values() for name in names if name not in known)
+    if secrets and rules_of(system).replays_logins:
+        yield "[recording.secrets]"
+        yield from (f'{json.dumps(name)} = "..."  # fill in the value, which is not recorded' for name in secrets)
+    names = sorted(set(headers) - {"cookie"})  # A session would not outlast its cluster.
+    if names and found.altered[Alteration.CREDENTIAL_HEADER] and not (system.client and system.client.headers):
+        fields = ", ".join(f'{json.dumps(name)} = "..."' for name in names)
+        yield from ("[client]", f"headers = {{ {fields} }}  # fill in the credentials, which are not recorded")

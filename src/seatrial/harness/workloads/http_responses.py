@@ -8,6 +8,7 @@ from __future__ import annotations
 import json
 import re
 from dataclasses import dataclass
+from hashlib import sha256
 from typing import Any, Final, NamedTuple, Protocol
 
 import h11
@@ -41,6 +42,14 @@ class Response:
 
     def json(self) -> Any:
         return json.loads(self.content)
+
+
+def text_or_digest(content: bytes) -> str:
+    """Return a body in a form that JSON can hold, and that differs whenever its bytes do."""
+    try:
+        return content.decode()
+    except UnicodeDecodeError:
+        return f"{sha256(content).hexdigest()} ({len(content)} bytes)"
 
 
 async def read_response(reader: Reader, method: str, *, is_reused: bool) -> Response:

@@ -13,7 +13,8 @@ import os
 import re
 import socket
 from collections import defaultdict
-from collections.abc import Mapping
+from collections.abc import AsyncIterator, Mapping
+from dataclasses import dataclass
 from itertools import chain
 from json import dumps
 from typing import Any, Final
@@ -29,6 +30,20 @@ SPARE_S: Final = 0.1
 _JSON: Final = {"content-type": "application/json"}
 _IPV4: Final = re.compile(r"\d+\.\d+\.\d+\.\d+")
 _UNRESERVED: Final = re.compile(r"[A-Za-z0-9_.~-]*")
+
+
+@dataclass(frozen=True, slots=True)
+class Chunked:
+    """The body of a request that has the header Transfer-Encoding. httpx accepts it too."""
+
+    content: bytes
+
+    async def __aiter__(self) -> AsyncIterator[bytes]:
+        yield self.content
+
+    def framed(self) -> bytes:
+        chunk = b"%x\r\n%b\r\n" % (len(self.content), self.content) if self.content else b""
+        return chunk + b"0\r\n\r\n"
 
 
 class _Stream:
@@ -132,7 +147,7 @@ class LeanHttp:
         url: str,
         *,
         params: Mapping[str, str] | None = None,
-        content: bytes | None = None,
+        content: bytes | Chunked | None = None,
         headers: Mapping[str, str] | None = None,
     ) -> Response:
         """Send one request.
@@ -141,12 +156,14 @@ class LeanHttp:
         """
         parts = urlsplit(url)
         query = _query_of(params) if params else parts.query
-        path = f"{parts.path}?{query}" if query else parts.path
-        body = content or b""
-        lines = [f"{method} {path} HTTP/1.1", f"host: {parts.netloc}", f"content-length: {len(body)}"]
-        if self.headers:
-            headers = {name.lower(): text for some in (self.headers, headers or {}) for name, text in some.items()}
-        lines += [f"{name}: {value}" for name, value in (headers or {}).items()]
+        path = f"{parts.path}?{query}" if query or url.endswith("?") else parts.path
+        lines = [f"{method} {path} HTTP/1.1", f"host: {parts.netloc}"]
+        if isinstance(content, Chunked):
+            body = content.framed()
+        else:
+            body = content or b""
+            lines.append(f"content-length: {len(body)}")
+        lines += [f"{name}: {value}" for name, value in self._header_pairs(headers or {})]
         known = self._reusable(parts.netloc)
         connection = known or await self._connect(parts.netloc)
         try:
@@ -162,6 +179,15 @@ class LeanHttp:
         if not (self._reuse and response.keeps_connection) or response.surplus:
             self._drop(parts.netloc, connection)
         return response
+
+    def _header_pairs(self, given: Mapping[str, str]) -> list[tuple[str, str]]:
+        """Return the name and the value of each line. Only `httpx.Headers` can repeat a name."""
+        pairs = given.multi_items() if isinstance(given, httpx.Headers) else list(given.items())
+        if not self.headers:
+            return pairs
+        pairs = [(name.lower(), text) for name, text in pairs]
+        names = {name for name, _ in pairs}
+        return [*((name.lower(), text) for name, text in self.headers.items() if name.lower() not in names), *pairs]
 
     async def post(self, url: str, *, json: Any) -> Response:
         """Send a JSON body. Raises the same exceptions as `request`."""

@@ -37,7 +37,7 @@ def test_a_malformed_request_is_named_by_its_line(recording, row, error):
         ("", "is not a recording"),
         ('{"log": {"entries": []}}', "is not a recording"),
         ("[" * 100_000, "is not a recording"),
-        ('{"format": "seatrial-recording", "version": 2, "new": 1}\n{"new": 1}', "version 2, but this release reads 1"),
+        ('{"format": "seatrial-recording", "version": 3, "new": 1}\n{"new": 1}', "version 3, but this release reads 1"),
         ('{"format": "seatrial-recording", "version": 1, "protocol": "http"}', "records the protocol 'http'"),
         ('{"format": "seatrial-recording", "version": 1, "protocol": "resp"}\n{"comm', "line 2: .*truncated"),
     ],

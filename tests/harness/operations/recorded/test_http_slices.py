@@ -2,11 +2,13 @@ import json
 
 import pytest
 
-from seatrial.env import Rng
+from seatrial.env import RealClock, Rng
 from seatrial.harness.operations.recorded.file import HttpExchange
 from seatrial.harness.operations.recorded.http_slices import Rules, http_slices_of
-from seatrial.harness.operations.recorded.library import STEPS_MAX
+from seatrial.harness.operations.recorded.library import SLICES_MAX, STEPS_MAX
+from seatrial.harness.operations.recorded.progress import reading_checked_by
 from seatrial.harness.recorder.objects import object_paths
+from seatrial.harness.search.work.time_limit import OutOfTime, TimeLimit
 
 
 def row(line, body=None, response=None, status=200, **fields):
@@ -229,3 +231,42 @@ def test_a_prerequisite_is_known_by_its_own_id_in_any_order_of_the_fields(sliced
     rows = [cart(1), cart(2), row("POST /orders", {"cart_id": 2}, {"id": 7}), row("GET /orders/7")]
     (steps,) = calls(sliced(rows, "/orders/{key}"))
     assert [arguments["json"] for name, arguments in steps if name == "POST /carts"] == ['{"size": 2}']
+
+
+@pytest.mark.parametrize(
+    ("returned", "sent", "expected"),
+    [
+        ({"response_headers": {"etag": 'W/"7"'}}, {"headers": {"if-match": '"3", W/"7"'}}, '"3", W/"{@etag}"'),
+        ({"response": '{"revision": 7}'}, {"headers": {"if-match": "7"}}, "{@revision}"),
+        ({"response": '{"_version": 7, "_seq_no": 7}'}, {"path": "/a?if_seq_no=7"}, "if_seq_no={@seqno}"),
+        ({"response": '{"ModifyIndex": 7}'}, {"path": "/a?cas=7"}, "cas={@modifyindex}"),
+        ({"response": '{"rev": 7}'}, {"path": "/a/revisions/7"}, "/revisions/{@rev}"),
+        ({"response": '{"version": 7}'}, {"body": '{"version": 7, "size": 7}'}, '{@version}, "size": 7}'),
+        ({"response": '{"_seq_no": 7}'}, {"body": '{"version": 7}'}, '{"version": 7}'),
+        ({"body": '{"version": 7}', "response": '{"version": 7}'}, {"body": '{"version": 7, "a": 1}'}, ": 7,"),
+    ],
+)
+def test_a_version_comes_from_the_replay_but_an_equal_number_does_not(sliced, returned, sent, expected):
+    ((_, (_, arguments)),) = calls(sliced([row("PUT /a") | returned, row("PUT /a") | sent], "/{key}"))
+    assert expected in str(arguments)
+
+
+def test_among_many_objects_an_unusual_request_is_kept_and_the_others_are_counted(sliced):
+    rows = [row(f"PUT /a{number}", {"n": number}) for number in range(SLICES_MAX + 5)]
+    found = sliced([*rows, row("PUT /b", {"n": 0}, headers={"x-tag": "red"})], "/{key}")
+    assert calls(found)[-1][0][1]["headers"] == {"x-tag": "red"}
+    assert found.omitted == {"resemble many others that are replayed": 5}
+
+
+def test_a_time_limit_ends_the_reading_of_a_large_recording(sliced):
+    limit = TimeLimit(RealClock(), seconds=0)
+    with reading_checked_by(limit.require_time_to_read):
+        assert sliced([row("PUT /a")], "/{key}").objects == 1
+        with pytest.raises(OutOfTime, match="while reading the recording"):
+            sliced([row("PUT /a")] * 1000, "/{key}")
+
+
+def test_a_slow_reading_shows_its_progress(sliced, monkeypatch, capsys):
+    monkeypatch.setattr("seatrial.harness.operations.recorded.progress.FIRST_S", 0)
+    sliced([row("GET /_up")] * 1000, "/{key}")
+    assert capsys.readouterr().err.startswith("reading the recording requests-0.jsonl: 0%")

@@ -112,3 +112,10 @@ def test_a_recorded_read_is_no_change_in_the_history_and_long_texts_count_as_wri
 def test_a_long_number_is_not_a_written_text():
     body = '{"a": 0.00012345678901234567, "b": "a text that is long enough"}'
     assert Notes().source.texts({"json": body}) == ["a text that is long enough"]
+
+
+def test_bodies_that_differ_only_in_bytes_that_are_not_text_get_different_answers():
+    judge, bodies = Responses("", Edition.V0_8), (b"\x89PNG", b"\x88PNG", "\ufffdPNG".encode())
+    answers = [judge.answer_in(httpx.Response(200, content=body), reads=True)["body"] for body in bodies]
+    assert len(set(answers)) == 3
+    assert Notes().source.texts({"base64": "iVBORw=="}) == answers[:1]

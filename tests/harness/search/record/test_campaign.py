@@ -6,8 +6,10 @@ import pytest
 from msgspec import structs
 from tests.harness.search.made_up import BASE, accepting, failure, finished, searched, summary_of
 
+from seatrial.assumptions import Edition
 from seatrial.checkers.counts import Count, CountKind
 from seatrial.checkers.problems import Omission, OmissionKind
+from seatrial.checkers.replays import ReplayedStep, account_of_steps
 from seatrial.engine.coverage import Coverage, ProgramCoverage
 from seatrial.env import Rng
 from seatrial.harness.output.log_lines import LoggedError
@@ -210,6 +212,23 @@ def test_an_operation_that_another_trial_has_tested_is_no_omission():
     without = replace(finished(), summary=structs.replace(finished().summary, not_tested=omissions))
     campaign = searched(without, finished(counts=[Count(CountKind.ACKNOWLEDGED, "do:add", 1)]))
     assert campaign.result().not_tested == ["in 1 of 2 trials, do:drop was not sent"]
+
+
+def test_a_search_is_unknown_if_a_recorded_step_is_refused_on_several_objects_and_never_accepted():
+    def run(edition=Edition.V0_9, **outcomes):
+        account = list(account_of_steps([ReplayedStep("PUT /{key}", 3, **outcomes)], edition))
+        counts = [one for one in account if isinstance(one, Count) and one.count]
+        trial = finished(counts=counts)
+        omissions = tuple(one for one in account if isinstance(one, Omission))
+        return replace(trial, summary=structs.replace(trial.summary, not_tested=omissions))
+
+    refused = {"refused": 9, "refused_in_order": 2, "error": "HTTP 412"}
+    reason = searched(run(**refused), run(**refused)).shortcoming()
+    assert "PUT /{key} in line 3" in reason and "HTTP 412" in reason
+    for sound in (searched(run(**refused)), searched(*[run(Edition.V0_8, **refused)] * 2)):
+        assert (sound.shortcoming(), "HTTP 412" in str(sound.result().not_tested)) == ("", True)
+    accepted_later = searched(run(**refused), run(**refused), run(accepted=1))
+    assert (accepted_later.shortcoming(), accepted_later.result().not_tested) == ("", [])
 
 
 def test_a_search_is_unknown_until_some_trial_has_compared_each_read():

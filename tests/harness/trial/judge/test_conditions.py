@@ -15,13 +15,15 @@ from tests.harness.trial.judge.records import (
     load,
 )
 
+from seatrial.checkers.answers.log import Change, Declaration
 from seatrial.checkers.base import Evidence, Validity, merge
+from seatrial.checkers.operations import OperationsRecord
 from seatrial.checkers.registry import by_model
 from seatrial.checkers.stops import unspecified
 from seatrial.harness.cluster.links import NO_TRAFFIC
 from seatrial.harness.faults.registry import FAULTS
 from seatrial.harness.trial.judge.checking import Checks
-from seatrial.harness.trial.judge.conditions import Claims, checkers_could_fail, excused_kinds
+from seatrial.harness.trial.judge.conditions import Claims, changes_were_accepted, checkers_could_fail, excused_kinds
 from seatrial.harness.trial.judge.verdict import claims_of
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.workloads.key_scope import ScopedChecker
@@ -212,3 +214,15 @@ def test_a_network_fault_is_excused_if_the_nodes_send_nothing():
 def test_a_compare_and_set_shows_a_write_only_if_it_replaced_a_value(old, outcome, shows):
     evidence = Evidence(history=history((0, "cas", "kv.0", [old, 2], outcome, [old, 2])))
     assert (not list(checkers_could_fail(Claims(stores={"kv": "kv."}), evidence))) is shows
+
+
+@pytest.mark.parametrize(("accepted", "is_enough"), [([], False), (["get"], False), (["put"], True)])
+def test_some_change_must_be_accepted_if_only_before_the_load(accepted, is_enough):
+    errors = [("a", "not connected"), ("b", "HTTP 401 id 7"), ("c", "HTTP 401 id 8"), *[("c", "no value")] * 5]
+    ops = history(*((second, "do:put", key, 1, error, None) for second, (key, error) in enumerate(errors)))
+    declared = [Declaration(name="put"), Declaration(name="get", adds_read=True)]
+    claims = Claims(operations=OperationsRecord(declared=declared, log=[Change(name, "n2") for name in accepted]))
+    doubts = list(changes_were_accepted(claims, Evidence(history=ops)))
+    assert ["no change was accepted (commonest error: HTTP 401" in doubt for doubt in doubts] == [True] * (
+        not is_enough
+    )

@@ -1,32 +1,53 @@
 """The file of a recording: a header, and then one JSON object for each request, in the order of their responses.
 
-{"format": "seatrial-recording", "version": 1, "protocol": "http"}
+{"format": "seatrial-recording", "version": 2, "protocol": "http"}
 {"method": "PUT", "path": "/tables/a", "status": 201, "response": "{}"}
 
-{"format": "seatrial-recording", "version": 1, "protocol": "resp"}
+{"format": "seatrial-recording", "version": 2, "protocol": "resp"}
 {"command": "HSET", "arguments": "a field 1", "keys": [0]}
 
 People edit this file, so an unknown field of a request is an error. A file with a new field needs a new version.
+Each row of version 1 is also one of version 2.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator
+from enum import StrEnum
 from pathlib import Path
 from typing import Annotated, Final, Literal, TypeVar
 
 import msgspec
 from msgspec import Meta
 
+from seatrial.harness.operations.recorded.progress import with_progress
 from seatrial.inputs.files import text_of
 
 FORMAT: Final = "seatrial-recording"
-VERSION: Final = 1
+VERSION: Final = 2
 FILE_BYTES_MAX: Final = 256 << 20
 MESSAGE_BYTES_MAX: Final = 64 << 10  # A longer body or command is not stored.
+REDACTED: Final = "REDACTED"  # in place of a credential
 Protocol = Literal["http", "resp"]
 HeaderName = Annotated[str, Meta(pattern=r"\A[!#-'*+.0-9^-z|~-]+\Z")]  # in lower case
-HeaderValue = Annotated[str, Meta(pattern=r"\A[\t -~]*\Z")]
+HeaderValue = Annotated[str, Meta(pattern=r"\A[^\x00-\x08\n-\x1f\x7f]*\Z")]
+Headers = dict[HeaderName, HeaderValue | list[HeaderValue]]  # A list has one value for each line with that name.
+
+
+class Alteration(StrEnum):
+    """The ways in which a replayed request can differ from the one that was sent, apart from its names and ids."""
+
+    CLIENT_HEADERS = "client-headers"
+    UNREADABLE_HEADER = "unreadable-header"
+    CREDENTIAL_HEADER = "credential-header"
+    RECOMPRESSED = "recompressed"
+    DECOMPRESSED = "decompressed"
+    TRAILERS = "trailers"
+    REDACTED = "redacted"
+    PLACEHOLDER = "placeholder"
+    TRANSACTION = "transaction"
+    DATABASE = "database"
+    SHARED_KEY = "shared-key"
 
 
 class Header(msgspec.Struct, frozen=True):
@@ -39,15 +60,21 @@ class HttpExchange(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True
     """A request and its response.
 
     Attributes:
-        binary: The body in Base64, if it is not UTF-8.
+        body: The body, if it is UTF-8. If `altered` has "recompressed", it has yet to get its Content-Encoding.
+        binary: Any other body, in Base64.
         is_cut: Whether the request was too large to be stored whole.
         response: The response's body, if it is text and not too large.
         ms: The time until the end of the response.
+        altered: What the recorder has changed in the request.
+        opens_session: For a login, the number by which later requests refer to it.
+        session: The number of the login that issued the request's credentials.
+        credentials: The headers that carried those. {cookies} stands for the cookies that the login has set, and any
+            other text in braces for a place in its response, such as {access_token} or {header:x-auth-token}.
     """
 
     method: Annotated[str, Meta(pattern=r"\A[!-~]+\Z")]
     path: Annotated[str, Meta(pattern=r"\A[!-~]+\Z")]
-    headers: dict[HeaderName, HeaderValue] = {}
+    headers: Headers = {}
     body: str = ""
     binary: bytes = b""
     is_cut: bool = False
@@ -55,6 +82,10 @@ class HttpExchange(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True
     response_headers: dict[str, str] = {}
     response: str = ""
     ms: int = 0
+    altered: tuple[Alteration, ...] = ()
+    opens_session: int = 0
+    session: int = 0
+    credentials: dict[HeaderName, HeaderValue] = {}
 
 
 class RespExchange(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True, gc=False, forbid_unknown_fields=True):
@@ -63,7 +94,9 @@ class RespExchange(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True
     Attributes:
         arguments: The words after the command's name, quoted as for redis-cli.
         keys: The positions of the keys among those words, counted from 0.
+        is_discarded: Whether it was queued in a transaction that was not executed.
         reply: The reply, if it is a short string and so may be an id.
+        altered: What a replay does differently.
     """
 
     command: str
@@ -72,7 +105,9 @@ class RespExchange(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True
     reads: bool = False
     is_cut: bool = False
     is_rejected: bool = False
+    is_discarded: bool = False
     reply: str = ""
+    altered: tuple[Alteration, ...] = ()
 
 
 Row = TypeVar("Row", HttpExchange, RespExchange)
@@ -87,7 +122,7 @@ def rows_of(path: Path, kind: type[Row]) -> Iterator[tuple[int, Row]]:
     lines = [(number, line) for number, line in enumerate(_text(path).split("\n"), 1) if line.strip()]
     _check_header(path, lines[0][1] if lines else "", "http" if kind is HttpExchange else "resp")
     decoder = msgspec.json.Decoder(kind)
-    for number, line in lines[1:]:
+    for number, line in with_progress(lines[1:], f"reading the recording {path.name}"):
         try:
             row = decoder.decode(line)
         except (ValueError, RecursionError) as error:
@@ -115,9 +150,9 @@ def _check_header(path: Path, line: str, protocol: Protocol) -> None:
         header = Header("", 0)
     if header.format != FORMAT:
         raise ValueError(f"{path} is not a recording of `seatrial up --record`: it begins with {line!r:.80}")
-    if header.version != VERSION:
+    if not 1 <= header.version <= VERSION:
         raise ValueError(
-            f"{path} has format version {header.version}, but this release reads {VERSION}; upgrade Seatrial"
+            f"{path} has format version {header.version}, but this release reads 1 to {VERSION}; upgrade Seatrial"
         )
     if header.protocol != protocol:
         raise ValueError(f"{path} records the protocol {header.protocol!r}, but the system's client uses {protocol!r}")

@@ -1,51 +1,45 @@
-"""Slices a recording of HTTP requests by object, and replaces names and ids by placeholders.
+"""Slices a recording of HTTP requests by object, and replaces names, ids and versions by placeholders.
 
-A step's operation is its kind, such as "PUT /tables/{key}/rows/{id}". Its arguments are all optional:
-
-    path      the path with its query, if that differs from the kind's
-    headers   the headers, apart from those that `json` implies
-    json, body, base64    the body
-    returns   the place in the response of each id that later steps use: a path in its JSON, or "header:NAME"
-
-In these, {key} stands for the object's fresh name, and {@NAME} for an id. An object that the server names is {@id}.
-If a request has the id of something outside its object, the request that created that becomes an earlier step.
+`http_requests` describes the resulting steps. If a request has the id of something outside its object, the request that
+created that becomes an earlier step.
 """
 
 from __future__ import annotations
 
 import re
-from base64 import b64encode
 from collections import Counter, defaultdict
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import lru_cache
+from itertools import pairwise
 from pathlib import Path
 from typing import Final, NamedTuple
 from urllib.parse import unquote
 
+from msgspec import convert, structs
+
 from seatrial.harness.operations.recorded import http_values
-from seatrial.harness.operations.recorded.file import HttpExchange, rows_of
+from seatrial.harness.operations.recorded.file import REDACTED, Alteration, Headers, HttpExchange, rows_of
+from seatrial.harness.operations.recorded.http_logins import Login, RecordedLogins
+from seatrial.harness.operations.recorded.http_requests import KEY, METHOD, PLACEHOLDER, arguments_of
 from seatrial.harness.operations.recorded.http_values import MEMBER, SEGMENT, Value, segments_of
+from seatrial.harness.operations.recorded.http_versions import Versions, is_version
 from seatrial.harness.operations.recorded.library import (
     DECLARED,
     KEPT_STEPS,
     NO_OBJECT,
     STEPS_MAX,
+    SURPLUS,
     TOO_LARGE,
-    Library,
     Recorded,
     Slice,
     Understanding,
 )
+from seatrial.harness.operations.recorded.progress import with_progress
 from seatrial.harness.operations.sources import Call
-from seatrial.history import Json
 
-KEY: Final = "{key}"
 VARIABLE: Final = "{id}"  # in a kind
 OWN_ID: Final = "id"
-PLACEHOLDER: Final = re.compile(r"\{(?:key|@(?P<id>\w+))\}")
-JSON_TYPE: Final = "application/json"
-METHOD: Final = re.compile(r"[A-Z][A-Z-]*")
 READ_METHODS: Final = ("GET", "HEAD", "OPTIONS")
 SLOW_MS: Final = 2000
 LITERALS_MAX: Final = 30  # If more words share a place in the paths, those of a single object are its data.
@@ -54,6 +48,7 @@ NOT_ABOUT_STATE: Final = frozenset({101, 401, 403, 408, 429, *range(300, 400), *
 OTHER_HOST: Final = "name a host"
 SLOW: Final = f"took over {SLOW_MS // 1000} s"
 WAITING: Final = "wait for a change"
+TOO_EARLY: Final = "read an object before its first replayed change"
 FAILED: Final = "failed, or were redirected or not authorized"
 _HOST: Final = re.compile(r"[a-z]:\\?/\\?/|(?:localhost|\d\.\d{1,3}\.\d{1,3}\.\d{1,3}|\.[a-z]{2,}|\]):\d{2,5}\b", re.I)
 _WAITS: Final = re.compile(r"\b(?:wait|watch|long-?poll)\b", re.IGNORECASE)  # in the query of a read
@@ -71,12 +66,14 @@ class Rules:
     Attributes:
         objects: The paths of objects, each of which ends in {key}.
         reads, changes: The kinds of request that are not what their method suggests.
+        replays_logins: Whether a step repeats the login that issued its credentials.
     """
 
     objects: tuple[str, ...]
     omitted: frozenset[str] = frozenset()
     reads: frozenset[str] = frozenset()
     changes: frozenset[str] = frozenset()
+    replays_logins: bool = False
 
     def is_read(self, kind: str) -> bool:
         return kind in self.reads or (kind.partition(" ")[0] in READ_METHODS and kind not in self.changes)
@@ -134,10 +131,11 @@ class _Step:
     """A request with placeholders. Its kind has its method, the `fixed` segments and the `shape` of the rest."""
 
     row: HttpExchange
+    line: int
     fixed: tuple[str, ...]
     shape: list[str]
     path: str
-    headers: dict[str, str]
+    headers: Headers
     body: str
     returns: dict[str, str] = field(default_factory=dict)
 
@@ -153,30 +151,45 @@ def http_slices_of(path: Path, rules: Rules) -> Understanding:
 
 @lru_cache(maxsize=1)
 def _slices_of(path: Path, rules: Rules, _modified: int) -> Understanding:
-    understanding, origins = Understanding(), _Origins()
-    lives = [_Translation(life, origins).steps() for life in _lives(path, rules, understanding, origins)]
+    understanding, origins, logins = Understanding(), _Origins(), RecordedLogins()
+    lines: dict[int, int] = {}  # by the identity of their rows
+
+    def replayable() -> Iterator[HttpExchange]:
+        for line, row in rows_of(path, HttpExchange):
+            understanding.requests += 1
+            reason = objection_to(row)
+            if row.status < 400 and reason in (None, SLOW, FAILED) and METHOD.fullmatch(row.method):
+                logins.add(row)  # A login may well redirect, or take its time.
+            if reason:
+                understanding.omitted[reason] += 1
+            else:
+                lines[id(row)] = line
+                yield row
+
+    lives = [_Translation(life, origins, lines).steps() for life in _lives(replayable(), rules, understanding, origins)]
     _merge_rare_words(lives)
     slices: list[Slice] = []
-    for steps in lives:
-        slices += _cut(list(_replayed(steps, rules, understanding)))
-    understanding.library = Library(_with_further_reads(slices))
+    for steps in with_progress(lives, "slicing the recording"):
+        slices += _cut(list(_replayed(steps, rules, understanding, logins)))
+    understanding.keep(list(_with_further_reads(slices)))
     understanding.objects = len(lives)
     return understanding
 
 
-def _lives(path: Path, rules: Rules, understanding: Understanding, origins: _Origins) -> Iterator[_Life]:
+def _lives(
+    rows: Iterable[HttpExchange], rules: Rules, understanding: Understanding, origins: _Origins
+) -> Iterator[_Life]:
     """Yield the requests of each object, from its creation until its deletion."""
     prefixes = sorted((tuple(segments_of(one)[:-1]) for one in rules.objects), key=len, reverse=True)
     lives: dict[_Object, _Life] = {}
     mentions: dict[_Object | str, _Creation] = {}
-    for _, row in rows_of(path, HttpExchange):
-        understanding.requests += 1
-        if reason := objection_to(row):
-            understanding.omitted[reason] += 1
-            continue
+    for row in rows:
         segments = tuple(segments_of(row.path))
         if (named := _object_in(segments, prefixes)) is None:
-            understanding.omitted[NO_OBJECT] += 1
+            if row.opens_session and rules.replays_logins:
+                understanding.altered.update(row.altered)
+            else:
+                understanding.omitted[NO_OBJECT] += 1
             origins.add(row, names := dict(creations_by(row)))
             for name, creation in names.items():
                 mentions[name], mentioned = creation, _Object(segments, name)
@@ -207,8 +220,7 @@ def objection_to(row: HttpExchange) -> str | None:
     """Return why a request must not be replayed. With an address in it, the server might connect to that host."""
     if row.is_cut:
         return TOO_LARGE
-    texts = (unquote(row.path), *row.headers.values(), row.body, row.binary.decode(errors="replace"))
-    text = " ".join(texts)
+    text = " ".join([*_texts_of(unquote(row.path), row.headers, row.body), row.binary.decode(errors="replace")])
     if not row.path.startswith("/") or _HOST.search(unquote(text) if "%" in text else text):
         return OTHER_HOST
     if row.ms > SLOW_MS:
@@ -278,8 +290,9 @@ class _Offer:
 class _Translation:
     """The replacement of one object's name and ids."""
 
-    def __init__(self, life: _Life, origins: _Origins) -> None:
+    def __init__(self, life: _Life, origins: _Origins, lines: Mapping[int, int]) -> None:
         self._life = life
+        self._lines = lines
         self._origins = origins
         self._is_named_by_server = bool(life.creation and life.creation.place)
         self._names = {} if self._is_named_by_server else {life.object.name: KEY}
@@ -289,6 +302,8 @@ class _Translation:
         self._sent: set[str] = set()
         self._data: set[str] = set()  # the strings in bodies, which are variable parts if a path has them too
         self._offers: dict[str, _Offer] = {}
+        self._versions = Versions[_Offer]()
+        self._resource = ""  # the path of the request that is being translated
         self._ids = Counter([OWN_ID] if self._is_named_by_server else [])
 
     def steps(self) -> list[_Step]:
@@ -316,19 +331,27 @@ class _Translation:
     def _add(self, row: HttpExchange, *, is_of_object: bool = True) -> _Step:
         resource, mark, query = row.path.partition("?")
         segments, prefix = segments_of(resource), self._life.object.prefix
+        outer_resource, self._resource = self._resource, resource
         if is_of_object:
-            rest = [http_values.in_segment(part, self._replacement) for part in segments[len(prefix) + 1 :]]
+            rest = [self._in_segment(*pair) for pair in pairwise(["", *segments[len(prefix) + 1 :]])]
             fixed, own = (*prefix, KEY), f"{{@{OWN_ID}}}" if self._is_named_by_server else KEY
             resource = "/".join(["", *prefix, own, *rest]) + "/" * resource.endswith("/")
         else:
             fixed, rest = tuple(segments), []
         path = resource + mark + http_values.in_query(query, self._replacement)
         headers = http_values.in_headers(row.headers, self._replacement)
-        step = _Step(row, fixed, rest, path, headers, http_values.in_body(row.body, self._in_body))
+        body = http_values.in_body(row.body, self._in_body)
+        step = _Step(row, self._lines[id(row)], fixed, rest, path, headers, body)
         self._steps.append(step)
         if row.status < 300 and id(row) not in self._prerequisites:
             self._note_response(step, unquote(segments[-1]) if segments else "")
+        self._resource = outer_resource
         return step
+
+    def _in_segment(self, previous: str, segment: str) -> str:
+        """A segment may be a version, as in /revisions/7."""
+        version = self._versions.origin_of(Value(previous, unquote(segment)), self._resource)
+        return self._placeholder_of(version) if version else http_values.in_segment(segment, self._replacement)
 
     def _in_body(self, value: Value) -> str | None:
         if value.name != MEMBER:
@@ -342,12 +365,17 @@ class _Translation:
     def _replacement(self, value: Value) -> str | None:
         if value.text in self._names and value.name != MEMBER and not value.is_number:
             return self._names[value.text]
+        if version := self._versions.origin_of(value, self._resource):
+            return self._placeholder_of(version)
         offer = self._prerequisite(value) or self._offers.get(value.text)
         is_numeric = value.is_number or value.text.isdecimal()
         is_plain_number = is_numeric and not _is_id_field(value.name)  # It may equal an id by chance.
         if offer is None or is_plain_number:
             self._sent.add(value.text)
             return None
+        return self._placeholder_of(offer)
+
+    def _placeholder_of(self, offer: _Offer) -> str:
         if not offer.id:
             name = re.sub(r"[^a-z]", "", offer.field.lower()) or OWN_ID
             self._ids[name] += 1
@@ -370,7 +398,11 @@ class _Translation:
     def _note_response(self, step: _Step, addressed: str) -> None:
         """Objects of different types can have the same number, so the one that was created last counts."""
         offers: dict[str, _Offer] = {}
-        for place, value in _returned(step.row):
+        returned = list(_returned(step.row))
+        for place, value in reversed(returned):  # The outermost version comes last, and so counts.
+            if is_version(value.name):
+                self._versions.add(value, self._resource, _Offer(step, place, value.name))
+        for place, value in returned:
             self._data.add(value.text.rpartition("/")[2])
             if not _may_be_id(value):
                 continue
@@ -384,7 +416,7 @@ class _Translation:
 
 def _merge_rare_words(lives: Sequence[Sequence[_Step]]) -> None:
     users: defaultdict[tuple[object, int], Counter[str]] = defaultdict(Counter)
-    for steps in lives:
+    for steps in with_progress(lives, "naming the requests of the recording"):
         for place, word in {((step.fixed, at), word) for step in steps for at, word in enumerate(step.shape)}:
             users[place][word] += 1
     for step in (step for steps in lives for step in steps):
@@ -394,46 +426,59 @@ def _merge_rare_words(lives: Sequence[Sequence[_Step]]) -> None:
                 step.shape[at] = VARIABLE
 
 
-def _replayed(steps: Sequence[_Step], rules: Rules, understanding: Understanding) -> Iterator[Recorded]:
-    """Yield an object's steps without its deletion, and count them. A repeated read is omitted."""
-    reads: set[tuple[str, str, str]] = set()
+def _replayed(steps: Sequence[_Step], rules: Rules, found: Understanding, logins: RecordedLogins) -> Iterator[Recorded]:
+    """Yield an object's steps without its deletion, and count them. A repeated read is yielded once."""
+    reads: set[bytes] = set()
+    has_change = False
     for step in steps:
-        kind, is_read = step.kind, rules.is_read(step.kind)
+        row, kind, is_read = step.row, step.kind, rules.is_read(step.kind)
         if kind in rules.omitted:
-            understanding.omitted[DECLARED] += 1
-            understanding.omitted_kinds.add(kind)
+            found.omitted[DECLARED] += 1
+            found.omitted_kinds.add(kind)
             continue
-        (understanding.reads if is_read else understanding.changes)[kind] += 1
-        if is_read and not step.returns:
-            if (request := (kind, step.path, step.body)) in reads:
-                continue
-            reads.add(request)
-        arguments = _arguments_of(step)
-        if step.row.method == "DELETE" and step.fixed[-1:] == (KEY,) and not step.shape:
-            understanding.deletions.setdefault(kind, arguments)
-            continue
-        needs = _ids_in(step.path, step.body, *step.headers.values())
-        yield Recorded(Call(kind, arguments), is_read, needs, frozenset(step.returns))
+        (found.reads if is_read else found.changes)[kind] += 1
+        arguments = arguments_of(structs.replace(row, path=step.path, headers=step.headers, body=step.body), kind)
+        if step.returns:
+            arguments["returns"] = step.returns
+        if (login := logins.of(row)) and login["operation"] not in found.logins:
+            found.logins[login["operation"]] = convert(login, Login).secrets()
+        if login and rules.replays_logins:
+            arguments["login"] = login
+        found.altered.update(_alterations(row, has_login="login" in arguments))
+        call = Call(kind, arguments)
+        if row.method == "DELETE" and step.fixed[-1:] == (KEY,) and not step.shape:
+            found.omitted.update([] if found.deletions.setdefault(kind, arguments) == arguments else [SURPLUS])
+        elif is_read and not has_change:
+            found.omitted[TOO_EARLY] += 1
+        elif step.returns or not is_read or call.identity not in reads:
+            has_change = True
+            reads.update([call.identity] if is_read else [])
+            needs = _ids_in(*_texts_of(step.path, step.headers, step.body))
+            yield Recorded(call, is_read, needs, frozenset(step.returns), step.line, row.status < 300, _variant_of(row))
 
 
-def _arguments_of(step: _Step) -> dict[str, Json]:
-    headers = dict(step.headers)
-    is_json = bool(step.body) and headers.get("content-type") == JSON_TYPE
-    if is_json:
-        del headers["content-type"]
-    arguments: Mapping[str, Json] = {
-        "path": "" if step.path == step.kind.partition(" ")[2] else step.path,
-        "headers": headers,
-        "json" if is_json else "body": step.body,
-        "base64": b64encode(step.row.binary).decode(),
-        "returns": step.returns,
+def _texts_of(path: str, headers: Headers, body: str) -> list[str]:
+    return [path, *(text for _, text in http_values.pairs_of(headers)), body]
+
+
+def _alterations(row: HttpExchange, *, has_login: bool) -> set[Alteration]:
+    text = " ".join(_texts_of(row.path, row.headers, row.body))
+    further = {
+        Alteration.CREDENTIAL_HEADER: bool(row.session) and not has_login,
+        Alteration.REDACTED: REDACTED in text,
+        Alteration.PLACEHOLDER: bool(PLACEHOLDER.search(text)),
     }
-    return {name: value for name, value in arguments.items() if value}
+    return {*row.altered, *(alteration for alteration, applies in further.items() if applies)}
+
+
+def _variant_of(row: HttpExchange) -> str:
+    """Return the names of a request's headers and parameters, and the type of its body."""
+    parameters = (parameter.partition("=")[0] for parameter in row.path.partition("?")[2].split("&"))
+    media_type = str(row.headers.get("content-type")).partition(";")[0]
+    return " ".join([*row.headers, *parameters, media_type, "binary" if row.binary else "text"])
 
 
 def _cut(steps: list[Recorded]) -> Iterator[Slice]:
-    while steps and steps[0].reads:
-        del steps[0]
     if steps:
         yield steps[:STEPS_MAX]
     for start in range(STEPS_MAX, len(steps), STEPS_MAX - KEPT_STEPS):
@@ -449,11 +494,11 @@ def _with_further_reads(slices: Sequence[Slice]) -> Iterator[Slice]:
     kinds = {step.kind for _, step in gets}
     counts: defaultdict[str, Counter[str]] = defaultdict(Counter)  # by the first kind of a slice
     examples: dict[str, Recorded] = {}
-    for one, step in gets:
+    for one, step in with_progress(gets, "counting the reads of the recording"):
         if step.needs <= {OWN_ID} and VARIABLE not in step.kind and not step.returns:
-            examples[repr(step.call)] = step
+            examples[repr(step.call)] = Recorded(step.call, reads=True, needs=step.needs)
             counts[one[0].kind][repr(step.call)] += 1
-    for one in slices:
+    for one in with_progress(slices, "adding reads to the recording"):
         steps = [*one, *(read for read in map(_get_after, one) if read and read.kind in kinds and read not in one)]
         borrowed = [] if any(map(_is_get, steps)) else counts[one[0].kind].most_common(1)
         yield [*steps, *(examples[text] for text, _ in borrowed)]
@@ -468,7 +513,8 @@ def _get_after(step: Recorded) -> Recorded | None:
     if method != "PUT":
         return None
     path = step.call.arguments.get("path", template).partition("?")[0]
-    call = Call(f"GET {template}", {} if path == template else {"path": path})
+    arguments = {"path": "" if path == template else path, "login": step.call.arguments.get("login")}
+    call = Call(f"GET {template}", {name: value for name, value in arguments.items() if value})
     return Recorded(call, reads=True, needs=_ids_in(path))
 
 

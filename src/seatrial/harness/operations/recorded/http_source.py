@@ -1,47 +1,41 @@
-"""Sends the steps of a recording of HTTP requests. `http_slices` describes their arguments."""
+"""Sends the steps of a recording of HTTP requests. `http_requests` describes their arguments."""
 
 from __future__ import annotations
 
-import json
 import re
 from base64 import b64decode
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Mapping
-from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
-from typing import Annotated, Any, Final, NamedTuple, Protocol
-from urllib.parse import quote
+from typing import Any, Final, Protocol
 
+import httpx
 import msgspec
 
+from seatrial.checkers.replays import ReplayedStep
 from seatrial.env import Rng
-from seatrial.harness.operations.recorded.file import HeaderName, HeaderValue
-from seatrial.harness.operations.recorded.http_slices import (
-    JSON_TYPE,
-    KEY,
-    METHOD,
-    OWN_ID,
-    PLACEHOLDER,
-    Rules,
-    http_slices_of,
-)
-from seatrial.harness.operations.recorded.http_values import HEADER, MEMBER, Value, header_value, in_body, json_or_none
+from seatrial.harness.operations.recorded.http_logins import Login, Sessions
+from seatrial.harness.operations.recorded.http_requests import KEY, KIND, PLACEHOLDER, Request, Template, request_of
+from seatrial.harness.operations.recorded.http_slices import OWN_ID, Rules, http_slices_of
+from seatrial.harness.operations.recorded.http_values import MEMBER, Value, in_body, is_form, is_json, returned_at
 from seatrial.harness.operations.recorded.library import Understanding
+from seatrial.harness.operations.recorded.step_tally import StepTally
 from seatrial.harness.operations.recorded.summary import summary_rows
 from seatrial.harness.operations.sources import READ, Call, Row, Settings, Source, Supply
+from seatrial.harness.workloads.described_client import text_of
 from seatrial.harness.workloads.http_outcomes import NEVER_SENT
+from seatrial.harness.workloads.http_responses import text_or_digest
+from seatrial.harness.workloads.lean_http import Chunked
 from seatrial.harness.workloads.user_client import Client, Failed
 from seatrial.history import Json
-from seatrial.inputs.json_paths import value_at
 from seatrial.inputs.suggestions import unknown_name_message
 
-KIND: Final = re.compile(rf"{METHOD.pattern} /[!-~]*")
 _LONG_TEXT: Final = re.compile(r"(?!\d{4}-)[^{]{20,}")  # The server's own times may begin like a date.
 MISSING: Final = (404, 410)
 # A read may depend on a change that the object has not had. Its error is then its answer.
-ERRORS_OF_STATE: Final = frozenset({*range(400, 501)}) - {401, 403, 408, 429}
+ERRORS_OF_STATE: Final = frozenset({304, *range(400, 501)}) - {401, 403, 408, 429}
 
 
 class Judge(Protocol):
@@ -52,40 +46,38 @@ class Judge(Protocol):
         """Return the answer in a response, or raise the exception that describes its outcome."""
 
 
-class _Arguments(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    path: Annotated[str, msgspec.Meta(pattern=r"\A/[!-~]*\Z")] | None = None
-    headers: dict[HeaderName, HeaderValue] = {}
-    json: str = ""
-    body: str = ""
-    base64: Annotated[str, msgspec.Meta(pattern=r"\A(?:[A-Za-z0-9+/=]{4})*\Z")] = ""
-    returns: dict[str, str] = {}
-
-
-class _Request(NamedTuple):
-    method: str
-    path: str
-    headers: tuple[tuple[str, str], ...]
-    content: bytes
+class _Arguments(Template, frozen=True):
+    returns: dict[str, str] = msgspec.field(default_factory=dict)
+    login: Login | None = None
 
 
 @dataclass(slots=True)
 class _Memory:
-    """The ids of one object, and the kind of each read that it has been sent."""
+    """The ids of one object, and each read that it has been sent."""
 
     ids: dict[str, str] = field(default_factory=dict)
-    reads: dict[_Request, str] = field(default_factory=dict)
+    reads: dict[Request, tuple[Call, Login | None]] = field(default_factory=dict)
 
 
 class HttpSource(Source):
-    """`headers` are sent with every request, because a recording has no credentials."""
+    """A recording has no credentials, so every request gets the `headers`, and `secrets` replace redacted values."""
 
     def __init__(
-        self, settings: Settings, recording: Path, rules: Rules, headers: Mapping[str, str], judge: Judge
+        self,
+        settings: Settings,
+        recording: Path,
+        rules: Rules,
+        headers: Mapping[str, str],
+        judge: Judge,
+        secrets: Mapping[str, str] | None = None,
     ) -> None:
         super().__init__(settings)
         self._recording, self._rules, self._judge = recording, rules, judge
         self._headers = {name.lower(): text for name, text in headers.items()}
+        self._secrets = secrets or {}
+        self._sessions = Sessions(self._headers, self._secrets)
         self._understanding = Understanding()
+        self._tally = StepTally(self._understanding.library)
         self._memories: defaultdict[str, _Memory] = defaultdict(_Memory)
 
     def is_change(self, name: str) -> bool:
@@ -95,8 +87,13 @@ class HttpSource(Source):
         return {"resets": self._deletes(name), "adds_read": self._rules.is_read(name)}
 
     def texts(self, arguments: Json) -> list[str]:
+        if "base64" in arguments:
+            return [text_or_digest(b64decode(arguments["base64"]))]
+        body = arguments.get("json") or arguments.get("body", "")
+        if not (is_json(body) or is_form(body)):
+            return [body] if body and not PLACEHOLDER.search(body) else []
         values: list[Value] = []
-        in_body(arguments.get("json") or arguments.get("body", ""), values.append)
+        in_body(body, values.append)
         strings = (value.text for value in values if value.name != MEMBER and not value.is_number)
         return list(filter(_LONG_TEXT.fullmatch, strings))
 
@@ -105,6 +102,7 @@ class HttpSource(Source):
 
     def load(self) -> None:
         found = self._understanding = http_slices_of(self._recording, self._rules)
+        self._tally = StepTally(found.library)
         kinds = [*found.changes, *found.reads, *found.omitted_kinds]
         for name in sorted({*self._settings, *self._rules.omitted} - {READ, *kinds}):
             raise ValueError(f"{self._recording}: {unknown_name_message('kind of request', name, kinds)}")
@@ -117,6 +115,9 @@ class HttpSource(Source):
     def summary(self) -> list[Row]:
         return list(summary_rows(self._recording, self._understanding, self._rules.objects))
 
+    def replayed(self) -> list[ReplayedStep]:
+        return self._tally.steps()
+
     def changes(self) -> list[str]:
         return [*self._understanding.library.kinds, *self._understanding.deletions]
 
@@ -128,11 +129,10 @@ class HttpSource(Source):
         return found.deletions[name] if name in found.deletions else found.library.draw(name, rng).arguments
 
     def simpler(self, name: str, arguments: Json) -> list[Json]:
-        return [
-            {other: value for other, value in arguments.items() if other != omitted}
-            for omitted in ("headers",)
-            if omitted in arguments
-        ]
+        """Return the arguments without their headers, without each single header, and without their encoding."""
+        headers = arguments.get("headers", {})
+        candidates = [_without(arguments, name) for name in ("headers", "encoding") if name in arguments]
+        return candidates + [arguments | {"headers": _without(headers, name)} for name in headers if len(headers) > 1]
 
     def check(self, name: str, arguments: Json) -> None:
         msgspec.convert(arguments, _Arguments)
@@ -141,32 +141,50 @@ class HttpSource(Source):
         memory, arguments = self._memories[key], msgspec.convert(call.arguments, _Arguments)
         if OWN_ID in arguments.returns and KEY not in call.operation and OWN_ID in memory.ids:
             raise Failed("not sent, because the object already exists")
-        request = _request_of(call.operation, arguments, key, memory.ids)
         if self._rules.is_read(call.operation):
-            self._answer_of(response := await self._exchange(client, request, reads=True))
-            memory.ids |= _ids_in(response, arguments.returns)
-            memory.reads[request] = call.operation
-            return {}
+            request = self._request_of(call, arguments, key)
+            self._answer_of(response := await self._send_read(client, key, request, call, arguments.login))
+            memory.reads[request] = call, arguments.login
+            answer: Json = {}
+        else:
+            with self._tally.changing(key, call):
+                response, answer = await self._send_change(client, key, call, arguments)
+        if response.status_code < 300:
+            ids = {name: returned_at(place, response) for name, place in arguments.returns.items()}
+            memory.ids |= {name: text for name, text in ids.items() if text is not None}
+        return answer
+
+    def _request_of(self, call: Call, arguments: _Arguments, key: str) -> Request:
+        return request_of(call.operation, arguments, key, self._memories[key].ids, self._secrets)
+
+    async def _send_change(self, client: Client, key: str, call: Call, arguments: _Arguments) -> tuple[Any, Json]:
+        """Return the response and its answer."""
+        memory, request = self._memories[key], self._request_of(call, arguments, key)
         # The server may give the id of a deleted object to another one, even before it responds.
         if self._deletes(call.operation) and f"{{@{OWN_ID}}}" in (arguments.path or ""):
             del self._memories[key]
         try:
-            response = await self._exchange(client, request, reads=False)
-            answer = self._judge.answer_in(response, reads=False)
+            response = await self._exchange(client, request, arguments.login, reads=False)
+            return response, self._judge.answer_in(response, reads=False)
         except Failed:
             self._memories[key] = memory
             raise
-        memory.ids |= _ids_in(response, arguments.returns)
-        return answer
+
+    async def _send_read(self, client: Client, key: str, request: Request, call: Call, login: Login | None) -> Any:
+        response = await self._exchange(client, request, login, reads=True)
+        error = f"HTTP {' '.join(text_of(response).split()):.200}" if response.status_code >= 400 else ""
+        self._tally.note(key, call, error)
+        return response
 
     async def read(self, client: Client, key: str) -> Json:
         """Return a list for each field of each kind of read, so that bugs in two fields get two signatures."""
         answer: dict[str, list[Json]] = {}
         exists = False
-        for request, kind in list(self._memories[key].reads.items()):
-            response = await self._exchange(client, request, reads=True)
+        for request, (call, login) in list(self._memories[key].reads.items()):
+            response = await self._send_read(client, key, request, call, login)
             exists |= response.status_code not in MISSING
-            _, _, rest = kind.partition(KEY)  # The segments before the name may have a version, which looks like an id.
+            # The segments before the name may have a version, which looks like an id.
+            _, _, rest = call.operation.partition(KEY)
             for name, value in self._answer_of(response).items():
                 answer.setdefault(f"{request.method} {KEY}{rest}.{name}", []).append(value)
         return answer if exists else None
@@ -177,54 +195,25 @@ class HttpSource(Source):
             return {"http_status": response.status_code}
         return self._judge.answer_in(response, reads=True)
 
-    async def _exchange(self, client: Client, request: _Request, *, reads: bool) -> Any:
-        url, headers = f"{client.node.http}{request.path}", dict(request.headers) | self._headers
-        attempt = partial(client.http.request, request.method, url, content=request.content or None, headers=headers)
-        try:
-            return await self._judge.served(attempt, reads=reads)
-        except NEVER_SENT as error:
-            raise Failed(f"not connected: {error}", reconnect=True) from error
+    async def _exchange(self, client: Client, request: Request, login: Login | None, *, reads: bool) -> Any:
+        async def transmit(request: Request) -> Any:
+            return await self._judge.served(partial(_transmit, client, request), reads=reads)
+
+        request = request.with_headers(self._headers)
+        return await (self._sessions.send(request, login, client.node.id, transmit) if login else transmit(request))
 
 
-def _request_of(kind: str, arguments: _Arguments, key: str, ids: Mapping[str, str]) -> _Request:
-    """Fill in the placeholders. Raises Failed if an id has no value."""
-
-    def filled(text: str, escape: Callable[[str], str]) -> str:
-        def value(placeholder: re.Match[str]) -> str:
-            if placeholder["id"] and placeholder["id"] not in ids:
-                raise Failed(f"not sent, because {placeholder[0]} has no value")
-            return escape(ids[placeholder["id"]] if placeholder["id"] else key)
-
-        return PLACEHOLDER.sub(value, text)
-
-    method, _, path = kind.partition(" ")
-    headers = {"content-type": JSON_TYPE} if arguments.json else {}
-    headers |= {name: filled(text, _escaped_for_header) for name, text in arguments.headers.items()}
-    text = arguments.json or arguments.body
-    body = filled(text, _escaped_for_json if text.lstrip().startswith(("{", "[")) else _escaped_for_url)
-    content = b64decode(arguments.base64) or body.encode()
-    return _Request(method, filled(arguments.path or path, _escaped_for_url), tuple(headers.items()), content)
+async def _transmit(client: Client, request: Request) -> Any:
+    is_chunked = any(name == "transfer-encoding" for name, _ in request.headers)
+    content = Chunked(request.content) if is_chunked else request.content or None
+    headers = httpx.Headers(request.headers, encoding="utf-8")
+    try:
+        return await client.http.request(
+            request.method, f"{client.node.http}{request.path}", content=content, headers=headers
+        )
+    except NEVER_SENT as error:
+        raise Failed(f"not connected: {error}", reconnect=True) from error
 
 
-def _escaped_for_url(text: str) -> str:
-    return quote(text, safe="")
-
-
-def _escaped_for_json(text: str) -> str:
-    return json.dumps(text)[1:-1]
-
-
-def _escaped_for_header(text: str) -> str:
-    return text.encode("unicode_escape").decode()
-
-
-def _ids_in(response: Any, places: Mapping[str, str]) -> dict[str, str]:
-    ids = {}
-    body = json_or_none(response.content) if places else None
-    for name, place in places.items() if response.status_code < 300 else ():
-        header = place.removeprefix(HEADER)
-        with suppress(LookupError):
-            value = header_value(header, response.headers[header]) if header != place else value_at(body, place)
-            if type(value) in (str, int):
-                ids[name] = str(value)
-    return ids
+def _without(fields: Mapping[str, Json], omitted: str) -> dict[str, Json]:
+    return {name: value for name, value in fields.items() if name != omitted}

@@ -7,16 +7,19 @@ import re
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from itertools import islice
-from typing import Final
+from typing import Any, Final
 from urllib.parse import unquote, unquote_plus
 
 import msgspec
 
+from seatrial.harness.operations.recorded.file import Headers
 from seatrial.history import Json
+from seatrial.inputs.json_paths import value_at
 
 HEADER: Final = "header:"  # This precedes the name of a response's header, in place of a path in its body.
 SEGMENT: Final = "/"  # the name of a value in a path
 MEMBER: Final = "{}"  # the name of a value that is itself the name of a JSON field
+WHOLE: Final = "."  # the place of a body that is a single value
 VALUES_MAX: Final = 200  # of a response
 # A string that is not closed ends with the text. If it did not match, each quote in it would begin another scan.
 _JSON_TOKEN: Final = re.compile(
@@ -25,6 +28,7 @@ _JSON_TOKEN: Final = re.compile(
     r"|(?<![\w.+-])-?\d++(?:\.\d++)?+(?:[eE][+-]?\d++)?+(?![\w.])",
     re.DOTALL,
 )
+_ENTITY_TAG: Final = re.compile(r'"([^"]+)"')
 _FORM: Final = re.compile(r"[\w.%\[\]-]+=[!-~]*")
 
 
@@ -59,12 +63,22 @@ def in_query(query: str, replace: Replace) -> str:
     return "&".join(parameters)
 
 
-def in_headers(headers: Mapping[str, str], replace: Replace) -> dict[str, str]:
-    replaced = dict(headers)
-    for name, text in headers.items():
-        if (bare := _bare(text)) and (new := replace(Value(name, bare))):
-            replaced[name] = text.replace(bare, new)
-    return replaced
+def in_headers(headers: Headers, replace: Replace) -> Headers:
+    def in_line(name: str, text: str) -> str:
+        if name.startswith("if-") and '"' in text:  # It may list several entity tags.
+            return _ENTITY_TAG.sub(lambda tag: f'"{replace(Value(name, tag[1])) or tag[1]}"', text)
+        new = replace(Value(name, bare)) if (bare := _bare(text)) else None
+        return text.replace(bare, new) if new else text
+
+    return {
+        name: in_line(name, texts) if isinstance(texts, str) else [in_line(name, text) for text in texts]
+        for name, texts in headers.items()
+    }
+
+
+def pairs_of(headers: Headers) -> list[tuple[str, str]]:
+    """Return the name and the value of each line."""
+    return [(name, text) for name, texts in headers.items() for text in ([texts] if isinstance(texts, str) else texts)]
 
 
 def _bare(header: str) -> str:
@@ -77,7 +91,7 @@ def in_body(body: str, replace: Replace, covers: Callable[[str], bool] | None = 
 
     If `covers` accepts the name of a JSON field, each value inside that field has that name, however deep it is.
     """
-    if _FORM.fullmatch(body):
+    if is_form(body):
         return in_query(body, replace)
     field = ""
     enclosing: list[str] = []  # the name of each open object or array
@@ -109,6 +123,10 @@ def is_json(body: str) -> bool:
     return body.removeprefix("\ufeff").lstrip().startswith(("{", "["))
 
 
+def is_form(body: str) -> bool:
+    return bool(_FORM.fullmatch(body))
+
+
 def json_or_none(text: str | bytes) -> Json:
     try:
         return msgspec.json.decode(text)
@@ -127,9 +145,23 @@ def returned_values(body: Json, headers: Mapping[str, str]) -> Iterator[tuple[st
             elements = enumerate(value[: VALUES_MAX - len(places)])
             places += [(f"{path}.{index}", name, inner) for index, inner in elements]
         elif type(value) in (str, int):
-            yield path[1:] or ".", Value(name, str(value), is_number=type(value) is int)
+            yield path[1:] or WHOLE, Value(name, str(value), is_number=type(value) is int)
     for name, text in headers.items():
         yield HEADER + name, Value("id" if name == "location" else name, header_value(name, text))
+
+
+def returned_at(place: str, response: Any) -> str | None:
+    """Return the value at one of those places in a response of the replay, or None if it has none."""
+    header = place.removeprefix(HEADER)
+    with suppress(LookupError):
+        if header != place:
+            return header_value(header, response.headers[header])
+        body = json_or_none(response.content)
+        if body is None and place == WHOLE:
+            return str(response.content.decode(errors="replace").strip())
+        value = value_at(body, place)
+        return str(value) if type(value) in (str, int) else None
+    return None
 
 
 def header_value(name: str, text: str) -> str:

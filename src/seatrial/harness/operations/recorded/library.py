@@ -10,33 +10,44 @@ from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from itertools import chain
-from typing import Final, NamedTuple
+from typing import Final
 
 from seatrial.env import Rng
+from seatrial.harness.operations.recorded.file import Alteration
+from seatrial.harness.operations.recorded.progress import with_progress
 from seatrial.harness.operations.sources import Call, Supply
 from seatrial.history import Json
 
 STEPS_MAX: Final = 40  # in a slice
 KEPT_STEPS: Final = 3  # A longer life is cut into slices, each of which repeats so many of its first steps.
+SLICES_MAX: Final = 200  # Beyond these, a slice is kept only if few others resemble it.
 EXAMPLES_MAX: Final = 6  # of slices with the same kinds of request
+NEW_OBJECT: Final = 0  # the state before any change
 READS_MAX: Final = 6
 WHOLE_CHANCE: Final = 0.5
 SPLICES: Final = (0, 0, 1, 2, 3, 6)
 AT_END_CHANCE: Final = 0.6
 
 
-class Recorded(NamedTuple):
+@dataclass(frozen=True, slots=True)
+class Recorded:
     """One request of a slice.
 
     Attributes:
         reads: Whether it only reads. Once it has been sent to an object, it is a part of each read of that object.
         needs, returns: The ids that it takes from earlier responses, and those that later requests take from it.
+        line: Its line in the recording, or 0 for a read that was added.
+        was_accepted: Whether the server accepted it in the recording.
+        variant: What distinguishes it from other requests of its kind, apart from its data.
     """
 
     call: Call
     reads: bool = False
     needs: frozenset[str] = frozenset()
     returns: frozenset[str] = frozenset()
+    line: int = field(default=0, compare=False)
+    was_accepted: bool = field(default=False, compare=False)
+    variant: str = field(default="", compare=False)
 
     @property
     def kind(self) -> str:
@@ -47,7 +58,13 @@ Slice = Sequence[Recorded]
 
 
 class Library:
-    """The slices of a recording. Each begins with a change."""
+    """The slices of a recording. Each begins with a change.
+
+    Attributes:
+        lines: The first line of each step that was accepted when it was recorded, by the identity of its call.
+        transitions: The state after such a step, for each state in which it was accepted. A state is a number for the
+            changes that an object has accepted.
+    """
 
     def __init__(self, slices: Iterable[Slice]) -> None:
         self.slices = _varied(slices)
@@ -56,6 +73,17 @@ class Library:
             for position, step in enumerate(one):
                 self.kinds.setdefault(step.kind, []).append((one, position))
         self._changes = [kind for kind, ((one, position), *_) in self.kinds.items() if not one[position].reads]
+        self.lines: dict[bytes, int] = {}
+        self.transitions: dict[tuple[int, bytes], int] = {}
+        for one in self.slices:
+            self._add_transitions(one)
+
+    def _add_transitions(self, steps: Slice) -> None:
+        state = NEW_OBJECT
+        for step in (step for step in steps if step.was_accepted):
+            identity = step.call.identity
+            self.lines[identity] = min(step.line, self.lines.get(identity, step.line))
+            state = self.transitions.setdefault((state, identity), state if step.reads else len(self.transitions) + 1)
 
     def draw(self, kind: str, rng: Rng) -> Call:
         one, position = rng.choice(self.kinds[kind])
@@ -89,12 +117,14 @@ class Library:
 
 
 def _varied(slices: Iterable[Slice]) -> list[Slice]:
-    """Return a few different slices for each sequence of kinds."""
-    by_shape: defaultdict[tuple[str, ...], list[Slice]] = defaultdict(list)
+    """Return the first different slices, and a few for each further sequence of kinds."""
+    by_shape: defaultdict[tuple[tuple[str, str], ...], list[Slice]] = defaultdict(list)
+    count = 0
     for one in slices:
-        examples = by_shape[tuple(dict.fromkeys(step.kind for step in one))]
-        if len(examples) < EXAMPLES_MAX and one not in examples:
+        examples = by_shape[tuple(dict.fromkeys((step.kind, step.variant) for step in one))]
+        if (count < SLICES_MAX or len(examples) < EXAMPLES_MAX) and one not in examples:
             examples.append(one)
+            count += 1
     return list(chain.from_iterable(by_shape.values()))
 
 
@@ -124,7 +154,9 @@ class Understanding:
 
     Attributes:
         changes, reads: The number of requests of each kind that belong to an object.
-        omitted: The number of other requests, by the end of a sentence such as "12 requests name no object".
+        omitted: The number of requests that are not replayed, by the end of a sentence such as "12 that name a host".
+        altered: The number of requests that are replayed with each kind of difference.
+        logins: The names of the secrets that each kind of login needs.
         deletions: The arguments of each kind of request that deletes an object, and so is in no slice.
     """
 
@@ -134,10 +166,21 @@ class Understanding:
     changes: Counter[str] = field(default_factory=Counter)
     reads: Counter[str] = field(default_factory=Counter)
     omitted: Counter[str] = field(default_factory=Counter)
+    altered: Counter[Alteration] = field(default_factory=Counter)
+    logins: dict[str, list[str]] = field(default_factory=dict)
     omitted_kinds: set[str] = field(default_factory=set)
     deletions: dict[str, Json] = field(default_factory=dict)
+
+    def keep(self, slices: Sequence[Slice]) -> None:
+        """Fill the library, and count the requests that it leaves out."""
+        self.library = Library(with_progress(slices, "selecting from the recording"))
+        kept = {step.call.identity for one in self.library.slices for step in one}
+        steps = (step for one in with_progress(slices, "counting the rest of the recording") for step in one)
+        surplus = {step.line for step in steps if step.line and step.call.identity not in kept}
+        self.omitted += Counter({SURPLUS: len(surplus)})
 
 
 NO_OBJECT: Final = "name no object"
 TOO_LARGE: Final = "are larger than 64 KiB"
+SURPLUS: Final = "resemble many others that are replayed"
 DECLARED: Final = "are marked with omit"

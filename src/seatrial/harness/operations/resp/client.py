@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, ClassVar
 
-from seatrial.harness.operations.resp.connection import UNAVAILABLE, Command, Connection, Login, is_error
+from seatrial.harness.operations.resp.connection import UNAVAILABLE, Connection, Login
+from seatrial.harness.operations.resp.framing import Command, is_error
 from seatrial.harness.workloads.user_client import Client, Failed
 from seatrial.inputs.plugins import PlainError
 
@@ -19,6 +20,10 @@ class RespClient(Client):
 
     async def open(self) -> None:
         self._connection = await Connection.open(self.node.address(self.port), self.login)
+
+    async def is_closed_by(self, command: Command) -> bool:
+        """Return whether the server closes each connection that sends this command."""
+        return await Connection.is_closed_by(command, self.node.address(self.port), self.login)
 
     async def close(self) -> None:
         if self._connection:

@@ -11,7 +11,8 @@ from dataclasses import dataclass
 from functools import cached_property
 from typing import Any, Final
 
-from seatrial.harness.operations.resp.connection import UNAVAILABLE, Command, is_error
+from seatrial.harness.operations.resp.connection import UNAVAILABLE
+from seatrial.harness.operations.resp.framing import Command, is_error
 from seatrial.inputs.plugins import PlainError
 
 Exchange = Callable[[Sequence[Command]], Awaitable[list[Any]]]

@@ -1,19 +1,22 @@
-"""A connection to a RESP server. The replies are parsed by hiredis, and an error is returned as an exception."""
+"""A connection to a RESP server. An error reply is returned as a value."""
 
 from __future__ import annotations
 
 import asyncio
 import re
+from collections import deque
 from collections.abc import Sequence
+from contextlib import closing
 from dataclasses import dataclass, field
 from typing import Any, Final, Self
 
 from seatrial.harness.cluster.node import Address
+from seatrial.harness.operations.resp.framing import Command, Conversation, is_error, packed
 from seatrial.inputs.plugins import PlainError
 
-Command = Sequence[bytes]
-INCOMPLETE: Final = object()
 READ_BYTES: Final = 256 << 10
+HELLO: Final = (b"HELLO", b"3")
+PROBE: Final = (b"GET", b"seatrial-probe")  # Every store of keys knows it, which is not true of PING.
 # With these errors, a node declines to run any such command for now.
 UNAVAILABLE: Final = re.compile(
     r"(?:READONLY|LOADING|BUSY|MOVED|ASK|TRYAGAIN|CLUSTERDOWN|MASTERDOWN|NOREPLICAS|NOAUTH)\b"
@@ -26,29 +29,33 @@ class Login:
     password: str = field(default="", repr=False)
 
 
-def new_parser() -> Any:
-    """Return a parser, whose method `gets` returns INCOMPLETE until it has been fed a whole value."""
-    import hiredis  # Most runs do not need it.
-
-    return hiredis.Reader(protocolError=ValueError, notEnoughData=INCOMPLETE)
-
-
-def is_error(reply: object) -> bool:
-    return isinstance(reply, Exception)
-
-
-def packed(command: Command) -> bytes:
-    return b"".join([b"*%d\r\n" % len(command), *(b"$%d\r\n%b\r\n" % (len(word), word) for word in command)])
-
-
 class Connection:
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self._reader, self._writer = reader, writer
-        self._parser = new_parser()
+        self._conversation = Conversation()
+        self._replies: deque[Any] = deque()
 
     @classmethod
     async def open(cls, address: Address, login: Login) -> Self:
-        """Connect, log in, and switch to RESP3 if the server has it. Raises OSError or PlainError."""
+        """Connect, log in, and switch to RESP3 if the server has it. Raises OSError, ValueError or PlainError."""
+        connection = await cls._logged_in(address, login)
+        try:
+            (reply,) = await connection.exchange([HELLO])
+        except ConnectionError:
+            connection.close()
+            if not await cls.is_closed_by(HELLO, address, login):
+                raise
+        except BaseException:
+            connection.close()
+            raise
+        else:
+            if not is_error(reply):
+                return connection
+            connection.close()  # Some proxies close it themselves after such an error.
+        return await cls._logged_in(address, login)
+
+    @classmethod
+    async def _logged_in(cls, address: Address, login: Login) -> Self:
         connection = cls(*await asyncio.open_connection(address.host, address.port))
         try:
             if login.password:
@@ -56,24 +63,36 @@ class Connection:
                 (reply,) = await connection.exchange([[b"AUTH", *words]])
                 if is_error(reply):
                     raise PlainError(f"the server rejected the password under [client]: {reply}")
-            await connection.exchange([[b"HELLO", b"3"]])
         except BaseException:
             connection.close()
             raise
         return connection
 
+    @classmethod
+    async def is_closed_by(cls, command: Command, address: Address, login: Login) -> bool:
+        """Return whether the server closes a connection that sends this command, as some do with an unknown one.
+
+        A crash also closes it, so another connection must be served before and afterwards. Raises OSError if it is not.
+        """
+        with closing(await cls._logged_in(address, login)) as other:
+            await other.exchange([PROBE])
+            with closing(await cls._logged_in(address, login)) as connection:
+                try:
+                    await connection.exchange([command])
+                except ConnectionError:
+                    await other.exchange([PROBE])
+                    return True
+        return False
+
     async def exchange(self, commands: Sequence[Command]) -> list[Any]:
         """Send commands together, and return a reply for each. Raises OSError, or ValueError for an invalid reply."""
         self._writer.write(b"".join(map(packed, commands)))
-        replies: list[Any] = []
-        while len(replies) < len(commands):
-            if (reply := self._parser.gets()) is not INCOMPLETE:
-                replies.append(reply)
-            elif data := await self._reader.read(READ_BYTES):
-                self._parser.feed(data)
-            else:
+        self._conversation.unanswered.extend(commands)
+        while len(self._replies) < len(commands):
+            if not (data := await self._reader.read(READ_BYTES)):
                 raise ConnectionError("the server closed the connection")
-        return replies
+            self._replies.extend(answered.reply for answered in self._conversation.received(data))
+        return [self._replies.popleft() for _ in commands]
 
     def close(self) -> None:
         self._writer.transport.abort()

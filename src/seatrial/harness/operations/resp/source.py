@@ -7,9 +7,11 @@ from collections.abc import Collection, Iterator
 from pathlib import Path
 from typing import Any, Final
 
+from seatrial.checkers.replays import ReplayedStep
 from seatrial.env import Rng
 from seatrial.harness.operations.recorded.library import Library
 from seatrial.harness.operations.recorded.resp_slices import resp_slices_of
+from seatrial.harness.operations.recorded.step_tally import StepTally
 from seatrial.harness.operations.recorded.summary import summary_rows
 from seatrial.harness.operations.resp.client import RespClient
 from seatrial.harness.operations.resp.commands import (
@@ -21,9 +23,10 @@ from seatrial.harness.operations.resp.commands import (
     Description,
     describe,
 )
-from seatrial.harness.operations.resp.connection import UNAVAILABLE, is_error
+from seatrial.harness.operations.resp.connection import UNAVAILABLE
+from seatrial.harness.operations.resp.framing import is_error
 from seatrial.harness.operations.resp.grammar import Grammar
-from seatrial.harness.operations.resp.values import TYPE, Read, ValueReader, answer_of, json_of, results_of
+from seatrial.harness.operations.resp.values import TYPE, Read, Result, ValueReader, answer_of, json_of, results_of
 from seatrial.harness.operations.resp.words import KEYS, REFERENCE, Word, line_of, words_of
 from seatrial.harness.operations.sources import Call, Row, Settings, Source, Supply
 from seatrial.harness.workloads.user_client import Failed
@@ -33,6 +36,7 @@ from seatrial.inputs.plugins import PlainError
 RECORDED_CHANCE: Final = 0.6  # for an object, if changes can also be drawn
 SHRUNK_WORDS_MAX: Final = 16
 PING: Final = "PING"
+_Reads = dict[Call, tuple[Read, list[bytes]]]  # with their real arguments
 
 
 class RespSource(Source):
@@ -40,6 +44,7 @@ class RespSource(Source):
         super().__init__(settings)
         self._recording, self._omitted = recording, frozenset(omitted)
         self._library = Library([])
+        self._tally = StepTally(self._library)
         self._commands: dict[str, Description] = {}
         self._grammar = Grammar([])
         self._values = ValueReader([])
@@ -47,7 +52,7 @@ class RespSource(Source):
         self._created: set[str] = set()
         # For each object, the replies to its changes by command, and the recorded reads that it has been sent.
         self._replies: defaultdict[tuple[str, str], list[bytes]] = defaultdict(list)
-        self._reads: defaultdict[str, dict[Call, tuple[Read, list[bytes]]]] = defaultdict(dict)
+        self._reads: defaultdict[str, _Reads] = defaultdict(dict)
 
     def is_change(self, name: str) -> bool:
         return bool(NAME.fullmatch(name))
@@ -63,9 +68,14 @@ class RespSource(Source):
         self._is_drawing = True
         if self._recording:
             self._library = resp_slices_of(self._recording, self._omitted).library
+            self._tally = StepTally(self._library)
 
     async def connect(self, client: RespClient) -> None:
-        self._commands = await describe(client.send_reads)
+        try:
+            self._commands = await describe(client.send_reads)
+        except ConnectionError:
+            if not await client.is_closed_by([b"COMMAND"]):
+                raise
         if not (self._recording or any(one.can_be_drawn for one in self._commands.values())):
             self._commands |= {one.name: one for one in REGISTER_COMMANDS}
         described = [one for one in self._commands.values() if one.can_be_drawn and one.name not in self._omitted]
@@ -79,6 +89,9 @@ class RespSource(Source):
             if self._recording
             else []
         )
+
+    def replayed(self) -> list[ReplayedStep]:
+        return self._tally.steps()
 
     def changes(self) -> list[str]:
         return list(dict.fromkeys([*self._library.kinds, *self._grammar.changes]))
@@ -100,13 +113,18 @@ class RespSource(Source):
 
     async def send(self, client: RespClient, key: str, call: Call) -> Json:
         command = self._commands.get(call.operation)
-        if command is None or not (command.is_change or command.is_read):
-            raise Failed("not sent, because the server does not list it as a safe change or a steady read of keys")
-        arguments = [self._resolved(word, key) for word in words_of(call.arguments)]
-        if command.is_read:
-            await results_of(client.send_reads, [read := (Read(command, ()), arguments)])
+        if command and command.is_read:
+            read = Read(command, ()), [self._resolved(word, key) for word in words_of(call.arguments)]
+            await self._recorded_reads(client, key, {call: read})
             self._reads[key][call] = read
             return {}
+        with self._tally.changing(key, call):
+            if command is None or not command.is_change:
+                raise Failed("not sent, because the server does not list it as a safe change or a steady read of keys")
+            return await self._send_change(client, key, command, call)
+
+    async def _send_change(self, client: RespClient, key: str, command: Description, call: Call) -> Json:
+        arguments = [self._resolved(word, key) for word in words_of(call.arguments)]
         reply = await self._change(client, command, arguments)
         self._grammar.learn(call, is_accepted=not is_error(reply))
         if is_error(reply):
@@ -151,8 +169,14 @@ class RespSource(Source):
         keys = [self._resolved(word, key) for word in KEYS]
         results = await self._values.read(client.send_reads, keys) if self._has_described_reads else []
         if results or not self._has_described_reads:
-            results += await results_of(client.send_reads, list(self._reads[key].values()))
+            results += await self._recorded_reads(client, key, dict(self._reads[key]))
         return answer_of(results)
+
+    async def _recorded_reads(self, client: RespClient, key: str, reads: _Reads) -> list[Result]:
+        results = await results_of(client.send_reads, list(reads.values()))
+        for call, (_, reply) in zip(reads, results, strict=True):
+            self._tally.note(key, call, f"{reply!s:.200}" if is_error(reply) else "")
+        return results
 
 
 def _shorter(words: list[Word]) -> Iterator[list[Word]]:

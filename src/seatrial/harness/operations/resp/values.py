@@ -12,7 +12,8 @@ from itertools import chain
 from typing import Any, Final, NamedTuple
 
 from seatrial.harness.operations.resp.commands import UNORDERED, Description, Exchange
-from seatrial.harness.operations.resp.connection import UNAVAILABLE, is_error
+from seatrial.harness.operations.resp.connection import UNAVAILABLE
+from seatrial.harness.operations.resp.framing import is_error
 from seatrial.harness.operations.resp.grammar import WORD, reads_of
 from seatrial.harness.operations.resp.words import KEYS, Word
 from seatrial.harness.workloads.user_client import Failed

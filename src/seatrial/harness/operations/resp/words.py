@@ -12,13 +12,13 @@ import re
 from collections.abc import Iterable
 from typing import Final
 
+from seatrial.harness.operations.resp.framing import unescaped
+
 KEYS: Final = ("{key}", "{key}:b", "{key}:c")
 REFERENCE: Final = re.compile(r"\{(?P<command>[A-Z][A-Z0-9._-]*):(?P<number>[1-9]\d{0,8})\}")
 _PLAIN: Final = re.compile(rb"[!#-&(-\[\]-z|~]+")  # printable, without quotes, backslashes and braces
 _SPECIAL: Final = re.compile(rb"[^ !#-\[\]-~]")
 _WORD: Final = re.compile(r'"((?:[^"\\]|\\.)*)"(?!\S)|([^\s"]+)(?!\S)|(\S)', re.DOTALL)
-_ESCAPE: Final = re.compile(rb"\\(?:x([0-9a-fA-F]{2})|(.))", re.DOTALL)
-_CONTROLS: Final = {b"n": b"\n", b"r": b"\r", b"t": b"\t"}
 
 Word = bytes | str  # Text is a placeholder.
 
@@ -43,9 +43,5 @@ def words_of(line: str) -> list[Word]:
         if plain in KEYS or REFERENCE.fullmatch(plain):
             words.append(plain)
         else:
-            words.append(plain.encode() or _ESCAPE.sub(_unescaped, quoted.encode()))
+            words.append(plain.encode() or unescaped(quoted.encode()))
     return words
-
-
-def _unescaped(escape: re.Match[bytes]) -> bytes:
-    return bytes([int(escape[1], 16)]) if escape[1] else _CONTROLS.get(escape[2], escape[2])

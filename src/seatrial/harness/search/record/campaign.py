@@ -19,6 +19,7 @@ from msgspec import structs
 
 from seatrial.checkers.counts import CountKind
 from seatrial.checkers.problems import UNDECLARED_HABIT, Doubt, Omission, OmissionKind, Signature
+from seatrial.checkers.replays import REFUSED_OBJECTS_MIN
 from seatrial.checkers.stops import StopKind
 from seatrial.env import Rng
 from seatrial.harness.faults.generators.chains import STEP_WEIGHTS
@@ -58,6 +59,7 @@ AVOIDANCE_MAX: Final = 0.9  # Other bugs may need the same value of a tunable.
 # A search does not list a trial's omission if another trial has this count for the same subject.
 MADE_UP_BY: Final = {
     OmissionKind.OPERATION: CountKind.ACKNOWLEDGED,
+    OmissionKind.STEP: CountKind.STEPS_ACCEPTED,
     OmissionKind.RESTART: CountKind.ANSWERS_RECALLED,
     OmissionKind.READ: CountKind.READS_COMPARED,
     OmissionKind.NODE: CountKind.PARTICIPANTS,
@@ -147,6 +149,7 @@ class Campaign:
     _failed_starts: dict[int, Ran] = field(default_factory=dict)  # by size: the first, whose failures do not count yet
     _sufficient_limit_s: int = 0
     _established: set[tuple[CountKind, str]] = field(default_factory=set)
+    _refusals: Counter[str] = field(default_factory=Counter)  # the objects that have refused each recorded step
     _attendance: Attendance = field(default_factory=Attendance)  # in the trials of the usual size
     _unvouched: list[Attempt] = field(default_factory=list)  # the failures after a call that the engine refused
     _set_aside: list[str] = field(default_factory=list)  # Each names a run that failed only beside other clusters.
@@ -328,6 +331,8 @@ class Campaign:
         trial, summary = example.trial, example.summary
         self.trials += 1
         self._established.update(count.identity for count in summary.established)
+        refusals = (one for one in summary.established if one.kind is CountKind.STEPS_REFUSED)
+        self._refusals.update({one.subject: one.count for one in refusals})
         self.tunables.update(tunables_of(trial))
         self.effective += Counter(summary.faults.bit)
         for identity, omission in {omission.identity: omission for omission in summary.not_tested}.items():
@@ -461,6 +466,10 @@ class Campaign:
             return "every trial had anomalies that the system documents, which can hide others: choose other --faults"
         if self.facts.large_values_refused and not self.passed:
             return "the system refused large values, and no other trial ran: use a longer --budget"
+        if steps := self._refused_steps():
+            others = f", and {plural(len(steps) - 1, 'other step')} likewise" if steps[1:] else ""
+            remedy = "correct or delete that line, or set omit = true for its kind under [operations]"
+            return f"{steps[0].text}{others}: {remedy}"
         if reads := self._uncompared_reads():
             remedy = 'raise --budget or --repeat, or set volatile = ["*"] in a read whose answer need not survive'
             return f"no answer to {' or '.join(reads)} was compared across a fault: {remedy}"
@@ -477,6 +486,12 @@ class Campaign:
         if missed := self.checklist.missed:
             remedy = f"use --time-limit {self._sufficient_limit_s // 60}m"
             yield f"{plural(len(missed), 'item')} of the checklist had no time: {remedy}"
+
+    def _refused_steps(self) -> list[Omission]:
+        """Return the recorded steps that no trial has had accepted, although several objects were ready for them."""
+        refused = (step for step, objects in self._refusals.most_common() if objects >= REFUSED_OBJECTS_MIN)
+        untested = (step for step in refused if (CountKind.STEPS_ACCEPTED, step) not in self._established)
+        return [self.omissions[OmissionKind.STEP, step][0] for step in untested]
 
     def _uncompared_reads(self) -> list[str]:
         reads = (one.subject for one, _ in self.omissions.values() if one.kind is OmissionKind.READ)

@@ -72,6 +72,10 @@ class TimeLimit:
         if self.left_for_runs_s <= 0:
             _expire()
 
+    def require_time_to_read(self) -> None:
+        if self.left_for_runs_s <= 0:
+            raise OutOfTime("--time-limit was reached while reading the recording; raise it, or record fewer tests")
+
     @contextmanager
     def enforced(self, grace_s: float = 0) -> Iterator[None]:
         """Raise OutOfTime in a block that does not look at the clock, such as a download or the packing of a bundle."""

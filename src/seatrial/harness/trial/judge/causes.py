@@ -39,6 +39,7 @@ NEED_A_WORKING_CLUSTER: Final = frozenset(
     {
         conditions.name_of(conditions.system_recovered),
         conditions.name_of(conditions.writes_were_applied),
+        conditions.name_of(conditions.changes_were_accepted),
         conditions.NOTHING_ACKNOWLEDGED,
         AUDIT,
         Availability().name,

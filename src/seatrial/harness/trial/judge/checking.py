@@ -33,6 +33,7 @@ from seatrial.checkers.problems import (
     Signature,
 )
 from seatrial.checkers.raft_invariants import RaftInvariants
+from seatrial.checkers.replays import account_of_steps
 from seatrial.checkers.replica_equality import ReplicaEquality
 from seatrial.checkers.stops import Stop, StopKind
 from seatrial.frames import LOCK, Waiters
@@ -156,6 +157,8 @@ def judge(record: RunRecord, checks: Checks) -> Result:
         text = f"not tested: the code that needs {call}, which the engine lacks; use --env local"
         accounts.append(Omission(text, OmissionKind.CHECK, call))
     accounts += account_of_rounds(observed.rounds)
+    if observed.claims is not None and observed.claims.operations is not None:
+        accounts += account_of_steps(observed.claims.operations.replayed, observed.edition)
     if observed.claims is not None and observed.claims.participation is not None:
         accounts += account_of_nodes(observed.claims.participation, observed.edition)
     for checker, verdict in zip(cluster_checkers, cluster_verdicts, strict=True):

@@ -10,13 +10,15 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
-from seatrial.checkers.access import access_of, is_read_step
+from seatrial.checkers.access import DECLARED_CHANGE, access_of, is_read_step
+from seatrial.checkers.answers.log import Change
 from seatrial.checkers.base import Evidence, Validity, Verdict
 from seatrial.checkers.linear.mutex import LOCK_OPERATIONS
 from seatrial.checkers.majority import MajorityRecord
 from seatrial.checkers.operations import OperationsRecord
 from seatrial.checkers.problems import Doubt, DoubtKind, Omission, OmissionKind
 from seatrial.checkers.recovery_audit import READ_ONLY_NODES, AuditRecord, verdict_of_audit
+from seatrial.checkers.replays import commonest_error
 from seatrial.checkers.stops import Stop
 from seatrial.harness.cluster.links import NO_TRAFFIC
 from seatrial.harness.faults.base import node_names
@@ -194,6 +196,22 @@ def checkers_could_fail(claims: Claims, evidence: Evidence) -> Iterator[str]:
             yield f"no read of {workload} returned a written value: check that the client reads and writes real data"
 
 
+def changes_were_accepted(claims: Claims, evidence: Evidence) -> Iterator[str]:
+    """If declared or recorded changes were sent, one was accepted. Only the log has those that precede the load."""
+    if claims.operations is None:
+        return
+    changes = {one.name for one in claims.operations.declared if one.f.startswith(DECLARED_CHANGE)}
+    logged = (entry for entry in claims.operations.log if isinstance(entry, Change) and entry.is_acknowledged)
+    if any(entry.operation in changes for entry in logged):
+        return
+    ended = [op for op in evidence.history if op.type is not OpType.INVOKE and op.f.startswith(DECLARED_CHANGE)]
+    if ended and not any(op.type is OpType.OK for op in ended):
+        # A later change of an object may fail only because the first has, so that it lacks an id.
+        first_errors = {op.key: str(op.error) for op in reversed(ended)}
+        error = commonest_error(Counter(first_errors.values()))
+        yield f"no change was accepted (commonest error: {error:.200}): correct the requests or their credentials"
+
+
 def responses_were_understood(claims: Claims, evidence: Evidence) -> Iterator[str]:
     """The user's client parsed every response to a read. One that it did not may have held a wrong value."""
     if reads := unparsable_reads(evidence.history):
@@ -244,6 +262,7 @@ RULES: Final[Mapping[Rule, DoubtKind]] = {
     system_recovered: DoubtKind.CONDITION,
     writes_were_applied: DoubtKind.CONDITION,
     checkers_could_fail: DoubtKind.CONDITION,
+    changes_were_accepted: DoubtKind.CONDITION,
     responses_were_understood: DoubtKind.CONDITION,
     harness_kept_up: DoubtKind.HOST,
 }
@@ -276,7 +295,7 @@ def assess(claims: Claims, evidence: Evidence, stops: Sequence[Stop] = ()) -> As
         doubts = broken[harness_kept_up]
     elif not acknowledged:
         text = f"{refusal}, and no operation was acknowledged" if refusal else "no operation was acknowledged"
-        doubts.insert(0, Doubt(DoubtKind.CONDITION, text, NOTHING_ACKNOWLEDGED))
+        doubts = [*broken[changes_were_accepted], Doubt(DoubtKind.CONDITION, text, NOTHING_ACKNOWLEDGED), *doubts]
     else:
         # An incomplete run lacks final reads and recovery, and the reason for that is already given.
         consequences = (system_recovered, checkers_could_fail) if stops else ()

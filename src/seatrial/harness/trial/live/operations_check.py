@@ -174,6 +174,7 @@ class OperationsCheck:
             is_alone=log.comparison.memory.is_alone,
             policy=self._workload.criteria.policy,
             script=self._workload.script,
+            replayed=source.replayed() if (source := self._workload.requests.source) else (),
         )
 
     async def _repeat_unanswered(self) -> None:
