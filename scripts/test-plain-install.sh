@@ -42,7 +42,7 @@ EOF
   tests/cli/test_endings.py::test_a_run_that_is_ended_early_says_where_its_files_are_and_can_be_judged \
   tests/cli/test_endings.py::test_a_cluster_ends_with_its_terminal \
   tests/cli/test_shipped.py::test_every_page_is_listed_and_printed_by_its_full_or_short_name \
-  "tests/harness/environments/exact/test_trials.py::test_a_named_system_replays[pysyncobj]" \
+  "tests/harness/trial/runners/exact/test_run.py::test_a_named_system_replays[pysyncobj]" \
   tests/harness/faults/test_nemesis.py::test_a_fault_bites_takes_out_its_target_and_heals \
   tests/harness/faults/test_nemesis.py::test_cancelling_heals_before_it_goes_on \
   tests/harness/proxy/test_ours.py \

@@ -28,7 +28,7 @@ IMPORTED = (
     "seatrial.cli.search_command",
     "seatrial.cli.explore_command",
     "seatrial.cli.request_command",
-    "seatrial.harness.environments.exact.trial.run",
+    "seatrial.harness.trial.runners.exact.run",
     "seatrial.harness.environments.spawn",
     "seatrial.scenario.local",
 )

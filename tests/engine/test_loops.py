@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from seatrial.harness.environments.exact.trial.holds import describe_blocks
 from seatrial.harness.trial.judge.loops import endless, verdict_of_loops
+from seatrial.harness.trial.runners.exact.holds import describe_blocks
 
 SECOND = 10**9
 ADDRESSES = """

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from seatrial.harness.environments.exact.trial.holds import describe_blocks
+from seatrial.harness.trial.runners.exact.holds import describe_blocks
 
 pytestmark = [pytest.mark.slow, pytest.mark.full]
 

@@ -1,4 +1,4 @@
-"""Comparing an execution with a recording, and the search for the time at which a failure became inevitable."""
+"""Comparing an execution with a recording."""
 
 import os
 import sys
@@ -7,7 +7,6 @@ import pytest
 
 from seatrial.engine.execution import Execution
 from seatrial.engine.recording import Launch, Recording, fingerprint
-from seatrial.harness.environments.exact.trial.replay import RESOLUTION_NS, inevitable_interval
 
 SECOND = 10**9
 CHECKPOINTS = [(0, "a"), (2 * SECOND, "b"), (3 * SECOND, "c")]
@@ -71,10 +70,3 @@ def test_a_damaged_recording_is_named(tmp_path):
     (tmp_path / "exact.json").write_text('{"format": 2}')
     with pytest.raises(ValueError, match=r"cannot read the recording .*exact\.json"):
         Recording.load(tmp_path / "exact.json")
-
-
-def test_the_interval_holds_the_decisive_moment_even_if_some_earlier_futures_fail():
-    decisive = 6_540_000_000
-    start, end = inevitable_interval(lambda at_ns, future: at_ns >= decisive or future == 0, 30 * SECOND)
-    assert start < decisive <= end <= start + RESOLUTION_NS
-    assert inevitable_interval(lambda at_ns, future: True, 30 * SECOND) is None

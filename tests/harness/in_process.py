@@ -11,7 +11,7 @@ import subprocess
 import pytest
 
 from seatrial.cli.parser import run_arguments
-from seatrial.harness.environments.simulated import trial
+from seatrial.harness.trial.runners import simulated as trial
 from seatrial.sim.zygote import Zygote
 
 

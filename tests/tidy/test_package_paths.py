@@ -23,10 +23,12 @@ def test_coverage_finds_the_marks_of_each_level():
 
 def test_the_late_import_guard_applies_to_every_package_that_runs_cases():
     from seatrial.harness.environments.simulated.preload import warm
+    from seatrial.harness.trial.runners import simulated
     from seatrial.sim.zygote_server import GUARDED_PACKAGES
     from seatrial.simtest.full import run_case
     from seatrial.simtest.search.campaign import run_quietly
 
+    assert simulated.__name__.startswith(GUARDED_PACKAGES)
     for function in (warm, run_case, run_quietly):
         assert function.__module__.startswith(GUARDED_PACKAGES)
 

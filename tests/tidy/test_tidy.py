@@ -66,18 +66,12 @@ MAY_IMPORT = {
     "harness.environments.containers": "harness.cluster harness.drivers.packages",
     "harness.environments.exact": "harness.cluster harness.environments.local harness.drivers.packages "
     "harness.drivers.registry harness.environments.spawn harness.drivers harness.workloads.lean_http "
-    "checkers.base engine",
-    "harness.environments.exact.trial": "engine harness.environments.exact harness.trial harness.cluster "
-    "harness.faults harness.output.explain "
-    "harness.drivers.registry harness.output.report harness.output.rundir harness.workloads "
-    "checkers",
+    "engine",
     "harness.environments.local": "harness.output.assertion_files harness.cluster harness.proxy "
     "harness.output.rundir harness.environments.containers harness.environments.local.subreaper harness.drivers",
     "harness.environments.local.subreaper": "",
     "harness.environments.registry": "engine harness.cluster harness.drivers.registry harness.environments",
     "harness.environments.simulated": "harness.cluster harness.proxy harness.drivers harness.workloads server sim",
-    "harness.environments.simulated.trial": "harness.environments.simulated harness.trial "
-    "harness.environments.registry harness.output.report harness.output.rundir checkers sim",
     "harness.environments.spawn": "harness.cluster harness.environments.local harness.drivers.packages "
     "harness.proxy harness.drivers.registry harness.output.rundir harness.drivers",
     "harness.explore": "harness.cluster harness.environments.local harness.output.report harness.output.rundir "
@@ -98,7 +92,7 @@ MAY_IMPORT = {
     "harness.recorder": "harness.cluster harness.drivers harness.environments.local harness.workloads "
     "harness.operations",
     "harness.scripted": "harness.cluster harness.faults.base harness.workloads checkers sim.case",
-    "harness.search": "harness.cluster engine harness.environments.exact harness.faults harness.output.record_file "
+    "harness.search": "harness.cluster engine harness.faults harness.output.record_file "
     "harness.drivers.registry harness.output.report harness.output.rundir harness.trial checkers "
     "harness.environments.registry",
     "harness.trial": "harness.output.assertion_files harness.cluster engine harness.environments.exact "
@@ -109,8 +103,7 @@ MAY_IMPORT = {
     "harness.trial.runners.shared_host": "harness checkers",
     "harness.trial.runners.benches": "harness checkers",
     "harness.trial.runners.register_trial": "harness checkers",
-    "harness.trial.runners.dispatch": "checkers.problems harness.trial harness.environments.exact.trial "
-    "harness.environments.simulated.trial harness.output.report harness.output.rundir",
+    "harness.trial.runners.dispatch": "checkers.problems harness.trial harness.output.report harness.output.rundir",
     "harness.trial.runners.shrink_command": "harness checkers",
     "harness.workloads": "harness.cluster.node harness.workloads.program checkers",
     "harness.workloads.program": "harness.cluster.node",
@@ -264,6 +257,12 @@ def test_the_import_table_applies_inside_the_server_and_the_harness():
     assert not may_import("server.kafka.handlers.fetch", "server.node")
     assert not may_import("harness.environments.local.cluster", "server.node")
     assert not may_import("sim.world", "server.raft")
+
+
+def test_the_engine_imports_only_shared_modules_and_no_environment_imports_the_trial():
+    assert MAY_IMPORT["engine"] == ""
+    environments = [name for name in map(name_of, MODULES) if name.startswith("harness.environments.")]
+    nowhere(name for name in environments if may_import(name, "harness.trial.settings"))
 
 
 def test_code_asks_for_the_traits_of_an_environment_and_not_for_its_name():

@@ -26,8 +26,6 @@ from seatrial.engine.pcap import write_pcap
 from seatrial.engine.recording import Recording
 from seatrial.engine.template import templates
 from seatrial.exit_status import print_error
-from seatrial.harness.environments.exact.trial.run import ExactRun, first_crash, has_postponed, lacks_tracing
-from seatrial.harness.environments.exact.trial.stored import read_trial
 from seatrial.harness.output.report.console import Console
 from seatrial.harness.output.report.life import Life
 from seatrial.harness.output.report.summary import RunSummary, load_summary
@@ -35,6 +33,8 @@ from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.search.record.directory import DEPTH_MAX, Listing, only_run_in
 from seatrial.harness.trial.live.phases import CouldNotRun
 from seatrial.harness.trial.runners.dispatch import trace_run
+from seatrial.harness.trial.runners.exact.run import ExactRun, first_crash, has_postponed, lacks_tracing
+from seatrial.harness.trial.runners.exact.stored import read_trial
 from seatrial.harness.trial.settings.model import RECORDING, BadTrial, Trial, parse_duration
 from seatrial.harness.trial.settings.output_directory import fresh_directory, new_output
 from seatrial.harness.trial.settings.prepared import Prepared

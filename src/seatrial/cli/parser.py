@@ -260,7 +260,7 @@ def run(
     """
     changes = parse_options(locals())
     from seatrial.cli.run_command import read_plan
-    from seatrial.harness.environments.exact.trial.stored import read_trial
+    from seatrial.harness.trial.runners.exact.stored import read_trial
     from seatrial.harness.trial.settings.fallback import for_this_host
     from seatrial.harness.trial.settings.model import Trial
     from seatrial.harness.trial.settings.resolver import compose_system, resolve

@@ -13,9 +13,9 @@ from seatrial.engine.recording import Recording
 from seatrial.engine.sharing import ELF, KEYED
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.drivers.older_build import PROGRAM_OPTION
-from seatrial.harness.environments.exact.trial.stored import changed_own_files
 from seatrial.harness.output.report.summary import load_summary
 from seatrial.harness.output.rundir import RunDirectory
+from seatrial.harness.trial.runners.exact.stored import changed_own_files
 from seatrial.harness.trial.runners.program_files import files_in_command, stored_digests, with_imports
 from seatrial.harness.trial.settings.file_digests import has_another_key, part_of
 from seatrial.harness.trial.settings.model import RECORDING, BadTrial, Trial

@@ -22,13 +22,13 @@ from seatrial.engine.template import templates
 from seatrial.env import RealClock
 from seatrial.exit_status import EXIT_STATUS, INTERRUPTED, error_object, print_error
 from seatrial.harness.drivers import registry as systems
-from seatrial.harness.environments.exact.trial.replay import bench_of_bundle
 from seatrial.harness.output.report.summary import MalformedVerdict, RunSummary, load_summary
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.search.draw.trials import similar_trials
 from seatrial.harness.search.record.directory import ListedFinding, Listing
 from seatrial.harness.trial.judge.stored_run import check_run
 from seatrial.harness.trial.runners.benches import Benches, Budget
+from seatrial.harness.trial.runners.exact.replay import bench_of_bundle
 from seatrial.harness.trial.runners.repeat import Repeats
 from seatrial.harness.trial.runners.shared_host import SharedHost
 from seatrial.harness.trial.runners.shrink_command import SMALLEST, keep_run

@@ -17,7 +17,7 @@ from seatrial.engine.execution import ORDER, WORK_DIRECTORY, Settings
 from seatrial.engine.recording import Recording
 from seatrial.harness.cluster.errors import CannotRunHere
 from seatrial.harness.drivers import registry
-from seatrial.harness.environments.exact.launcher import Launcher
+from seatrial.harness.environments.exact.launcher import HarnessLauncher
 from seatrial.inputs.plugins import file_of
 from seatrial.pytest_plugin.settings import ClusterRequest
 
@@ -70,7 +70,7 @@ def run_outside(
     arguments += [f"--cluster-system={wanted.system}"] if wanted.system_chosen else []
     files = [path for path in (item.path, file_of(wanted.system)) if path is not None and path.is_file()]
     try:
-        launcher = Launcher(
+        launcher = HarnessLauncher(
             registry.by_name(wanted.system, wanted.version, wanted.options),
             json.dumps(arguments),
             modules=MODULES,

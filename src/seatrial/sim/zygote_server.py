@@ -34,7 +34,12 @@ MAIN: Final = "seatrial_main"  # the name under which the zygote imports a progr
 MESSAGE_BYTES_MAX: Final = 1 << 16
 CONTROL: Final = 0  # standard input, even if `sys.stdin` has been replaced
 # A function from these packages must not import Seatrial modules while it runs, because a replay could then differ.
-GUARDED_PACKAGES: Final = ("seatrial.sim.", "seatrial.simtest.", "seatrial.harness.environments.simulated.")
+GUARDED_PACKAGES: Final = (
+    "seatrial.sim.",
+    "seatrial.simtest.",
+    "seatrial.harness.environments.simulated.",
+    "seatrial.harness.trial.runners.simulated",
+)
 _REHEARSALS: Final = 3  # dummy forks at startup, because the first few forks still change the zygote's memory
 _serving = False
 

@@ -13,10 +13,10 @@ from seatrial.cli.parser import run_arguments
 from seatrial.engine.execution import WORK_DIRECTORY, Settings
 from seatrial.engine.template import templates
 from seatrial.harness.drivers import registry
-from seatrial.harness.environments.exact.launcher import Launcher
-from seatrial.harness.environments.exact.trial.run import RARE_COLLECTIONS
+from seatrial.harness.environments.exact.launcher import HarnessLauncher
 from seatrial.harness.environments.registry import EXACT
 from seatrial.harness.output.rundir import RunDirectory
+from seatrial.harness.trial.runners.exact.run import RARE_COLLECTIONS
 from seatrial.pytest_plugin import exact_runner
 
 pytestmark = pytest.mark.slow
@@ -74,7 +74,7 @@ def failures_in_pytest(bugs, directory):
     arguments += ["-p", "seatrial.pytest_plugin", f"--cluster-directory={WORK_DIRECTORY}"]
     driver = registry.by_name(f"{HERE}/driver.py:Store", None, {})
     compiled = {"modules": exact_runner.MODULES, "warm_up": exact_runner.LOAD_PLUGINS}
-    launcher = Launcher(driver, json.dumps(arguments), **compiled, texts=[str(HERE)], recorded=None)
+    launcher = HarnessLauncher(driver, json.dumps(arguments), **compiled, texts=[str(HERE)], recorded=None)
     variables = {exact_runner.INSIDE: "1", "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
     settings = Settings(seed=1, environment=variables, files_out=directory, until_ns=3600 * 10**9)
     output = []

@@ -6,7 +6,7 @@ from itertools import count
 from types import SimpleNamespace
 
 import pytest
-from tests.harness.environments.exact.test_broken_rules import RAFT, fault
+from tests.harness.trial.runners.exact.test_life import RAFT, fault
 
 from seatrial.harness.output.report.summary import load_summary
 from seatrial.harness.search.findings.examination import examine

@@ -12,8 +12,8 @@ from typing import Any
 import pytest
 from tests.harness.trial.beginnings import assert_no_violation_in_a_beginning
 
-from seatrial.harness.environments.simulated.trial import run_simulated
 from seatrial.harness.output.rundir import RunDirectory
+from seatrial.harness.trial.runners.simulated import run_simulated
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.trial.settings.prepared import Prepared
 from seatrial.history import OpType
@@ -31,7 +31,7 @@ from seatrial.sim.sandbox import install
 install()
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.settings.model import Trial
-from seatrial.harness.environments.simulated.trial import SimulationOrder, in_replayable_process
+from seatrial.harness.trial.runners.simulated import SimulationOrder, in_replayable_process
 run = RunDirectory(Path(sys.argv[3]))
 verdict = in_replayable_process(SimulationOrder(trial=Trial.load(Path(sys.argv[2])), root=str(run.root), quiet=True))
 print(json.dumps(verdict))

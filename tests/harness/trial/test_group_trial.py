@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 from tests.harness.trial.beginnings import assert_no_violation_in_a_beginning
 
-from seatrial.harness.environments.simulated.trial import run_simulated
 from seatrial.harness.output.rundir import RunDirectory
+from seatrial.harness.trial.runners.simulated import run_simulated
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.trial.settings.prepared import Prepared
 from seatrial.history import OpType

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from seatrial.harness.environments.simulated.trial import run_simulated
 from seatrial.harness.output.rundir import RunDirectory
+from seatrial.harness.trial.runners.simulated import run_simulated
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.trial.settings.prepared import Prepared
 

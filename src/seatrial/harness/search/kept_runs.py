@@ -13,7 +13,6 @@ from contextlib import suppress
 from typing import Final
 
 from seatrial.engine.template import templates
-from seatrial.harness.environments.exact.trial.run import has_postponed, lacks_tracing
 from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.search.findings.finding_set import Finding
@@ -23,6 +22,7 @@ from seatrial.harness.search.work.tasks import Phase
 from seatrial.harness.search.work.time_limit import OutOfTime, TimeLimit
 from seatrial.harness.trial.judge.verdict import write_with_report
 from seatrial.harness.trial.runners.dispatch import complete_run
+from seatrial.harness.trial.runners.exact.run import has_postponed, lacks_tracing
 
 REPORTS_S: Final = 1.0  # beyond the limit, for the reports of runs that get no bundle
 

@@ -22,7 +22,7 @@ from seatrial.harness.trial.settings.prepared import Prepared
 from seatrial.history import Json
 
 if TYPE_CHECKING:
-    from seatrial.harness.environments.exact.trial.run import ExactRun
+    from seatrial.harness.trial.runners.exact.run import ExactRun
 
 
 def run_in_environment(
@@ -32,11 +32,11 @@ def run_in_environment(
     prepared = with_deletions_decided(prepared, partial(run_in_environment, quiet=True))
     if prepared.trial.runs_in.is_simulated:
         # Imported here, because the simulator is large and real processes do not need it.
-        from seatrial.harness.environments.simulated.trial import run_simulated
+        from seatrial.harness.trial.runners.simulated import run_simulated
 
         return run_simulated(prepared, run, quiet=quiet)
     if prepared.trial.runs_in.has_engine:
-        from seatrial.harness.environments.exact.trial.run import run_exact
+        from seatrial.harness.trial.runners.exact.run import run_exact
 
         return run_exact(prepared, run, console)
     return run_trial(prepared, run, console=console, keep_going=keep_going)
@@ -48,7 +48,7 @@ def complete_run(run: RunDirectory, finding: Signature | None = None, *, traces:
     Both cost more than a short trial does. The report leads with `finding`, for which the run is kept.
     If it `traces`, it also does what `trace_run` does.
     """
-    from seatrial.harness.environments.exact.trial.run import complete_exact, has_postponed
+    from seatrial.harness.trial.runners.exact.run import complete_exact, has_postponed
 
     verdict: dict[str, Json] = json.loads(run.verdict.read_bytes()) if run.verdict.exists() else {}
     stored = verdict
@@ -71,7 +71,7 @@ def trace_run(run: RunDirectory, finding: Signature | None = None, replay: Exact
 
 
 def _traced(run: RunDirectory, verdict: dict[str, Json], replay: ExactRun | None = None) -> dict[str, Json]:
-    from seatrial.harness.environments.exact.trial.run import lacks_tracing, trace_exact
+    from seatrial.harness.trial.runners.exact.run import lacks_tracing, trace_exact
 
     return trace_exact(run, verdict, replay) if lacks_tracing(run) else verdict
 

@@ -38,7 +38,7 @@ def shrink_run(run: RunDirectory, summary: RunSummary, *, out: TextIO, jobs: int
     signature = min((problem.signature for problem in summary.problems), key=lambda signature: signature.rank)
     failure = Attempt(with_stored_plan(run.trial), summary, run.load_faults())
     if failure.trial.runs_in.has_engine:
-        from seatrial.harness.environments.exact.trial.replay import report_inevitable
+        from seatrial.harness.trial.runners.exact.replay import report_inevitable
 
         report_inevitable(run, lambda other: signature in {one.signature for one in other.problems}, out)
     script = run.root / f"{SMALLEST}.toml"

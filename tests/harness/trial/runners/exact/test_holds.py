@@ -5,7 +5,8 @@ import json
 import pytest
 
 from seatrial.engine.coverage import Block, Coverage, Hold, ProgramCoverage
-from seatrial.harness.environments.exact.trial.holds import (
+from seatrial.harness.output.rundir import RunDirectory
+from seatrial.harness.trial.runners.exact.holds import (
     Place,
     Window,
     explanations_of,
@@ -14,7 +15,6 @@ from seatrial.harness.environments.exact.trial.holds import (
     holds_before_stop,
     last_places,
 )
-from seatrial.harness.output.rundir import RunDirectory
 from seatrial.history import FaultEvent, History, Op, OpType
 
 MS = 10**6

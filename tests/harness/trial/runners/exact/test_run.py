@@ -11,14 +11,14 @@ from tests import warm
 from tests.harness import in_process
 
 from seatrial.engine.recording import Recording
-from seatrial.harness.environments.exact.trial.run import identity_of
 from seatrial.harness.output.rundir import RunDirectory
+from seatrial.harness.trial.runners.exact.run import identity_of
 from seatrial.harness.trial.settings.model import Trial
 
 pytestmark = [pytest.mark.slow, pytest.mark.full, pytest.mark.usefixtures("one_template")]
 
-PLANTED = Path(__file__).parents[2] / "planted"
-JOURNAL = Path(__file__).with_name("programs") / "journal.py"
+PLANTED = Path(__file__).parents[3] / "planted"
+JOURNAL = Path(__file__).parents[3] / "environments/exact/programs" / "journal.py"
 
 
 def seatrial(directory, *arguments):

@@ -18,13 +18,13 @@ from seatrial.engine.bundle import Bundle
 from seatrial.engine.execution import OMITTED_FAULTS
 from seatrial.engine.recording import Recording
 from seatrial.harness.cluster.errors import CannotRunHere
-from seatrial.harness.environments.exact.trial.run import ExactRun
 from seatrial.harness.output.report.console import Console
 from seatrial.harness.output.report.html import render
 from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.judge.verdict import write
 from seatrial.harness.trial.live.phases import CouldNotRun
+from seatrial.harness.trial.runners.exact.run import ExactRun
 from seatrial.harness.trial.settings.model import RECORDING, Trial
 from seatrial.harness.trial.settings.prepared import Prepared
 from seatrial.harness.trial.shrinking.attempts import Attempt, Bench

@@ -30,6 +30,7 @@ from seatrial.engine import messages
 from seatrial.engine.bundle import Bundle, can_trap_cpuid
 from seatrial.engine.coverage import Block, Coverage
 from seatrial.engine.execution import SPIN_S, WORK_DIRECTORY, ErrorExit, Execution, Settings
+from seatrial.engine.launcher import BundleLauncher, Launcher
 from seatrial.engine.recording import Recording
 from seatrial.engine.stacks import Occasion, Symbols, crashed_frame, waiters_of
 from seatrial.engine.template import templates
@@ -39,17 +40,7 @@ from seatrial.harness.cluster.errors import CannotRunHere, NodeExited
 from seatrial.harness.cluster.stack_traces import CrashSite
 from seatrial.harness.drivers import registry as systems
 from seatrial.harness.environments.exact import cluster as exact_cluster
-from seatrial.harness.environments.exact.launcher import BundleLauncher, Launcher
-from seatrial.harness.environments.exact.trial import inside as exact_inside
-from seatrial.harness.environments.exact.trial.holds import Places, describe_blocks, explanations_of
-from seatrial.harness.environments.exact.trial.inside import MARK, OUTCOME, InsideResults, Message, Order
-from seatrial.harness.environments.exact.trial.life import Replay, life_of
-from seatrial.harness.environments.exact.trial.stored import (
-    changed_own_files,
-    has_bundled_system,
-    has_recorded_settings,
-    identity_of,
-)
+from seatrial.harness.environments.exact.launcher import HarnessLauncher, bundle_launcher
 from seatrial.harness.output.explain.life.inquiry import may_have_life
 from seatrial.harness.output.report.console import Console
 from seatrial.harness.output.report.html import render
@@ -60,6 +51,16 @@ from seatrial.harness.trial.judge.loops import endless, verdict_of_loops
 from seatrial.harness.trial.judge.run_record import EnvironmentRecord, load_crashes
 from seatrial.harness.trial.judge.verdict import amended, write_with_report
 from seatrial.harness.trial.live.phases import Collected, CouldNotRun, EngineFailed
+from seatrial.harness.trial.runners.exact import inside as exact_inside
+from seatrial.harness.trial.runners.exact.holds import Places, describe_blocks, explanations_of
+from seatrial.harness.trial.runners.exact.inside import MARK, OUTCOME, InsideResults, Message, Order
+from seatrial.harness.trial.runners.exact.life import Replay, life_of
+from seatrial.harness.trial.runners.exact.stored import (
+    changed_own_files,
+    has_bundled_system,
+    has_recorded_settings,
+    identity_of,
+)
 from seatrial.harness.trial.runners.run import begin, conclude, store_verdict
 from seatrial.harness.trial.settings.model import RECORDING, BadTrial, Trial
 from seatrial.harness.trial.settings.prepared import Prepared
@@ -125,7 +126,7 @@ class ExactRun:
 
     def _create_launcher(self) -> Launcher:
         if self.recorded and self.bundle:
-            return BundleLauncher(self.driver, self.recorded, self.bundle)
+            return bundle_launcher(self.driver, self.recorded, self.bundle)
         return _launcher_of(self.driver, self._choose_order(), self.recorded)
 
     def use_programs_of(self, bundle: Bundle, recorded: Recording) -> None:
@@ -133,7 +134,7 @@ class ExactRun:
         order = decode_json(recorded.launch.order, dict)  # The bundle's harness rejects the fields of later releases.
         order["trial"] |= {name: getattr(self.trial, name) for name in PLAN_FIELDS}
         launch = msgspec.structs.replace(recorded.launch, order=encode_json(order).decode())
-        self.launcher = BundleLauncher(self.driver, msgspec.structs.replace(recorded, launch=launch), bundle)
+        self.launcher = bundle_launcher(self.driver, msgspec.structs.replace(recorded, launch=launch), bundle)
 
     def _choose_order(self) -> str:
         """Return the recorded order if the user's files are still where it says, because paths affect an execution."""
@@ -303,7 +304,7 @@ class ExactRun:
 def _launcher_of(driver: Driver, encoded: str, recorded: Recording | None) -> Launcher:
     """Return the launcher of an encoded `Order`. Encoding a recorded one again could change it, such as 6 to 6.0."""
     order = decode_json(encoded, Order)
-    return Launcher(
+    return HarnessLauncher(
         driver,
         encoded,
         modules=[exact_inside.__name__, exact_cluster.__name__],

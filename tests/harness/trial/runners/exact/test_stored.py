@@ -15,15 +15,14 @@ from seatrial.engine.execution import Execution
 from seatrial.engine.messages import EXCERPT_MESSAGES, around, read_capture
 from seatrial.engine.recording import CHECKPOINT_NS, Launch, Recording, fingerprint
 from seatrial.harness.cluster.errors import NodeExited
-from seatrial.harness.environments.exact.trial.replay import decisive_count
-from seatrial.harness.environments.exact.trial.stored import (
+from seatrial.harness.output.rundir import RunDirectory
+from seatrial.harness.trial.judge.run_record import store_crashes
+from seatrial.harness.trial.runners.exact.stored import (
     has_bundled_system,
     has_recorded_settings,
     identity_of,
     read_trial,
 )
-from seatrial.harness.output.rundir import RunDirectory
-from seatrial.harness.trial.judge.run_record import store_crashes
 from seatrial.harness.trial.settings.model import BadTrial, Trial
 
 DESCRIPTION = b'name = "m"'
@@ -105,15 +104,6 @@ def test_executions_differ_exactly_if_a_compared_checkpoint_or_the_digest_does(r
         is_cut = len(compared) < len(seen[:3]) or (execution.ending == "until" and len(seen) <= 3)
         agrees = compared == checkpoints[: len(compared)] and (is_cut or execution.digest == "m")
         assert (recorded.divergence_ns(execution, before_ns) is None) == agrees
-
-
-def test_the_decisive_fault_separates_a_passing_run_from_a_failing_one():
-    rng = random.Random(1)
-    for count in list(range(9)) * 20:
-        fails = [*rng.choices([False, True], k=count), True]
-        found = decisive_count(fails.__getitem__, count)
-        assert fails[found]
-        assert found == 0 or not fails[found - 1]
 
 
 @pytest.mark.parametrize(

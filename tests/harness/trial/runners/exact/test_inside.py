@@ -15,7 +15,7 @@ from seatrial.harness.trial.settings.resolver import resolve
 
 pytestmark = [pytest.mark.slow, pytest.mark.full, pytest.mark.usefixtures("engine")]
 
-EXAMPLE = Path(__file__).parents[4] / "examples" / "raft"
+EXAMPLE = Path(__file__).parents[5] / "examples" / "raft"
 PLAN = ({"kind": "kill", "target": "leader", "at_us": 300_000, "duration_us": 100_000},)
 OBJECTS = "from seatrial.api import Anomaly\n\ndef judge(run):\n    yield Anomaly(name='mine', message='always')\n"
 

@@ -9,18 +9,18 @@ from pathlib import Path
 import pytest
 
 from seatrial.cli.debug_command import DebugOptions, debug_command, find_moment
-from seatrial.harness.environments.exact.trial.holds import Place
-from seatrial.harness.environments.exact.trial.life import briefly, is_generated
 from seatrial.harness.output.report.console import Console
 from seatrial.harness.output.report.life import Rule
 from seatrial.harness.output.report.summary import RunSummary, load_summary
 from seatrial.harness.output.report.synopsis import synopsis
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.runners.dispatch import complete_run, run_in_environment, trace_run
+from seatrial.harness.trial.runners.exact.holds import Place
+from seatrial.harness.trial.runners.exact.life import briefly, is_generated
 from seatrial.harness.trial.settings.prepared import Prepared
 from seatrial.harness.trial.settings.resolver import resolve
 
-RAFT = Path(__file__).parents[4] / "examples" / "raft"
+RAFT = Path(__file__).parents[5] / "examples" / "raft"
 
 
 @pytest.mark.parametrize(
@@ -177,7 +177,7 @@ def test_tracing_that_was_interrupted_can_be_repeated(unfinished, monkeypatch):
         raise KeyboardInterrupt
 
     with monkeypatch.context() as patched, pytest.raises(KeyboardInterrupt):
-        patched.setattr("seatrial.harness.environments.exact.trial.life.read_flow", interrupt)
+        patched.setattr("seatrial.harness.trial.runners.exact.life.read_flow", interrupt)
         trace_run(run, signature)
     assert run.report.exists() and not load_summary(run.verdict).leading_story.life
     assert RunSummary.of(trace_run(run, signature)).leading_story.breach.rule is Rule.SYNC

@@ -10,14 +10,14 @@ from pathlib import Path
 import pytest
 
 from seatrial.engine.recording import Recording
-from seatrial.harness.environments.exact.trial.flow import read_flow
-from seatrial.harness.environments.exact.trial.run import ExactRun
 from seatrial.harness.output.explain.life.inquiry import Inquiry
 from seatrial.harness.output.explain.life.subjects import Registers
 from seatrial.harness.output.explain.timing import spans_of
 from seatrial.harness.output.report.console import Console
 from seatrial.harness.output.report.life import Stage
 from seatrial.harness.output.rundir import RunDirectory
+from seatrial.harness.trial.runners.exact.flow import read_flow
+from seatrial.harness.trial.runners.exact.run import ExactRun
 from seatrial.harness.trial.settings.model import RECORDING
 from seatrial.harness.trial.settings.prepared import Prepared
 from seatrial.harness.trial.settings.resolver import resolve
@@ -44,7 +44,7 @@ value = "value"
 
 def lives_of(directory, form, seed):
     """Run the store, and return the life of each missed write by its value."""
-    shutil.copy(Path(__file__).with_name("programs") / "logging_store.py", directory / "store.py")
+    shutil.copy(Path(__file__).with_name("logging_store.py"), directory / "store.py")
     system = directory / "system.toml"
     system.write_text(SYSTEM.replace("PYTHON", sys.executable).replace("FORM", form))
     plan = [{"kind": "power-failure", "target": "all", "over_budget": True, "at_us": 800_000, "duration_us": 50_000}]

@@ -12,10 +12,8 @@ from msgspec.structs import replace
 
 from seatrial.engine.coverage import Coverage
 from seatrial.engine.execution import Execution, Settings
+from seatrial.engine.launcher import Launcher
 from seatrial.engine.stacks import parse_frames
-from seatrial.harness.environments.exact.launcher import Launcher
-from seatrial.harness.environments.exact.trial.flow import read_flow
-from seatrial.harness.environments.exact.trial.holds import Place, describe_blocks
 from seatrial.harness.output.explain.life.events import CannotFollow, Event, Kind
 from seatrial.harness.output.explain.life.inquiry import HANDLING_NS, Inquiry
 from seatrial.harness.output.explain.timing import spans_of
@@ -23,6 +21,8 @@ from seatrial.harness.output.report.life import Fact, Life
 from seatrial.harness.output.report.summary import Story
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.judge.run_record import Observations
+from seatrial.harness.trial.runners.exact.flow import read_flow
+from seatrial.harness.trial.runners.exact.holds import Place, describe_blocks
 
 ACTIONS: Final = {
     Kind.SEND: "answered",

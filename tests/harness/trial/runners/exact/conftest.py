@@ -1,0 +1,1 @@
+from tests.harness.environments.exact.conftest import one_template as one_template
