@@ -35,9 +35,17 @@ def test_a_line_has_a_gap_while_its_node_is_down_and_a_shorter_log_is_marked():
 def test_a_panel_shows_each_nodes_latest_log():
     steps = (Step(time_ns=SECOND, text="kill node 1", fault=0), Step(time_ns=2 * SECOND, text="an election"))
     first, last = log_panels(STATUSES, "g", Story(signature=Signature("x"), steps=steps, seen_ns=3 * SECOND))
-    assert first.indexes == last.indexes == range(101, 104)
+    assert first.indexes == last.indexes == [100, 101, 102, 103]
     assert [(row.entries, row.remark) for row in first.rows] == [
-        (["committed"] * 3, "no response"),
-        (["committed", "stored", "absent"], "leader of term 2"),
+        (["committed"] * 4, "no response"),
+        (["committed", "committed", "stored", "absent"], "leader of term 2"),
     ]
-    assert last.rows[0].entries == ["stored", "stored", "absent"]
+    assert last.rows[0].entries == ["stored", "stored", "stored", "absent"]
+
+
+def test_a_panel_shows_the_end_of_a_log_that_is_far_behind():
+    statuses = [status(1, 1, "leader", 44, 43), status(1, 2, "leader", 8, 6)]
+    steps = (Step(time_ns=SECOND, text="isolate node 2", fault=0),)
+    (panel,) = log_panels(statuses, "g", Story(signature=Signature("x"), steps=steps, seen_ns=SECOND))
+    assert panel.indexes == [6, 7, 8, None, 42, 43, 44]
+    assert panel.rows[1].entries == ["committed", "stored", "stored", "omitted", "absent", "absent", "absent"]

@@ -40,7 +40,7 @@ def test_the_page_leads_with_the_findings_and_explains_their_names(tmp_path):
     named = structs.replace(finding, number=7, short_name="found/7")
     page = render_page("store", structs.replace(result, findings=[named], checklist=items).to_data(), tmp_path)
     marks = ['id="finding-7"', 'href="#name-lost-write"', "seatrial debug found/7", 'id="checklist"']
-    marks += ['href="#finding-7"', '<dt>Not tested</dt><dd><div class="step">deletions', 'id="name-lost-write"']
+    marks += ['href="#finding-7"', "<dt>Not tested</dt><dd>deletions", 'id="name-lost-write"']
     assert sorted(marks, key=page.index) == marks and "<code>survives_on_all_nodes</code>" in page
 
 
@@ -113,3 +113,14 @@ def test_verbose_adds_the_details_and_the_facts_before_the_same_last_screen():
 def test_a_doubt_without_a_remedy_of_its_own_gets_one():
     lost = searched(finished(doubt="node 2 never became ready", stop=StopKind.NODE_LOST))
     assert "remedy read the node's log" in summary_of(lost)
+
+
+@pytest.mark.parametrize("has_lines", [True, False], ids=["today", "before 0.9.0"])
+def test_the_page_has_the_story_as_a_list_and_a_button_for_each_command(tmp_path, has_lines):
+    data = searched(finished(failure("kill", lines=["disk is gone"]))).result().to_data()
+    if not has_lines:
+        del data["findings"][0]["story_lines"]
+    page = render_page("store", data, tmp_path)
+    kind = "logged" if has_lines else "event"
+    assert f'<li class="{kind}"><time></time><span>node 2 logs: disk is gone</span></li>' in page
+    assert '<code>seatrial debug gone</code><button type="button" class="copy">' in page and "clipboard" in page

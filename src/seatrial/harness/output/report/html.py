@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import json
 import math
+import os
 import shlex
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import astuple, replace
@@ -48,6 +49,7 @@ from seatrial.harness.output.report.summary import (
     AnomalySummary,
     CheckerSummary,
     RunSummary,
+    StoryLine,
     one_sentence,
     ordered_checkers,
     plural,
@@ -147,13 +149,14 @@ def _environment(*, has_times: bool = True) -> jinja2.Environment:
         environment.filters["seconds"] = lambda position: f"event {position:,}"
     functions = columns_of, cycle_graphs, verdict_text.remarks, verdict_text.anomaly_count, plural, entry_of
     environment.globals |= {each.__name__: each for each in functions}
+    environment.globals |= {"css": _static("report.css"), "controls": _static("controls.js")}
     return environment
 
 
 def render_exploration(verdict: Mapping[str, Json]) -> str:
     """Return the page for a verdict of `seatrial explore`."""
     template = _environment().get_template("exploration.html.j2")
-    return template.render(verdict=verdict, system=shown_name(str(verdict["system"])), css=_static("report.css"))
+    return template.render(verdict=verdict, system=shown_name(str(verdict["system"])))
 
 
 def render_search(system: str, result: Mapping[str, Json], root: Path, limits: Mapping[str, Sequence[str]]) -> str:
@@ -169,6 +172,12 @@ def render_search(system: str, result: Mapping[str, Json], root: Path, limits: M
     def breach_of(group: Mapping[str, Json]) -> Fact | None:
         return msgspec.convert(group.get("life") or {}, Life).breach
 
+    def lines_of(group: Mapping[str, Json]) -> list[StoryLine]:
+        """Releases before 0.9.0 stored only the text of a story, which begins with its broken rule."""
+        breach = msgspec.convert(group.get("life") or {}, Life).describe_breach()
+        plain_lines = [StoryLine(text) for text in group.get("story", ()) if text not in breach]
+        return msgspec.convert(group.get("story_lines", []), list[StoryLine]) or plain_lines
+
     findings = [one for first in (*result["findings"], *result["accepted"]) for one in (first, *first["related"])]
     rules = [breach.rule for one in findings if (breach := breach_of(one))]
     template = _environment().get_template("search.html.j2")
@@ -179,9 +188,9 @@ def render_search(system: str, result: Mapping[str, Json], root: Path, limits: M
         checked=checked,
         link=link,
         breach_of=breach_of,
+        lines_of=lines_of,
         limits=limits,
         names=entries_of([*(one["anomaly"] for one in findings), *rules]),
-        css=_static("report.css"),
     )
 
 
@@ -251,7 +260,6 @@ def _context(records: RunRecords) -> dict[str, Any]:
         "explained": [one for each in summary.explanations if (one := explained(records, each)).lines],
         "setup": setup_files(records.run) if records.run else [],
         "data": _hover_data(records, bins, faults, nodes),
-        "css": _static("report.css"),
         "js": _static("report.js"),
     }
     return context | {"sections": _sections(context)}
@@ -287,10 +295,22 @@ def _sections(context: Mapping[str, Any]) -> list[tuple[str, str]]:
 def _commands(records: RunRecords) -> list[tuple[str, str]]:
     """Return the commands of the page's header, each after its label."""
     summary = records.summary
-    commands = [("Replay", replay_command(summary))] if summary.replay else []
+    short_name = _link_to(Path(summary.run_directory)) if summary.run_directory else None
+    directory = shlex.quote(str(short_name or summary.run_directory))
+    commands = []
     if summary.environment == EXACT.name and (summary.anomalies or summary.problems) and summary.run_directory:
-        commands.insert(0, ("Debug", shlex.join(["seatrial", "debug", summary.run_directory])))
+        commands.append(("Debug", f"seatrial debug {directory}"))
+    if short_name:
+        commands += [("Replay", f"seatrial run {directory}"), ("Verify a fix", f"seatrial verify {directory}")]
+    elif summary.replay:
+        commands.append(("Replay", replay_command(summary)))
     return commands
+
+
+def _link_to(run: Path) -> Path | None:
+    """Return the link, such as found/1, by which a search names this run. The run is one or two levels below it."""
+    links = (path for search in run.parents[:2] for path in search.glob("[0-9]*") if path.is_symlink())
+    return min((link for link in links if os.path.realpath(link) == os.path.realpath(run)), default=None)
 
 
 def _focus(records: RunRecords, faults: Sequence[FaultRow]) -> tuple[int, int] | None:

@@ -65,8 +65,8 @@ class Fact(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     action: str = ""
     stack: tuple[str, ...] = ()
 
-    def describe_place(self, frames: int = FRAMES_SHOWN) -> str:
-        return f"node {self.node} {self.action} in {' < '.join(self.stack[:frames])}" if self.stack else ""
+    def describe_place(self) -> str:
+        return f"node {self.node} {self.action} in {' < '.join(self.stack[:FRAMES_SHOWN])}" if self.stack else ""
 
 
 class Life(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):

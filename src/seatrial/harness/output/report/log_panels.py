@@ -2,18 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
+from itertools import pairwise
 from typing import Final, NamedTuple
 
 from seatrial.harness.output.report.summary import Story
 from seatrial.history import StatusSample
 
 ENTRIES_MAX: Final = 8
+END_ENTRIES: Final = 3  # of each log
 PANELS_MAX: Final = 8
 
 
 class Row(NamedTuple):
-    """A node's log. Each entry is "committed", "stored" or "absent"."""
+    """A node's log. Each entry is "committed", "stored", "absent" or "omitted"."""
 
     node: int
     entries: list[str]
@@ -22,8 +24,10 @@ class Row(NamedTuple):
 
 
 class Panel(NamedTuple):
+    """The logs at one time. In `indexes`, None stands for entries that are left out."""
+
     time_ns: int
-    indexes: range
+    indexes: Sequence[int | None]
     rows: list[Row]
 
 
@@ -43,11 +47,20 @@ def log_panels(statuses: Iterable[StatusSample], group: str, story: Story) -> li
     is_shared = max(lengths) - min(lengths) < ENTRIES_MAX
     panels = []
     for time_ns, (logs, silent) in shown.items():
-        last = max(lengths if is_shared else [sample.last_index or 0 for sample in logs.values()], default=0)
-        indexes = range(max(1, min(lengths) - 1, last - ENTRIES_MAX + 1), last + 1)
+        indexes = _columns(lengths if is_shared else [sample.last_index or 0 for sample in logs.values()])
         rows = [_row(sample, indexes, is_silent=node in silent) for node, sample in sorted(logs.items())]
         panels.append(Panel(time_ns, indexes, rows))
     return panels
+
+
+def _columns(lengths: Sequence[int]) -> list[int | None]:
+    """Return the indexes that show the end of a log of each length, with None between those that are far apart."""
+    shown = sorted({index for length in lengths for index in range(max(1, length - END_ENTRIES + 1), length + 1)})
+    columns: list[int | None] = [*shown[:1]]
+    for before, index in pairwise(shown):
+        is_far = index - before > END_ENTRIES + 1
+        columns += [None, index] if is_far else range(before + 1, index + 1)
+    return columns
 
 
 def _latest(samples: Iterable[StatusSample], time_ns: int) -> tuple[Mapping[int, StatusSample], set[int]]:
@@ -58,8 +71,10 @@ def _latest(samples: Iterable[StatusSample], time_ns: int) -> tuple[Mapping[int,
     return logs, {node for node, role in roles.items() if role is None}
 
 
-def _row(sample: StatusSample, indexes: range, *, is_silent: bool) -> Row:
-    def state_of(index: int) -> str:
+def _row(sample: StatusSample, indexes: Sequence[int | None], *, is_silent: bool) -> Row:
+    def state_of(index: int | None) -> str:
+        if index is None:
+            return "omitted"
         if index > (sample.last_index or 0):
             return "absent"
         return "committed" if index <= (sample.commit_index or 0) else "stored"

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from pathlib import Path
+from typing import Literal
 
 import msgspec
 
@@ -188,6 +189,17 @@ class Step(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     label: str | None = None
 
 
+class StoryLine(msgspec.Struct, frozen=True):
+    """One line of a story, as the terminal and the pages show it."""
+
+    text: str
+    time_ns: int | None = None
+    kind: Literal["event", "injection", "logged", "problem", "remark"] = "event"
+
+    def describe(self) -> str:
+        return self.text if self.time_ns is None else f"{self.time_ns / 1e9:.3f} s: {self.text}"
+
+
 class Story(msgspec.Struct, frozen=True, kw_only=True):
     """The events that led to a problem, in order.
 
@@ -218,17 +230,23 @@ class Story(msgspec.Struct, frozen=True, kw_only=True):
         """The first broken rule, if it is known."""
         return self.life.breach if self.life else None
 
-    def describe_steps(self) -> list[str]:
-        omitted = [f"({plural(self.omitted_faults, 'other fault')})"] if self.omitted_faults else []
-        facts = [fact for fact in self.life.facts if not fact.is_breach] if self.life else []
-        steps: list[Step | Fact] = [*self.steps, *facts]
-        steps.sort(key=lambda step: step.time_ns)
-        return [*omitted, *(f"{step.time_ns / 1e9:.3f} s: {step.text}" for step in steps)]
+    def lines_of_steps(self) -> list[StoryLine]:
+        omitted = StoryLine(f"({plural(self.omitted_faults, 'other fault')})", kind="remark")
+        lines = [
+            StoryLine(step.text, step.time_ns, "event" if step.fault is None else "injection") for step in self.steps
+        ]
+        facts = self.life.facts if self.life else ()
+        lines += [StoryLine(fact.text, fact.time_ns) for fact in facts if not fact.is_breach]
+        lines.sort(key=lambda line: line.time_ns or 0)
+        return [omitted, *lines] if self.omitted_faults else lines
 
-    def describe_end(self, problem: Problem) -> list[str]:
+    def lines_of_end(self, problem: Problem) -> list[StoryLine]:
         """Return the problem, and the places in the code that it points to."""
-        when = "" if self.seen_ns is None else f"{self.seen_ns / 1e9:.3f} s: "
-        return [when + problem.describe(), *problem.threads]
+        threads = [StoryLine(text, kind="remark") for text in problem.threads]
+        return [StoryLine(problem.describe(), self.seen_ns, "problem"), *threads]
+
+    def describe_steps(self) -> list[str]:
+        return [line.describe() for line in self.lines_of_steps()]
 
 
 def remedy_for(doubts: Sequence[Doubt]) -> str:

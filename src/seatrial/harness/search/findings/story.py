@@ -11,6 +11,7 @@ from seatrial.checkers.problems import Harm
 from seatrial.harness.cluster.logs import COMPLAINT
 from seatrial.harness.output.log_lines import LogLine
 from seatrial.harness.output.report.life import Life
+from seatrial.harness.output.report.summary import Story, StoryLine
 from seatrial.harness.search.findings.examination import Failure
 
 STORY_WIDTH: Final = 91
@@ -18,19 +19,25 @@ STORY_LOG_LINES: Final = 2
 
 
 def story_of(failure: Failure, routine: Collection[str]) -> list[str]:
-    """Describe a failure by its broken rule, its steps in order, its unusual log lines and the anomaly.
+    """Describe a failure by its broken rule and its `lines_of_story`."""
+    life = failure.story.life if failure.story else None
+    breach = life.describe_breach() if life else []
+    return [*breach, *(line.describe() for line in lines_of_story(failure, routine))]
+
+
+def lines_of_story(failure: Failure, routine: Collection[str]) -> list[StoryLine]:
+    """Return the steps of a failure in order, its unusual log lines and the anomaly.
 
     `routine` holds the templates of the log lines of passing runs.
     """
-    story, problem = failure.story, failure.problem
-    lines = _unusual_lines(failure, routine)
-    logged = [_shortened(f"node {line.node} logs: {line.text}") for line in lines[:STORY_LOG_LINES]]
-    if story is None:
-        return [*logged, problem.describe(), *problem.threads]
+    story = failure.story or Story(signature=failure.problem.signature)
+    unusual = _unusual_lines(failure, routine)[:STORY_LOG_LINES]
+    logged = [StoryLine(_shortened(f"node {line.node} logs: {line.text}"), kind="logged") for line in unusual]
     life = story.life or Life()
-    explanation = [failure.explanation] if failure.explanation and not life.breach else []
-    events = [*story.describe_steps(), *logged, *story.describe_end(problem)]
-    return [*life.describe_breach(), *events, *explanation, *life.limits]
+    is_unexplained = failure.story is not None and not life.breach
+    explanation = [failure.explanation] if failure.explanation and is_unexplained else []
+    remarks = [StoryLine(text, kind="remark") for text in (*explanation, *life.limits)]
+    return [*story.lines_of_steps(), *logged, *story.lines_of_end(failure.problem), *remarks]
 
 
 def _unusual_lines(failure: Failure, routine: Collection[str]) -> list[LogLine]:

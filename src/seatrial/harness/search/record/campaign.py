@@ -35,7 +35,7 @@ from seatrial.harness.search.findings.examination import Examination, doubts_of
 from seatrial.harness.search.findings.finding_set import Finding, FindingSet, Tunable, tunables_of
 from seatrial.harness.search.findings.identity import Cause
 from seatrial.harness.search.findings.stored_findings import StoredCause, StoredFinding
-from seatrial.harness.search.findings.story import story_of
+from seatrial.harness.search.findings.story import lines_of_story, story_of
 from seatrial.harness.search.record.directory import remove_run
 from seatrial.harness.search.record.journal import Began, Decided, Ended, EntryTried, Moved, Ran, Record, Spent, Studied
 from seatrial.harness.search.record.result import SearchResult, ShownFinding, ShownGroup, Verified
@@ -567,6 +567,7 @@ class Campaign:
             also=[other.signature.anomaly for other in related],
             related=[self._described(other) for other in related],
             story=story_of(failure, self.routine),
+            story_lines=lines_of_story(failure, self.routine),
             life=failure.story.life if failure.story else None,
             suspects=failure.story.suspects if failure.story else (),
             debug=shlex.join(["seatrial", "debug", str(example.directory)]) if can_debug else "",

@@ -8,6 +8,7 @@ import msgspec
 
 from seatrial.checkers.counts import Count
 from seatrial.harness.output.report.life import Life
+from seatrial.harness.output.report.summary import StoryLine
 from seatrial.harness.search.checklist.items import ShownItem
 from seatrial.harness.trial.settings.facts import Fact
 from seatrial.harness.trial.shrinking.reproduction import Reproduction
@@ -43,6 +44,7 @@ class ShownFinding(ShownGroup, frozen=True, kw_only=True):
     also: list[str]
     related: list[ShownFinding]
     story: list[str]
+    story_lines: list[StoryLine] = []  # `story` without its broken rule, and with the time and the kind of each line
     life: Life | None = None
     suspects: tuple[str, ...] = ()
     debug: str

@@ -1,5 +1,5 @@
 "use strict";
-// Adds zooming, tooltips and copy buttons. The report is fully readable without this script.
+// Adds zooming and tooltips to the timeline. The report is fully readable without this script.
 (() => {
   const byId = (id) => document.getElementById(id);
   const data = JSON.parse(byId("run-data").textContent);
@@ -114,23 +114,6 @@
     });
   }
 
-  byId("theme").addEventListener("click", () => {
-    const root = document.documentElement, dark = root.dataset.theme ? root.dataset.theme === "dark" : matchMedia("(prefers-color-scheme: dark)").matches;
-    root.dataset.theme = dark ? "light" : "dark";
-  });
-  for (const copy of document.querySelectorAll(".copy")) copy.addEventListener("click", async () => {
-    const command = copy.previousElementSibling;
-    try {
-      await navigator.clipboard.writeText(command.textContent);
-    } catch {
-      // Browsers deny clipboard access to some local files, so select the text for copying by hand.
-      getSelection().selectAllChildren(command);
-      return;
-    }
-    copy.textContent = "Copied";
-    setTimeout(() => { copy.textContent = "Copy"; }, 1500);
-  });
-  addEventListener("beforeprint", () => { for (const details of document.querySelectorAll("details")) details.open = true; });
   for (const mark of document.querySelectorAll(".log mark:first-of-type")) {
     const log = mark.parentNode;
     log.closest("details").addEventListener("toggle", () => { log.scrollTop = mark.offsetTop - log.offsetTop - log.clientHeight * 0.75; });
