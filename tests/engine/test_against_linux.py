@@ -10,7 +10,9 @@ from pathlib import Path
 
 import pytest
 
+from seatrial.engine.command import Command, run
 from seatrial.engine.execution import PRIVATE, Settings, execute
+from seatrial.engine.schedules import Schedule
 
 pytestmark = [pytest.mark.slow, pytest.mark.full]
 
@@ -26,6 +28,13 @@ CUT_CONNECTIONS = {
     "keepalive_after_peer_gave_up": "ECONNRESET 2.0",
     "linger": "None 1.0",
     "all_retries": "ETIMEDOUT 925.0",
+}
+MISSING_FLAGS = {
+    ("tcp", "0x1"): "MSG_OOB",
+    ("udp", "0x1"): "MSG_OOB",
+    ("udp", "0x10"): "MSG_PROBE",
+    ("udp", "0x8000"): "MSG_MORE on a UDP socket",
+    ("tcp", "0x20000000"): "MSG_FASTOPEN",
 }
 
 
@@ -58,6 +67,38 @@ def test_generated_calls_have_the_same_results(topic, count, engine, tmp_path):
     assert len(actual) == len(expected) == count
     for seed in range(count):
         assert actual[seed] == expected[seed]
+
+
+@pytest.mark.parametrize("topic", ["flags", "waits"])
+def test_each_flag_and_timeout_of_sending_and_receiving_is_right_or_reported(topic, engine):
+    program = PROGRAMS / "message_flags.py"
+    execution, output = under_engine(engine, program, topic)
+    reported = execution.departures.refused + execution.departures.absent
+    expected = subprocess.check_output([*PYTHON, program, topic], text=True, timeout=600).splitlines()
+    assert len(expected) > 200
+    for actual, wanted in zip(output.splitlines(), expected, strict=True):
+        kind, call, flag, *_ = wanted.split()
+        if (kind, flag) in MISSING_FLAGS and f"{call} with {MISSING_FLAGS[kind, flag]}" in reported:
+            continue
+        assert actual == wanted
+
+
+def test_a_peek_that_would_wait_for_more_data_is_reported(engine):
+    code = """if True:
+        import socket
+        server = socket.create_server(("127.0.0.1", 0))
+        client = socket.create_connection(server.getsockname())
+        client.send(b"ab")
+        server.accept()[0].recv(4, socket.MSG_PEEK | socket.MSG_WAITALL)
+    """
+    assert under_engine(engine, "-c", code)[0].departures.refused == ["recvfrom with MSG_PEEK and MSG_WAITALL"]
+
+
+def test_a_mutex_with_priority_inheritance_behaves_as_on_linux(engine, tmp_path):
+    subprocess.run(["cc", "-pthread", "-o", tmp_path / "program", PROGRAMS / "priority_mutex.c"], check=True)
+    expected = subprocess.check_output([tmp_path / "program"], timeout=600)
+    for seed in range(10):
+        assert run(Command.here([str(tmp_path / "program")]), Schedule(seed)).output == expected
 
 
 @pytest.mark.parametrize("case", CUT_CONNECTIONS)

@@ -118,7 +118,8 @@ typedef struct {
     u64 mask_address;      /* The signal mask that applies during the call. */
     u64 remainder_address; /* Where an interrupted sleep stores the time that was left. */
     u64 transferred, retries;
-    u64 futex; /* The address that the thread waits at. It is 0 after a wake-up. */
+    unsigned messages; /* The number that sendmmsg or recvmmsg has completed. */
+    u64 futex;         /* The address that the thread waits at. It is 0 after a wake-up. */
     uint32_t futex_bits;
     bool futex_shared;
     FifoWait fifo;
@@ -394,6 +395,7 @@ Handler call_limit;
 
 /* transfer.c */
 u64 socket_timeout(int fd, bool writing);
+long count_messages(const Thread *t);
 long wait_on_socket(Thread *t, int fd, bool writing);
 Handler call_read_write, call_send_receive, call_message, call_messages, call_sendfile;
 

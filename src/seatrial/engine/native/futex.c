@@ -3,6 +3,8 @@
 
 #include <linux/futex.h>
 
+#define LOCK_PI_2 13 /* FUTEX_LOCK_PI2, which older headers lack. */
+
 static void wake(Thread *t) {
     delay_wake_up(t);
     t->call.futex = 0;
@@ -75,6 +77,34 @@ static long wake_both(Thread *t, bool is_shared) {
     return first + second;
 }
 
+/* Lock a mutex with priority inheritance. All threads are equal here, so there is nothing to inherit. */
+static long lock_in_kernel(Thread *t, bool may_wait, long clock) {
+    Call *call = &t->call;
+    uint32_t value;
+    u64 time = NEVER;
+    if (may_wait) TRY(peek_time(t, call->args[3], 1, &time));
+    if (!peek(t, call->args[0], &value, sizeof value)) return -EFAULT;
+    pid_t owner = value & FUTEX_TID_MASK;
+    if (owner == t->tid) return -EDEADLK;
+    value |= FUTEX_WAITERS | (owner ? 0 : t->tid); /* With this bit, the owner also unlocks it with a call. */
+    TRY(give(t, call->args[0], &value, sizeof value));
+    if (!owner) return 0;
+    if (!may_wait) return -EAGAIN;
+    call->futex = call->args[0];
+    call->futex_bits = FUTEX_BITSET_MATCH_ANY;
+    call->futex_shared = !(call->args[1] & FUTEX_PRIVATE_FLAG);
+    call->on_signal = RESTARTS;
+    call->deadline = virtual_deadline(t->process->node, clock, time);
+    return call->deadline <= NOW ? -ETIMEDOUT : BLOCK;
+}
+
+/* The kernel knows of no waiters, so it clears the word. The waiters then compete for it. */
+static long unlock_in_kernel(Thread *t, bool is_shared) {
+    TRY(native(t));
+    wake_futex(t->process, t->call.args[0], INT32_MAX, ~0u, is_shared);
+    return 0;
+}
+
 long call_futex(Thread *t) {
     u64 *args = t->call.args;
     bool is_shared = !(args[1] & FUTEX_PRIVATE_FLAG);
@@ -91,7 +121,10 @@ long call_futex(Thread *t) {
     case FUTEX_REQUEUE: /* The waiters wake instead of moving. */
         return wake_futex(t->process, args[0], INT32_MAX, ~0u, is_shared);
     case FUTEX_WAKE_OP: return wake_both(t, is_shared);
-    case FUTEX_UNLOCK_PI: return native(t); /* The C library probes for priority inheritance with this call. */
-    default: unsupported(t, "priority inheritance");
+    case FUTEX_LOCK_PI: return lock_in_kernel(t, true, CLOCK_REALTIME);
+    case LOCK_PI_2: return lock_in_kernel(t, true, args[1] & FUTEX_CLOCK_REALTIME ? CLOCK_REALTIME : CLOCK_MONOTONIC);
+    case FUTEX_TRYLOCK_PI: return lock_in_kernel(t, false, CLOCK_MONOTONIC);
+    case FUTEX_UNLOCK_PI: return unlock_in_kernel(t, is_shared);
+    default: unsupported(t, "a requeue with priority inheritance");
     }
 }

@@ -60,6 +60,7 @@ long interrupt_call(Thread *t) {
     t->signalled = false;
     if (!pending_signals(t, true)) return BLOCK;
     if (call->mask_address) return native_as(t, SYS_rt_sigsuspend, call->mask_address, sizeof(u64), 0, 0);
+    if (call->number == SYS_sendmmsg || call->number == SYS_recvmmsg) TRY(count_messages(t));
     if (call->transferred) return call->transferred;
     give_time(t, call->remainder_address, time_left(call->deadline), 1);
     if (call->on_signal == INTERRUPTS) return -EINTR;

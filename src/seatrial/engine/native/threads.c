@@ -40,7 +40,8 @@ const char *program_name(const Thread *t) {
     char name[32];
     if (!read_proc(t->process->pid, "comm", name, sizeof name)) strcpy(name, "a program");
     name[strcspn(name, "\n")] = 0;
-    snprintf(description, sizeof description, t->process->node ? "%s (node %d)" : "%s", name, t->process->node);
+    snprintf(description, sizeof description, t->process->node && !options.directory ? "%s (node %d)" : "%s", name,
+             t->process->node);
     return description;
 }
 

@@ -6,7 +6,10 @@
 #include <limits.h>
 #include <sys/sysmacros.h>
 
-#define FILE_BYTES_MAX 0x7ffff000ul  /* As in Linux. */
+#define FILE_BYTES_MAX 0x7ffff000ul /* As in Linux. */
+#define MESSAGE_NS MICROSECOND      /* The least time that recvmmsg takes. */
+#define MSG_PROBE 0x10
+#define MSG_CMSG_COMPAT 0x80000000
 #define STREAM_BYTES_MAX (1ul << 20) /* More than a pipe or a socket takes at once. */
 
 typedef struct {
@@ -19,6 +22,7 @@ typedef struct {
     size_t part_count;
     u64 name, name_size; /* When reading, `name_size` is the address of the size. */
     ControlBuffer control;
+    u64 message; /* The address of the call's msghdr, if it has one. */
     int result_flags;
     /* The remaining fields describe the open file. */
     int fd;
@@ -97,6 +101,7 @@ static long send_udp(Thread *t, Transfer *x, const char *data, size_t size) {
     socket->node = t->process->node;
     x->flags |= MSG_NOSIGNAL;
     TRY(bind_if_needed(socket, x->fd));
+    if (x->flags & MSG_PROBE) return refuse(t, "MSG_PROBE", -EOPNOTSUPP);
     if (x->flags & MSG_MORE) return refuse(t, "MSG_MORE on a UDP socket", -EOPNOTSUPP);
     if (x->name) {
         TRY(peek_address(t, socket, x->name, x->name_size, &target));
@@ -130,7 +135,7 @@ static long receive_udp(Thread *t, Transfer *x, char *data, size_t size) {
 }
 
 static long on_unix_socket(Transfer *x, char *data, size_t size) {
-    int flags = x->flags | MSG_DONTWAIT;
+    int flags = (x->flags & ~MSG_CMSG_COMPAT) | MSG_DONTWAIT;
     if (x->socket) flags &= ~MSG_TRUNC;
     if (x->socket) flags &= ~MSG_WAITALL; /* It consumes the pending error of a Unix socket, but not that of TCP. */
     if (x->writing) return or_error(send(x->fd, data, size, flags));
@@ -237,18 +242,6 @@ static long on_descriptor(Thread *t, Transfer *x, char *data, size_t size) {
     return on_other(x, data, size);
 }
 
-/* Names, credentials and descriptors on Unix and netlink sockets must pass through the thread itself. */
-static long in_thread(Thread *t, const Transfer *x) {
-    u64 *args = t->call.args;
-    long number = t->call.number, result;
-    if (number == SYS_sendmmsg || number == SYS_recvmmsg) unsupported(t, "a Unix socket");
-    if (x->writing && x->name) TRY(check_unix_address(t, x->name, x->name_size));
-    if (number == SYS_sendmsg || number == SYS_recvmsg)
-        result = native_as(t, number, args[0], args[1], args[2] | MSG_DONTWAIT, 0);
-    else result = native_as(t, number, args[0], args[1], args[2], args[3] | MSG_DONTWAIT);
-    return result == -EAGAIN && may_block(x) ? wait_on_socket(t, x->fd, x->writing) : result;
-}
-
 static bool discards(const Transfer *x) {
     return x->flags & MSG_TRUNC && x->socket && x->socket->type == SOCK_STREAM;
 }
@@ -263,13 +256,19 @@ static void note_transfer(const Thread *t, const Transfer *x) {
     if (x->writing) note_traffic(x->socket->node);
 }
 
+static bool is_stream(const Transfer *x) {
+    int type = 0;
+    getsockopt(x->fd, SOL_SOCKET, SO_TYPE, &type, &(socklen_t){sizeof type});
+    return type == SOCK_STREAM;
+}
+
 static long attempt(Thread *t, Transfer *x) {
     bool is_file = S_ISREG(x->status.st_mode);
     size_t left = total_size(x), size = is_file ? left : MIN(left, STREAM_BYTES_MAX);
     char *data = buffer_for(size);
     if (x->writing && !move_bytes(t, x, data, size)) return -EFAULT;
     long done = on_descriptor(t, x, data, size);
-    if (done == -EPIPE && !(x->flags & MSG_NOSIGNAL))
+    if (done == -EPIPE && !(x->flags & MSG_NOSIGNAL) && (!S_ISSOCK(x->status.st_mode) || is_stream(x)))
         send_signal(t->process, t->tid, &(siginfo_t){.si_signo = SIGPIPE, .si_code = SI_QUEUE});
     if (done < 0) return done;
     if (!is_file) note_transfer(t, x);
@@ -280,25 +279,50 @@ static long attempt(Thread *t, Transfer *x) {
     return done;
 }
 
-static bool is_stream(const Transfer *x) {
-    int type = 0;
-    getsockopt(x->fd, SOL_SOCKET, SO_TYPE, &type, &(socklen_t){sizeof type});
-    return type == SOCK_STREAM;
+static bool wants_all(const Transfer *x) {
+    return x->writing || (x->flags & MSG_WAITALL && !(x->flags & MSG_PEEK) && is_stream(x));
+}
+
+/* Polling cannot wait for more data while some is there. */
+static bool is_short_peek(const Transfer *x, long done, size_t size) {
+    if (!x->socket || x->socket->type != SOCK_STREAM || tcp_state(x->socket) != TCP_ESTABLISHED) return false;
+    return x->flags & MSG_WAITALL && x->flags & MSG_PEEK && done > 0 && (size_t)done < size && may_block(x);
 }
 
 static long transfer_on(Thread *t, Transfer *x) {
     size_t size = total_size(x);
     skip(x, t->call.transferred);
     long done = attempt(t, x);
-    bool wants_all = x->writing || (x->flags & MSG_WAITALL && !(x->flags & MSG_PEEK) && is_stream(x));
+    if (!x->writing && is_short_peek(x, done, size)) refuse(t, "MSG_PEEK and MSG_WAITALL", 0);
     if (done > 0) t->call.transferred += done;
-    bool is_short = done > 0 && wants_all && t->call.transferred < size;
+    bool is_short = done > 0 && wants_all(x) && t->call.transferred < size;
     if ((done == -EAGAIN || is_short) && may_block(x)) {
         io_happened = true;
         done = wait_on_socket(t, x->fd, x->writing);
         if (done == BLOCK) return BLOCK;
     }
     return t->call.transferred ? (long)t->call.transferred : done;
+}
+
+static bool has_received_control(const Thread *t, const Transfer *x) {
+    struct msghdr message;
+    return !x->writing && x->message && peek(t, x->message, &message, sizeof message) && message.msg_controllen;
+}
+
+/* Names, credentials and descriptors on Unix and netlink sockets must pass through the thread itself. They belong to
+ * the first bytes, so the engine transfers the rest of a stream. */
+static long in_thread(Thread *t, Transfer *x) {
+    u64 *args = t->call.args;
+    int flags = x->flags | MSG_DONTWAIT;
+    long done;
+    if (x->writing && x->name) TRY(check_unix_address(t, x->name, x->name_size));
+    if (x->message) done = native_as(t, x->writing ? SYS_sendmsg : SYS_recvmsg, args[0], x->message, flags, 0);
+    else done = native_as(t, t->call.number, args[0], args[1], args[2], flags);
+    if (done == -EAGAIN && may_block(x)) return wait_on_socket(t, x->fd, x->writing);
+    if (done <= 0 || (size_t)done >= total_size(x) || !wants_all(x) || !may_block(x)) return done;
+    if (has_received_control(t, x)) return done;
+    t->call.transferred = done;
+    return transfer_on(t, x);
 }
 
 /* Return the call's result, and set `by_engine` unless the kernel has filled in the thread's structures. */
@@ -309,11 +333,13 @@ static long transfer(Thread *t, Transfer *x, bool needs_socket, bool *by_engine)
     bool is_socket = S_ISSOCK(x->status.st_mode);
     x->socket = is_socket ? find_socket(x->status.st_ino) : NULL;
     if (is_socket && !x->socket) x->reads_netlink = !x->writing && is_netlink(x->fd);
-    *by_engine = x->socket || x->reads_netlink || !(x->name || x->control.size);
+    *by_engine = x->socket || x->reads_netlink || !(x->name || x->control.size) || t->call.transferred;
     long result;
     if (needs_socket && !is_socket) result = -ENOTSOCK;
     else if (x->status.st_dev == proc_device) result = native(t); /* The kernel checks who writes these files. */
     else result = *by_engine ? transfer_on(t, x) : in_thread(t, x);
+    if (!x->socket && t->call.transferred && x->result_flags & MSG_CTRUNC)
+        refuse(t, "MSG_WAITALL and a later control message", 0);
     release_duplicate(x->fd);
     return result;
 }
@@ -362,10 +388,12 @@ long call_send_receive(Thread *t) {
 
 static long transfer_message(Thread *t, bool writing, u64 address, int flags) {
     struct msghdr message;
+    if (flags & MSG_CMSG_COMPAT) return -EINVAL;
     if (!peek(t, address, &message, sizeof message)) return -EFAULT;
     Transfer x = {.writing = writing,
                   .number = t->call.args[0],
                   .flags = flags,
+                  .message = address,
                   .name = (u64)message.msg_name,
                   .name_size = writing ? message.msg_namelen : address + offsetof(struct msghdr, msg_namelen),
                   .control = {.address = (u64)message.msg_control, .size = message.msg_controllen}};
@@ -374,6 +402,7 @@ static long transfer_message(Thread *t, bool writing, u64 address, int flags) {
     TRY(peek_parts(t, &x, (u64)message.msg_iov, message.msg_iovlen));
     long result = transfer(t, &x, true, &by_engine);
     if (result >= 0 && by_engine && !writing) {
+        x.result_flags |= flags & MSG_CMSG_CLOEXEC;
         poke(t, address + offsetof(struct msghdr, msg_controllen), &x.control.used, sizeof x.control.used);
         poke(t, address + offsetof(struct msghdr, msg_flags), &x.result_flags, sizeof x.result_flags);
     }
@@ -385,24 +414,60 @@ long call_message(Thread *t) {
     return transfer_message(t, t->call.number == SYS_sendmsg, t->call.args[1], t->call.args[2]);
 }
 
-/* sendmmsg and recvmmsg. Only the first message waits, as with MSG_WAITFORONE. */
-long call_messages(Thread *t) {
-    u64 *args = t->call.args;
-    unsigned count = MIN((unsigned)args[2], IOV_MAX);
-    int flags = args[3] & ~MSG_WAITFORONE;
-    int fd = borrow(t, args[0]);
-    const Socket *socket = socket_of(fd);
+static u64 current_message(const Call *call) {
+    return call->args[1] + call->messages * sizeof(struct mmsghdr);
+}
+
+static long give_length(const Thread *t, unsigned length) {
+    return give(t, current_message(&t->call) + offsetof(struct mmsghdr, msg_len), &length, sizeof length);
+}
+
+/* Return the result of a sendmmsg or recvmmsg that a signal interrupts, or 0 if it has transferred nothing. */
+long count_messages(const Thread *t) {
+    return t->call.messages + (t->call.transferred && !give_length(t, t->call.transferred));
+}
+
+/* An error after the first message is left to the next call. */
+static void defer_error(const Thread *t, int error) {
+    int fd = borrow(t, t->call.args[0]);
+    Socket *socket = socket_of(fd);
     close(fd);
-    if (!socket || socket->type != SOCK_DGRAM) count = MIN(count, 1); /* A short write must be the last. */
-    for (unsigned done = 0; done < count; done++) {
-        u64 message = args[1] + done * sizeof(struct mmsghdr);
-        long size = transfer_message(t, t->call.number == SYS_sendmmsg, message, flags);
-        if (size < 0) return done ? done : size;
-        TRY(give(t, message + offsetof(struct mmsghdr, msg_len), &(unsigned){size}, sizeof(unsigned)));
-        t->call.transferred = 0;
-        flags |= MSG_DONTWAIT;
+    if (socket && error != EAGAIN) socket->error = error;
+}
+
+static size_t size_of_message(const Thread *t, u64 address) {
+    struct msghdr message;
+    Transfer x;
+    if (!peek(t, address, &message, sizeof message) || peek_parts(t, &x, (u64)message.msg_iov, message.msg_iovlen))
+        return 0;
+    return total_size(&x);
+}
+
+/* sendmmsg and recvmmsg. As in Linux, each message waits by itself, and the timeout is checked only after one. */
+long call_messages(Thread *t) {
+    Call *call = &t->call;
+    bool writing = call->number == SYS_sendmmsg;
+    u64 timeout_address = writing ? 0 : call->args[4], timeout;
+    TRY(peek_time(t, timeout_address, 1, &timeout));
+    u64 duration = virtual_duration(t->process->node, timeout),
+        end = duration == NEVER ? NEVER : call->began + duration;
+    unsigned count = writing ? MIN((unsigned)call->args[2], IOV_MAX) : (unsigned)call->args[2];
+    while (call->messages < count) {
+        int flags = call->args[3];
+        if (!writing && call->messages && flags & MSG_WAITFORONE) flags |= MSG_DONTWAIT;
+        u64 message = current_message(call);
+        long size = transfer_message(t, writing, message, writing ? flags : flags & ~MSG_WAITFORONE);
+        if (size == BLOCK || (size < 0 && !call->messages)) return size;
+        if (size < 0 && !writing) defer_error(t, -size);
+        if (size < 0) break;
+        TRY(give_length(t, size));
+        call->messages++;
+        call->transferred = 0;
+        call->retrying = false; /* The socket's own timeout starts again. */
+        if (end <= NOW + MESSAGE_NS || (writing && (size_t)size < size_of_message(t, message))) break;
     }
-    return count;
+    if (call->messages && end != NEVER) TRY(give_time(t, timeout_address, time_left(end - MIN(end, MESSAGE_NS)), 1));
+    return call->messages;
 }
 
 static long send_from(Thread *t, Transfer *x, int source, u64 count) {
