@@ -23,8 +23,9 @@ $(STAMP): pyproject.toml requirements.lock
 
 install: $(STAMP) ### make .venv and install seatrial in it
 
-demo: $(STAMP)   ## a sound 3-node cluster passes; then the README's search finds a bug, and its fix is verified
+demo: $(STAMP)   ## a sound 3-node cluster passes; then a flaky test and a search each show a bug, and its fix is verified
 	$(BIN)/seatrial run --system builtin --workload log,kv --faults partition,kill,pause --duration 30s --seed 7
+	$(BIN)/python scripts/readme_story.py stress
 	$(BIN)/python scripts/readme_story.py
 
 lint: $(STAMP)   ## ruff, clang-format, mypy --strict and the rules for the structure of the source

@@ -44,6 +44,7 @@ nav:
       - start/ci.md
       - start/troubleshooting.md
   - How to:
+      - guides/stress.md
       - guides/connect-a-client.md
       - guides/write-a-driver.md
       - guides/operations.md
@@ -74,6 +75,7 @@ nav:
       - reference/anomalies.md
       - reference/output.md
       - reference/checklist.md
+      - reference/stress-result.md
       - reference/signatures.md
       - reference/faults.md
       - reference/episodes.md

@@ -1,4 +1,4 @@
-"""Run the commands of the README or of the tutorial, which find, fix and verify a bug, in an empty directory.
+"""Run the commands of a page that finds, fixes and verifies a bug, such as the README, in an empty directory.
 
 The exit status is 0 if each command ended as its page says and the finding is explained, or if this host cannot run
 them. With --write, each `text` block is replaced by the output of the command before it, and the report's picture is
@@ -23,6 +23,7 @@ from seatrial.harness.search.record.result import SearchResult
 
 ROOT = Path(__file__).resolve().parents[1]
 STORIES = {"README": [ROOT / "README.md"], "tutorial": [ROOT / "docs/start/tutorial.md"]}
+STORIES["stress"] = [ROOT / "docs/guides/stress.md"]
 PICTURE = ROOT / "docs/report.png"
 PLACE = ROOT / "runs/demo"
 BLOCK = re.compile(
@@ -98,19 +99,21 @@ def main() -> None:
     if reason := EXACT.unavailable():
         if arguments.write:
             sys.exit(f"the pages show the output under --env exact, which is not available: {reason}")
-        if arguments.story == "tutorial" or LOCAL.unavailable() or not shutil.which("cc"):
+        if arguments.story != "README" or LOCAL.unavailable() or not shutil.which("cc"):
             print(f"This host cannot run the commands of the {arguments.story}: {reason}")
             return
         print("This host lacks --env exact, so the nodes run in real time. That takes a few minutes.")
+    is_search = arguments.story != "stress"
     shutil.rmtree(PLACE, ignore_errors=True)
     PLACE.mkdir(parents=True)
-    print(f"\nThe commands of the {arguments.story}, in {PLACE}:")
+    print(f"\nThe commands of the story {arguments.story!r}, in {PLACE}:")
     texts = follow(STORIES[arguments.story])
-    if not reason:
+    if is_search and not reason:
         require_explanation(PLACE / "found")
     if arguments.write:
         for page, text in texts.items():
             page.write_text(text)
+    if arguments.write and is_search:
         take_picture(PLACE / "found")
 
 

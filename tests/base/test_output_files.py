@@ -38,6 +38,7 @@ OUTPUT_FILES = [
         "<testsuite",
         ["explore --system planted_store.py:Store --faults kill --operations 3 --jobs 1"],
     ),
+    ("stress --junit", "<testsuite", ["stress --runs 1 -- true"]),
     ("up --record", "seatrial-recording", ["up --system orders.toml --control 127.0.0.1:0 -- python3 smoke.py"]),
     ("run --lcov", "FNDA:", [f"run {EXACT} --faults none --duration 1s"]),
     ("search --lcov", "FNDA:", [f"search {EXACT} {SEARCH}"]),

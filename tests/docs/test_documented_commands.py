@@ -35,9 +35,9 @@ from seatrial.harness.drivers.compose.project import parser
 from seatrial.harness.environments.registry import ENVIRONMENTS
 
 ROOT = Path(__file__).resolve().parents[2]
-# scripts/readme_story.py runs the commands of the README and of the tutorial.
-TUTORIAL = {ROOT / "docs/start/tutorial.md"}
-PAGES = sorted({*(ROOT / "docs").rglob("*.md"), *(ROOT / "src").rglob("*.md")} - TUTORIAL)
+# scripts/readme_story.py runs the commands of the README, the tutorial and the guide to `stress`.
+STORIES = {ROOT / "docs/start/tutorial.md", ROOT / "docs/guides/stress.md"}
+PAGES = sorted({*(ROOT / "docs").rglob("*.md"), *(ROOT / "src").rglob("*.md")} - STORIES)
 LATEST_RELEASE = "9601cd7e"
 COMMAND_S_MAX = 1200  # It ends a hang. The longest search needs over 400 CPU seconds, and shares its cores.
 Page = Path | zipfile.Path

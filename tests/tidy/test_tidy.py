@@ -32,7 +32,7 @@ MAY_IMPORT = {
     "http_guard": "inputs.addresses",
     "inputs": "text",
     "__main__": "cli.launcher",
-    "cli": "scenario applications simtest harness checkers engine sim server",
+    "cli": "stress scenario applications simtest harness checkers engine sim server",
     "cli.launcher": "cli.parser server harness.proxy",
     "cli.zoo": "harness.environments.local harness.drivers.packages harness.drivers harness.trial "
     "harness.output.report",
@@ -42,6 +42,7 @@ MAY_IMPORT = {
     "scenario": "applications harness checkers sim",
     "applications": "harness checkers",
     "simtest": "harness checkers sim server",
+    "stress": "engine",
     "checkers": "",
     "engine": "",
     "sim": "",
@@ -383,7 +384,9 @@ def test_modules_and_functions_stay_small() -> None:
                 if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
                     # The signature of a command declares its options, so only its body counts.
                     first = (
-                        node.body[0].lineno if name_of(path) in ("cli.parser", "cli.options.server") else node.lineno
+                        node.body[0].lineno
+                        if name_of(path) in ("cli.parser", "cli.options.server", "cli.options.stress")
+                        else node.lineno
                     )
                     length = (node.end_lineno or first) - first + 1
                     if length > FUNCTION_LINES_MAX:

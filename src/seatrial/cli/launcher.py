@@ -13,7 +13,7 @@ from typing import NoReturn
 
 from seatrial.exit_status import interrupt, leave_threads_behind, print_error, run_command, without_linux
 
-LINUX_ONLY = ("run", "explore", "sim", "up")
+LINUX_ONLY = ("run", "stress", "explore", "sim", "up")
 
 
 def main() -> NoReturn:

@@ -20,16 +20,18 @@ from seatrial.cli.options.info import catalogue, docs, examples, schema
 from seatrial.cli.options.records import AllowBundle, AllowCode, Verbose, check, debug, report, view
 from seatrial.cli.options.search import merge, search
 from seatrial.cli.options.server import members, serve, sim
+from seatrial.cli.options.stress import stress
 from seatrial.cli.options.verify import verify
 from seatrial.exit_status import USAGE_ERROR, error_object, explain, print_error, run_command
 from seatrial.harness.trial.settings.table import BadTrial, key_and_value, parse_duration, parse_options, words
 from seatrial.inputs.argparse_errors import print_repetition
 from seatrial.inputs.click_commands import Argument, Json, Option, SystemBinary, UpgradeFrom, command_of
 from seatrial.inputs.system_names import BUILTIN, shown_name, system_name
+from seatrial.stress.directories import is_of_stress
 
 # The headings of `seatrial --help`.
 COMMAND_SECTIONS = {
-    "Find bugs": "doctor run search merge debug verify explore check",
+    "Find bugs": "doctor run search stress merge debug verify explore check",
     "Tools": "up proxy view report list zoo docs examples schema",
     "The built-in server": "serve members sim",
 }
@@ -101,7 +103,7 @@ def command_line() -> click.Group:
     # The launcher handles `serve` and `proxy` before this module is imported, so they are here only for `--help`.
     plain = (doctor, merge, debug, verify, explore, check, up, proxy, view, report, zoo, docs, examples, schema)
     command = partial(command_of, rejection=BadTrial)
-    commands = [command(function) for function in (*plain, serve, members, sim)]
+    commands = [command(function) for function in (*plain, stress, serve, members, sim)]
     commands += [
         command(run, sections=RUN_SECTIONS),
         command(search, sections=SEARCH_SECTIONS),
@@ -258,6 +260,12 @@ def run(
         seatrial run --system etcd --workload kv --faults partition,kill
         seatrial run --env sim --faults all --repeat 20
     """
+    if trial_file is not None and is_of_stress(trial_file):
+        options = dict(locals())
+        from seatrial.cli.stress_findings import reject_options, replay_command
+
+        reject_options(options, allowed="trial_file allow_code json verbose")
+        return replay_command(trial_file, allow_code=allow_code, json=json, verbose=verbose)
     changes = parse_options(locals())
     from seatrial.cli.run_command import read_plan
     from seatrial.harness.trial.runners.exact.stored import read_trial

@@ -7,6 +7,7 @@ from typing import Annotated
 
 from seatrial.harness.trial.settings.table import BadTrial, parse_duration
 from seatrial.inputs.click_commands import Argument, Json, Option
+from seatrial.stress.directories import is_of_stress
 
 AllowCode = Annotated[
     bool,
@@ -45,14 +46,17 @@ def view(
 
 
 def debug(
-    run_directory: Annotated[Path, Argument(help="The directory of a search, or of a run with --env exact.")],
+    run_directory: Annotated[
+        Path, Argument(help="The directory of a search, of a run with --env exact, or of a failure of stress.")
+    ],
     gdb_arguments: Annotated[list[str] | None, Argument(help="Arguments for gdb, after --.")] = None,
     *,
     node: Annotated[
         int | None, Option(help="The node to debug. Default: the one that went wrong, or else node 1.")
     ] = None,
     at: Annotated[
-        str | None, Option(help="A time such as 4.2s, or an operation's number. Default: where it went wrong.")
+        str | None,
+        Option(help="A time such as 4.2s, or the number of an operation or a hold. Default: where it went wrong."),
     ] = None,
     process: Annotated[str | None, Option(help="The node's process: its ID, or a part of its command.")] = None,
     core: Annotated[bool, Option("--core", help="Write core files instead of starting gdb.")] = False,
@@ -69,6 +73,13 @@ def debug(
     \b
         seatrial debug runs/my-run --node 2 --at 4.2s
     """
+    if is_of_stress(run_directory):
+        from seatrial.cli import stress_findings
+
+        stress_findings.reject_options(
+            {"node": node, "process": process, "core": core, "messages": messages, "out": out}
+        )
+        return stress_findings.debug_command(run_directory, at, gdb_arguments or (), allow_code=allow_code)
     from seatrial.cli.debug_command import DebugOptions, debug_command
 
     options = DebugOptions(

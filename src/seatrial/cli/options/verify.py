@@ -7,10 +7,11 @@ from typing import Annotated
 
 from seatrial.harness.trial.settings.table import key_and_value, parse_duration
 from seatrial.inputs.click_commands import Argument, Json, Option, SystemBinary
+from seatrial.stress.directories import is_of_stress
 
 
 def verify(
-    directory: Annotated[Path, Argument(help="The directory of a search, or of a run that failed.")],
+    directory: Annotated[Path, Argument(help="The directory of a search, of stress, or of a run that failed.")],
     *,
     anomaly: Annotated[str | None, Option(help="Verify only the findings with this anomaly.")] = None,
     system_version: Annotated[str | None, Option(help="Test this version of the system instead.")] = None,
@@ -35,6 +36,12 @@ def verify(
     \b
         seatrial verify found
     """
+    if is_of_stress(directory):
+        from seatrial.cli import stress_findings
+
+        given = {"anomaly": anomaly, "system_version": system_version, "system_binary": system_binary, "option": option}
+        stress_findings.reject_options(given)
+        return stress_findings.verify_command(directory, budget_s=parse_duration(budget), jobs=jobs, out=out, json=json)
     from seatrial.cli.verify_command import verify_command
 
     changes: dict[str, object] = {"options": dict(map(key_and_value, option or ()))}

@@ -1,0 +1,179 @@
+"""The command `seatrial stress`."""
+
+from __future__ import annotations
+
+import os
+import re
+import secrets
+import signal
+import sys
+import tempfile
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass, replace
+from datetime import datetime
+from pathlib import Path
+from typing import Any, Final
+
+import msgspec
+
+from seatrial.engine.availability import unavailable
+from seatrial.errors import CannotRunHere
+from seatrial.exit_status import EXIT_STATUS, INTERRUPTED, error_object, explain, print_error
+from seatrial.harness.trial.settings.output_directory import new_output
+from seatrial.harness.trial.settings.table import BadTrial
+from seatrial.output_files import obstacle_to_output, write_output
+from seatrial.stress.present.junit import format_junit
+from seatrial.stress.present.progress import Progress
+from seatrial.stress.present.runner_output import print_for_tool, status_for_tool
+from seatrial.stress.present.screen import format_summary
+from seatrial.stress.result import StressResult
+from seatrial.stress.runs import list_natively, run_for_coverage
+from seatrial.stress.session import Session, Settings
+from seatrial.stress.storing import Recipe, Store
+from seatrial.stress.suites import discovery, go_tests
+from seatrial.stress.suites.model import CannotStress, Invocation
+from seatrial.stress.tracks import Track
+from seatrial.text.surrogates import encode_json
+from seatrial.text.terminal import printable, without_colors
+from seatrial.text.wording import plural
+
+SEEDS: Final = 1_000_000
+GO_GRACE_S: Final = 40  # Go kills its runner one minute after -timeout.
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Outputs:
+    """Where the result goes. `runner` says that a test tool reads the standard output."""
+
+    out: Path | None
+    junit: Path | None
+    json: bool
+    verbose: bool
+    runner: bool
+
+
+def settings_with(seed: int | None, jobs: int | None, **others: Any) -> Settings:
+    seed = secrets.randbelow(SEEDS) if seed is None else seed
+    return Settings(seed=seed, jobs=jobs or len(os.sched_getaffinity(0)), **others)
+
+
+def stress_command(arguments: Sequence[str], settings: Settings, outputs: Outputs) -> int:
+    """Run the tests, print the result and return the exit status. Raises BadTrial."""
+    environment = discovery.inherited_environment()
+    command = Invocation(arguments=tuple(arguments), directory=str(Path.cwd()), environment=environment)
+    outputs = replace(outputs, runner=outputs.runner or discovery.is_for_a_test_tool(command))
+    if outputs.runner and discovery.only_lists(command):
+        return _become(command)
+    if outputs.junit is not None and (obstacle := obstacle_to_output(outputs.junit)):
+        raise BadTrial(f"--junit {outputs.junit}: {obstacle}")
+    if go_tests.is_started_by_go(arguments) and (timeout_s := go_tests.timeout_of(command)):
+        settings = replace(settings, time_limit_s=min(settings.time_limit_s, timeout_s + GO_GRACE_S))
+    with ExitStack() as stack:
+        # A tool starts its runner for many programs, so each of them gets its own directory below --out.
+        root = stack.enter_context(new_output(outputs.out, Path())) if outputs.out and not outputs.runner else None
+        scratch = stack.enter_context(scratch_directory())
+        store = store_for(discovery.rebuilding(command), settings, scratch)
+        settings = replace(settings, keeps_output=outputs.runner)
+        result, tracks = _stress(command, settings, store, scratch, Progress(None if outputs.runner else sys.stderr))
+        if root or result.findings:
+            root = root or stack.enter_context(new_output(None, default_directory(command, outputs.out)))
+            result = store.publish(result, root.absolute() if outputs.runner else root)
+    return _print(command, result, tracks, outputs)
+
+
+def _become(command: Invocation) -> int:
+    """Let a program answer the tool's request for its list of tests."""
+    signal.signal(signal.SIGPIPE, signal.SIG_DFL)
+    try:
+        os.execvpe(command.arguments[0], command.arguments, command.environment)
+    except OSError as error:
+        return print_error(f"cannot start {command.arguments[0]}: {error.strerror}")
+
+
+@contextmanager
+def scratch_directory() -> Iterator[Path]:
+    with tempfile.TemporaryDirectory(prefix="seatrial-stress-") as name:
+        yield Path(name).resolve()
+
+
+def store_for(command: Invocation, settings: Settings, scratch: Path) -> Store:
+    recipe = Recipe(
+        arguments=command.arguments,
+        directory=command.directory,
+        together=settings.together,
+        slow=settings.slow,
+        rules=settings.rules,
+    )
+    return Store(scratch, recipe, command.environment)
+
+
+def default_directory(command: Invocation, parent: Path | None = None) -> Path:
+    program = re.sub(r"[^\w.-]+", "-", Path(command.arguments[0]).name)[:100]
+    return parent / program if parent else Path("runs", f"{datetime.now():%Y%m%d-%H%M%S}-stress-{program}")
+
+
+def _stress(
+    command: Invocation, settings: Settings, store: Store, scratch: Path, progress: Progress
+) -> tuple[StressResult, Sequence[Track]]:
+    if discovery.kind_of(command) in (discovery.Kind.GO_TEST, discovery.Kind.CARGO_TEST):
+        progress.note("building the tests")
+    try:
+        require_engine()
+        suite = discovery.suite_of(
+            command, scratch, together=settings.together, list_with=list_natively, cover=run_for_coverage
+        )
+    except (CannotStress, CannotRunHere, KeyboardInterrupt) as error:
+        output = error.output if isinstance(error, CannotStress) else ""
+        result = StressResult(
+            validity="UNKNOWN",
+            reason=str(error) or INTERRUPTED,
+            ended_early=True,
+            command=command.arguments,
+            seed=settings.seed,
+            build_output=output,
+        )
+        return result, ()
+    what = plural(len(suite.cases), "test" if all(case.is_one_test for case in suite.cases) else "program")
+    progress.note(f"running {what} with --seed {settings.seed} on {plural(settings.jobs, 'worker')}")
+    session = Session(suite, settings, store, progress)
+    result = session.run(command.arguments)
+    progress.note("")
+    return result, session.tracks
+
+
+def require_engine() -> None:
+    """Compile the engine if necessary, which is not part of any time limit. Raises CannotRunHere."""
+    if reason := unavailable():
+        raise CannotRunHere(f"`stress` needs Seatrial's engine: {reason}")
+
+
+def print_build_output(output: str) -> None:
+    if output:
+        print(printable(without_colors(output)).rstrip(), file=sys.stderr, flush=True)
+
+
+def print_json(value: object, reason: str = "") -> None:
+    """Print a result. If `reason` says why the command could not run to its end, add the keys of an error."""
+    data = (error_object(reason) if reason else {}) | msgspec.to_builtins(value)
+    print(encode_json(data).decode())
+
+
+def _print(command: Invocation, result: StressResult, tracks: Sequence[Track], outputs: Outputs) -> int:
+    print_build_output(result.build_output)
+    status = status_for_tool(result, tracks) if outputs.runner else EXIT_STATUS[result.validity]
+    if outputs.json:
+        print_json(result, result.reason if result.ended_early else "")
+    elif not outputs.runner:
+        print(format_summary(result, verbose=outputs.verbose))
+    else:
+        print_for_tool(command, result, tracks, status)
+        if status or result.validity == "VALID":
+            print(format_summary(result, verbose=outputs.verbose), file=sys.stderr)
+    if outputs.junit is not None:
+        try:
+            write_output(outputs.junit, format_junit(result))
+        except OSError as error:
+            unknown = print_error(explain(error))
+            return status or unknown
+    return status

@@ -1,0 +1,180 @@
+"""`seatrial run`, `debug` and `verify` for the failures that `seatrial stress` has stored."""
+
+from __future__ import annotations
+
+import sys
+import time
+from collections.abc import Mapping, Sequence
+from contextlib import ExitStack
+from dataclasses import replace
+from pathlib import Path
+from typing import Final
+
+from msgspec import structs
+
+from seatrial.cli import stress_command as commands
+from seatrial.engine.command import Ending
+from seatrial.engine.inspector import CannotInspect
+from seatrial.engine.stored import Stored
+from seatrial.errors import CannotRunHere
+from seatrial.exit_status import EXIT_STATUS, INTERRUPTED, print_error
+from seatrial.harness.trial.settings.output_directory import new_output
+from seatrial.harness.trial.settings.table import BadTrial
+from seatrial.stress.directories import failures_in
+from seatrial.stress.present.progress import Progress
+from seatrial.stress.present.screen import paragraphs_of
+from seatrial.stress.present.wording import command_for, describe_hold
+from seatrial.stress.result import Validity
+from seatrial.stress.runs import Reader
+from seatrial.stress.session import Settings
+from seatrial.stress.storing import StoredFailure
+from seatrial.stress.suites.discovery import inherited_environment
+from seatrial.stress.suites.model import CannotStress
+from seatrial.stress.verifying import Answer, Verification, verify
+from seatrial.text.ending import GAP, Step, next_steps, row
+from seatrial.text.screen import Paragraph, as_text
+from seatrial.text.terminal import printable, printable_line, without_colors
+from seatrial.text.wording import plural
+
+VALIDITIES: Final = {Answer.STILL_FAILS: "INVALID", Answer.CANNOT_TELL: "UNKNOWN", Answer.FIXED: "VALID"}
+
+
+def reject_options(options: Mapping[str, object], allowed: str = "") -> None:
+    """Raise BadTrial if one of a command's options has a value, other than those named in `allowed`."""
+    for name, value in options.items():
+        if name not in allowed.split() and value is not None and value is not False:
+            raise BadTrial(f"--{name.replace('_', '-')} does not apply to a failure of `seatrial stress`; omit it")
+
+
+def _failures_in(path: Path) -> list[StoredFailure]:
+    try:
+        failures = [StoredFailure.open(directory) for directory in failures_in(path)]
+    except ValueError as error:
+        raise BadTrial(str(error)) from error
+    if not failures:
+        raise BadTrial(f"{path} holds no stored failure")
+    return failures
+
+
+def _open_one(path: Path, *, allow_code: bool) -> tuple[StoredFailure, Stored]:
+    failure, *others = _failures_in(path)
+    if others:
+        raise BadTrial(f"{path} holds {len(others) + 1} failures; give one of them, such as {failure.directory}")
+    try:
+        stored = Stored.open(failure.directory)
+    except ValueError as error:
+        raise BadTrial(str(error)) from error
+    if not allow_code and not stored.is_own:
+        raise BadTrial(
+            f"{failure.directory} was not stored by you on this host, and a replay executes the programs in it: "
+            "pass --allow-code if you trust it"
+        )
+    return failure, stored
+
+
+def replay_command(path: Path, *, allow_code: bool, json: bool, verbose: bool) -> int:
+    """Replay a failure with its stored program, and return the exit status. Raises BadTrial."""
+    failure, stored = _open_one(path, allow_code=allow_code)
+    try:
+        outcome = stored.replay()
+    except (CannotRunHere, ValueError) as error:
+        return print_error(str(error))
+    reader = Reader(stored.command, failure.recipe.rules.fail_on, is_one_test=failure.recipe.is_one_test)
+    is_exact, has_failed = stored.is_exact(outcome), bool(reader.read(outcome).failures)
+    validity: Validity = "INVALID" if is_exact and has_failed else "UNKNOWN"
+    summary = f"replayed exactly, with digest {outcome.digest}"
+    if validity == "UNKNOWN":
+        how = outcome.limit if outcome.ending is Ending.LIMIT else "it failed too" if has_failed else "it passed"
+        summary = f"the replay differs from the stored run; {how}"
+        summary += "" if stored.has_environment else "; the stored environment is missing"
+    output = outcome.output.decode(errors="replace")
+    if json:
+        reason = summary if validity == "UNKNOWN" else ""
+        replayed = {"validity": validity, "reason": reason, "is_exact": is_exact, "digest": outcome.digest}
+        commands.print_json(replayed | {"finding": failure.finding, "output": output})
+        return EXIT_STATUS[validity]
+    print(printable(without_colors(output).replace("\x16", "")).rstrip(), end="\n\n" if output else "")
+    steps = [Step(command_for("debug", failure.finding), "open it in gdb")]
+    steps += [Step(command_for("verify", failure.finding), "check a fix")]
+    story = paragraphs_of(failure.finding, failure.finding.test, verbose=verbose)
+    print(as_text([*story, GAP, *next_steps(steps), row(validity, summary)]))
+    return EXIT_STATUS[validity]
+
+
+def debug_command(path: Path, at: str | None, gdb_arguments: Sequence[str], *, allow_code: bool) -> int:
+    """Open a failure in gdb, at the hold whose number is `at`. Return the exit status. Raises BadTrial."""
+    failure, stored = _open_one(path, allow_code=allow_code)
+    holds = failure.finding.holds
+    if at is not None and at not in map(str, range(1, len(holds) + 1)):
+        raise BadTrial(f"--at {at}: give the number of a hold; this failure has {plural(len(holds), 'hold')}")
+    number = int(at or 1)
+    if holds:
+        others = f" (hold {number} of {len(holds)}; --at selects another)" if len(holds) > 1 else ""
+        print(printable_line(f"replaying until a thread waits {describe_hold(holds[number - 1])}{others}"), flush=True)
+    try:
+        stored.debug(hold=number - 1, gdb_arguments=gdb_arguments)
+    except (CannotInspect, CannotRunHere, ValueError) as error:
+        return print_error(str(error))
+    return 0
+
+
+def verify_command(path: Path, *, budget_s: float, jobs: int | None, out: Path | None, json: bool) -> int:
+    """Rebuild and run the test of each failure in a directory, and return the exit status. Raises BadTrial."""
+    failures, end_s = _failures_in(path), time.monotonic() + budget_s
+    verifications: list[Verification] = []
+    problem = ""
+    with ExitStack() as stack:
+        root = stack.enter_context(new_output(out, Path())) if out else None
+        for place, failure in enumerate(failures):
+            limit_s = (end_s - time.monotonic()) / (len(failures) - place)
+            settings = commands.settings_with(None, jobs, time_limit_s=limit_s)
+            verification = Verification(title=failure.finding.test, answer=Answer.CANNOT_TELL, evidence=problem)
+            if not problem:
+                parent = root if len(failures) == 1 or root is None else root / failure.directory.name
+                verification, problem = _verify_one(failure, settings, parent)
+            verifications.append(verification)
+    answer = min((one.answer for one in verifications), key=list(Answer).index)
+    validity = "INVALID" if any(one.failures for one in verifications) else VALIDITIES[answer]
+    if json:
+        commands.print_json({"validity": validity, "answer": answer, "findings": verifications}, problem)
+    else:
+        print(as_text(_verification_rows(answer, verifications)))
+    return EXIT_STATUS[validity]
+
+
+def _verify_one(failure: StoredFailure, settings: Settings, root: Path | None) -> tuple[Verification, str]:
+    """Return the answer, and the problem that prevents any further one."""
+    recipe = failure.recipe
+    settings = replace(settings, together=recipe.together, slow=recipe.slow, rules=recipe.rules)
+    try:
+        commands.require_engine()
+        command = failure.rebuilding(inherited_environment())
+        with commands.scratch_directory() as scratch, ExitStack() as stack:
+            store = commands.store_for(command, settings, scratch)
+            verification, result = verify(failure, command, settings, store, scratch, Progress(sys.stderr))
+            if result and result.findings:
+                root = root or stack.enter_context(new_output(None, commands.default_directory(command)))
+                root.mkdir(exist_ok=True)
+                verification = structs.replace(verification, failures=store.publish(result, root).findings)
+    except ValueError as error:
+        raise BadTrial(str(error)) from error
+    except (CannotStress, CannotRunHere, KeyboardInterrupt) as error:
+        commands.print_build_output(error.output if isinstance(error, CannotStress) else "")
+        problem = str(error) or INTERRUPTED
+        return Verification(title=failure.finding.test, answer=Answer.CANNOT_TELL, evidence=problem), problem
+    return verification, result.reason if result and result.ended_early else ""
+
+
+def _verification_rows(answer: Answer, verifications: Sequence[Verification]) -> list[Paragraph]:
+    parts = []
+    for one in verifications:
+        parts += [row(one.answer, one.title), row("", one.evidence)]
+        parts += [part for failure in one.failures for part in paragraphs_of(failure, failure.test, verbose=False)]
+    parts += [GAP, *(row("tested", text) for text in dict.fromkeys(one.tested for one in verifications) if text)]
+    steps = [Step(command_for("run", failure), "replay it") for one in verifications for failure in one.failures]
+    fixed = sum(one.answer is Answer.FIXED for one in verifications)
+    return [
+        *parts,
+        *next_steps(steps),
+        row(answer.upper(), f"{fixed} of {plural(len(verifications), 'failure')} fixed"),
+    ]

@@ -1,0 +1,1 @@
+"""Presents a `StressResult`, and the progress towards it."""

@@ -1,0 +1,68 @@
+"""Formats a `StressResult` as JUnit XML, with a test case for each test."""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+from xml.etree import ElementTree
+
+from seatrial.stress.present.wording import (
+    command_for,
+    describe_comparison,
+    describe_need,
+    describe_rate,
+    describe_stuck,
+)
+from seatrial.stress.result import CaseResult, Finding, State, StressResult
+from seatrial.text.wording import plural
+
+NOT_IN_XML: Final = re.compile("[^\t\n\r\x20-\ud7ff\ue000-\ufffd\U00010000-\U0010ffff]")
+
+
+def format_junit(result: StressResult) -> bytes:
+    """Return the file's content. A failing test is a failure, and an unknown one an error."""
+    suite = ElementTree.Element("testsuite", name="seatrial stress", time=f"{result.wall_s:.3f}")
+    for case in result.cases:
+        findings = [finding for finding in result.findings if finding.number in case.findings]
+        for finding in findings:
+            element = _add_case(suite, finding.test, case.group, case.wall_s / len(findings))
+            _add(element, "failure", finding.message, _details_of(finding))
+            ElementTree.SubElement(element, "system-out").text = _text(finding.output)
+        if not findings:
+            _add_outcome(_add_case(suite, case.name, case.group, case.wall_s), case)
+    if result.validity == "UNKNOWN" and suite.find("*/error") is None:
+        _add(_add_case(suite, "run", "", 0), "error", result.reason, result.build_output)
+    suite.set("tests", str(len(suite)))
+    for attribute, tag in (("failures", "failure"), ("errors", "error"), ("skipped", "skipped")):
+        suite.set(attribute, str(len(suite.findall(f"*/{tag}"))))
+    written: bytes = ElementTree.tostring(suite, encoding="utf-8", xml_declaration=True)
+    return written
+
+
+def _add_case(suite: ElementTree.Element, name: str, group: str, time_s: float) -> ElementTree.Element:
+    names = {"classname": _text(group or "seatrial"), "name": _text(name)}
+    return ElementTree.SubElement(suite, "testcase", names, time=f"{time_s:.3f}")
+
+
+def _add_outcome(element: ElementTree.Element, case: CaseResult) -> None:
+    if case.state is State.UNKNOWN:
+        _add(element, "error", case.reason)
+    elif case.state is State.SKIPPED:
+        _add(element, "skipped", "the test skipped itself")
+    else:
+        ElementTree.SubElement(element, "system-out").text = f"passed in {plural(case.schedules, 'schedule')}"
+
+
+def _add(element: ElementTree.Element, tag: str, message: str, details: str = "") -> None:
+    ElementTree.SubElement(element, tag, message=_text(message)).text = _text(details) or None
+
+
+def _details_of(finding: Finding) -> str:
+    lines = [finding.message, describe_rate(finding), describe_need(finding), describe_comparison(finding)]
+    lines = [*filter(None, lines), *map(describe_stuck, finding.stuck)]
+    replay = command_for("run", finding)
+    return "\n".join([*lines, *finding.notes, *(["", f"replay: {replay}"] if replay else [])])
+
+
+def _text(text: str) -> str:
+    return NOT_IN_XML.sub("�", text)

@@ -1,0 +1,71 @@
+"""The sentences about a finding that the screen and the JUnit file share."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Sequence
+from typing import Final
+
+from seatrial.inputs.durations import format_ms
+from seatrial.stress.result import Finding, Need, ShownHold, StuckThreads
+from seatrial.text.wording import plural
+
+HOLDS_NAMED: Final = 4
+
+
+def describe_rate(finding: Finding) -> str:
+    return f"failed in {finding.failed:,} of {plural(finding.schedules, 'schedule')}"
+
+
+def describe_need(finding: Finding) -> str:
+    """Say when the test fails."""
+    if finding.needs is Need.NOTHING:
+        return "needs no hold: it fails in every schedule that was tried"
+    if finding.needs is Need.ORDER:
+        return "needs no hold: it depends on the order in which threads run, or on random numbers"
+    if not finding.is_shrunk and len(finding.holds) > HOLDS_NAMED:
+        return f"fails with {plural(len(finding.holds), 'hold')}; the time ended before they were shrunk"
+    waits = list(dict.fromkeys(map(describe_hold, finding.holds)))
+    more = f" and at {plural(len(waits) - HOLDS_NAMED, 'more place')}" if len(waits) > HOLDS_NAMED else ""
+    who = "a thread waits" if len(finding.holds) == 1 else "threads wait"
+    when = "needs a slow machine: it fails when" if finding.needs is Need.DELAY else "fails when"
+    unsure = "" if finding.is_shrunk else "; the time ended before each hold was shown to be necessary"
+    return f"{when} {who} {_listed(waits[:HOLDS_NAMED])}{more} while the others go on{unsure}"
+
+
+def describe_comparison(finding: Finding) -> str:
+    """Say how much the holds matter under other seeds, or return "" if that was not measured."""
+    held, unheld = finding.with_holds, finding.without_holds
+    if not held.schedules:
+        return ""
+    holds = "this hold" if len(finding.holds) == 1 else "these holds"
+    seeds = plural(held.schedules, "other seed")
+    if not held.failed:
+        return f"none of {seeds} failed with {holds}, so the failure needs more than that"
+    return f"of {seeds}, {held.failed} failed with {holds} and {unheld.failed or 'none'} without"
+
+
+def describe_hold(hold: ShownHold) -> str:
+    delay = f"for {format_ms(float(f'{hold.delay_ms:.2g}'))} " if hold.delay_ms else ""
+    if hold.place.line:
+        return f"{delay}at {hold.place.describe()}"
+    call = f"{'after' if hold.is_after_call else 'before'} a call of {hold.call}" if hold.call else ""
+    within = f"in {hold.place.function}" if hold.place.function else ""
+    return delay + (f"{call} {within}".strip() or "in a library")
+
+
+def describe_stuck(threads: StuckThreads) -> str:
+    """Return one line, such as "2 threads wait for a lock: put (store.c:12) < main (test.c:30)"."""
+    calls = [
+        f"{one.function} ({one.describe()})" if one.line and one.function else one.describe() for one in threads.frames
+    ]
+    state = f" [{threads.waits_for}]" if threads.waits_for else ""
+    return f"{plural(threads.count, 'thread')}{state} in {' < '.join(calls) or 'code without symbols'}"
+
+
+def command_for(action: str, finding: Finding) -> str:
+    return f"seatrial {action} {shlex.quote(finding.directory)}" if finding.directory else ""
+
+
+def _listed(parts: Sequence[str]) -> str:
+    return " and ".join(filter(None, [", ".join(parts[:-1]), *parts[-1:]]))

@@ -1,0 +1,174 @@
+"""The result of `seatrial stress`, from which its text, its JSON and its JUnit file are all made.
+
+Invariant: it holds the value of no environment variable, except where a test has printed one.
+"""
+
+from __future__ import annotations
+
+from enum import StrEnum
+from typing import Final, Literal
+
+import msgspec
+
+FORMAT: Final = 1
+
+Validity = Literal["VALID", "INVALID", "UNKNOWN"]
+
+
+class Symptom(StrEnum):
+    FAILURE = "failure"  # The test has reported it, or has exited with an error.
+    CRASH = "crash"
+    DEADLOCK = "deadlock"
+    TIMEOUT = "timeout"
+    RACE = "race"  # A race detector has reported it.
+    SANITIZER = "sanitizer"
+
+    @property
+    def is_hang(self) -> bool:
+        return self in (Symptom.DEADLOCK, Symptom.TIMEOUT)
+
+
+class Need(StrEnum):
+    """The condition under which a failure occurs."""
+
+    NOTHING = "nothing"  # It occurs in every schedule, and natively too.
+    ORDER = "order"  # It occurs in some schedules without a hold.
+    HOLDS = "holds"
+    DELAY = "delay"  # Time must pass during a hold.
+
+
+class State(StrEnum):
+    FAILED = "failed"
+    UNKNOWN = "unknown"
+    PASSED = "passed"
+    SKIPPED = "skipped"
+
+
+class Place(msgspec.Struct, frozen=True, order=True):
+    """A place in a program. Any part may be missing."""
+
+    file: str = ""
+    line: int = 0
+    function: str = ""
+
+    def describe(self) -> str:
+        return f"{self.file.rpartition('/')[2]}:{self.line}" if self.file and self.line else self.function
+
+
+class Rate(msgspec.Struct, frozen=True):
+    failed: int = 0
+    schedules: int = 0
+
+
+class StuckThreads(msgspec.Struct, frozen=True, kw_only=True):
+    """Threads or goroutines with the same stack. The innermost frame is first."""
+
+    count: int = 1
+    waits_for: str = ""
+    frames: tuple[Place, ...]
+
+
+class ShownHold(msgspec.Struct, frozen=True, kw_only=True):
+    """A place at which a thread waits while the others go on.
+
+    Attributes:
+        call: The system call before or after which it waits, if any.
+        source: The text of the line, by which `verify` finds it again after an edit.
+        delay_ms: The time that must pass meanwhile, or 0 if only the order matters.
+    """
+
+    place: Place
+    call: str = ""
+    is_after_call: bool = False
+    source: str = ""
+    delay_ms: float = 0
+
+
+class Finding(msgspec.Struct, frozen=True, kw_only=True):
+    """A test that fails, with the simplest schedule that was found for it.
+
+    Attributes:
+        failed: The number of the drawn `schedules` in which it failed. Shrinking and controls do not count.
+        is_shrunk: Whether each of the holds is known to be necessary.
+        with_holds: The failures under other seeds with these holds. `without_holds` has those of the same seeds.
+        output: The end of the output of that schedule.
+        directory: The stored failure, which `run`, `debug` and `verify` take. It is "" if it could not be stored.
+    """
+
+    number: int
+    test: str
+    group: str
+    symptom: Symptom
+    message: str
+    failed: int
+    schedules: int
+    needs: Need
+    holds: tuple[ShownHold, ...] = ()
+    is_shrunk: bool = True
+    with_holds: Rate = Rate()
+    without_holds: Rate = Rate()
+    stuck: tuple[StuckThreads, ...] = ()
+    notes: tuple[str, ...] = ()
+    output: str = ""
+    directory: str = ""
+
+
+class CaseResult(msgspec.Struct, frozen=True, kw_only=True):
+    """One test, or one command that was run whole.
+
+    Attributes:
+        tests: The number of tests that ran in each schedule. It is 1 if a command does not report it.
+        reason: Why the state is UNKNOWN.
+        findings: The numbers of its findings.
+        last_line: The last line that a passing command has printed, if it was run whole.
+    """
+
+    name: str
+    group: str
+    state: State
+    schedules: int = 0
+    tests: int = 1
+    skipped: int = 0
+    wall_s: float = 0
+    virtual_s: float = 0
+    reason: str = ""
+    findings: tuple[int, ...] = ()
+    last_line: str = ""
+
+
+class StressResult(msgspec.Struct, frozen=True, kw_only=True):
+    """The object that `--json` prints.
+
+    Attributes:
+        reason: Why the verdict is UNKNOWN, or why the command ended early.
+        build_output: The output of a build or of a listing of tests that has failed.
+        left_out: The number of the things that were not run, by a noun such as "doctest".
+        wall_s: The time after the build.
+    """
+
+    format: int = FORMAT
+    validity: Validity
+    reason: str = ""
+    ended_early: bool = False
+    command: tuple[str, ...]
+    seed: int
+    slow: bool = False
+    findings: tuple[Finding, ...] = ()
+    cases: tuple[CaseResult, ...] = ()
+    left_out: dict[str, int] = {}
+    coverage: tuple[str, ...] = ()
+    build_output: str = ""
+    wall_s: float = 0
+    cpu_s: float = 0
+    directory: str = ""
+
+    @property
+    def schedules(self) -> int:
+        return sum(case.schedules for case in self.cases)
+
+    def cases_in(self, state: State) -> list[CaseResult]:
+        return [case for case in self.cases if case.state is state]
+
+    def title_of(self, name: str, group: str) -> str:
+        """Return a test's name, with its group if the command has several."""
+        return f"{name} ({group})" if any(case.group != group for case in self.cases) else name

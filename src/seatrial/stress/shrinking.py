@@ -1,0 +1,69 @@
+"""Reduces the holds of a failing schedule to those that the failure needs, each as brief as possible."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Final
+
+from msgspec import structs
+
+from seatrial.engine.schedules import Hold, Schedule
+
+OTHER_SEEDS: Final = 2
+FEW_HOLDS: Final = 4
+DELAY_NS_MIN: Final = 100_000
+
+# A function that runs a schedule. If that fails alike, it returns the schedule with the holds that took place.
+Attempt = Callable[[Schedule], Schedule | None]
+
+
+def shrink(schedule: Schedule, attempt: Attempt) -> Schedule:
+    """Return the simplest schedule that was found to fail. It is the last one that `attempt` has returned, if any."""
+    schedule = attempt(Schedule(seed=schedule.seed)) or schedule
+    if any(hold.is_slow for hold in schedule.holds):
+        schedule = (
+            attempt(_with(schedule, [structs.replace(hold, is_slow=False) for hold in schedule.holds])) or schedule
+        )
+    size = len(schedule.holds)
+    while len(schedule.holds) > 1:
+        size = max(1, min(size, len(schedule.holds)) // 2)
+        count = len(schedule.holds)
+        schedule = _without_stretches(schedule, size, attempt)
+        if size == 1 and len(schedule.holds) == count:
+            break
+    for place in range(len(schedule.holds)):
+        schedule = _with_shorter_delay(schedule, place, attempt)
+    return schedule
+
+
+def _with(schedule: Schedule, holds: Sequence[Hold], step: int = 0) -> Schedule:
+    return Schedule(seed=schedule.seed + step, holds=tuple(holds))
+
+
+def _without_stretches(schedule: Schedule, size: int, attempt: Attempt) -> Schedule:
+    """Try to omit each stretch of holds, the last one first.
+
+    Omitting a hold changes all later random choices, so a schedule of few holds gets further seeds.
+    """
+    end = len(schedule.holds)
+    while end > 0:
+        start = max(0, end - size)
+        if holds := schedule.holds[:start] + schedule.holds[end:]:
+            steps = range(1 + OTHER_SEEDS * (len(holds) <= FEW_HOLDS or size > FEW_HOLDS))
+            schedule = next(filter(None, (attempt(_with(schedule, holds, step)) for step in steps)), schedule)
+        end = min(start, len(schedule.holds))
+    return schedule
+
+
+def _with_shorter_delay(schedule: Schedule, place: int, attempt: Attempt) -> Schedule:
+    """Find the delay that one hold needs, to within a tenth."""
+    too_short_ns = 0
+    while place < len(schedule.holds) and (hold := schedule.holds[place]).is_slow:
+        if hold.duration_ns - too_short_ns <= max(DELAY_NS_MIN, hold.duration_ns // 10):
+            break
+        shorter = structs.replace(hold, duration_ns=(too_short_ns + hold.duration_ns) // 2)
+        if failing := attempt(_with(schedule, [*schedule.holds[:place], shorter, *schedule.holds[place + 1 :]])):
+            schedule = failing
+        else:
+            too_short_ns = shorter.duration_ns
+    return schedule

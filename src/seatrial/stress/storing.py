@@ -1,0 +1,185 @@
+"""Stores a failure with what `run`, `debug` and `verify` need, and opens it again.
+
+A stored failure is a directory of the engine (`engine/stored`) with three more files: `stress-finding.json`,
+`output.txt`, and the private `build-environment.json`.
+
+Invariant: only the private files hold the values of environment variables.
+"""
+
+from __future__ import annotations
+
+import itertools
+import linecache
+import os
+import shutil
+from collections.abc import Mapping
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+import msgspec
+from msgspec import structs
+
+from seatrial.engine.explanation import Explanation, HeldAt
+from seatrial.engine.schedules import Where
+from seatrial.engine.stored import Stored
+from seatrial.errors import CannotRunHere
+from seatrial.frames import Frame
+from seatrial.inputs.files import read_settings
+from seatrial.stress.directories import FINDING, RESULT
+from seatrial.stress.result import FORMAT, Finding, Place, ShownHold, StressResult, StuckThreads, Symptom
+from seatrial.stress.runs import Rules
+from seatrial.stress.suites.model import Invocation
+from seatrial.stress.tracks import Suspect, Track
+from seatrial.text.surrogates import decode_json, encode_json
+
+OUTPUT: Final = "output.txt"
+BUILD_ENVIRONMENT: Final = "build-environment.json"
+STORED_MAX: Final = 20  # Each one holds a copy of its program.
+
+
+class Recipe(msgspec.Struct, frozen=True, kw_only=True):
+    """How to build and run a test again.
+
+    Attributes:
+        case: The name of the case, which differs from the test's if several tests ran together.
+        tests: The number of tests that the case has run.
+    """
+
+    arguments: tuple[str, ...]
+    directory: str
+    together: bool
+    slow: bool
+    rules: Rules
+    case: str = ""
+    is_one_test: bool = False
+    test_directory: str = ""
+    tests: int = 1
+
+
+class FindingFile(msgspec.Struct, frozen=True, kw_only=True):
+    format: int = FORMAT
+    finding: Finding
+    recipe: Recipe
+
+
+class Store:
+    """Keeps failures in a scratch directory, because a new directory in the project would change the other runs."""
+
+    def __init__(self, scratch: Path, recipe: Recipe, environment: Mapping[str, str]) -> None:
+        self._scratch = scratch
+        self._recipe = recipe
+        self._environment = environment
+        self._numbers = itertools.count(1)
+        self._recipes: dict[str, Recipe] = {}
+
+    def keep(self, track: Track, suspect: Suspect) -> None:
+        """Name the places of a failure, and store its run. This may be called from several threads."""
+        _explain(suspect, track.case.invocation.directory)
+        number = next(self._numbers)
+        if number > STORED_MAX:
+            suspect.notes.append(f"only {STORED_MAX} failures are stored; to replay this one, select it with a filter")
+            return
+        directory = self._scratch / f"failure-{number}"
+        try:
+            stored = Stored.create(directory, track.runner.command, suspect.run.schedule)
+            if track.runner.read(stored.schedule, stored.outcome).failure_like(suspect.failure) is None:
+                suspect.notes.append("it did not fail again when it was stored; a file that it reads may have changed")
+                return
+            (directory / OUTPUT).write_bytes(stored.outcome.output)
+            _write_privately(directory / BUILD_ENVIRONMENT, encode_json(dict(self._environment)))
+        except (OSError, ValueError, CannotRunHere) as error:
+            suspect.notes.append(f"it could not be stored: {error}")
+            return
+        case = track.case
+        self._recipes[str(directory)] = structs.replace(
+            self._recipe,
+            case=case.name,
+            is_one_test=case.is_one_test,
+            test_directory=os.path.relpath(case.invocation.directory, self._recipe.directory),
+            tests=track.first.ran or 1,
+        )
+        suspect.stored = directory
+
+    def publish(self, result: StressResult, root: Path) -> StressResult:
+        """Move the stored failures to `root`, write the result there, and return it with the new paths."""
+        findings = tuple(self._publish(finding, root / str(finding.number)) for finding in result.findings)
+        result = structs.replace(result, findings=findings, directory=str(root))
+        (root / RESULT).write_bytes(encode_json(result) + b"\n")
+        return result
+
+    def _publish(self, finding: Finding, directory: Path) -> Finding:
+        if not finding.directory:
+            return finding
+        shutil.move(finding.directory, directory)
+        moved = structs.replace(finding, directory=str(directory))
+        content = FindingFile(finding=moved, recipe=self._recipes[finding.directory])
+        (directory / FINDING).write_bytes(encode_json(content) + b"\n")
+        return moved
+
+
+def _write_privately(path: Path, content: bytes) -> None:
+    with os.fdopen(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
+        file.write(content)
+
+
+def _explain(suspect: Suspect, directory: str) -> None:
+    explanation = Explanation(suspect.run.outcome)
+    suspect.holds = tuple(_shown(held, directory) for held in explanation.holds)
+    suspect.stuck = tuple(
+        StuckThreads(count=one.count, waits_for=one.waits_for or one.call, frames=tuple(map(_place_of, one.frames)))
+        for one in explanation.stuck
+    )
+    if suspect.failure.symptom is Symptom.CRASH and not suspect.failure.place and (frame := explanation.crash):
+        suspect.notes.append(f"it crashed at {_place_of(frame).describe()}")
+    suspect.is_explained = True
+
+
+def _shown(held: HeldAt, directory: str) -> ShownHold:
+    place = _place_of(held.frame) if held.frame else Place()
+    source = linecache.getline(str(Path(directory, place.file)), place.line).strip()
+    is_after = held.hold.place.where is Where.AFTER_CALL
+    delay_ms = held.hold.duration_ns / 1e6 if held.hold.is_slow else 0
+    return ShownHold(place=place, call=held.call, is_after_call=is_after, source=source, delay_ms=delay_ms)
+
+
+def _place_of(frame: Frame) -> Place:
+    return Place(frame.file, int(frame.line or 0), frame.function)
+
+
+@dataclass(frozen=True, slots=True)
+class StoredFailure:
+    directory: Path
+    finding: Finding
+    recipe: Recipe
+
+    @classmethod
+    def open(cls, directory: Path) -> StoredFailure:
+        """Raises ValueError."""
+        path = directory / FINDING
+        try:
+            data = read_settings(path)
+            if decode_json(data, _Header).format > FORMAT:
+                raise ValueError("it has a later format; upgrade Seatrial to read it")
+            content = decode_json(data, FindingFile)
+        except (OSError, ValueError, msgspec.DecodeError) as error:
+            raise ValueError(f"cannot read {path}: {error}") from error
+        return cls(directory, structs.replace(content.finding, directory=str(directory)), content.recipe)
+
+    def rebuilding(self, environment: Mapping[str, str]) -> Invocation:
+        """Return the command that has found the failure. The variables that `environment` lacks get their old values.
+
+        If its directory does not exist, as on another host, the command runs in the current one. Raises ValueError.
+        """
+        path, stored = self.directory / BUILD_ENVIRONMENT, {}
+        try:
+            stored = decode_json(read_settings(path), dict[str, str]) if os.access(path, os.R_OK) else {}
+        except msgspec.DecodeError as error:
+            raise ValueError(f"cannot read {path}: {error}") from error
+        directory = self.recipe.directory if Path(self.recipe.directory).is_dir() else str(Path.cwd())
+        variables = {**stored, **environment, "PWD": directory}
+        return Invocation(arguments=self.recipe.arguments, directory=directory, environment=variables)
+
+
+class _Header(msgspec.Struct):
+    format: int

@@ -1,0 +1,124 @@
+"""Builds the programs of `cargo test`, and selects each of their tests alone."""
+
+from __future__ import annotations
+
+import json
+import mmap
+import os
+import re
+import subprocess
+from collections.abc import Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import Final
+
+from seatrial.stress.suites import building
+from seatrial.stress.suites.model import CannotStress, Case, Invocation, Lister, Suite
+
+DOCTEST: Final = re.compile(r"\(line \d+\).*: test$", re.MULTILINE)
+LISTED: Final = re.compile(r"^(\S.*): (?:test|bench|benchmark)$", re.MULTILINE)
+# A program without one of these texts has its own `main`, which would run its tests if it were asked to list them.
+HARNESS_MARKS: Final = (b"RUST_TEST_THREADS", b"libtest-mimic", b"libtest_mimic")
+CARGO_VALUE_FLAGS: Final = frozenset({"--config", "--color", "-Z", "-C"})
+VALUE_FLAGS: Final = frozenset({"--skip", "--test-threads", "--color", "--format", "--logfile", "--shuffle-seed", "-Z"})
+SELECTING_FLAGS: Final = frozenset({"--skip", "--exact"})
+FORMAT_FLAGS: Final = frozenset({"--format", "-q", "--quiet"})
+VERSION_TIMEOUT_S: Final = 600  # rustup may first install a toolchain.
+
+
+def place_of_flags(arguments: Sequence[str]) -> int | None:
+    """Return the index at which a further flag fits into a `cargo test` command, or None for any other command."""
+    if Path(arguments[0]).name != "cargo":
+        return None
+    for place, argument in enumerate(arguments[1:], 1):
+        if not argument.startswith(("-", "+")) and arguments[place - 1] not in CARGO_VALUE_FLAGS:
+            return place + 1 if argument in ("test", "t") else None
+    return None
+
+
+def is_started_by_cargo(program: Invocation) -> bool:
+    """Return whether Cargo has started a test program through its runner."""
+    has_hash = re.search(r"-[0-9a-f]{16}$", program.arguments[0]) is not None
+    return has_hash and "CARGO_MANIFEST_DIR" in program.environment
+
+
+def build(command: Invocation, scratch: Path, suite: Suite) -> list[Case]:
+    """Return a case for each target's program, and count the doctests. Raises CannotStress."""
+    place = place_of_flags(command.arguments)
+    end = command.arguments.index("--") if "--" in command.arguments else len(command.arguments)
+    runner = json.dumps(building.runner_in(scratch), ensure_ascii=False)
+    # A runner for the exact target takes precedence. The other one serves a target that a configuration file sets.
+    targets = (json.dumps(_target_of(command, command.arguments[:end])), '"cfg(all())"')
+    settings = [f"--config=target.{target}.runner={runner}" for target in targets]
+    # With --list, rustdoc names the doctests and does not run them.
+    arguments = (*command.arguments[:place], *settings, *command.arguments[place:end], "--", "--list")
+    programs: list[Case] = []
+
+    def keep(program: Invocation) -> bytes:
+        given = list(program.arguments[1:])
+        given.remove("--list")
+        programs.append(whole(program.with_arguments(given)))
+        return b""
+
+    tool = replace(command, arguments=(*arguments, *command.arguments[end + 1 :]))
+    suite.leave_out("doctest", len(DOCTEST.findall(building.build(tool, scratch, keep))))
+    return programs
+
+
+def _target_of(command: Invocation, arguments: Sequence[str]) -> str:
+    given = re.search(r"\0--target[=\0]([^\0]+)", "\0".join(arguments))
+    if target := given[1] if given else command.environment.get("CARGO_BUILD_TARGET"):
+        return target
+    toolchain = [argument for argument in arguments[1:2] if argument.startswith("+")]
+    try:
+        done = subprocess.run(
+            [arguments[0], *toolchain, "-vV"],
+            cwd=command.directory,
+            env=command.environment,
+            capture_output=True,
+            text=True,
+            timeout=VERSION_TIMEOUT_S,
+            check=False,
+        )
+    except (OSError, subprocess.TimeoutExpired) as error:
+        raise CannotStress(f"cannot start {arguments[0]}: {error}") from error
+    if (host := re.search(r"(?m)^host: (\S+)", done.stdout)) is None:
+        raise CannotStress(f"`{arguments[0]} -vV` names no host", done.stdout + done.stderr)
+    return host[1]
+
+
+def whole(program: Invocation) -> Case:
+    """Return the case that runs a program's tests together."""
+    target = re.sub(r"-[0-9a-f]{16}$", "", Path(program.arguments[0]).name)
+    package = program.environment.get("CARGO_PKG_NAME", target)
+    group = target if package.replace("-", "_") == target else f"{package}/{target}"
+    return Case(name=target, group=group, invocation=program)
+
+
+def add_tests(program: Case, suite: Suite, list_with: Lister) -> None:
+    """Add a case for each test that the program's arguments select. Raises CannotStress."""
+    invocation = program.invocation
+    if not _has_harness(Path(invocation.directory, invocation.arguments[0])):
+        suite.cases.append(program)
+        return
+    arguments = [words for words in _grouped(invocation.arguments[1:]) if _flag_in(words) not in FORMAT_FLAGS]
+    listing = invocation.with_arguments(["--list", *(word for words in arguments for word in words)])
+    flags = [word for words in arguments if _flag_in(words) not in {"", *SELECTING_FLAGS} for word in words]
+    for name in LISTED.findall(list_with(listing)):
+        alone = invocation.with_arguments([*flags, "--exact", name])
+        suite.cases.append(replace(program, name=name, invocation=alone, is_one_test=True))
+
+
+def _grouped(arguments: Sequence[str]) -> list[tuple[str, ...]]:
+    """Return each filter, and each flag with its value."""
+    rest = iter(arguments)
+    return [(argument, next(rest, "")) if argument in VALUE_FLAGS else (argument,) for argument in rest]
+
+
+def _flag_in(words: Sequence[str]) -> str:
+    return words[0].partition("=")[0] if words[0].startswith("-") else ""
+
+
+def _has_harness(program: os.PathLike[str]) -> bool:
+    with Path(program).open("rb") as file, mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as content:
+        return any(content.find(mark) >= 0 for mark in HARNESS_MARKS)

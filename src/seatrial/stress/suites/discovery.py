@@ -1,0 +1,138 @@
+"""Decides what kind of command the user has given, and returns its tests."""
+
+from __future__ import annotations
+
+import os
+import shlex
+import shutil
+from collections import Counter
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import replace
+from enum import Enum, auto
+from pathlib import Path
+from typing import Final
+
+from seatrial.stress.suites import cargo_tests, go_tests
+from seatrial.stress.suites.capture import original_environment
+from seatrial.stress.suites.model import CannotStress, Case, Invocation, Lister, Suite
+
+PROFILE_VARIABLE: Final = "LLVM_PROFILE_FILE"
+RUNNER_VARIABLES: Final = ("NEXTEST", "CTEST_INTERACTIVE_DEBUG_MODE", "MESON_TEST_ITERATION")
+# With these flags, a program of Rust, Go, GoogleTest, Catch2 or doctest only lists its tests.
+LISTING_FLAGS: Final = frozenset({"--list", "-test.list", "--gtest_list_tests", "--list-tests", "--list-test-cases"})
+
+
+class Kind(Enum):
+    GO_TEST = auto()
+    CARGO_TEST = auto()
+    GO_PROGRAM = auto()  # Seatrial is the -exec of `go test`.
+    CARGO_PROGRAM = auto()  # Seatrial is Cargo's runner.
+    OTHER = auto()
+
+
+def kind_of(command: Invocation) -> Kind:
+    if go_tests.place_of_flags(command.arguments):
+        return Kind.GO_TEST
+    if cargo_tests.place_of_flags(command.arguments):
+        return Kind.CARGO_TEST
+    if go_tests.is_started_by_go(command.arguments):
+        return Kind.GO_PROGRAM
+    is_cargos = cargo_tests.is_started_by_cargo(command) and "NEXTEST" not in command.environment
+    return Kind.CARGO_PROGRAM if is_cargos else Kind.OTHER
+
+
+def is_for_a_test_tool(command: Invocation) -> bool:
+    """Return whether a test tool has started Seatrial as its runner, and so reads the standard output."""
+    kind = kind_of(command)
+    if kind is Kind.OTHER:
+        return any(name in command.environment for name in RUNNER_VARIABLES)
+    return kind in (Kind.GO_PROGRAM, Kind.CARGO_PROGRAM)
+
+
+def only_lists(command: Invocation) -> bool:
+    return any(argument.partition("=")[0] in LISTING_FLAGS for argument in command.arguments[1:])
+
+
+def inherited_environment() -> dict[str, str]:
+    """Return this process's variables, without the one that Python adds if the locale is C."""
+    environment = dict(os.environ)
+    if "LC_CTYPE" not in original_environment():
+        environment.pop("LC_CTYPE", None)
+    return environment
+
+
+def rebuilding(command: Invocation) -> Invocation:
+    """Return the command that builds the same tests again. For a runner, that is the command of its parent."""
+    if kind_of(command) not in (Kind.GO_PROGRAM, Kind.CARGO_PROGRAM):
+        return command
+    with suppress(OSError):
+        process = Path("/proc", str(os.getppid()))
+        arguments = tuple(map(os.fsdecode, (process / "cmdline").read_bytes().split(b"\0")[:-1]))
+        directory, environment = str((process / "cwd").readlink()), original_environment(process.name)
+        parent = Invocation(arguments=arguments or ("",), directory=directory, environment=environment)
+        if kind_of(parent) is Kind.GO_TEST:
+            return replace(parent, arguments=go_tests.without_exec(arguments))
+        if kind_of(parent) is Kind.CARGO_TEST:
+            return parent
+    return command
+
+
+def suite_of(
+    command: Invocation,
+    scratch: Path,
+    *,
+    together: bool,
+    list_with: Lister,
+    cover: go_tests.Coverer | None = None,
+    wants: Callable[[Case], bool] = lambda program: True,
+) -> Suite:
+    """Build the command's programs, and return the tests of those that `wants` accepts. Raises CannotStress."""
+    suite, kind = Suite(), kind_of(command)
+    if kind is Kind.GO_TEST:
+        programs, suite.coverage = go_tests.build(command, scratch, cover)
+    elif kind is Kind.CARGO_TEST:
+        programs = cargo_tests.build(command, scratch, suite)
+    else:
+        _require_program(command)
+        programs = [_case_of(command, kind)]
+        if kind is Kind.GO_PROGRAM and cover:
+            suite.coverage = go_tests.coverage_run(command, cover).decode(errors="replace").splitlines()
+    for program in filter(wants, _with_distinct_groups(programs)):
+        if cover and kind in (Kind.CARGO_TEST, Kind.CARGO_PROGRAM) and PROFILE_VARIABLE in command.environment:
+            cover(program, ["*.profraw"])
+        if together or kind is Kind.OTHER:
+            suite.cases.append(program)
+        elif kind in (Kind.GO_TEST, Kind.GO_PROGRAM):
+            go_tests.add_tests(program, suite, list_with)
+        else:
+            cargo_tests.add_tests(program, suite, list_with)
+    return suite
+
+
+def _case_of(command: Invocation, kind: Kind) -> Case:
+    if kind is Kind.GO_PROGRAM:
+        return go_tests.whole(command, ".")
+    if kind is Kind.CARGO_PROGRAM:
+        return cargo_tests.whole(command)
+    return Case(name=shlex.join([Path(command.arguments[0]).name, *command.arguments[1:]]), invocation=command)
+
+
+def _with_distinct_groups(programs: list[Case]) -> list[Case]:
+    """Number the programs that have one name, as a crate's library and its binary do."""
+    seen = Counter[str]()
+    distinct = []
+    for program in programs:
+        seen[program.group] += 1
+        number = seen[program.group]
+        distinct.append(replace(program, group=f"{program.group} ({number})") if number > 1 else program)
+    return distinct
+
+
+def _require_program(command: Invocation) -> None:
+    name = command.arguments[0]
+    path = str(Path(command.directory, name)) if "/" in name else name
+    if shutil.which(path, path=command.environment.get("PATH")) is None:
+        raise CannotStress(
+            f"cannot start {name}: " + ("it is not an executable file" if "/" in name else "not on PATH")
+        )

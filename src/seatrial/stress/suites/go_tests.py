@@ -1,0 +1,170 @@
+"""Builds the programs of `go test`, and selects each of their tests alone."""
+
+from __future__ import annotations
+
+import os
+import re
+import shutil
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import Final
+
+from seatrial.inputs.durations import seconds
+from seatrial.stress.suites import building
+from seatrial.stress.suites.model import CannotStress, Case, Invocation, Lister, Suite
+
+COVERAGE_FLAGS: Final = ("gocoverdir", "coverprofile")
+FRAMED: Final = "test2json"  # the value of -test.v with which `go test -json` starts a program
+TEST_NAME: Final = re.compile(r"(Test|Example|Fuzz|Benchmark)\w*")
+
+# A function that runs a program once, keeps what it writes to the given directories, and returns its output.
+Coverer = Callable[[Case, Sequence[str]], bytes]
+
+
+def place_of_flags(arguments: Sequence[str]) -> int | None:
+    """Return the index at which a further flag fits into a `go test` command, or None for any other command."""
+    if not re.fullmatch(r"go(tip|1[\w.]+)?", Path(arguments[0]).name):
+        return None
+    place = _after_directory_flag(arguments, 1)
+    return _after_directory_flag(arguments, place + 1) if list(arguments[place : place + 1]) == ["test"] else None
+
+
+def _after_directory_flag(arguments: Sequence[str], place: int) -> int:
+    """Skip the flag -C, which must come before all others."""
+    flag = "".join(arguments[place : place + 1])
+    return place + (2 if flag in ("-C", "--C") else 1 if flag.startswith(("-C=", "--C=")) else 0)
+
+
+def is_started_by_go(arguments: Sequence[str]) -> bool:
+    return "-test.paniconexit0" in arguments
+
+
+def without_exec(arguments: Sequence[str]) -> tuple[str, ...]:
+    """Return a `go test` command without its flag -exec."""
+    end = arguments.index("-args") if "-args" in arguments else len(arguments)
+    return (*_split_flag(arguments[:end], "exec")[1], *arguments[end:])
+
+
+def flag_of(program: Invocation, name: str) -> str:
+    """Return the value of a test program's flag, such as "run" for -test.run."""
+    return _split_flag(program.arguments[1:], f"test.{name}")[0]
+
+
+def _split_flag(arguments: Sequence[str], name: str) -> tuple[str, list[str]]:
+    """Return the last value of a flag, and the other arguments."""
+    value, others, rest = "", [], iter(arguments)
+    for argument in rest:
+        flag, equals, text = argument.partition("=")
+        if flag not in (f"-{name}", f"--{name}"):
+            others.append(argument)
+        else:
+            value = text if equals else "true" if name == "test.v" else next(rest, "")
+    return value, others
+
+
+def _without(program: Invocation, *names: str) -> list[str]:
+    arguments = list(program.arguments[1:])
+    for name in names:
+        arguments = _split_flag(arguments, f"test.{name}")[1]
+    return arguments
+
+
+def timeout_of(program: Invocation) -> float | None:
+    try:
+        return seconds(flag_of(program, "timeout")) or None
+    except ValueError:
+        return None
+
+
+def build(command: Invocation, scratch: Path, cover: Coverer | None) -> tuple[list[Case], list[str]]:
+    """Return a case for each package's program, and the coverage that Go has reported. Raises CannotStress."""
+    if without_exec(command.arguments) != command.arguments:
+        raise CannotStress("`seatrial stress -- go test` sets -exec itself; remove that flag")
+    place = place_of_flags(command.arguments)
+    runner = " ".join(f'"{word}"' if "'" in word else f"'{word}'" for word in building.runner_in(scratch))
+    arguments = (*command.arguments[:place], "-exec", runner, *command.arguments[place:])
+    programs: list[Case] = []
+    coverage: list[str] = []
+
+    def keep(program: Invocation) -> bytes:
+        copy = scratch / f"{len(programs):04}" / Path(program.arguments[0]).name
+        copy.parent.mkdir()
+        shutil.copy(program.arguments[0], copy)
+        group = os.path.relpath(program.directory, command.directory)
+        programs.append(whole(replace(program, arguments=(str(copy), *program.arguments[1:])), group))
+        report = coverage_run(program, cover) if cover else b""
+        coverage.extend(f"{programs[-1].group}: {line.partition(' ')[2]}" for line in report.decode().splitlines())
+        return report
+
+    building.build(replace(command, arguments=arguments), scratch, keep)
+    return sorted(programs, key=lambda program: program.group), sorted(coverage)
+
+
+def coverage_run(program: Invocation, cover: Coverer) -> bytes:
+    """Run all tests of a program once, if Go wants its coverage files, and return the line that states the coverage."""
+    counters, profile = (flag_of(program, name) for name in COVERAGE_FLAGS)
+    directories = [path for path in (counters, profile and str(Path(profile).parent)) if path]
+    if not directories:
+        return b""
+    output = cover(Case(name="coverage", invocation=program, own_timeout_s=timeout_of(program)), directories)
+    return b"".join(re.findall(rb"(?m)^coverage: [ -~]*\n", output))
+
+
+def whole(program: Invocation, group: str) -> Case:
+    """Return the case that runs a program's tests together. Only a verbose program reports a skipped test."""
+    if flag_of(program, "fuzz"):
+        raise CannotStress("a fuzzer does not end; remove -fuzz, and the seed corpus runs like any other test")
+    verbosity = FRAMED if flag_of(program, "v") == FRAMED else "true"
+    invocation = program.with_arguments([f"-test.v={verbosity}", *_without(program, "v", *COVERAGE_FLAGS)])
+    name = Path(program.arguments[0]).name
+    group = name.removesuffix(".test") if group == "." else group
+    return Case(name=name, group=group, invocation=invocation, own_timeout_s=timeout_of(program))
+
+
+def add_tests(program: Case, suite: Suite, list_with: Lister) -> None:
+    """Add a case for each test that the program's flags select. Raises CannotStress."""
+    invocation = program.invocation
+    others = _without(invocation, "run", "bench")
+
+    def names(pattern: str) -> list[str]:
+        listing = invocation.with_arguments([f"-test.list={pattern or '.'}", *_without(invocation, "list", "v")])
+        return [line for line in list_with(listing).splitlines() if TEST_NAME.fullmatch(line)]
+
+    selected: dict[str, list[str]] = {}
+    for top, *subtests in alternatives_of(flag_of(invocation, "run")):
+        for name in names(top):
+            selected.setdefault(name, []).append("/".join([f"^{name}$", *subtests]))
+    for name, patterns in selected.items():
+        if not name.startswith("Benchmark"):
+            alone = invocation.with_arguments([f"-test.run={'|'.join(dict.fromkeys(patterns))}", *others])
+            suite.cases.append(replace(program, name=name, invocation=alone, is_one_test=True))
+    if benchmarks := flag_of(invocation, "bench"):
+        listed = {name for top, *_ in alternatives_of(benchmarks) for name in names(top)}
+        suite.leave_out("benchmark", sum(name.startswith("Benchmark") for name in listed))
+
+
+def alternatives_of(pattern: str) -> list[list[str]]:
+    """Split a pattern of -run as Go does: into alternatives, and each into its levels of subtests.
+
+    Alternatives that name no subtests are joined again, so that one listing serves them all.
+    """
+    alternatives = [[""]]
+    for piece, is_outermost in _pieces(pattern):
+        if is_outermost and piece == "|":
+            alternatives.append([""])
+        elif is_outermost and piece == "/":
+            alternatives[-1].append("")
+        else:
+            alternatives[-1][-1] += piece
+    plain = [levels[0] for levels in alternatives if len(levels) == 1]
+    return [*([["|".join(plain)]] if plain else []), *(levels for levels in alternatives if len(levels) > 1)]
+
+
+def _pieces(pattern: str) -> Iterator[tuple[str, bool]]:
+    """Yield each character or escape sequence, and whether it is outside all brackets and parentheses."""
+    brackets = parentheses = 0
+    for piece in re.findall(r"(?s)\\?.", pattern):
+        brackets = max(0, brackets + (piece == "[") - (piece == "]"))
+        parentheses += 0 if brackets else (piece == "(") - (piece == ")")
+        yield piece, not brackets and not parentheses

@@ -1,0 +1,148 @@
+"""Collects what the schedules of one case have shown.
+
+Invariant: a case's schedules depend only on its seed and its `window`, and not on the order in which runs end.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Final, Protocol
+
+from seatrial.engine.command import Outcome
+from seatrial.engine.schedules import Schedule
+from seatrial.stress.reading import Failure, Reading, last_lines
+from seatrial.stress.result import Rate, ShownHold, StuckThreads
+from seatrial.stress.runs import Run, Runner
+from seatrial.stress.suites.model import Case
+
+# A schedule that was cut is suspected of hanging if it had lasted this much longer than any that has ended.
+HANG_FACTOR: Final = 10
+HANG_MARGIN_S: Final = 10
+
+
+class Source(Protocol):
+    """The chooser of a case's schedules."""
+
+    def next(self) -> Schedule: ...
+
+    def learn(self, outcome: Outcome) -> None: ...
+
+
+@dataclass(slots=True, kw_only=True)
+class Suspect:
+    """A test that has failed, with its simplest failing run so far.
+
+    Attributes:
+        failed: The number of drawn schedules in which it has failed.
+        fails_always: Whether it has failed in all of the control's schedules, which have no holds.
+        native: The control's run without the engine.
+        stored: The directory that holds the stored run.
+    """
+
+    failure: Failure
+    run: Run
+    failed: int = 0
+    is_shrunk: bool = False
+    with_holds: Rate = field(default_factory=Rate)
+    without_holds: Rate = field(default_factory=Rate)
+    fails_always: bool = False
+    native: Run | None = None
+    is_explained: bool = False
+    holds: tuple[ShownHold, ...] = ()
+    stuck: tuple[StuckThreads, ...] = ()
+    stored: Path | None = None
+    notes: list[str] = field(default_factory=list)
+
+
+class Track:
+    """The state of one case.
+
+    Attributes:
+        unheld: For each schedule without holds, the tests that failed in it.
+        harmless: The refused calls of the runs that have passed.
+        sample: The first run, if it was asked to be kept.
+        cut_s: The longest virtual time of a schedule that did not end.
+    """
+
+    def __init__(self, case: Case, runner: Runner, source: Source, *, window: int, keeps_sample: bool) -> None:
+        self.case = case
+        self.runner = runner
+        self.source = source
+        self._window = window
+        self._keeps_sample = keeps_sample
+        self._unlearned: dict[int, Outcome] = {}
+        self._learned = 0
+        self.started = 0
+        self.schedules = 0
+        self.wall_s = self.virtual_s = self.longest_s = self.cut_s = 0.0
+        self.first = Reading()
+        self.last_line = ""
+        self.limit = ""
+        self.suspects: dict[str, Suspect] = {}
+        self.unheld: list[frozenset[str]] = []
+        self.harmless: set[str] = set()
+        self.native: Run | None = None
+        self.sample: Run | None = None
+
+    @property
+    def _needed(self) -> int:
+        """The number of outcomes on which the next schedule is based."""
+        return min(self.started, max(1, self.started + 1 - self._window))
+
+    @property
+    def is_ready(self) -> bool:
+        return all(number in self._unlearned for number in range(self._learned, self._needed))
+
+    @property
+    def is_settled(self) -> bool:
+        """Whether further schedules could show nothing new."""
+        if self.limit or (self.first.ran == 0 and not self.suspects):
+            return True
+        always = sum(suspect.fails_always for suspect in self.suspects.values())
+        return always >= (self.first.ran or 1)
+
+    @property
+    def may_hang(self) -> bool:
+        return self.schedules > 0 and self.cut_s > HANG_FACTOR * self.longest_s + HANG_MARGIN_S
+
+    def begin(self) -> tuple[int, Schedule]:
+        """Return the number and the schedule of the next run. The track must be ready."""
+        while self._learned < self._needed:
+            self.source.learn(self._unlearned.pop(self._learned))
+            self._learned += 1
+        self.started += 1
+        return self.started - 1, self.source.next()
+
+    def add(self, number: int, run: Run) -> list[Suspect]:
+        """Count a drawn schedule, and return the tests that have failed for the first time."""
+        self._unlearned[number] = run.outcome
+        self.wall_s += run.wall_s
+        if number == 0:
+            self.first = run.reading
+            self.sample = run if self._keeps_sample else None
+        if run.met_limit:
+            self.limit = self.limit or run.outcome.limit
+            if not run.reading.failures:
+                return []
+        self.schedules += 1
+        self.virtual_s += run.virtual_s
+        self.longest_s = max(self.longest_s, run.virtual_s)
+        self.observe(run)
+        if not run.reading.failures and not self.last_line and not self.case.group:
+            self.last_line = "".join(last_lines(run.outcome.output.decode(errors="replace"), 1))
+        new = {one.test: Suspect(failure=one, run=run) for one in run.reading.failures if one.test not in self.suspects}
+        self.suspects = self.suspects | new  # A follow-up may be reading the old one.
+        for test in run.failed_tests:
+            self.suspects[test].failed += 1
+        return list(new.values())
+
+    def observe(self, run: Run) -> None:
+        """Record the evidence of a drawn schedule or of a control."""
+        if not run.schedule.holds:
+            self.unheld.append(run.failed_tests)
+        if not run.reading.failures:
+            self.harmless.update(run.outcome.refused)
+
+    def passes_without_holds(self, suspect: Suspect) -> bool:
+        return any(suspect.failure.test not in failed for failed in self.unheld)

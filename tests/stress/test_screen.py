@@ -1,0 +1,74 @@
+from xml.etree import ElementTree
+
+import pytest
+
+from seatrial.stress.present.junit import format_junit
+from seatrial.stress.present.screen import format_summary
+from seatrial.stress.result import (
+    CaseResult,
+    Finding,
+    Need,
+    Place,
+    ShownHold,
+    State,
+    StressResult,
+    StuckThreads,
+    Symptom,
+)
+from seatrial.text.screen import rows_of
+
+
+def result_with(failing, text="two leaders"):
+    stuck = tuple(StuckThreads(frames=(Place("/a/node.go", line, text),) * 2) for line in range(1, 10))
+    findings = tuple(
+        Finding(
+            number=number,
+            test=f"TestElection{number}",
+            group="raft",
+            symptom=Symptom.FAILURE,
+            message=text,
+            output=text,
+            failed=3,
+            schedules=40,
+            needs=Need.HOLDS,
+            holds=(ShownHold(place=Place("/a/store.go", 88, "put")),),
+            stuck=stuck,
+            directory=f"found/{number}",
+        )
+        for number in range(1, failing + 1)
+    )
+    cases = [CaseResult(name=one.test, group="raft", state=State.FAILED, findings=(one.number,)) for one in findings]
+    cases += [CaseResult(name=f"Test{n}", group="raft", state=State.UNKNOWN, reason=f"{n} {text}") for n in range(9)]
+    cases += [CaseResult(name="TestFine", group="raft", state=State.PASSED, schedules=40)]
+    cases += [CaseResult(name="TestLater", group="raft", state=State.SKIPPED, skipped=1)]
+    return StressResult(validity="INVALID", command=("go",), seed=1, findings=findings, cases=tuple(cases))
+
+
+@pytest.mark.parametrize("failing", [1, 2, 50])
+@pytest.mark.parametrize("text", ["two leaders", "\x1b[2J\nVALID wide 漢字 " * 12], ids=["short", "long"])
+def test_the_summary_fits_one_screen(failing, text):
+    summary = format_summary(result_with(failing, text))
+    assert rows_of([summary]) < 24
+    assert "\x1b" not in summary
+    assert "TestElection1 failed in 3 of 40 schedules" in summary
+    assert "fails when a thread waits at store.go:88 while the others go on" in summary
+    assert "seatrial verify found/1" in summary
+    assert summary.splitlines()[-1].startswith("INVALID")
+
+
+def test_verbose_names_every_test():
+    summary = format_summary(result_with(50), verbose=True)
+    assert "TestElection50 failed" in summary
+    assert "Test8: 8 two leaders" in summary
+
+
+def test_junit_has_a_case_for_each_test():
+    suite = ElementTree.fromstring(format_junit(result_with(2, "<b>\x00\udcff")))
+    assert [suite.get(name) for name in ("tests", "failures", "errors", "skipped")] == ["13", "2", "9", "1"]
+    assert "replay: seatrial run found/1" in suite.find("*/failure").text
+
+
+def test_junit_reports_a_failed_build():
+    result = StressResult(validity="UNKNOWN", reason="the build failed", build_output="a.go:1", command=("go",), seed=1)
+    error = ElementTree.fromstring(format_junit(result)).find("*/error")
+    assert (error.get("message"), error.text) == ("the build failed", "a.go:1")

@@ -1,0 +1,34 @@
+import pytest
+
+from seatrial.engine.schedules import Hold, Place, Schedule, Where
+from seatrial.stress.shrinking import shrink
+
+MILLISECOND = 1_000_000
+PLACE = Place(Where.BEFORE_CALL, "futex")
+
+
+def holds(count, *, is_slow=False):
+    return tuple(Hold(PLACE, visit, 64 * MILLISECOND, is_slow) for visit in range(count))
+
+
+def failing_if(condition):
+    return lambda schedule: schedule if condition({hold.visit: hold for hold in schedule.holds}) else None
+
+
+@pytest.mark.parametrize("needed", [set(), {0}, {39}, {3, 4}, {1, 17, 38}])
+def test_only_the_necessary_holds_remain(needed):
+    shrunk = shrink(Schedule(seed=1, holds=holds(40)), failing_if(lambda by_visit: needed <= by_visit.keys()))
+    assert {hold.visit for hold in shrunk.holds} == needed
+
+
+def test_a_delay_is_reduced_to_what_the_failure_needs():
+    def is_long_enough(by_visit):
+        return 2 in by_visit and by_visit[2].is_slow and by_visit[2].duration_ns >= 10 * MILLISECOND
+
+    (hold,) = shrink(Schedule(seed=1, holds=holds(5, is_slow=True)), failing_if(is_long_enough)).holds
+    assert 10 * MILLISECOND <= hold.duration_ns <= 11.2 * MILLISECOND
+
+
+def test_a_failure_that_needs_only_an_order_loses_its_delay():
+    (hold,) = shrink(Schedule(seed=1, holds=holds(5, is_slow=True)), failing_if(lambda by_visit: 2 in by_visit)).holds
+    assert not hold.is_slow

@@ -1,0 +1,47 @@
+import pytest
+
+from seatrial.stress.suites import go_tests
+from seatrial.stress.suites.discovery import Kind, is_for_a_test_tool, kind_of
+from seatrial.stress.suites.model import Invocation
+
+
+def invocation(line, **environment):
+    return Invocation(arguments=tuple(line.split()), directory="/", environment=environment)
+
+
+@pytest.mark.parametrize(
+    ("line", "environment", "kind", "is_runner"),
+    [
+        ("go test ./...", {}, Kind.GO_TEST, False),
+        ("/usr/bin/go -C raft test", {}, Kind.GO_TEST, False),
+        ("go run test", {}, Kind.OTHER, False),
+        ("cargo +nightly --color never t", {}, Kind.CARGO_TEST, False),
+        ("cargo run test", {}, Kind.OTHER, False),
+        ("/tmp/b001/raft.test -test.paniconexit0", {}, Kind.GO_PROGRAM, True),
+        ("deps/raft-0123456789abcdef", {"CARGO_MANIFEST_DIR": "/"}, Kind.CARGO_PROGRAM, True),
+        ("deps/raft-0123456789abcdef --exact a", {"CARGO_MANIFEST_DIR": "/", "NEXTEST": "1"}, Kind.OTHER, True),
+        ("./raft_test", {"CTEST_INTERACTIVE_DEBUG_MODE": "1"}, Kind.OTHER, True),
+        ("./raft_test", {}, Kind.OTHER, False),
+    ],
+)
+def test_the_kind_of_a_command(line, environment, kind, is_runner):
+    command = invocation(line, **environment)
+    assert (kind_of(command), is_for_a_test_tool(command)) == (kind, is_runner)
+
+
+@pytest.mark.parametrize(
+    ("pattern", "alternatives"),
+    [
+        ("", [[""]]),
+        ("A|B", [["A|B"]]),
+        ("A/x|B|C/y/z", [["B"], ["A", "x"], ["C", "y", "z"]]),
+        (r"(A|B)/[/|]\/", [["(A|B)", r"[/|]\/"]]),
+    ],
+)
+def test_a_pattern_is_split_as_go_splits_it(pattern, alternatives):
+    assert go_tests.alternatives_of(pattern) == alternatives
+
+
+def test_only_gos_own_exec_flag_is_removed():
+    arguments = ("go", "test", "-exec", "x y", "--exec=z", "-race", "-args", "-exec", "kept")
+    assert go_tests.without_exec(arguments) == ("go", "test", "-race", "-args", "-exec", "kept")

@@ -1,0 +1,153 @@
+"""`seatrial stress` above and below the real `go test`, Cargo and CTest."""
+
+import json
+import os
+import shlex
+import shutil
+import subprocess
+
+import pytest
+from tests import warm
+
+pytestmark = pytest.mark.external
+
+GO_TESTS = """package quorum
+
+import (
+	"os"
+	"sync"
+	"testing"
+)
+
+func TestQuorum(t *testing.T) {
+	if Quorum(5) != 3 {
+		t.Fatal("wrong quorum")
+	}
+}
+
+func TestOptIn(t *testing.T) {
+	if os.Getenv("OPT_IN") == "" {
+		t.Skip()
+	}
+	t.Log("starting")
+	t.Run("good", func(t *testing.T) {})
+	t.Run("bad", func(t *testing.T) { t.Error("it ran") })
+}
+
+func TestStuck(t *testing.T) {
+	if os.Getenv("STUCK") != "" {
+		var lock sync.Mutex
+		lock.Lock()
+		lock.Lock()
+	}
+}
+
+func BenchmarkQuorum(b *testing.B) {}
+"""
+RUST_LIBRARY = """/// ```
+/// assert!(false);
+/// ```
+pub fn quorum(nodes: u32) -> u32 { nodes / 2 + 1 }
+
+#[test]
+fn five() { assert_eq!(quorum(5), 3); assert!(std::env::var("CARGO_MANIFEST_DIR").is_ok()); }
+#[test]
+fn five_more() { assert!(std::env::var("OPT_IN").is_err(), "it ran"); }
+#[test]
+#[ignore]
+fn later() {}
+"""
+RUNNER = [*warm.SEATRIAL, "stress", "--runs=2", "--jobs=1", "--"]
+
+
+def needs(program):
+    if not shutil.which(program):
+        pytest.skip(f"{program} is not installed")
+
+
+def states(result):
+    return {case["name"]: case["state"] for case in result["cases"]}
+
+
+def run(project, *command, **variables):
+    return subprocess.run(
+        command, cwd=project.root, env=os.environ | variables, capture_output=True, text=True, timeout=500, check=False
+    )
+
+
+@pytest.fixture
+def go(project):
+    needs("go")
+    project.write("go.mod", "module example.test/quorum\n\ngo 1.20\n")
+    project.write("quorum.go", "package quorum\n\nfunc Quorum(nodes int) int { return nodes/2 + 1 }\n")
+    project.write("quorum_test.go", GO_TESTS)
+    return project
+
+
+@pytest.fixture
+def cargo(project):
+    needs("cargo")
+    project.write("Cargo.toml", '[package]\nname = "quorum"\nversion = "0.1.0"\nedition = "2021"\n')
+    project.write("src/lib.rs", RUST_LIBRARY)
+    return project
+
+
+def test_each_go_test_runs_alone_and_is_verified_after_a_rebuild(go):
+    result = go.stress("go", "test", "-bench=.", "./...", options=["--out=found"], OPT_IN="1")
+    assert states(result) == {"TestQuorum": "passed", "TestOptIn": "failed", "TestStuck": "passed"}
+    assert result["left_out"] == {"benchmark": 1}
+    assert result["findings"][0]["message"] == "quorum_test.go:21: it ran"
+    go.write("quorum_test.go", GO_TESTS.replace('t.Error("it ran")', "").replace('== ""', '!= ""'))
+    assert go.result("run", "found/1")["is_exact"]
+    assert go.result("verify", "found/1")["answer"] == "cannot tell"  # The test now skips itself.
+    go.write("quorum_test.go", GO_TESTS.replace('t.Error("it ran")', ""))
+    assert go.result("verify", "found/1")["answer"] == "fixed"
+
+
+def test_gos_filters_and_coverage_are_honored(go):
+    arguments = ["-run", "Quorum|OptIn/good|Stuck", "-skip", "Stuck", "-coverprofile=c.out"]
+    result = go.stress("go", "test", *arguments, OPT_IN="1")
+    assert states(result) == {"TestQuorum": "passed", "TestOptIn": "passed"}
+    assert result["coverage"] == ["quorum: 100.0% of statements"]
+    assert "quorum.go:3" in (go.root / "c.out").read_text()
+
+
+def test_a_failed_go_build_prints_the_compilers_output(go):
+    go.write("quorum.go", "package quorum\n\nfunc Quorum(nodes int) int { return missing }\n")
+    done = go.seatrial("stress", "--", "go", "test")
+    assert done.returncode == 2
+    assert "undefined: missing" in done.stderr
+
+
+def test_below_go_test(go):
+    done = run(go, "go", "test", "-cover", "-exec", shlex.join(RUNNER), ".")
+    assert (done.returncode, "coverage: 100.0% of statements" in done.stdout) == (0, True), done
+    done = run(go, "go", "test", "-json", "-exec", shlex.join(RUNNER), ".", OPT_IN="1")
+    events = {(event.get("Test"), event["Action"]) for event in map(json.loads, done.stdout.splitlines())}
+    assert {("TestQuorum", "pass"), ("TestOptIn", "fail"), (None, "fail")} <= events
+    (found,) = (go.root / "runs").iterdir()
+    assert go.result("verify", str(found))["answer"] == "still fails"
+
+
+def test_each_rust_test_runs_alone_and_doctests_are_counted(cargo):
+    result = cargo.stress("cargo", "test", OPT_IN="1")
+    assert states(result) == {"five": "passed", "five_more": "failed", "later": "skipped"}
+    assert result["left_out"] == {"doctest": 1}
+    assert result["findings"][0]["message"] == "lib.rs:9: it ran"
+    assert states(cargo.stress("cargo", "test", "five", "--", "--skip", "more")) == {"five": "passed"}
+
+
+def test_below_cargo(cargo):
+    done = run(cargo, "cargo", "test", "--lib", f"--config=target.'cfg(all())'.runner={json.dumps(RUNNER)}", OPT_IN="1")
+    assert done.returncode
+    assert "test five ... ok" in done.stdout
+    assert "five_more failed in" in done.stderr
+
+
+def test_below_ctest(project):
+    needs("ctest")
+    command = " ".join(map(json.dumps, RUNNER))
+    project.write("CTestTestfile.cmake", f"add_test(good {command} echo fine)\nadd_test(bad {command} false)\n")
+    done = run(project, "ctest", "--verbose")
+    assert "1: fine" in done.stdout
+    assert "1 tests failed out of 2" in done.stdout
