@@ -385,6 +385,8 @@ async def _examine(prepared: Prepared, directory: Path, report: Report, *, obser
             if isinstance(error, NodeExited):
                 _report_crash(error, report)
             return [str(error)]
+        for note in cluster.start_notes:
+            report.add("note", note)
         try:
             await cluster.unless_exited(_check_statuses(cluster, report))
             report.has_formed = True

@@ -6,6 +6,7 @@ Invariant: a call returns only when its effect has been observed, or raises with
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
+from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Literal
 
@@ -55,6 +56,7 @@ class NodeGroup(ABC):
     # The further fault targets of a Compose project. They are numbered after `nodes`, and have their own majorities.
     services: tuple[int, ...] = ()
     unexpected_exits: list[NodeExited]
+    start_notes: Sequence[str] = ()  # anything unusual about the first start of the nodes
 
     @abstractmethod
     def node_state(self, node: int) -> NodeState: ...

@@ -34,6 +34,7 @@ class ClusterSpec:
         well_known: Whether those proxies listen on 127.0.0.1 at the system's usual ports. If these are taken, multiples
             of 10,000 are added. A reused directory gets the same ports as before.
         directory: The run directory. None creates a temporary one, which is removed at the end.
+        keep_logs_in: A directory to create for the nodes' logs if they fail to start.
     """
 
     system: str = "own"
@@ -49,6 +50,7 @@ class ClusterSpec:
     well_known: bool = False
     seed: int = 0
     directory: Path | None = None
+    keep_logs_in: Path | None = None
     start_timeout: float = 20.0  # seconds for a node to respond after its start
 
     def __post_init__(self) -> None:

@@ -33,12 +33,13 @@ from seatrial.harness.drivers.packages import installer
 from seatrial.harness.environments.local.cluster import ProcessCluster
 from seatrial.harness.environments.local.companions import CompanionCluster
 from seatrial.harness.environments.local.diagnosis import check_health_port, with_diagnosis
+from seatrial.harness.environments.local.joining import Joins
 from seatrial.harness.environments.local.netns.client import Network
 from seatrial.harness.environments.local.netns.client import unavailable as without_namespaces
 from seatrial.harness.environments.local.nodes import clean_environment, one_try
 from seatrial.harness.environments.local.projects import ProjectCluster, ProjectDriver
 from seatrial.harness.environments.local.temp_dirs import TemporaryWorkspace, sweep
-from seatrial.harness.output.rundir import RunDirectory
+from seatrial.harness.output.rundir import RunDirectory, copy_logs
 from seatrial.harness.proxy.client import ProxyClient, ProxyError
 from seatrial.harness.proxy.routes import Route
 from seatrial.lifetimes.cancellation import cancel_and_wait, run_shielded
@@ -151,8 +152,21 @@ async def _boot_with_diagnosis(cluster: ProcessCluster) -> None:
     try:
         await _boot(cluster)
     except ClusterError as error:
-        error.args = (with_diagnosis(cluster, error),)
+        error.args = ("\n".join([with_diagnosis(cluster, error), *cluster.start_notes, *_keep_logs(cluster)]),)
         raise
+
+
+def _keep_logs(cluster: ProcessCluster) -> list[str]:
+    """Copy the logs of a cluster that has not started, if its spec asks for that. Return the line to print."""
+    if cluster.spec.keep_logs_in is None:
+        return []
+    kept = RunDirectory(cluster.spec.keep_logs_in)
+    try:
+        for node in cluster.nodes:
+            copy_logs(cluster.log_files(node), kept.node(node))
+    except OSError as error:
+        return [f"the logs could not be kept: {error}"]
+    return [f"logs: {kept.root / 'nodes'}"]
 
 
 async def _boot(cluster: ProcessCluster) -> None:
@@ -173,7 +187,7 @@ async def _join_nodes(cluster: ProcessCluster) -> None:
     try:
         await cluster.unless_exited(_start_in_order(cluster, election_s))
     except NodeExited as exited:
-        if exited.node not in cluster.nodes[1:] or election_s >= JOIN_S:
+        if exited.node not in cluster.nodes[1:] or election_s >= JOIN_S or not cluster.driver.tells_leader:
             raise
         await cluster.kill_all()
         cluster.unexpected_exits.clear()
@@ -184,14 +198,17 @@ async def _start_in_order(cluster: ProcessCluster, election_s: float) -> None:
     """Start each node when the one before it has joined. If one cannot join yet, start the others at once."""
     starts: list[asyncio.Future[None]] = []
     one_at_a_time = True
-    try:
-        for node in cluster.nodes:
-            starts.append(asyncio.ensure_future(cluster.start(node)))
-            if one_at_a_time and node != cluster.nodes[-1]:
-                one_at_a_time = await _joins(cluster, node, starts[-1], election_s)
-        await asyncio.gather(*starts)
-    finally:
-        await cancel_and_wait(starts)
+    joins = Joins(cluster)
+    with joins.retrying():
+        try:
+            for node in cluster.nodes:
+                starts.append(asyncio.ensure_future(joins.start(node)))
+                if one_at_a_time and node != cluster.nodes[-1]:
+                    one_at_a_time = await _joins(cluster, node, starts[-1], election_s)
+            await asyncio.gather(*starts)
+            await joins.settle()
+        finally:
+            await cancel_and_wait(starts)
 
 
 async def _joins(cluster: ProcessCluster, node: int, start: asyncio.Future[None], election_s: float) -> bool:
@@ -410,7 +427,7 @@ async def _start_proxy(cluster: ProcessCluster, lease: AddressLease) -> ProxyCli
         except ProxyError as error:
             if loop.time() >= deadline:
                 raise DeadlineExceeded("response from the proxy", PROXY_START_TIMEOUT_S, {0: str(error)}) from error
-        await asyncio.sleep(0.01)
+        await asyncio.sleep(0.025)
 
 
 async def _places_with_peer(cluster: ProcessCluster, lease: AddressLease, node: int) -> dict[int, Node]:

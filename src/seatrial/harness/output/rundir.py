@@ -20,6 +20,7 @@ paths.json       where the checkout was, if trial.toml names a path in it
 verdict.json     the run's verdict and each checker's verdict
 report.html      the report, as one self-contained page
 log.txt          the log of the client libraries, if they logged anything; clients.log if that name was taken
+start.log        the nodes that were started again while they joined the cluster; only if any were
 client-ports     the offset that `seatrial up --directory` adds to the system's port numbers
 nodes/N/         data directory, command.txt, stdout.log and stderr.log of node N, and its assertions/ if it has any
 nodes/N/hang-ups.json  the parts of its logs from the test of closed connections; only if a thread died
@@ -32,7 +33,8 @@ from __future__ import annotations
 import errno
 import logging
 import os
-from collections.abc import Iterator
+import shutil
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -114,6 +116,10 @@ class RunDirectory:
     def spare_client_log(self) -> Path:
         """The file that replaces log.txt once it exists, because log.txt may belong to the user."""
         return self.root / "clients.log"
+
+    @property
+    def start_log(self) -> Path:
+        return self.root / "start.log"
 
     @property
     def client_ports(self) -> Path:
@@ -251,3 +257,10 @@ class RecordWriter:
 
     def close(self) -> None:
         self._file.close()
+
+
+def copy_logs(files: Iterable[Path], directory: Path) -> None:
+    """Copy those of a node's log files that exist into a directory. Raises OSError."""
+    directory.mkdir(parents=True, exist_ok=True)
+    for file in filter(Path.is_file, files):
+        shutil.copyfile(file, directory / file.name)

@@ -25,7 +25,7 @@ from seatrial.inputs.plugins import file_of
 
 CAUSES_MAX: Final = 3
 USE_NETNS: Final = 'set env = "netns"'
-_IN_USE: Final = re.compile(r"address (already )?in use|EADDRINUSE", re.IGNORECASE)
+ADDRESS_IN_USE: Final = re.compile(r"address (already )?in use|EADDRINUSE", re.IGNORECASE)
 # Files with these names hold no state that a fault could damage.
 _HARMLESS: Final = re.compile(r"^/(dev|proc|sys|memfd:)|/hsperfdata_|\.(log|pid|out)(\.\d+)?$|/logs?/| \(deleted\)$")
 
@@ -47,9 +47,12 @@ class Mismatch(NamedTuple):
 
 
 def _processes(cluster: ProcessCluster) -> Iterator[tuple[Node, list[int]]]:
+    """Yield the nodes that are running, each with its processes."""
     for place in cluster.places:
-        if (state := cluster.node_state(place.id)).state != "down":
-            yield place, family(state.pid)
+        state = cluster.node_state(place.id)
+        # The cluster learns of an exit only some time after it.
+        if state.state != "down" and (pids := family(state.pid)):
+            yield place, pids
 
 
 def port_findings(cluster: ProcessCluster) -> list[Mismatch]:
@@ -84,6 +87,8 @@ def port_findings(cluster: ProcessCluster) -> list[Mismatch]:
                     ("any", name or at.port), Mismatch(f"{said}, which other nodes and hosts share; {fix}")
                 )
             reachable.add(name)
+        if not family(pids[0]):  # It has exited meanwhile, which has closed its ports.
+            continue
         for name in sorted(set(declared.values()) - reachable):
             fix = f"pass it {{{name}_address}}, or correct [ports]"
             found.setdefault(name, Mismatch(f"node {node.id} does not listen on its port {name}; {fix}"))
@@ -167,7 +172,7 @@ def with_diagnosis(cluster: ProcessCluster, error: Exception) -> str:
     if any(finding.weight is Weight.CONFLICT for finding in findings):
         findings = [finding for finding in findings if finding.weight is Weight.CONFLICT]
     causes = [finding.text for finding in strongest(findings)]
-    if not cluster.has_packets and _IN_USE.search(str(error)):
+    if not cluster.has_packets and ADDRESS_IN_USE.search(str(error)):
         causes = [f"all nodes share one host, so each must listen on {{peer_host}} and declared ports, or {USE_NETNS}"]
     if cluster.driver.description_error or file_of(cluster.spec.system) is None:  # Named systems are described well.
         causes = []

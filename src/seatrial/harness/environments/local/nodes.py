@@ -128,6 +128,9 @@ class Nodes(NodeGroup):
         self.on_older_build = frozenset(self.nodes if driver.older_build else ())
         # The nodes and proxies that exited without being asked to, oldest first.
         self.unexpected_exits: list[NodeExited] = []
+        # While it is set, it sees each such exit first, and returns whether its owner will start the node again.
+        self.is_retried: Callable[[NodeExited], bool] | None = None
+        self.start_notes: list[str] = []
         self.assertion_files: list[Path] = []  # One for each start of a process.
         self.is_formed = not driver.implements("form")
         self._awaits_ports = isinstance(driver, TomlDriver) and driver.may_listen_after_ready and "peer" in driver.ports
@@ -181,9 +184,17 @@ class Nodes(NodeGroup):
         else:
             exited.incarnation, exited.starting = this.incarnation, this.starting
             exited.cause = self._harness_cause(this.place.id, exited, process)
+        if self.is_retried is not None and self.is_retried(exited):
+            return
         self.unexpected_exits.append(exited)
         if this is not None:
             self._exited(this.place.id, exited)
+
+    def note_start(self, text: str) -> None:
+        """Record something unusual about the start of the cluster, which the command shows to the user."""
+        self.start_notes.append(text)
+        with suppress(OSError), self.run.start_log.open("a", errors="backslashreplace") as log:
+            print(text, file=log)
 
     async def unless_exited(self, work: Awaitable[T]) -> T:
         """Return the result of `work`, or cancel it and raise NodeExited as soon as any process exits unexpectedly."""

@@ -110,6 +110,8 @@ async def on_processes(
                 cluster = await stack.enter_async_context(environment.start(spec, driver=prepared.driver))
         except (ClusterError, ValueError, TimeoutError, OSError) as error:
             raise CouldNotRun(str(error)) from error
+        for note in cluster.start_notes:
+            console.notice(note)
         # The watchdog does not cover the start, because a driver may need a long time to build its system.
         endpoints = await loop_watchdog.watched(_set_up(cluster, prepared.workloads, console))
         prepared.observe_cluster(cluster)
