@@ -53,6 +53,8 @@ nav:
       - guides/inject-faults.md
       - guides/long-searches.md
       - guides/pytest.md
+      - guides/go.md
+      - guides/rust-tests.md
       - guides/message-filters.md
       - guides/rust.md
       - guides/named-systems.md

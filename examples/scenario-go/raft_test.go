@@ -1,61 +1,81 @@
-// Run with `seatrial up --system hashicorp-raft -- go test`. With `--option optimistic-writes=true`, the last test fails.
+// Run with `go test`. With OPTIMISTIC_WRITES=true in the environment, the last test fails.
 package scenario
 
 import (
+	"cmp"
+	"os"
 	"testing"
 	"time"
+
+	"seatrial"
 )
 
+var load = seatrial.Load{Workloads: []string{"set"}, Rate: 200}
+
+func start(t *testing.T) *seatrial.Cluster {
+	t.Helper()
+	t.Parallel()
+	bug := seatrial.Option("optimistic-writes", cmp.Or(os.Getenv("OPTIMISTIC_WRITES"), "false"))
+	return seatrial.Start(t, "hashicorp-raft", bug, seatrial.Timeout(time.Minute))
+}
+
+// drop drops the messages of some types that a node sends or receives.
+func drop(c *seatrial.Cluster, node seatrial.Node, direction seatrial.Direction, types ...string) *seatrial.Fault {
+	return c.Filter(seatrial.Filter{Rule: seatrial.Drop, Direction: direction, Types: types}, node)
+}
+
+func TestWritesSurviveTheReturnOfAnIsolatedLeader(t *testing.T) {
+	c := start(t)
+	old := c.WaitForLeader()
+	split := c.Partition(old)
+	c.Put("x", "1", seatrial.Via(c.WaitForLeader(seatrial.Not(old))))
+	split.Heal()
+	if value, _ := c.Get("x", seatrial.Via(old)); value != "1" {
+		t.Errorf("x = %q", value)
+	}
+}
+
 func TestAFollowerCatchesUpAfterDroppedSnapshots(t *testing.T) {
-	c := connect(t)
-	leader, followers := c.leader()
-	traffic := c.traffic("set")
-	snapshots := c.drop(followers[0], "in", "InstallSnapshot")
+	c := start(t)
+	leader := c.WaitForLeader()
+	follower := c.Others(leader)[0]
+	traffic := c.Traffic(load)
+	snapshots := drop(c, follower, seatrial.Incoming, "InstallSnapshot")
 
-	down := c.inject("kill", followers[0], object{})
-	c.progress(traffic, 700) // The leader keeps 500 entries after a snapshot.
-	c.inject("maintenance", leader, object{"operation": "snapshot"})
-	c.progress(traffic, 100)
-	c.heal(down)
-	c.waitForMessages(snapshots, 1)
-
-	c.healAll()
-	c.assertValid(traffic)
+	c.Kill(follower)
+	traffic.Progress(700) // The leader keeps 500 entries after a snapshot.
+	c.Inject("maintenance", seatrial.Settings{"operation": "snapshot"}, leader)
+	traffic.Progress(100)
+	c.Restart(follower)
+	snapshots.WaitForMessages(1)
 }
 
 func TestANodeWhoseVotesAreDroppedDoesNotLead(t *testing.T) {
-	c := connect(t)
-	leader, followers := c.leader()
-	muted := c.drop(followers[0], "out", "RequestVote", "RequestPreVote")
-	rival := c.drop(followers[1], "out", "RequestVote", "RequestPreVote")
+	c := start(t)
+	leader := c.WaitForLeader()
+	followers := c.Others(leader)
+	muted := drop(c, followers[0], seatrial.Outgoing, "RequestVote", "RequestPreVote")
+	rival := drop(c, followers[1], seatrial.Outgoing, "RequestVote", "RequestPreVote")
 
-	c.inject("kill", leader, object{})
-	c.waitForMessages(muted, 2) // It campaigns twice without a rival.
-	c.waitForMessages(rival, 1)
-	c.heal(rival)
-	if successor, _ := c.leader(); successor != followers[1] {
+	c.Kill(leader)
+	muted.WaitForMessages(2) // It campaigns twice without a rival.
+	rival.WaitForMessages(1)
+	rival.Heal()
+	if successor := c.WaitForLeader(); successor != followers[1] {
 		t.Fatalf("node %d leads without votes", successor)
 	}
-
-	c.healAll()
-	traffic := c.traffic("set")
-	c.progress(traffic, 50)
-	c.assertValid(traffic)
 }
 
 func TestTheLeaderFailsWithUncommittedEntries(t *testing.T) {
-	c := connect(t)
-	leader, _ := c.leader()
-	traffic := c.traffic("set")
-	c.progress(traffic, 50)
+	c := start(t)
+	leader := c.WaitForLeader()
+	traffic := c.Traffic(load)
+	traffic.Progress(50)
 
-	appends := c.drop(leader, "out", "AppendEntries")
-	c.waitForMessages(appends, 2)
+	appends := drop(c, leader, seatrial.Outgoing, "AppendEntries")
+	appends.WaitForMessages(2)
 	time.Sleep(time.Second) // Clients keep writing to the leader.
-	c.inject("kill", leader, object{})
-	c.leader()
-	c.progress(traffic, 50)
-
-	c.healAll()
-	c.assertValid(traffic)
+	c.Kill(leader)
+	c.WaitForLeader()
+	traffic.Progress(50)
 }

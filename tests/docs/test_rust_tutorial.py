@@ -18,7 +18,6 @@ COMMANDS = re.findall(r"^\$ (.*)$", PAGE, flags=re.MULTILINE)
 
 def run(command, directory, status=0):
     """Run a command of the page. It must succeed, or be INVALID if it switches the bug on."""
-    command = command.replace("seatrial up", "seatrial up --control 127.0.0.1:0")
     done = subprocess.run(command, shell=True, cwd=directory, env=ENVIRONMENT, capture_output=True, text=True)
     assert done.returncode == (status or "unconfirmed_reads=true" in command), f"{command}\n{done.stdout}{done.stderr}"
     return done.stdout
@@ -34,17 +33,10 @@ def test_the_page_shows_the_system_file_as_it_is():
 def test_a_scenario_runs_in_go_test(tmp_path):
     if shutil.which("go") is None:
         pytest.skip("this example requires Go")
-    (command,) = [command for command in COMMANDS if "go test" in command and "cargo" not in command]
-    directory = shutil.copytree(ROOT / "examples/scenario-go", tmp_path / "go")
-    assert "PASS" in run(command, directory)
-    planted = command.replace(" -- ", " --option optimistic-writes=true -- ")
-    assert "lost-write" in run(f"{planted} -run Uncommitted", directory, status=1)
-
-
-@pytest.mark.parametrize(("language", "file"), [("go", "scenario-go/raft_test.go"), ("rust", "openraft/tests/raft.rs")])
-def test_the_guide_shows_the_tests_as_they_are(language, file):
-    (block,) = re.findall(rf"(?s)```{language}\n(.*?)```", (ROOT / "docs/guides/pytest.md").read_text())
-    assert block in (ROOT / "examples" / file).read_text()
+    run("seatrial examples", tmp_path)
+    directory = tmp_path / "examples/scenario-go"
+    assert "PASS" in run("go test", directory)
+    assert "lost-write" in run("OPTIMISTIC_WRITES=true go test -run Uncommitted", directory, status=1)
 
 
 @pytest.mark.slow
@@ -74,7 +66,7 @@ def test_the_tutorial_works_from_the_build_to_the_debugger(tmp_path):
         if command.startswith("seatrial debug"):
             steps = [word for step in re.findall(r"^\(gdb\) (.*)$", PAGE, flags=re.MULTILINE) for word in ("-ex", step)]
             assert '$1 = "kv.' in run(f"{command} -- -batch {shlex.join(steps)}", directory)
-        elif "hashicorp-raft" not in command:
+        else:
             run(command, directory)
-    planted = "seatrial up --system store.toml --option optimistic_writes=true -- cargo test --test raft uncommitted"
+    planted = "OPTIMISTIC_WRITES=true cargo test --test raft uncommitted"
     assert "lost-write" in run(planted, directory, status=101)

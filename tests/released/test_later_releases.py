@@ -106,6 +106,7 @@ def test_every_name_is_still_listed(capsys):
 def test_the_checkout_has_what_the_rust_tutorial_of_a_release_builds():
     """Its commands are `cd examples/openraft`, `cargo build` and `cargo test`."""
     names = [name for name in ARCHIVES["01106e1a"].namelist() if name.startswith("examples/openraft/")]
+    names = [name for name in names if "/tests/seatrial/" not in name]  # The tests now use the crate instead.
     assert "examples/openraft/Cargo.toml" in names
     assert [name for name in names if not (Path(__file__).parents[2] / name).exists()] == []
 

@@ -1,61 +1,67 @@
-//! Run with `seatrial up --system store.toml -- cargo test`. With `--option optimistic_writes=true`, the last test fails.
+//! Run with `cargo test`. With `OPTIMISTIC_WRITES=true` in the environment, the last test fails.
 
-mod seatrial;
+use std::time::Duration;
 
-use seatrial::Cluster;
-use serde_json::json;
+use seatrial::Direction::{Incoming, Outgoing};
+use seatrial::{json, Cluster, Filter, Load, Result};
 
-#[tokio::test]
-async fn a_follower_catches_up_after_dropped_snapshots() {
-    let cluster = Cluster::connect().await;
-    let (leader, followers) = cluster.leader().await;
-    let traffic = cluster.traffic("set").await;
-    let snapshots = cluster.drop(followers[0], "in", "/snapshot").await;
-
-    let down = cluster.inject("kill", followers[0], json!({})).await;
-    cluster.progress(&traffic, 700).await; // The leader keeps 500 entries after a snapshot.
-    cluster.inject("maintenance", leader, json!({"operation": "snapshot"})).await;
-    cluster.progress(&traffic, 100).await;
-    cluster.heal(&down).await;
-    cluster.wait_for_messages(&snapshots, 1).await;
-
-    cluster.heal_all().await;
-    cluster.assert_valid(&traffic).await;
+fn start() -> Result<Cluster> {
+    let bug = std::env::var("OPTIMISTIC_WRITES").unwrap_or_else(|_| "false".into());
+    // `cargo test` has already built the store.
+    let builder = Cluster::builder("store.toml").no_install();
+    builder.option("optimistic_writes", bug).timeout(Duration::from_secs(60)).start()
 }
 
-#[tokio::test]
-async fn a_node_whose_votes_are_dropped_does_not_lead() {
-    let cluster = Cluster::connect().await;
-    let (leader, followers) = cluster.leader().await;
-    let muted = cluster.drop(followers[0], "out", "/vote").await;
-    let rival = cluster.drop(followers[1], "out", "/vote").await;
-
-    cluster.inject("kill", leader, json!({})).await;
-    cluster.wait_for_messages(&muted, 2).await; // It campaigns twice without a rival.
-    cluster.wait_for_messages(&rival, 1).await;
-    cluster.heal(&rival).await;
-    assert_eq!(cluster.leader().await.0, followers[1]);
-
-    cluster.heal_all().await;
-    let traffic = cluster.traffic("set").await;
-    cluster.progress(&traffic, 50).await;
-    cluster.assert_valid(&traffic).await;
+fn load() -> Load {
+    Load::of(["set"]).rate(200.0)
 }
 
-#[tokio::test]
-async fn the_leader_fails_with_uncommitted_entries() {
-    let cluster = Cluster::connect().await;
-    let (leader, _) = cluster.leader().await;
-    let traffic = cluster.traffic("set").await;
-    cluster.progress(&traffic, 50).await;
+#[test]
+fn a_follower_catches_up_after_dropped_snapshots() -> Result<()> {
+    let cluster = start()?;
+    let leader = cluster.wait_for_leader()?;
+    let follower = cluster.others(leader)[0];
+    let traffic = cluster.traffic(load())?;
+    let snapshots = cluster.filter(Filter::drop().direction(Incoming).types(["/snapshot"]), follower)?;
 
-    let appends = cluster.drop(leader, "out", "/append").await;
-    cluster.wait_for_messages(&appends, 2).await;
-    tokio::time::sleep(std::time::Duration::from_secs(1)).await; // Clients keep writing to the leader.
-    cluster.inject("kill", leader, json!({})).await;
-    cluster.leader().await;
-    cluster.progress(&traffic, 50).await;
+    cluster.kill(follower)?;
+    traffic.progress(700)?; // The leader keeps 500 entries after a snapshot.
+    cluster.inject("maintenance", json!({"operation": "snapshot"}), leader)?;
+    traffic.progress(100)?;
+    cluster.restart(follower)?;
+    snapshots.wait_for_messages(1)?;
+    cluster.verify()
+}
 
-    cluster.heal_all().await;
-    cluster.assert_valid(&traffic).await;
+#[test]
+fn a_node_whose_votes_are_dropped_does_not_lead() -> Result<()> {
+    let cluster = start()?;
+    let leader = cluster.wait_for_leader()?;
+    let followers = cluster.others(leader);
+    let votes = Filter::drop().direction(Outgoing).types(["/vote"]);
+    let muted = cluster.filter(votes.clone(), followers[0])?;
+    let rival = cluster.filter(votes, followers[1])?;
+
+    cluster.kill(leader)?;
+    muted.wait_for_messages(2)?; // It campaigns twice without a rival.
+    rival.wait_for_messages(1)?;
+    rival.heal()?;
+    assert_eq!(cluster.wait_for_leader()?, followers[1]);
+    cluster.verify()
+}
+
+#[test]
+fn the_leader_fails_with_uncommitted_entries() -> Result<()> {
+    let cluster = start()?;
+    let leader = cluster.wait_for_leader()?;
+    let traffic = cluster.traffic(load())?;
+    traffic.progress(50)?;
+
+    let appends = cluster.filter(Filter::drop().direction(Outgoing).types(["/append"]), leader)?;
+    appends.wait_for_messages(2)?;
+    std::thread::sleep(Duration::from_secs(1)); // Clients keep writing to the leader.
+    cluster.kill(leader)?;
+    cluster.wait_for_leader()?;
+    traffic.progress(50)?;
+    cluster.verify()
 }

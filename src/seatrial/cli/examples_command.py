@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from json import dumps
 from pathlib import Path
 
+from seatrial.cli.library_command import LANGUAGES, library_files
 from seatrial.exit_status import print_error
 from seatrial.inputs.files import PACKAGE, shipped
 from seatrial.inputs.suggestions import unknown_name_message
@@ -15,9 +16,9 @@ def _sources() -> dict[Path, Path]:
     """Return each file by its path in the user's directory."""
     return {
         path.relative_to(root): path
-        for root in (shipped("examples"), PACKAGE / "systems")
+        for root in (PACKAGE / "systems", shipped("examples"))  # An example may replace a file of a named system.
         for path in sorted(root.rglob("*"))
-        if path.is_file() and not {"__pycache__", "__init__.py", "target"} & set(path.relative_to(root).parts)
+        if path.is_file() and not {"__pycache__", "__init__.py", "target", "runs"} & set(path.relative_to(root).parts)
     }
 
 
@@ -38,6 +39,11 @@ def examples_command(directory: Path, *, only: Sequence[str] = (), json: bool = 
         return print_error(unknown_name_message("example", min(unknown), names))
     chosen = [path for path in sources if not wanted or wanted & _names_of(path)]
     files = {directory / path: sources[path].read_bytes() for path in chosen}
+    for manifest in [path for path in files if path.name in ("go.mod", "Cargo.toml")]:
+        for language in (language for language in LANGUAGES if f"/clients/{language}".encode() in files[manifest]):
+            # In a checkout, the libraries lie outside the directory of the examples.
+            files[manifest] = files[manifest].replace(b"../../clients/", b"../libraries/")
+            files |= {directory / "libraries" / language / path: data for path, data in library_files(language).items()}
     for path, content in files.items():
         if path.exists() and path.read_bytes() != content:
             return print_error(

@@ -25,7 +25,7 @@ FORMER_PAGES: Final = {
     "extending": "guides/own-model",
     "failpoints": "guides/message-filters",
     "first-run": "guides/inject-faults",
-    "go-and-rust-tests": "guides/pytest",
+    "go-and-rust-tests": "guides/go",
     "grpc": "guides/connect-a-client",
     "guides/checklist": "reference/checklist",
     "guides/troubleshooting": "start/troubleshooting",

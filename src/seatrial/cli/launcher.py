@@ -46,6 +46,8 @@ def _run() -> int:
     for number in (signal.SIGTERM, signal.SIGHUP):
         if signal.getsignal(number) is signal.SIG_DFL:
             signal.signal(number, interrupt)
+    # httpx imports its own command line, and with it rich and pygments if they are installed, unless that fails.
+    sys.modules.setdefault("httpx._main", None)  # type: ignore[arg-type]
     gc.set_threshold(200_000, 20, 50)  # nearly everything that a command allocates lives until it exits
     from seatrial.cli.parser import run_arguments
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable
-from functools import partial
+from functools import cache, partial
 from json import dumps
 from pathlib import Path
 from typing import Annotated, Any, NoReturn
@@ -16,7 +16,7 @@ from typing import Annotated, Any, NoReturn
 import click
 
 from seatrial import __version__
-from seatrial.cli.options.info import catalogue, docs, examples, schema
+from seatrial.cli.options.info import catalogue, docs, examples, library, schema
 from seatrial.cli.options.records import AllowBundle, AllowCode, Verbose, check, debug, report, view
 from seatrial.cli.options.search import merge, search
 from seatrial.cli.options.server import members, serve, sim
@@ -32,7 +32,7 @@ from seatrial.stress.directories import is_of_stress
 # The headings of `seatrial --help`.
 COMMAND_SECTIONS = {
     "Find bugs": "doctor run search stress merge debug verify explore check",
-    "Tools": "up proxy view report list zoo docs examples schema",
+    "Tools": "up proxy view report list zoo docs examples library schema",
     "The built-in server": "serve members sim",
 }
 # The headings of `run --help` and `search --help`. The options that are not listed come last.
@@ -98,12 +98,13 @@ class CommandGroup(click.Group):
                 formatter.write_dl([(name, self.commands[name].get_short_help_str(100)) for name in names.split()])
 
 
+@cache
 def command_line() -> click.Group:
     """Return the group of all commands, for `main` and for the generated reference."""
     # The launcher handles `serve` and `proxy` before this module is imported, so they are here only for `--help`.
     plain = (doctor, merge, debug, verify, explore, check, up, proxy, view, report, zoo, docs, examples, schema)
     command = partial(command_of, rejection=BadTrial)
-    commands = [command(function) for function in (*plain, stress, serve, members, sim)]
+    commands = [command(function) for function in (*plain, library, stress, serve, members, sim)]
     commands += [
         command(run, sections=RUN_SECTIONS),
         command(search, sections=SEARCH_SECTIONS),
@@ -525,13 +526,31 @@ def up(
         Path | None,
         Option(help='Require Kafka clients to authenticate as a user from this TOML file: alice = "password".'),
     ] = None,
-    control: Annotated[str, Option(help="The listen address of the control API.")] = "127.0.0.1:8475",
+    control: Annotated[
+        str, Option(help="The listen address of the control API. Port 0 selects a free port.")
+    ] = "127.0.0.1:8475",
     control_token: Annotated[
         str, Option(help="The bearer token that the control API requires.", envvar="SEATRIAL_CONTROL_TOKEN")
     ] = "",
     allow_fault: Annotated[
         list[str] | None, Option(help="FILE.py:NAME of a user-defined fault that the control API may use; repeatable.")
     ] = None,
+    test: Annotated[
+        str,
+        Option(help="The name of the one test that owns the cluster, and that ends with POST /verify."),
+    ] = "",
+    install: Annotated[bool, Option("--install", help="First run the `install` command of the system's file.")] = False,
+    out: Annotated[
+        Path | None, Option(help="The directory for the logs and reports that are kept. Default: runs.")
+    ] = None,
+    exit_on_stdin_eof: Annotated[
+        bool,
+        Option("--exit-on-stdin-eof", help="Stop when the standard input ends, as a pipe does when its writer exits."),
+    ] = False,
+    on_demand: Annotated[
+        bool,
+        Option("--on-demand", help="Start a cluster for each connection to a socket, for the Go and Rust libraries."),
+    ] = False,
     json: Json = False,
 ) -> int:
     """Start a cluster with a fault-injection HTTP API.
@@ -570,9 +589,19 @@ def up(
         command=command or (),
         applications=app or (),
         record=record,
+        test=test,
+        installs=install,
+        out=out,
+        ends_with_stdin=exit_on_stdin_eof,
     )
     try:
-        return up_command(asked)
+        if not on_demand:
+            return up_command(asked)
+        if asked != UpOptions(token=control_token, json=json):
+            raise ValueError("--on-demand takes no other options, because each connection gives its own")
+        from seatrial.cli.up_on_demand import serve_on_demand
+
+        return serve_on_demand(run_arguments)
     except ValueError as error:
         raise BadTrial(str(error)) from error
 

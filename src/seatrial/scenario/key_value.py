@@ -189,7 +189,7 @@ class KeyValue:
                 read = await self._system_client.perform(Request("read", key), node, seconds)
                 return self._system_client.values.decode(key, read.value), read.node or node
             found = await protocol.read(http, self._cluster.http_url(node), key, consistency, seconds)
-            return json_in(found.text), node
+            return self._system_client.values.from_text(found.text), node
 
         request = Request(f=STALE_READ if consistency == "stale" else "read", key=key, node=self._at(via))
         return await self._perform(self._take(), request, attempt, timeout, retries)
@@ -262,7 +262,7 @@ class KeyValue:
 
     async def _write(self, key: str, value: Json, via: int | None, timeout: float, retries: bool) -> None:
         """Set the key, or delete it if `value` is None."""
-        f, text = ("delete", None) if value is None else ("write", json.dumps(value))
+        f, text = ("delete", None) if value is None else ("write", self._system_client.values.to_text(value))
         request = Request(f=f, key=key, value=recorded(value), node=self._at(via))
         if (protocol := self._protocol) is None:
             await self._write_until_accepted(request, self._system_client.values.encode(key, value), timeout, retries)

@@ -43,6 +43,7 @@ async def local(
     needs: Collection[str] = (),
     well_known: bool = False,
     directory: Path | None = None,
+    keep_logs_in: Path | None = None,
 ) -> AsyncIterator[ScenarioCluster]:
     """Start a cluster of real processes. The built-in server is started with message faults enabled.
 
@@ -53,6 +54,7 @@ async def local(
             can discard every write that was not synced.
         well_known: Whether the nodes serve clients on the system's standard ports (`ClusterSpec.well_known`).
         directory: The directory for the nodes' data and logs. By default it is temporary.
+        keep_logs_in: A directory to create for the nodes' logs if they fail to start.
 
     Raises:
         ValueError: An argument is invalid.
@@ -74,6 +76,7 @@ async def local(
             options=given,
             seed=seed,
             directory=directory,
+            keep_logs_in=keep_logs_in,
             needs=needs,
             clients=True,
             well_known=well_known,

@@ -122,6 +122,7 @@ class RecordedCluster(Cluster):
     database_proxies = _shared("database_proxies")
     unexpected_exits = _shared("unexpected_exits")
     next_environment = _shared("next_environment")
+    start_notes = _shared("start_notes")
     may_exit = _shared("may_exit")
     answers_at_once = _shared("answers_at_once")
     has_links = _shared("has_links")

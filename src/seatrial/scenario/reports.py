@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from seatrial.checkers.base import Evidence, Verdict
-from seatrial.harness.output.rundir import RecordWriter, RunDirectory
+from seatrial.harness.output.rundir import RecordWriter, RunDirectory, copy_logs
 from seatrial.harness.trial.judge.verdict import results, write_with_report
 from seatrial.history import AnyRecord, Json
 
@@ -37,8 +37,12 @@ def write_run(
     about: Mapping[str, Json],
     *,
     copies_logs: bool,
+    whole_logs: bool = False,
 ) -> dict[str, Json]:
-    """Write the records, verdict.json and the report, and return verdict.json. `about` holds its further fields."""
+    """Write the records, verdict.json and the report, and return verdict.json. `about` holds its further fields.
+
+    With `copies_logs`, the run directory gets the end of each node's log, or with `whole_logs` all of its output.
+    """
     run.root.mkdir(parents=True, exist_ok=True)
     records = cluster.records
     _write_records(run.history, records.history)
@@ -47,6 +51,9 @@ def write_run(
     _write_records(run.messages, records.messages)
     for node in cluster.nodes if copies_logs else ():
         logs = run.node(node)
+        if whole_logs:
+            copy_logs(cluster.log_files(node), logs)
+            continue
         logs.mkdir(parents=True, exist_ok=True)
         (logs / "stderr.log").write_text(cluster.log_tail(node, LOG_LINES_KEPT), "utf-8", "backslashreplace")
     evidence = Evidence(history=records.history, faults=records.faults, statuses=records.statuses, nodes=cluster.nodes)

@@ -37,8 +37,10 @@ class Rejected(NotDone):
 class SystemClient:
     """Performs single requests through the client of the workload `kv`. That is set up at the first request."""
 
-    def __init__(self, cluster: RecordedCluster, open_http: Callable[[], Any]) -> None:
-        self.values = StoredValues()
+    def __init__(
+        self, cluster: RecordedCluster, open_http: Callable[[], Any], values: StoredValues | None = None
+    ) -> None:
+        self.values = values or StoredValues()
         self._cluster = cluster
         self._open_http = open_http
         self._workload: KvWorkload | None = None

@@ -72,6 +72,28 @@ def examples(
     return examples_command(directory, only=only or (), json=json)
 
 
+def library(
+    language: Annotated[str, Argument(help="The language: go or rust.")],
+    directory: Annotated[
+        Path | None, Argument(help="The destination directory. Default: third_party/seatrial-LANGUAGE.")
+    ] = None,
+    *,
+    json: Json = False,
+) -> int:
+    """Copy the library for tests in Go or Rust into a project.
+
+    It prints the command that adds the dependency. Run it again to update the copy.
+
+    Example:
+
+    \b
+        seatrial library go
+    """
+    from seatrial.cli.library_command import library_command
+
+    return library_command(language, directory, json=json)
+
+
 def schema(
     kind: Annotated[
         str | None, Argument(help="The kind of file: system, trial, plan or verdict. Without it, all are printed.")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import shlex
 import shutil
 import signal
 import subprocess
@@ -218,6 +219,23 @@ class TomlDriver(Driver):
         if Path(self.program).is_file():
             return f"{self.program} is not executable: chmod +x {self.program}"
         return f"there is no program {self.program!r} here: {self._system.install or 'install it, or correct command'}"
+
+    def build_command(self) -> tuple[str, Path] | None:
+        """Return `install` and the directory in which to run it, or None if it is only advice that is not needed.
+
+        It is needed if the program is the project's own, because that may be out of date, or if it or its
+        script is missing.
+        """
+        system = self._system
+        if not system.install or self.container or system.packages:
+            return None
+        is_of_host = system.command[0].startswith("/") or ("/" not in self.program and shutil.which(self.program))
+        script = next((word for word in system.command[1:] if not word.startswith("-")), "")
+        is_own_script = script.startswith(("{here}/", "./", "../")) and "{" not in script[1:]
+        lacks_script = is_own_script and not (self._here / script.removeprefix("{here}/")).exists()
+        if is_of_host and self.unavailable() is None and not lacks_script:
+            return None
+        return system.install.replace("{here}", shlex.quote(str(self._here))), self._here
 
     def preview_commands(self) -> list[tuple[str, ...]]:
         """Return the commands that can start a node, with the node's placeholders left in them."""

@@ -168,9 +168,9 @@ async def _on_links(
 ) -> AsyncIterator[Injection]:
     """Cut or delay the given directed links during the block.
 
-    Raises ValueError unless `fault` is "cut" or "latency".
+    Raises ValueError unless `fault` is "cut", "partition" or "latency".
     """
-    if fault == "cut":
+    if fault in ("cut", "partition"):
         if "direction" in settings:
             raise ValueError(
                 "the setting `direction` cannot be combined with `links`, because each link has a direction"
@@ -179,7 +179,7 @@ async def _on_links(
     elif fault == "latency":
         context = cluster.latency(links, **{"latency_ms": 50, **settings})
     else:
-        raise ValueError(f"only the faults cut and latency accept links; {fault} requires a target")
+        raise ValueError(f"only the faults cut, partition and latency accept links; {fault} requires a target")
     nodes = tuple(sorted({node for link in links for node in link}))
     injection = Injection(description=f"{fault} {', '.join(f'{a}>{b}' for a, b in links)}", targets=nodes)
     async with context as done:

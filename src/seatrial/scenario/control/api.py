@@ -10,6 +10,7 @@
     GET    /faults                     the active faults
     POST   /faults                     {"fault": "kill", "target": "leader:orders/0", "duration_s": 5, "settings": {}}
                                        or for single links: {"fault": "cut", "links": [[1, 2], [2, 1]]}, also latency
+                                       or for groups: {"fault": "partition", "groups": [[1], [2, 3]]}
     GET    /faults/ID                  one fault; a message filter also has the number of `matched` messages
     POST   /faults/ID/wait             {"count": 2}: wait until a message filter has matched that many messages
     DELETE /faults/ID, /faults         heal one or all; responds with the evidence when everything runs again
@@ -24,14 +25,17 @@
     POST   /verdict                    {"input": "orders", "output": "shipped", "group": "shop", "id": "header:number"}
                                        or for requests: {"results": "SELECT id FROM payments"}
     GET    /events                     the fault events as JSON lines; ?follow=true keeps streaming
+    POST   /verify                     heal the cluster and check the whole run; after a failure, keep a report
 
-Every error is JSON {"error"}. `harness.output.view.http` checks access.
+`scripted_routes` has the routes for keys, nodes and logs. Every error is JSON {"error"}.
+`harness.output.view.http` checks access.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
+import re
 from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from ipaddress import ip_address
@@ -46,6 +50,7 @@ from starlette.routing import Route
 
 from seatrial.applications.feed import FeedRequest
 from seatrial.applications.shape import Shape
+from seatrial.exit_status import explain
 from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.cluster.node import through_client_proxies
 from seatrial.harness.cluster.status import NodeStatus
@@ -54,18 +59,23 @@ from seatrial.harness.faults.registry import by_name
 from seatrial.harness.output.report.spacetime import draw_messages
 from seatrial.harness.output.view.frame import MESSAGES_NS, SHOWN, commit_rates, events_at, faults_at, on_links, shades
 from seatrial.harness.output.view.http import PAGE, JsonResponse, refusal, refused
-from seatrial.history import to_json
+from seatrial.harness.scripted.errors import NotSupported, OperationError, Refused
+from seatrial.history import Json, to_json
 from seatrial.inputs import plugins
 from seatrial.inputs.structs import parse_struct_json
 from seatrial.scenario import ScenarioCluster
 from seatrial.scenario.control.active_faults import ActiveFault, ActiveFaults
+from seatrial.scenario.control.keys import Keys
 from seatrial.scenario.control.planned_faults import PlannedFaults
+from seatrial.scenario.control.scripted_routes import NotFound, ScriptedRoutes, require_nodes
 from seatrial.scenario.control.traffics import Traffics
+from seatrial.scenario.control.verification import Verification
 
 Endpoint: TypeAlias = Callable[[Request], Awaitable[Response]]
 Body = TypeVar("Body", bound=msgspec.Struct)
 Count = Annotated[int, msgspec.Meta(ge=1)]
 
+API_VERSION = 1  # It grows when routes are added, so that a library can tell whether this release is too old for it.
 EVENTS_PAUSE_S = 0.1
 RATES_NS = 60_000_000_000
 RATES_PAUSE_S = 1.0
@@ -80,13 +90,15 @@ ACTIONS = (  # the faults for which the page has a button
 class FaultRequest(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     """The body of `POST /faults`.
 
-    If `links` is given, the fault applies to those links and `target` is ignored. Without `duration_s`, the fault lasts
-    until a DELETE request heals it.
+    If `links` is given, the fault applies to those links and `target` is ignored. `groups` stands for the links between
+    those groups, where the remaining nodes are one more group. Without `duration_s`, the fault lasts until a DELETE
+    request heals it.
     """
 
     fault: str
     target: str | int | list[int] = "one"
     links: list[tuple[int, int]] | None = None
+    groups: list[list[int]] | None = None
     duration_s: float | None = None
     settings: dict[str, Any] = {}
 
@@ -149,25 +161,62 @@ class LeaderWait(Wait):
     group: str | None = None
 
 
-class NotFound(Exception):
-    """A path has an id that does not exist."""
+class VerifyRequest(Wait):
+    """The body of `POST /verify`. The fields are the arguments of `Verification.verify`."""
+
+    failure: str = ""
+    keep: bool = False
 
 
 class ControlApi:
     """The API's routes, with one method per route."""
 
-    def __init__(self, cluster: ScenarioCluster, token: str = "", user_faults: Sequence[str] = ()) -> None:
-        """Create the API. `user_faults` lists the only user-defined faults (`file.py:Name`) that a request may name."""
+    def __init__(
+        self,
+        cluster: ScenarioCluster,
+        token: str = "",
+        user_faults: Sequence[str] = (),
+        *,
+        runs: Path = Path("runs"),
+        about: Mapping[str, Json] | None = None,
+        test: str = "",
+    ) -> None:
+        """Create the API.
+
+        Args:
+            user_faults: The only user-defined faults (`file.py:Name`) that a request may name.
+            runs: The directory for reports.
+            about: The fields of verdict.json that describe the cluster.
+            test: The name of the test to which the cluster belongs, if it has one.
+        """
         self._user_faults = user_faults
         self._cluster = cluster
         self._token = token
         self.faults = ActiveFaults(cluster)
-        self.traffics = Traffics(cluster, Path("runs"), {})
+        self.traffics = Traffics(cluster, runs, about or {})
+        self.keys = Keys(cluster)
+        self.verification = Verification(
+            cluster, self.faults, self.traffics, self.keys, directory=runs, about=about or {}, test=test
+        )
+        self.is_verified = False  # whether `POST /verify` was the last request that could change anything
+        self._test = test
         self.planned: PlannedFaults | None = None  # the faults of `--faults`
         self._committed: deque[tuple[int, int]] = deque(maxlen=1000)  # (time, total commit index) per sample
         self._application: dict[str, Any] | None = None  # the last verdict, for the page
         self._waits: set[asyncio.Timeout] = set()  # one for each request that waits for an application
         self._changing_members = asyncio.Lock()
+        self.app = Starlette(
+            routes=self._routes(),
+            exception_handlers={404: self._guarded(self._no_route), 405: self._guarded(self._no_route), 500: _internal},
+        )
+
+    @property
+    def expects_verdict(self) -> bool:
+        """Whether a later request may ask for a verdict, which needs the statuses and reports any crash."""
+        return bool(self._test or self.traffics.by_id or self.keys.are_used)
+
+    def _routes(self) -> list[Route]:
+        scripted = ScriptedRoutes(self._cluster, self.keys)
         waits = {
             "/leader": self.wait_for_leader,
             "/consensus": self.wait_for_consensus,
@@ -178,11 +227,20 @@ class ControlApi:
             "/records": self.records,
             "/drain": self.drain,
             "/verdict": self.verdict,
+            "/verify": self.verify,
+            "/nodes/{action}": scripted.change_nodes,
+            "/kv/put": scripted.put,
+            "/kv/get": scripted.get,
+            "/kv/delete": scripted.delete,
+            "/kv/unchecked": scripted.unchecked,
         }
-        routes = [
+        return [
             *PAGE,
             Route("/state", self._guarded(self.state)),
             Route("/nodes", self._guarded(self.nodes)),
+            Route("/nodes/{node:int}/log", self._guarded(scripted.log)),
+            Route("/status", self._guarded(scripted.status)),
+            Route("/leader", self._guarded(scripted.leader)),
             Route("/leader/{group:path}", self._guarded(self.leader)),
             Route("/faults", self._guarded(self.all_faults), methods=["GET", "POST", "DELETE"]),
             Route("/faults/{number:int}", self._guarded(self.one_fault), methods=["GET", "DELETE"]),
@@ -193,13 +251,23 @@ class ControlApi:
             *(Route(path, self._guarded(self._interruptible(wait)), methods=["POST"]) for path, wait in waits.items()),
             Route("/events", self._guarded(self.events)),
         ]
-        self.app = Starlette(routes=routes)
 
-    def _guarded(self, endpoint: Endpoint) -> Endpoint:
-        async def guarded(request: Request) -> Response:
+    async def _no_route(self, request: Request) -> Response:
+        asked, routes = f"{request.method} {request.url.path}", self._routes()[len(PAGE) :]
+        on_path = [route for route in routes if route.path_regex.match(request.url.path)]
+        known = [
+            f"{method} {re.sub(r'{(.*?)(:.*?)?}', lambda found: found[1].upper(), route.path)}"
+            for route in on_path or routes
+            for method in sorted({*(route.methods or ())} - {"HEAD"})
+        ]
+        return refused(405 if on_path else 404, f"the control API has no route {asked}; use one of: {', '.join(known)}")
+
+    def _guarded(self, endpoint: Endpoint) -> Callable[..., Awaitable[Response]]:
+        async def guarded(request: Request, _: Exception | None = None) -> Response:
             refuses = refusal(request, self._token)
             if refuses is not None:
                 return refuses
+            self.is_verified &= request.method == "GET"
             try:
                 with plugins.restricted(self._user_faults, "start `seatrial up` with --allow-fault FILE.py:NAME"):
                     return await endpoint(request)
@@ -207,7 +275,14 @@ class ControlApi:
                 return refused(404, str(error))
             except ValueError as error:
                 return refused(400, str(error))
-            except (ClusterError, TimeoutError) as error:
+            except OperationError as error:
+                code = "refused" if isinstance(error, Refused) else "unavailable"
+                return JsonResponse({"error": str(error), "code": code, "definite": error.definite}, 409)
+            except TimeoutError as error:
+                return JsonResponse({"error": str(error), "code": "timeout"}, 409)
+            except NotSupported as error:
+                return JsonResponse({"error": str(error), "code": "not-supported"}, 409)
+            except ClusterError as error:
                 return refused(409, str(error))
 
         return guarded
@@ -234,15 +309,16 @@ class ControlApi:
             self._waits.pop().reschedule(0)
         await self._cluster.applications.cancel()
         await self.traffics.stop_all()
+        await self.keys.close()
 
     async def _nodes(self) -> list[tuple[dict[str, Any], Sequence[NodeStatus]]]:
         """Query every node, and return a (JSON description, Raft group statuses) pair for each.
 
         The cluster records every status that it queries. That list is cleared here, because it would grow with each
-        poll, unless the verdict on a traffic needs it.
+        poll, unless a verdict needs it.
         """
         statuses = await self._cluster.statuses()
-        if not self.traffics.by_id:
+        if not self.expects_verdict:
             self._cluster.records.statuses.clear()
         return [
             (
@@ -329,12 +405,25 @@ class ControlApi:
     async def all_faults(self, request: Request) -> Response:
         if request.method == "POST":
             body = parse_struct_json(await request.body(), FaultRequest)
-            target = body.target if body.links is None else body.links
+            links = body.links if body.groups is None else self._links_between(body)
+            target = body.target if links is None else links
             begun = await self.faults.begin(body.fault, target, body.settings, body.duration_s)
             return JsonResponse(begun.to_json(), 201)
         if request.method == "DELETE":
             return JsonResponse([fault.to_json() for fault in await self.faults.end_all()])
         return JsonResponse([fault.to_json() for fault in self.faults.active()])
+
+    def _links_between(self, body: FaultRequest) -> list[tuple[int, int]]:
+        groups = body.groups or []
+        nodes = [node for group in groups for node in group]
+        require_nodes(self._cluster, nodes)
+        if body.links is not None:
+            raise ValueError("give either `groups` or `links`")
+        if len(set(nodes)) < len(nodes):
+            raise ValueError(f"the groups {groups} overlap; give each node at most once, or cut single `links`")
+        if not (links := list(self._cluster.links_between(*groups))):
+            raise ValueError(f"the groups {groups} leave all nodes on one side")
+        return links
 
     async def one_fault(self, request: Request) -> Response:
         if request.method != "DELETE":
@@ -426,6 +515,16 @@ class ControlApi:
             verdict = await self.traffics.verdict(number, body.timeout_s, remarks)
         return JsonResponse(verdict)
 
+    async def verify(self, request: Request) -> Response:
+        body = await _optional_body(request, VerifyRequest)
+        async with self._without_planned_faults():
+            doubts = [self.planned.error] if self.planned and self.planned.error else []
+            verdict = await self.verification.verify(
+                body.timeout_s, failure=body.failure, keep=body.keep, doubts=doubts
+            )
+        self.is_verified = True
+        return JsonResponse(verdict)
+
     async def records(self, request: Request) -> Response:
         body = parse_struct_json(await request.body(), FeedRequest)
         if body.url:
@@ -501,6 +600,10 @@ class ControlApi:
                 await asyncio.sleep(EVENTS_PAUSE_S)
 
         return StreamingResponse(lines(), media_type="application/x-ndjson")
+
+
+async def _internal(request: Request, error: Exception) -> Response:
+    return refused(500, explain(error))
 
 
 async def _optional_body(request: Request, kind: type[Body]) -> Body:

@@ -46,6 +46,7 @@ class Traffics:
         self._blocks: dict[int, AsyncExitStack] = {}
         self._client_errors: dict[int, str] = {}
         self._judging = asyncio.Lock()
+        self._judged: set[int] = set()
 
     async def start(self, workloads: Sequence[str], rate: float, consistency: str | None) -> int:
         """Start workloads, by default the system's own, and return their id. Raises ValueError or ClusterError."""
@@ -114,16 +115,26 @@ class Traffics:
         """Stop and check a traffic, write its report, and return verdict.json with a summary and warnings."""
         async with self._judging:
             await self.stop(number)
+            self._judged.add(number)
             verdicts = await self._judge(self.by_id[number], timeout_s)
             verdicts += map(_unknown, filter(None, [*remarks.doubts, self._client_errors.get(number)]))
             await self._cluster.sample_statuses()
             failed = [verdict for verdict in verdicts if verdict.validity is not Validity.VALID]
-            warnings = [*self._take_warnings(self.by_id[number]), *remarks.warnings, *self._unhealed()]
+            warnings = [*self.take_warnings(self.by_id[number].began_ns), *remarks.warnings, *self._unhealed()]
             added = {"summary": str(CheckFailed(failed)), "warnings": warnings}
             try:
                 return self._write(verdicts) | added
             except OSError as error:
                 raise ClusterError(f"cannot write the report: {error}\n{added['summary']}".strip()) from error
+
+    async def judge_remaining(self, timeout_s: float) -> list[Verdict]:
+        """Check the stopped traffics that have no verdict yet. The cluster's records keep the verdicts."""
+        async with self._judging:
+            verdicts = [_unknown(error) for error in self._client_errors.values()]
+            for number in sorted(self.by_id.keys() - self._judged):
+                self._judged.add(number)
+                verdicts += await self._judge(self.by_id[number], timeout_s)
+            return verdicts
 
     async def _judge(self, traffic: Traffic, timeout_s: float) -> list[Verdict]:
         records = self._cluster.records
@@ -140,14 +151,15 @@ class Traffics:
             verdicts, records.verdicts = records.verdicts, earlier + records.verdicts
         return verdicts
 
-    def _take_warnings(self, traffic: Traffic) -> list[str]:
+    def take_warnings(self, since_ns: int) -> list[str]:
+        """Return the warnings on the nodes, and on the faults since a time."""
         checks = self._cluster.node_checks
         warnings = [problem.describe() for problem in (*checks.dead_threads, *checks.edition_warnings.values())]
         warnings += [omission.text for omission in checks.omissions()]
         checks.edition_warnings.clear()
         if all(other.ended_ns is not None for other in self.by_id.values()):
             checks.live_records.clear()
-        during = [event for event in self._cluster.records.faults if event.time_ns >= traffic.began_ns]
+        during = [event for event in self._cluster.records.faults if event.time_ns >= since_ns]
         for event in during:
             if unmatched := unmatched_filters([event]):
                 warnings += unmatched
@@ -164,7 +176,7 @@ class Traffics:
         self._directory.mkdir(parents=True, exist_ok=True)
         run = RunDirectory(Path(tempfile.mkdtemp(prefix=time.strftime("%Y%m%d-%H%M%S-up-"), dir=self._directory)))
         about = {**self._about, "run_directory": str(run.root), "report": str(run.report)}
-        return write_run(run, self._cluster, verdicts, about, copies_logs=True)
+        return write_run(run, self._cluster, verdicts, about, copies_logs=True, whole_logs=True)
 
 
 def _describe_failure(error: Exception) -> str:

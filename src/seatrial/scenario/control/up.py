@@ -1,6 +1,7 @@
 """`seatrial up`: runs a cluster and its control API until interrupted or until a command finishes.
 
-Invariant: Ctrl-C and SIGTERM stop it and leave nothing behind, except a directory that the user specified.
+Invariant: Ctrl-C and SIGTERM stop it and leave nothing behind, except a directory that the user specified, and the
+logs and the report of a failure.
 """
 
 from __future__ import annotations
@@ -12,20 +13,28 @@ import secrets
 import shlex
 import signal
 import socket
+import stat
 import sys
 from asyncio.subprocess import Process
 from collections.abc import Mapping, Sequence
-from contextlib import AsyncExitStack, suppress
+from contextlib import AsyncExitStack, nullcontext, suppress
 from dataclasses import dataclass, field, replace
+from functools import partial
 from pathlib import Path
 from typing import Any, cast
 
+from seatrial import __version__
 from seatrial.applications.process import FAULTS, default_name
-from seatrial.checkers.base import merge
+from seatrial.checkers.base import Verdict, merge
 from seatrial.exit_status import EXIT_STATUS, print_error
 from seatrial.harness.cluster.errors import ClusterError, DeadlineExceeded
 from seatrial.harness.cluster.machine_faults import NEEDS
 from seatrial.harness.cluster.node import KafkaLogin
+from seatrial.harness.cluster.spec import ENVIRONMENTS
+from seatrial.harness.drivers import registry as drivers
+from seatrial.harness.drivers.install_command import install_once
+from seatrial.harness.drivers.packages import installer
+from seatrial.harness.drivers.toml_driver import TomlDriver
 from seatrial.harness.environments.local.cluster import ProcessCluster
 from seatrial.harness.environments.local.machine_faults import machine_lacks, needed_at_start
 from seatrial.harness.faults.registry import by_name
@@ -39,11 +48,13 @@ from seatrial.harness.trial.settings.resolver import resolve
 from seatrial.harness.workloads.base import SetupFailed
 from seatrial.harness.workloads.kafka.aiokafka_final_reads import create_topic
 from seatrial.harness.workloads.kafka.security import for_librdkafka
+from seatrial.history import Json
+from seatrial.inputs import plugins
 from seatrial.lifetimes import cancellation
 from seatrial.scenario import ScenarioCluster, local
-from seatrial.scenario.control.api import ControlApi, describe
+from seatrial.scenario.control.api import API_VERSION, ControlApi, describe
 from seatrial.scenario.control.planned_faults import PlannedFaults
-from seatrial.scenario.control.traffics import Traffics
+from seatrial.scenario.control.verification import failed_test, new_run_path, unknown
 from seatrial.scenario.reports import describe_system
 from seatrial.text.terminal import printable
 
@@ -51,6 +62,9 @@ LEADER_TIMEOUT_S = 60.0
 TOPIC_TIMEOUT_S = 30.0
 WATCH_INTERVAL_S = 0.1
 STOP_TIMEOUT_S = 6.0
+STATUS_INTERVAL_S = 0.2
+POLL_S = 0.05  # between the status queries of a wait; many clusters may share the host's processors
+SUITE_VARIABLE = "SEATRIAL_SUITE"  # The clusters with the same value run a system's `install` only once.
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -66,6 +80,11 @@ class UpOptions:
         command: A command to run against the cluster.
         applications: The shell commands of the application's programs, which run as long as the cluster.
         record: The file in which to record the requests of clients.
+        test: The name of the test that owns the cluster. A crash is then left to `POST /verify`, and an end without
+            that request counts as a failure.
+        installs: Whether to run the `install` command of the system's file first.
+        out: The directory for the runs that are kept.
+        ends_with_stdin: Whether to stop at the end of the standard input.
     """
 
     system: str = "own"
@@ -86,29 +105,74 @@ class UpOptions:
     command: Sequence[str] = ()
     applications: Sequence[str] = ()
     record: Path | None = None
+    test: str = ""
+    installs: bool = False
+    out: Path | None = None
+    ends_with_stdin: bool = False
+
+
+class Ending:
+    """The requests to stop: a signal, or the end of the standard input."""
+
+    def __init__(self, *, with_stdin: bool) -> None:
+        self.requested = asyncio.Event()
+        self.by_stdin = False
+        self.has_started = False  # whether the cluster is ready
+        loop = asyncio.get_running_loop()
+        for number in (signal.SIGINT, signal.SIGTERM):
+            loop.add_signal_handler(number, self.requested.set)
+        if with_stdin:
+            loop.add_reader(0, self._read_stdin)
+
+    def _read_stdin(self) -> None:
+        with suppress(OSError):  # A socket whose peer has died may be reset.
+            if os.read(0, 1 << 16):
+                return
+        asyncio.get_running_loop().remove_reader(0)
+        self.by_stdin = True
+        self.requested.set()
 
 
 def up_command(options: UpOptions) -> int:
     """Start the cluster, print its addresses and wait. Return the exit status. Raises ValueError for bad options."""
     for name in options.user_faults:
         by_name(name)  # report a wrong name before the cluster starts
+    if options.environment not in ENVIRONMENTS:
+        raise ValueError(f"--env {options.environment}: `up` supports only {' and '.join(ENVIRONMENTS)}")
+    if options.ends_with_stdin:
+        require_pipe_as_stdin("--exit-on-stdin-eof")
     try:
         return cancellation.run(_up(options))
     except (ClusterError, SetupFailed, OSError) as error:
         return print_error(str(error))
 
 
+def require_pipe_as_stdin(option: str) -> None:
+    """Raise ValueError if the standard input is a file or a device that would end at once."""
+    with suppress(OSError):  # It is closed.
+        mode = os.fstat(0).st_mode
+        if stat.S_ISFIFO(mode) or stat.S_ISSOCK(mode) or os.isatty(0):
+            return
+    raise ValueError(f"{option} requires a pipe as standard input; keep its other end open while you need the cluster")
+
+
+def host_needs() -> set[str]:
+    """Return the capabilities for faults that this host has, and that must be enabled when a cluster starts."""
+    # Disk images are excluded, because their files would be invisible in --directory and lost with this process.
+    return needed_at_start([need for need in NEEDS if need != "images" and machine_lacks(need) is None])
+
+
 async def _up(options: UpOptions) -> int:
-    stopped = asyncio.Event()
-    for number in (signal.SIGINT, signal.SIGTERM):
-        asyncio.get_running_loop().add_signal_handler(number, stopped.set)
-    life = asyncio.ensure_future(_live(options, stopped))
-    interrupted = asyncio.ensure_future(stopped.wait())
+    ending = Ending(with_stdin=options.ends_with_stdin)
+    life = asyncio.ensure_future(_live(options, ending))
+    interrupted = asyncio.ensure_future(ending.requested.wait())
     try:
         await asyncio.wait({life, interrupted}, return_when=asyncio.FIRST_COMPLETED)
         if not life.done():
-            print("stopping", file=sys.stderr if options.json else sys.stdout, flush=True)
-            done, _ = await asyncio.wait({life}, timeout=STOP_TIMEOUT_S)
+            if not ending.by_stdin:
+                print("stopping", file=sys.stderr if options.json else sys.stdout, flush=True)
+            is_abandoned = ending.by_stdin and not ending.has_started
+            done, _ = await asyncio.wait({life}, timeout=0 if is_abandoned else STOP_TIMEOUT_S)
             if not done:  # interrupted before there was a leader
                 life.cancel()
         return await life
@@ -121,13 +185,16 @@ async def _up(options: UpOptions) -> int:
         interrupted.cancel()
 
 
-async def _live(options: UpOptions, stopped: asyncio.Event) -> int:
-    """Run until `stopped` is set, the command ends or a node exits by itself. Return the exit status."""
+async def _live(options: UpOptions, ending: Ending) -> int:
+    """Run until the end is requested, the command ends or a node exits by itself. Return the exit status."""
     of_nodes, of_programs = _split_faults(options)
     seed = secrets.randbits(32) if options.seed is None else options.seed
+    if options.installs:
+        await _install(options)
     trial = _trial(replace(options, faults=of_nodes, seed=seed))
     session = options.record and RecordingSession.of(options.record, options.system)
     listening = listen(options.control, options.token, "--control")
+    runs = options.out or (options.directory or Path()) / "runs"
     async with local(
         system=options.system,
         version=options.version,
@@ -135,69 +202,125 @@ async def _live(options: UpOptions, stopped: asyncio.Event) -> int:
         nodes=options.nodes,
         options=_options(options),
         directory=options.directory,
-        # Disk images are excluded, because their files would be invisible in --directory and lost with this process.
-        needs=needed_at_start([need for need in NEEDS if need != "images" and machine_lacks(need) is None]),
-        well_known=True,
+        keep_logs_in=None if options.directory else new_run_path(runs, options.test),
+        needs=host_needs(),
+        well_known=not options.test,  # A late client of one test must not reach the cluster of the next.
         seed=seed if options.faults else options.seed or 0,
     ) as cluster:
-        if cluster.driver.tells_leader:
-            await cluster.wait_for_leader(LEADER_TIMEOUT_S)
-        for topic, partitions in options.topics.items():
-            await create_topic(
-                cluster.endpoints(),
-                topic,
-                partitions=partitions,
-                replication=min(3, len(cluster.nodes)),
-                timeout=TOPIC_TIMEOUT_S,
-            )
-        control = ControlApi(cluster, options.token, options.user_faults)
-        control.traffics = _traffics(options, cluster)
-        planned = control.planned = PlannedFaults(cluster, trial, of_programs) if trial or of_programs else None
-        rates = asyncio.create_task(control.keep_rates())
-        async with served(control.app, listening), AsyncExitStack() as stack:
-            if session:
-                address = await stack.enter_async_context(session.recording(cast(ProcessCluster, cluster._inner)))
-                cluster.variables = {**cluster.variables, ADDRESS_VARIABLE: str(address)}
-            for text in options.applications:
-                await stack.enter_async_context(cluster.application(text))
+        about = _about(options, cluster)
+        control = ControlApi(cluster, options.token, options.user_faults, runs=runs, about=about, test=options.test)
+        control.planned = PlannedFaults(cluster, trial, of_programs) if trial or of_programs else None
+        names = [*(trial.faults if trial else ()), *map(":".join, of_programs)]
+        planned_line = f"faults={','.join(names)}  --seed {seed}"
+        try:
+            await _prepare(options, cluster)
+            async with served(control.app, listening), AsyncExitStack() as stack:
+                if session:
+                    address = await stack.enter_async_context(session.recording(cast(ProcessCluster, cluster._inner)))
+                    cluster.variables = {**cluster.variables, ADDRESS_VARIABLE: str(address)}
+                for text in options.applications:
+                    await stack.enter_async_context(cluster.application(text))
+                status = await _serve(options, cluster, control, listening, ending, planned_line)
+                cluster.node_checks.excuse_expected()
+                crashes = cluster.crashes()  # A fault decides at its end whether it explains an exit.
+            if not (crashes or options.test):
+                with suppress(DeadlineExceeded):  # Closing the cluster kills the slow nodes.
+                    await cluster.terminate_all()
+            cluster.node_checks.demand_at_end()
+        except (ClusterError, SetupFailed, CheckFailed) as error:
+            _keep(control, [] if isinstance(error, CheckFailed) else [unknown(str(error))])
+            raise
+        for crash in crashes:
+            print_error(str(crash))
+        if status and not (ending.requested.is_set() or crashes):
+            _keep(control, [failed_test(f"`{shlex.join(options.command)}` exited with status {status}")])
+        elif (crashes or options.test) and not control.is_verified:
+            _keep(control, [unknown("the test did not finish")] if options.test else [])
+    return EXIT_STATUS[verdict_of_exits(crashes).validity.name] if crashes else status
+
+
+async def _install(options: UpOptions) -> None:
+    """Run the `install` command of the system's file, if it needs that. Raises CannotRunHere."""
+    if plugins.suffix_of(options.system) != ".toml":
+        return
+    driver = drivers.by_name(options.system, options.version, _options(options))
+    if isinstance(driver, TomlDriver) and (build := driver.build_command()):
+        suite = os.environ.get(SUITE_VARIABLE) or secrets.token_hex(8)
+        await installer.interruptibly(partial(install_once, *build, suite))
+
+
+async def _prepare(options: UpOptions, cluster: ScenarioCluster) -> None:
+    for note in cluster.start_notes:
+        print(printable(f"note: {note}"), file=sys.stderr, flush=True)
+    cluster.poll_s = max(cluster._inner.poll_s, POLL_S)
+    if cluster.driver.tells_leader:
+        await cluster.wait_for_leader(LEADER_TIMEOUT_S)
+    for topic, partitions in options.topics.items():
+        replication = min(3, len(cluster.nodes))
+        await create_topic(
+            cluster.endpoints(), topic, partitions=partitions, replication=replication, timeout=TOPIC_TIMEOUT_S
+        )
+
+
+async def _serve(
+    options: UpOptions,
+    cluster: ScenarioCluster,
+    control: ControlApi,
+    listening: socket.socket,
+    ending: Ending,
+    planned_line: str,
+) -> int:
+    """Announce the cluster, serve until the end, and heal the faults. Return the exit status of the command."""
+    rates = asyncio.create_task(control.keep_rates())
+    try:
+        # Between a test's own waits, the statuses could otherwise miss two leaders of one term.
+        async with cluster.watch(STATUS_INTERVAL_S) if options.test else nullcontext():
             if options.json or not options.command:
                 print(_format_addresses(options, cluster, listening), flush=True)
+            ending.has_started = True
             command = await _start_command(options, cluster, listening)
-            if planned:
-                names = [*(trial.faults if trial else ()), *map(":".join, of_programs)]
-                print(f"faults={','.join(names)}  --seed {seed}", file=sys.stderr, flush=True)
-                planned.start()
-            while not (
-                stopped.is_set() or _ends_by_crash(cluster, control) or (command and command.returncode is not None)
-            ):
-                await asyncio.sleep(WATCH_INTERVAL_S)
+            if control.planned:
+                print(planned_line, file=sys.stderr, flush=True)
+                control.planned.start()
+            while not (_ends_by_crash(cluster, control) or (command and command.returncode is not None)):
+                with suppress(TimeoutError):
+                    await asyncio.wait_for(ending.requested.wait(), WATCH_INTERVAL_S)
+                    break
             status = await _stop_command(command)
-            rates.cancel()
-            await control.stop()
-            if planned:
-                await planned.stop(for_good=True)
-                print(printable("\n".join(planned.describe())), file=sys.stderr, flush=True)
-            await control.faults.end_all()
-            crashes = cluster.crashes()  # A fault decides at its end whether it explains an exit.
-            _print_exits(cluster)
-            for text in cluster.node_checks.take_unmatched_filters():
-                print(printable(f"warning: {text}"), file=sys.stderr, flush=True)
-        if not crashes:
-            with suppress(DeadlineExceeded):  # Closing the cluster kills the slow nodes.
-                await cluster.terminate_all()
-    for crash in crashes:
-        print_error(str(crash))
-    return EXIT_STATUS[verdict_of_exits(crashes).validity.name] if crashes else status
+    finally:
+        rates.cancel()
+    await control.stop()
+    if control.planned:
+        await control.planned.stop(for_good=True)
+        print(printable("\n".join(control.planned.describe())), file=sys.stderr, flush=True)
+    await control.faults.end_all()
+    _print_exits(cluster)
+    for text in cluster.node_checks.take_unmatched_filters():
+        print(printable(f"warning: {text}"), file=sys.stderr, flush=True)
+    return status
 
 
 def _ends_by_crash(cluster: ScenarioCluster, control: ControlApi) -> bool:
     """Return whether a node has exited without a fault that allows it, and no verdict of a test can report that."""
-    if control.traffics.by_id:
+    if control.expects_verdict:
         return False
+    cluster.node_checks.excuse_expected()
     return any(not cluster.may_exit[crash.node or 0] for crash in cluster.crashes())
 
 
-def _traffics(options: UpOptions, cluster: ScenarioCluster) -> Traffics:
+def _keep(control: ControlApi, verdicts: Sequence[Verdict]) -> None:
+    """Keep the logs and a report after a failure, and print their paths."""
+    try:
+        kept = control.verification.keep([*verdicts, *control.verification.recorded_verdicts()])
+    except OSError as error:
+        lines = [f"the logs and the report could not be kept: {error}; choose another directory with --out"]
+    else:
+        lines = [f"logs: {kept['run_directory']}/nodes", *([f"report: {kept['report']}"] if kept["report"] else [])]
+    print(*map(printable, lines), sep="\n", file=sys.stderr, flush=True)
+
+
+def _about(options: UpOptions, cluster: ScenarioCluster) -> dict[str, Json]:
+    """Return the fields of verdict.json that describe the cluster."""
     environment = cluster.driver.required_environment or options.environment
     words = ["seatrial", "up", "--system", options.system, "--nodes", str(len(cluster.nodes)), "--env", environment]
     words += ["--seed", str(cluster.seed), *(f"--option={name}={value}" for name, value in options.options.items())]
@@ -205,8 +328,7 @@ def _traffics(options: UpOptions, cluster: ScenarioCluster) -> Traffics:
     words += ["--faults", ",".join(options.faults)] if options.faults else []
     replay = shlex.join([*words, "--", *options.command] if options.command else words)
     about = describe_system(cluster, options.system, options.version)
-    about |= {"seed": cluster.seed, "replay": replay, "nodes": len(cluster.nodes), "environment": environment}
-    return Traffics(cluster, (options.directory or Path()) / "runs", about)
+    return about | {"seed": cluster.seed, "replay": replay, "nodes": len(cluster.nodes), "environment": environment}
 
 
 def _split_faults(options: UpOptions) -> tuple[list[str], list[tuple[str, str]]]:
@@ -265,7 +387,9 @@ async def _start_command(options: UpOptions, cluster: ScenarioCluster, listening
     if login.password:
         values["SEATRIAL_KAFKA_PASSWORD"] = login.password
     return await asyncio.create_subprocess_exec(
-        *options.command, env={**os.environ, **values, "BOOTSTRAP_SERVERS": servers}
+        *options.command,
+        env={**os.environ, **values, "BOOTSTRAP_SERVERS": servers},
+        stdin=asyncio.subprocess.DEVNULL if options.ends_with_stdin else None,
     )
 
 
@@ -304,6 +428,12 @@ def _login(login: KafkaLogin) -> dict[str, str]:
     return {name: value for name, value in values.items() if value}
 
 
+def _ports(cluster: ScenarioCluster, node: int) -> dict[str, str]:
+    """Return the address at which a client reaches each port of a node."""
+    place = cluster.addresses(node)
+    return {name: str(address) for name, address in {**place.ports, **place.clients}.items()}
+
+
 def _servers(nodes: Sequence[Mapping[str, Any]]) -> str:
     return ",".join(node["kafka"] for node in nodes if "kafka" in node)
 
@@ -314,7 +444,8 @@ def _format_addresses(options: UpOptions, cluster: ScenarioCluster, listening: s
     nodes = [describe(cluster, node) for node in cluster.nodes]
     servers, login = _servers(nodes), cluster.bootstrap_servers.login
     if options.json:
-        values: dict[str, Any] = {"control": control, "nodes": nodes}
+        values: dict[str, Any] = {"control": control, "nodes": nodes, "version": __version__, "api": API_VERSION}
+        values["ports"] = {node: _ports(cluster, node) for node in cluster.nodes}
         values |= {"url": cluster.url, "variables": cluster.variables} if cluster.variables else {}
         values |= {f"kafka_{name}": value for name, value in _login(login).items()}
         return json_library.dumps({"bootstrap_servers": servers, **values} if servers else values)

@@ -1,0 +1,3 @@
+module seatrial
+
+go 1.22

@@ -1,0 +1,58 @@
+//! Gives each test a cluster of its own, injects faults into it, and checks it when the test ends.
+//!
+//! ```no_run
+//! use seatrial::Cluster;
+//!
+//! fn failover() -> seatrial::Result<()> {
+//!     let cluster = Cluster::builder("store.toml").nodes(3).start()?;
+//!     let old = cluster.wait_for_leader()?;
+//!     cluster.put("x", "1")?;
+//!     let split = cluster.partition(old)?;
+//!     cluster.wait_for_leader_other_than(old)?;
+//!     split.heal()?;
+//!     assert_eq!(cluster.via(old).get("x")?.as_deref(), Some("1"));
+//!     cluster.verify()
+//! }
+//! ```
+//!
+//! The crate runs the program `seatrial`, which must be on the `PATH` or be named by the variable `SEATRIAL_BIN`. The
+//! command `seatrial docs rust-tests` prints the guide.
+//!
+//! # The end of a test
+//!
+//! [`Cluster::verify`] heals all faults, reads the keys back and checks the run. A crashed node, a lost write or a check
+//! that could not be made is an error. Dropping the cluster makes the same check, panics if it fails, and stops the
+//! nodes. The cluster also stops if the test's process is killed.
+//!
+//! # Asynchronous tests
+//!
+//! All calls block, and none needs a runtime, so they also work in a `#[tokio::test]`. If other tasks must run
+//! meanwhile, move a [`Handle`] to another thread:
+//!
+//! ```no_run
+//! # async fn example(cluster: seatrial::Cluster) -> Result<(), Box<dyn std::error::Error>> {
+//! let handle = cluster.handle();
+//! let leader = tokio::task::spawn_blocking(move || handle.wait_for_leader()).await??;
+//! # Ok(()) }
+//! ```
+
+#![forbid(unsafe_code)]
+#![warn(missing_docs)]
+
+mod cluster;
+mod error;
+mod faults;
+mod handle;
+mod keys;
+mod nodes;
+mod process;
+mod traffic;
+
+pub use cluster::{Builder, Cluster, Validity, Verdict};
+pub use error::{Error, Result};
+pub use faults::{Direction, Fault, Filter};
+pub use handle::Handle;
+pub use nodes::{Node, Nodes, Status, Statuses};
+/// The settings of [`Handle::inject`] and the bodies of [`Handle::request`] are JSON.
+pub use serde_json::{json, Value};
+pub use traffic::{Load, Performance, Traffic};

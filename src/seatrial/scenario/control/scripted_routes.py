@@ -1,0 +1,151 @@
+"""The routes of the control API with which a test scripts a scenario: keys, nodes, statuses and logs.
+
+GET    /status                     each node's role, term, leader and indexes; ?group=NAME selects a Raft group
+    GET    /leader                     the leader that a majority confirms now, or null
+GET    /nodes/NODE/log             the end of a node's output; ?lines=100
+POST   /nodes/ACTION               {"nodes": [1, 2]}: kill, terminate, start, restart, pause, resume, wipe
+                                   or expect-crash
+POST   /kv/put, /kv/get, /kv/delete    {"key": "x", "value": "1", "via": 2}: use the system's own client
+POST   /kv/unchecked               {"keys": ["own-*"]}: the test changes these keys with another client
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterable, Mapping
+from dataclasses import asdict
+from pathlib import Path
+from typing import Annotated, Any, Final
+
+import msgspec
+from starlette.requests import Request
+from starlette.responses import Response
+
+from seatrial.harness.cluster.errors import ClusterError
+from seatrial.harness.output.view.http import JsonResponse
+from seatrial.inputs.structs import parse_struct_json
+from seatrial.inputs.suggestions import unknown_name_message
+from seatrial.lifetimes.cancellation import finish_all
+from seatrial.scenario import ScenarioCluster
+from seatrial.scenario.control.keys import Keys
+
+LOG_BYTES_MAX: Final = 1 << 24  # of each of a node's two outputs
+Seconds = Annotated[float, msgspec.Meta(gt=0, le=86_400)]
+
+
+class NotFound(Exception):
+    """A path has an id that does not exist."""
+
+
+class KeyRequest(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
+    """The body of `POST /kv/get` and `POST /kv/delete`. The fields are the arguments of `KeyValue`."""
+
+    key: Annotated[str, msgspec.Meta(min_length=1)]
+    via: int | None = None
+    retries: bool = True
+    timeout_s: Seconds = 30.0
+
+
+class PutRequest(KeyRequest, kw_only=True):
+    value: str
+
+
+class UncheckedRequest(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
+    keys: list[str]
+
+
+class NodesRequest(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
+    """The body of `POST /nodes/ACTION`. Without `timeout_s`, a start has the system's `start_timeout`."""
+
+    nodes: Annotated[list[int], msgspec.Meta(min_length=1)]
+    timeout_s: Seconds | None = None
+
+
+def require_nodes(cluster: ScenarioCluster, nodes: Iterable[int]) -> None:
+    """Raise ValueError unless the cluster has or had all of these nodes."""
+    known = {*cluster.all_nodes, *cluster._inner.all_nodes}
+    for node in nodes:
+        if node not in known:
+            raise ValueError(f"there is no node {node}; the cluster has {list(cluster.all_nodes)}")
+
+
+class ScriptedRoutes:
+    """The handlers of these routes. `ControlApi` adds them, with its checks of access and its errors."""
+
+    def __init__(self, cluster: ScenarioCluster, keys: Keys) -> None:
+        self._cluster = cluster
+        self._keys = keys
+
+    async def status(self, request: Request) -> Response:
+        driver = self._cluster.driver
+        group = request.query_params.get("group", None if driver.sharded else driver.group)
+        statuses = [status for of_node in (await self._cluster.statuses()).values() for status in of_node]
+        return JsonResponse([asdict(status) for status in statuses if status.error or group in (None, status.group)])
+
+    async def leader(self, request: Request) -> Response:
+        if not self._cluster.driver.tells_leader:
+            raise ClusterError(f"{self._cluster.system} has no status, so only a wait for its leader can find one")
+        return JsonResponse({"node": await self._cluster.leader()})
+
+    async def log(self, request: Request) -> Response:
+        node, lines = request.path_params["node"], request.query_params.get("lines", "")
+        if node not in self._cluster._inner.all_nodes:
+            raise NotFound(f"there is no node {node}; the cluster has {list(self._cluster.all_nodes)}")
+        if lines and not (lines.isdecimal() and int(lines)):
+            raise ValueError(f"lines={lines}: expected a positive number")
+        outputs = [_end_of(path).splitlines()[-int(lines or 0) :] for path in self._cluster.log_files(node)]
+        return JsonResponse({"node": node, "log": "".join(f"{line}\n" for output in outputs for line in output)})
+
+    async def change_nodes(self, request: Request) -> Response:
+        """Apply an action to several nodes at the same time, and respond when each has taken effect."""
+        cluster, name = self._cluster, request.path_params["action"]
+
+        async def expect_crash(node: int) -> None:
+            cluster.expect_crash(node)
+
+        actions: Mapping[str, Callable[[int], Awaitable[object]]] = {
+            "kill": cluster.kill,
+            "terminate": cluster.terminate,
+            # Unlike in pytest, a start does not excuse an earlier crash. Only `expect-crash` does.
+            "start": lambda node: cluster._start_again(node, body.timeout_s),
+            "restart": lambda node: cluster.restart(node, body.timeout_s),
+            "pause": cluster.pause,
+            "resume": cluster.resume,
+            "wipe": cluster.wipe,
+            "expect-crash": expect_crash,
+        }
+        if name not in actions:
+            raise NotFound(unknown_name_message("action on nodes", name, actions))
+        body = parse_struct_json(await request.body(), NodesRequest)
+        require_nodes(cluster, body.nodes)
+        await finish_all(map(actions[name], dict.fromkeys(body.nodes)))
+        return JsonResponse({})
+
+    async def put(self, request: Request) -> Response:
+        body = parse_struct_json(await request.body(), PutRequest)
+        await self._keys.put(body.key, body.value, **self._how(body))
+        return JsonResponse({})
+
+    async def get(self, request: Request) -> Response:
+        body = parse_struct_json(await request.body(), KeyRequest)
+        return JsonResponse({"value": await self._keys.get(body.key, **self._how(body))})
+
+    async def delete(self, request: Request) -> Response:
+        body = parse_struct_json(await request.body(), KeyRequest)
+        await self._keys.delete(body.key, **self._how(body))
+        return JsonResponse({})
+
+    async def unchecked(self, request: Request) -> Response:
+        self._keys.leave_unchecked(parse_struct_json(await request.body(), UncheckedRequest).keys)
+        return JsonResponse({})
+
+    def _how(self, body: KeyRequest) -> dict[str, Any]:
+        require_nodes(self._cluster, () if body.via is None else [body.via])
+        return {"via": body.via, "timeout": body.timeout_s, "retries": body.retries}
+
+
+def _end_of(path: Path) -> str:
+    if not path.exists():  # The node has never been started.
+        return ""
+    with path.open("rb") as file:
+        file.seek(max(0, path.stat().st_size - LOG_BYTES_MAX))
+        return file.read(LOG_BYTES_MAX).decode("utf-8", "replace")

@@ -1,0 +1,47 @@
+"""The `install` command of a system file."""
+
+import json
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from seatrial.harness.cluster.errors import CannotRunHere
+from seatrial.harness.drivers.install_command import install_once
+from seatrial.harness.drivers.toml_driver import TomlDriver
+
+
+@pytest.fixture(autouse=True)
+def cache(tmp_path, monkeypatch):
+    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
+
+
+def test_it_runs_once_for_each_run_of_a_suite(tmp_path):
+    with ThreadPoolExecutor(6) as pool:
+        list(pool.map(lambda suite: install_once("echo >> count", tmp_path, suite), "aaabbb"))
+    assert (tmp_path / "count").read_text() == "\n\n"
+
+
+def test_every_cluster_gets_the_output_of_a_failure(tmp_path):
+    for _ in range(2):
+        with pytest.raises(CannotRunHere, match=r"status 3:\n  \| syntax error"):
+            install_once("echo >> count; echo syntax error >&2; exit 3", tmp_path, "a")
+    assert (tmp_path / "count").read_text() == "\n"
+
+
+@pytest.mark.parametrize(
+    ("command", "is_run"),
+    [
+        (["{here}/built"], True),
+        (["./built"], True),
+        (["{here}/missing"], True),
+        (["no-such-program-here"], True),
+        (["sh", "{here}/missing"], True),
+        (["sh", "{here}/built", "./output"], False),
+        (["/bin/sh"], False),
+    ],
+)
+def test_advice_for_a_program_that_the_host_has_is_not_run(tmp_path, command, is_run):
+    (tmp_path / "built").touch(0o755)
+    file = tmp_path / "store.toml"
+    file.write_text(f'name = "s"\ncommand = {json.dumps(command)}\ninstall = "make"\nports.peer = 7000')
+    assert TomlDriver(file).build_command() == (("make", tmp_path) if is_run else None)

@@ -1,0 +1,161 @@
+"""A cluster that belongs to one test: its keys, its nodes, its final verdict and the files that it keeps."""
+
+import json
+import os
+import shutil
+import signal
+import subprocess
+import time
+from contextlib import contextmanager
+from pathlib import Path
+
+import httpx
+import pytest
+from tests import warm
+
+pytestmark = [pytest.mark.slow, pytest.mark.full]
+RAFT = Path(__file__).parents[3] / "examples/raft"
+
+
+@pytest.fixture(scope="module")
+def raft(tmp_path_factory):
+    if shutil.which("cc") is None:
+        pytest.skip("the example requires a C compiler")
+    directory = tmp_path_factory.mktemp("raft")
+    subprocess.run(["cc", "-o", directory / "raftkv", RAFT / "raftkv.c"], check=True)
+    return shutil.copy(RAFT / "raftkv.toml", directory)
+
+
+@contextmanager
+def up(system, directory, *options):
+    words = ["up", "--json", "--control", "127.0.0.1:0", "--system", system, "--test", "a/test", *options]
+    with warm.Process([*warm.SEATRIAL, *words], cwd=directory) as process:
+        ready = json.loads(process.stdout.readline())
+        assert ready["api"] >= 1 and ready["version"]
+        with httpx.Client(base_url=ready["control"], timeout=120, trust_env=False) as control:
+            yield control
+        process.stop()
+
+
+def post(control, path, **body):
+    response = control.post(path, json=body)
+    assert response.is_success, response.text
+    return response.json()
+
+
+def put_with_own_client(control, key, value):
+    url = control.get("/nodes").json()[post(control, "/leader")["node"] - 1]["http"]
+    httpx.put(f"{url}/api/v1/kv/{key}", content=value, follow_redirects=True, trust_env=False).raise_for_status()
+
+
+def test_a_sound_run_passes_after_faults_that_were_not_healed_and_leaves_no_file(raft, tmp_path):
+    with up(raft, tmp_path) as control:
+        assert post(control, "/verify")["validity"] == "VALID"  # It has only seen a leader.
+        old = post(control, "/leader")["node"]
+        post(control, "/kv/put", key="x", value="1")
+        post(control, "/faults", fault="partition", groups=[[old]])
+        new = post(control, "/leader", other_than=old)["node"]
+        assert post(control, "/kv/get", key="x", via=new) == {"value": "1"}
+        lost = control.post("/kv/put", json={"key": "x", "value": "2", "via": old, "timeout_s": 0.3}).json()
+        assert (lost["code"], lost["definite"]) == ("unavailable", False)
+        post(control, "/nodes/kill", nodes=[new])
+        late = control.post("/leader", json={"timeout_s": 0.2}).json()
+        assert late["code"] == "timeout" and f"node {new}: down" in late["error"]
+        assert "started in term 0" in control.get(f"/nodes/{new}/log").json()["log"]
+        assert control.get(f"/nodes/{new}/log?lines=1").json()["log"].count("\n") == 1
+        verdict = post(control, "/verify")
+        assert (verdict["validity"], verdict["report"]) == ("VALID", None), verdict["summary"]
+    assert not list(tmp_path.iterdir())
+
+
+def test_only_the_keys_that_the_test_leaves_to_the_api_are_checked(raft, tmp_path):
+    with up(raft, tmp_path) as control:
+        put_with_own_client(control, "read", "5")
+        assert post(control, "/kv/get", key="read") == {"value": "5"}
+        post(control, "/kv/put", key="shared", value="1")
+        put_with_own_client(control, "shared", "2")
+        verdict = post(control, "/verify")
+        assert verdict["validity"] == "INVALID" and "declare the key as unchecked" in verdict["summary"]
+        assert Path(verdict["report"]).is_file()
+        post(control, "/kv/unchecked", keys=["sha*"])
+        verdict = post(control, "/verify")
+        assert verdict["validity"] == "VALID" and "were not checked: read, shared" in verdict["warnings"][-1]
+
+
+@pytest.mark.parametrize(("is_expected", "validity"), [(False, "INVALID"), (True, "VALID")])
+def test_a_restart_does_not_hide_a_crash(raft, tmp_path, is_expected, validity):
+    with up(raft, tmp_path) as control:
+        if is_expected:
+            post(control, "/nodes/expect-crash", nodes=[2])
+        os.kill(control.get("/nodes").json()[1]["pid"], signal.SIGSEGV)
+        while control.get("/nodes").json()[1]["state"] != "down":
+            time.sleep(0.05)
+        post(control, "/nodes/start", nodes=[2])
+        verdict = post(control, "/verify")
+        assert verdict["validity"] == validity, verdict["summary"]
+        if not is_expected:
+            log = Path(verdict["run_directory"], "nodes/2/stderr.log").read_text()
+            assert log.count("started in term") == 2
+
+
+def test_lost_data_is_found_by_the_final_reads(raft, tmp_path):
+    with up(raft, tmp_path) as control:
+        post(control, "/kv/put", key="x", value="1")
+        post(control, "/nodes/kill", nodes=[1, 2, 3])
+        post(control, "/nodes/wipe", nodes=[1, 2, 3])
+        verdict = post(control, "/verify")
+        assert verdict["validity"] == "INVALID" and "linearizability: INVALID" in verdict["summary"]
+
+
+def test_a_cluster_that_does_not_recover_is_unknown(raft, tmp_path):
+    with up(raft, tmp_path) as control:
+        for node in control.get("/nodes").json():
+            os.kill(node["pid"], signal.SIGSTOP)
+        verdict = post(control, "/verify", timeout_s=1)
+        assert verdict["validity"] == "UNKNOWN" and "did not recover" in verdict["summary"]
+
+
+def test_bad_requests_get_errors_and_an_unfinished_test_keeps_its_logs(raft, tmp_path):
+    with up(raft, tmp_path) as control:
+        for method, path, body, status, text in [
+            ("GET", "/leaders", None, 404, "no route GET /leaders; use one of: "),
+            ("GET", "/verify", None, 405, "use one of: POST /verify"),
+            ("POST", "/nodes/kil", {"nodes": [1]}, 404, "kill"),
+            ("POST", "/nodes/kill", {"nodes": [1, 9]}, 400, "there is no node 9"),
+            ("GET", "/nodes/9/log", None, 404, "there is no node 9"),
+            ("POST", "/kv/get", {"key": "x", "via": 0}, 400, "there is no node 0"),
+            ("POST", "/kv/delete", {"key": "x"}, 409, "does not support this delete"),
+            ("POST", "/faults", {"fault": "partition", "groups": [[1, 2], [2]]}, 400, "overlap"),
+            ("POST", "/faults", {"fault": "partition", "groups": [[1, 2, 3]]}, 400, "one side"),
+        ]:
+            response = control.request(method, path, json=body)
+            assert (response.status_code, text in response.json()["error"]) == (status, True), response.text
+    (run,) = (tmp_path / "runs").glob("*-a-test-*")
+    assert json.loads((run / "verdict.json").read_text())["validity"] == "UNKNOWN"
+
+
+def test_text_is_stored_unchanged(tmp_path):
+    with up("builtin", tmp_path, "--nodes", "1") as control:
+        url = control.get("/nodes").json()[0]["http"]
+        for value in ["1", '"1"', "007", "", "null", "é\n"]:
+            post(control, "/kv/put", key="a b/c", value=value)
+            assert post(control, "/kv/get", key="a b/c") == {"value": value}
+        post(control, "/kv/put", key="k", value="plain")
+        assert httpx.get(f"{url}/api/v1/kv/k", trust_env=False).text == "plain"
+        post(control, "/kv/delete", key="k")
+        assert post(control, "/kv/get", key="k") == {"value": None}
+        assert post(control, "/verify")["validity"] == "VALID"
+
+
+def test_a_failed_command_keeps_the_logs_and_a_report(raft, tmp_path):
+    words = [*warm.SEATRIAL, "up", "--control", "127.0.0.1:0", "--system", raft, "--"]
+    assert warm.run([*words, "true"], cwd=tmp_path).returncode == 0 and not list(tmp_path.iterdir())
+    done = warm.run([*words, "false"], cwd=tmp_path)
+    (run,) = (tmp_path / "runs").iterdir()
+    assert done.returncode == 1 and f"report: {run}/report.html" in done.stderr
+    assert "started in term" in (run / "nodes/3/stderr.log").read_text()
+
+
+def test_the_exact_environment_is_a_usage_error():
+    done = warm.run([*warm.SEATRIAL, "up", "--env", "exact", "--", "true"])
+    assert done.returncode == 64 and "supports only local and netns" in done.stderr
