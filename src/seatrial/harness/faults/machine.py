@@ -137,8 +137,8 @@ class OnCalls(Fault):
         which += " or rename" if renames else ""
         effect = Effect(description=f"{which} of {node_names(nodes)} to {self.files} {does}")
         how |= {"files": self.files, "nth": self.nth, "times": self.times}
-        hit_calls = partial(cluster.machines.hit_calls, counted=effect.counted, **how)
-        async with _on_each(hit_calls(node, kind) for node in nodes for kind in kinds):
+        rules = (cluster.machines.hit_calls(node, kind, effect.counted, **how) for node in nodes for kind in kinds)
+        async with _on_each(rules):
             yield effect
         _require_calls(effect, self.on if (self.nth, self.files) == (1, "*") else None)
 

@@ -343,7 +343,7 @@ class _Nemesis:
             return False
         began_ns, event = self._now_ns(), None
         nodes = turn.target if isinstance(turn.target, tuple) else self._cluster.nodes
-        if trigger.elsewhere and not isinstance(turn.target, tuple):
+        if trigger.elsewhere:
             nodes = tuple(self._cluster.others(*self._outages.previous))
         try:
             nodes = await self._watched(trigger, turn, nodes)

@@ -461,8 +461,6 @@ def _trigger(key: str, written: object) -> Trigger:
         )
     if key == "until" and trigger.site:
         raise ValueError("until: the key `site` applies only to `when`")
-    if key == "when" and trigger.elsewhere:
-        raise ValueError("when: the key `elsewhere` applies only to `until`")
     return trigger
 
 

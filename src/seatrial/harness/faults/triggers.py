@@ -64,8 +64,8 @@ class Trigger(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
         writes: The number of acknowledged writes to wait for. The wait ends if none succeeds for three failover times.
         patient: Whether the wait for `writes` continues however long none succeeds.
         after_us: The time before `writes` are counted.
-        elsewhere: Whether the `writes` that the fault's own targets acknowledge are ignored. Until a fault has its
-            targets, those of the previous fault stand for them.
+        elsewhere: Whether the `writes` that the fault's own targets acknowledge are ignored. In `when`, those of the
+            previous fault are meant.
         snapshot: After `writes`, wait until a log line or a file shows a snapshot, within `writes_max` and `wait_us`.
         files: A glob pattern, relative to the data directory. It selects the files of the system call, or the log files
             to read instead of the node's output.

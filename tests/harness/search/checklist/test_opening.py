@@ -124,7 +124,7 @@ operations.remove_member = "http://{{peer_address}}/remove"
 """
 
 
-@pytest.mark.parametrize(("threshold", "writes_max"), [(50, 1200), (2000, 2200)])
+@pytest.mark.parametrize(("threshold", "writes_max"), [(50, 250), (2000, 2200), (9000, 1200)])
 def test_with_edition_0_9_each_transfer_of_state_waits_for_a_snapshot(tmp_path, threshold, writes_max):
     trials = first_trials(tmp_path, 'edition = "0.9"' + TRANSFERS.format(threshold=threshold))
     assert list(trials).index("snapshot") == 2
@@ -132,6 +132,11 @@ def test_with_edition_0_9_each_transfer_of_state_waits_for_a_snapshot(tmp_path, 
     for name in ("snapshot", "member-replaced"):
         waits = [fault.snapshot_wait for fault in FaultPlan.from_data(trials[name].plan).faults if fault.snapshot_wait]
         assert trials[name].tunables == {"snapshot_every": str(threshold)} and waits[0].writes_max == writes_max
+
+
+def test_the_trial_of_each_item_of_edition_0_9_is_valid(tmp_path):
+    trials = first_trials(tmp_path, 'edition = "0.9"' + TRANSFERS.format(threshold=50))
+    assert {"stale-log", "even-split"} <= {name for name, trial in trials.items() if Prepared.of(trial).plan.faults}
 
 
 def test_edition_0_8_gets_none_of_the_scenarios_of_0_9(tmp_path):

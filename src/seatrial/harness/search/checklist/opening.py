@@ -206,10 +206,11 @@ def _turn_of(name: str, *, is_snapshot_early: bool) -> int:
 
 
 def _writes_for_snapshot(space: Space) -> int:
-    """Return the most writes that an item waits for. A tunable with a larger threshold in entries raises that."""
+    """Return the most writes that an item waits for. A tunable's threshold, if there is one, says how many suffice."""
     limits = space.smallest_tunables().items()
     thresholds = [value for name, value in limits if any(word in name.lower() for word in SNAPSHOT_OPERATIONS)]
-    return max([ENOUGH_WRITES, *(round(value) + FEW_WRITES for value in thresholds if value <= MORE_WRITES)])
+    enough: list[int] = [round(value) + FEW_WRITES for value in thresholds if 0 < value <= MORE_WRITES]
+    return max(enough, default=ENOUGH_WRITES)
 
 
 def _obstacle_to(item: Item, space: Space) -> str:
