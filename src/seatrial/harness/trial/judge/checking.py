@@ -13,6 +13,7 @@ from seatrial.checkers.assertions import Assertions
 from seatrial.checkers.assumed import ClusterChecker, account_of, check_if_assumed, require_assumption
 from seatrial.checkers.availability import Availability
 from seatrial.checkers.base import Anomaly, Checker, Evidence, Validity, Verdict, merge, run_checkers
+from seatrial.checkers.budget import paused_gc
 from seatrial.checkers.catch_up import CatchUp, deposed_leaders
 from seatrial.checkers.counts import Count, added_up
 from seatrial.checkers.invariants import Bank
@@ -150,7 +151,8 @@ def judge(record: RunRecord, checks: Checks) -> Result:
     result = _result_of(review(observed.environment.departures, verdicts), assessment, record)
     result = result.with_warnings(problem_of(anomaly, evidence.history) for anomaly in warnings)
     result = with_causes(result, stops, [verdict.checker for verdict in history_verdicts])
-    accounts: list[Count | Omission] = [*result.not_tested, *skipped, *established_by(evidence)]
+    with paused_gc():
+        accounts: list[Count | Omission] = [*result.not_tested, *skipped, *established_by(evidence)]
     accounts += counts_of_large_values(large_values, evidence, observed.claims.whole_reads if observed.claims else ())
     accounts += account_of_maintenance(evidence.faults)
     for call in observed.environment.departures.with_fallback:

@@ -12,6 +12,7 @@ import re
 from collections import defaultdict
 from collections.abc import Collection
 from dataclasses import dataclass
+from functools import lru_cache
 from typing import Final, NamedTuple
 
 from seatrial.checkers.access import Access, access_of
@@ -57,9 +58,10 @@ class Recovery:
         """Take the next event of the history."""
         if op.type is OpType.INVOKE:
             if (access := access_of(op)) is not None:
-                part = Part(_service_of(op), access)
+                part = _part_of(op.f, op.key, access)
                 self._open[op.client] = part, op
-                self.parts.setdefault(part, Progress())
+                if part not in self.parts:
+                    self.parts[part] = Progress()
             return
         if op.client not in self._open:
             return
@@ -67,7 +69,7 @@ class Recovery:
         self._complete(part, request, op)
         if part.access == "write" and "/" not in part.service and op.error != "mismatch":
             for node in {request.node, op.node} - {None}:
-                self._complete(at_node := part._replace(node=node), request, op)
+                self._complete(at_node := Part(part.service, part.access, node), request, op)
                 if self.first_fault_ns is None or op.time_ns < self.first_fault_ns:
                     self._accepted_all[at_node] = self._accepted_all.get(at_node, True) and op.type is OpType.OK
 
@@ -109,6 +111,8 @@ class Recovery:
         return "no response" if is_waiting else None
 
 
-def _service_of(request: Op) -> str:
-    key = request.key or request.f
-    return key if request.f == "append" and _PARTITION.fullmatch(key) else _WORKLOAD_END.split(key, maxsplit=1)[0]
+@lru_cache(maxsize=4096)
+def _part_of(f: str, key: str | None, access: Access) -> Part:
+    name = key or f
+    is_partition = f == "append" and _PARTITION.fullmatch(name)
+    return Part(name if is_partition else _WORKLOAD_END.split(name, maxsplit=1)[0], access)

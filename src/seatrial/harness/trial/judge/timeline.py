@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from bisect import bisect_left, bisect_right
 from collections import defaultdict
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import dataclass
 from functools import cached_property
 from operator import attrgetter
@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from seatrial.checkers.access import DECLARED_CHANGE, access_of, is_read_name
+from seatrial.checkers.access import DECLARED_CHANGE, access_of, is_particular, is_read_name
 from seatrial.checkers.base import Evidence
 from seatrial.checkers.durability import reads_and_writes
 from seatrial.checkers.txn.ops import READ, Identity, identity, value_of
@@ -86,7 +86,7 @@ class Timeline:
     @cached_property
     def attempts(self) -> list[Exchange]:
         """The writes with any outcome, in the order in which they were sent."""
-        return sorted([one for one in self._exchanges if _is_write(one.request)], key=_sent_ns)
+        return sorted(_selected(self._exchanges, _is_write), key=_sent_ns)
 
     @cached_property
     def writes(self) -> list[Exchange]:
@@ -96,7 +96,7 @@ class Timeline:
     @cached_property
     def reads(self) -> list[Exchange]:
         """The answered reads, in the order in which they were sent."""
-        return sorted([one for one in self.acknowledged if _is_read(one.request)], key=_sent_ns)
+        return sorted(_selected(self.acknowledged, _is_read), key=_sent_ns)
 
     @cached_property
     def spans(self) -> dict[int, Span]:
@@ -152,15 +152,21 @@ class Timeline:
     def read_back(
         self, writes: Iterable[Exchange], *, by: Collection[int | None] = (), since_ns: float = -math.inf
     ) -> int:
-        """Count the writes with a value that a later read has returned. `by` limits the nodes that answered it."""
-        return sum(self._is_read_back(write, by, since_ns) for write in writes)
+        """Count the acknowledged writes whose value a later read has returned. `by` limits the nodes that answered."""
+        last_reads = [self._last_reads.get(node, {}) for node in by or self._last_reads]
+        returned = (
+            write.request.index
+            for write in writes
+            for key_and_value in self._written[write.request.index]
+            for of_node in last_reads
+            if of_node.get(key_and_value, -math.inf) > since_ns
+        )
+        return len(set(returned))
 
-    def _is_read_back(self, write: Exchange, by: Collection[int | None], since_ns: float) -> bool:
-        for key_and_value in _written_by(write):
-            for node in by or self._last_reads:
-                if self._last_reads.get(node, {}).get(key_and_value, -math.inf) > since_ns:
-                    return True
-        return False
+    @cached_property
+    def _written(self) -> dict[int, list[tuple[Identity, Identity]]]:
+        """The keys and values of each acknowledged write, by the index of its request."""
+        return {write.request.index: _written_by(write) for write in self.writes}
 
     @cached_property
     def _last_reads(self) -> dict[int | None, dict[tuple[Identity, Identity], int]]:
@@ -190,6 +196,14 @@ def accesses_of(exchange: Exchange) -> Sequence[Access]:
 
 def _written_by(write: Exchange) -> list[tuple[Identity, Identity]]:
     return [(identity(key), identity(value)) for is_read, key, value in accesses_of(write) if not is_read]
+
+
+def _selected(exchanges: Sequence[Exchange], is_wanted: Callable[[Op], bool]) -> list[Exchange]:
+    """Return the exchanges whose request is wanted. For the usual operations, one request of each name decides."""
+    examples = {one.request.f: one.request for one in exchanges}
+    particular = {f for f, request in examples.items() if is_particular(request)}
+    wanted = {f for f, request in examples.items() if f not in particular and is_wanted(request)}
+    return [one for one in exchanges if (f := one.request.f) in wanted or (f in particular and is_wanted(one.request))]
 
 
 def _is_write(request: Op) -> bool:
