@@ -10,10 +10,11 @@ from typing import Final
 
 from seatrial.assumptions import Assumption, Check, Edition, given_by
 from seatrial.checkers.access import DECLARED_CHANGE
-from seatrial.checkers.answers.anomalies import anomalies_of, describe_habits, summary_of, warnings_of
+from seatrial.checkers.answers import account
+from seatrial.checkers.answers.anomalies import anomalies_of, warnings_of
 from seatrial.checkers.answers.comparison import Comparison
-from seatrial.checkers.answers.criteria import CRITERIA, Criteria, HabitCost, Policy
-from seatrial.checkers.answers.log import Declaration, Repetition, StoredEntry, converted
+from seatrial.checkers.answers.criteria import CRITERIA, Criteria, Policy
+from seatrial.checkers.answers.log import Declaration, Repetition, RunSettings, StoredEntry
 from seatrial.checkers.answers.rules import (
     ANSWER_CHANGED,
     DIFFERENT_ANSWERS,
@@ -25,13 +26,12 @@ from seatrial.checkers.answers.rules import (
 )
 from seatrial.checkers.answers.tally import speakers
 from seatrial.checkers.base import Anomaly, Evidence, Verdict
-from seatrial.checkers.counts import Count, CountKind
+from seatrial.checkers.counts import Count
 from seatrial.checkers.findings import Findings
-from seatrial.checkers.problems import REQUEST_HANGS, Omission, OmissionKind
+from seatrial.checkers.problems import EXCUSED, REQUEST_HANGS, Omission, OmissionKind
 from seatrial.checkers.replays import ReplayedStep
 from seatrial.fault_traits import Trait
 from seatrial.history import OpType
-from seatrial.text.wording import plural
 
 ENDLESS_S: Final = 600.0  # A request without a response for this long never ends. Only virtual time affords the wait.
 FAILURES_MIN: Final = 3  # Fewer rejections in a row are usual for a change that needs another one first.
@@ -102,20 +102,18 @@ class Operations:
     @cached_property
     def comparison(self) -> Comparison:
         record = self.record
-        comparison = Comparison(
-            record.declared,
+        settings = RunSettings(
+            declared={one.name: one for one in record.declared},
             criteria=record.criteria,
             expects_replication=record.expects_replication,
             has_cohort=record.has_cohort,
             is_alone=record.is_alone,
         )
-        for entry in record.log:
-            comparison.add(converted(entry))
-        return comparison
+        return Comparison(settings, record.log)
 
     def checks(self, evidence: Evidence) -> list[Check]:
         checks = [self._ending(), AGREEMENT, REPLICATION]
-        if self.record.recalled or self._compared_reads():
+        if self.record.recalled or account.lasting_reads(self.comparison):
             checks.append(self._survival(evidence))
         return checks
 
@@ -132,13 +130,6 @@ class Operations:
         edition = Edition.BASE if max(waits_s) >= ENDLESS_S else Edition.V0_7
         return replace(ENDING, assumes=assumption, edition=edition, switch="set allows_slow_operations = true")
 
-    def _compared_reads(self) -> list[str]:
-        """Return the reads whose answers must survive a fault in this run."""
-        record = self.record
-        needs_key = not (record.is_alone and record.criteria.compares.keyless_reads)
-        reads = (one for one in record.declared if one.reads and "*" not in one.volatile)
-        return [one.name for one in reads if one.has_key or not needs_key]
-
     def _survival(self, evidence: Evidence) -> Check:
         loses_unsynced_data = any(event.has(Trait.LOSES_UNSYNCED_DATA) for event in evidence.faults)
         crash = "power-failure" if loses_unsynced_data else "kill"
@@ -151,22 +142,19 @@ class Operations:
         return Check("that answers survive a restart", durability, [ANSWER_CHANGED], edition=Edition.BASE)
 
     def check(self, evidence: Evidence) -> Verdict:
-        record, tally = self.record, self.comparison.tally
+        record = self.record
+        compared, recalled = account.totals(self.comparison)
         hangs = [self._hang(one) for one in record.repetitions if one.has_ended is False]
         anomalies = [*record.anomalies, *anomalies_of(self.comparison, record.origin_ns, record.script), *hangs]
         stats = {
-            "compared": record.compared + tally.compared,
-            "recalled": record.recalled + tally.recalled,
+            "compared": record.compared + compared,
+            "recalled": record.recalled + recalled,
             "repeated": record.repeated + sum(one.has_ended is not None for one in record.repetitions),
         }
         findings = Findings(self.name, anomalies, listed_max=len(anomalies))  # No signature may go unlisted.
-        habits = [text for _, text in describe_habits(self.comparison)]
-        if habits and record.criteria.habit_cost is HabitCost.UNKNOWN:
-            findings.undecided.append(
-                f"some answers differ without a fault, so they were not compared: {'; '.join(habits)}"
-            )
-        findings.undecided += self._doubts(evidence)
-        return replace(findings.verdict(stats), examined=sum(stats.values()))
+        findings.undecided += account.doubts(self.comparison, self._allowed(evidence) | set(REPLICATION.anomalies))
+        excused = account.excused(self.comparison)
+        return replace(findings.verdict(stats | ({EXCUSED: excused} if excused else {})), examined=sum(stats.values()))
 
     def warnings(self, evidence: Evidence) -> Iterator[Anomaly]:
         may_lose_data = self._survival(evidence).objection()
@@ -175,33 +163,12 @@ class Operations:
 
     def seen_damage(self, evidence: Evidence) -> list[Mismatch]:
         """Return the differences that would fail the run, beginning with the confirmed ones. It may be incomplete."""
-        comparison = self.comparison
-        found = (finding.mismatch for findings in comparison.found.values() for finding in findings.values())
-        allowed = set() if self.record.expects_replication else set(REPLICATION.anomalies)
-        if self._survival(evidence).objection():
-            allowed.add(ANSWER_CHANGED)
-        return [one for one in (*found, *comparison.undecided()) if one.signature.anomaly not in allowed]
+        allowed = self._allowed(evidence) | set(() if self.record.expects_replication else REPLICATION.anomalies)
+        return [one for one in account.seen_mismatches(self.comparison) if one.signature.anomaly not in allowed]
 
-    def _doubts(self, evidence: Evidence) -> list[str]:
-        """Return the signs of damage that a whole check has left undecided. One that was cut short says so itself."""
-        if not self.comparison.is_at_rest:
-            return []
-        allowed = set(REPLICATION.anomalies)
-        if self._survival(evidence).objection():
-            allowed.add(ANSWER_CHANGED)
-        doubts = [_not_decided(one) for one in self.comparison.undecided() if one.signature.anomaly not in allowed]
-        for signature, mismatch in self.comparison.unmended.items():
-            is_decided = signature in self.comparison.found or self.comparison.expiries.explains_errors(mismatch)
-            if signature.anomaly not in allowed and not is_decided:
-                doubts.append(_ended_by_expiry(mismatch))
-        if self.record.criteria.habit_cost is HabitCost.UNKNOWN and ANSWER_CHANGED not in allowed:
-            doubts += (one.text for one in self._undecided_expiries())
-        return doubts
-
-    def _undecided_expiries(self) -> Iterator[Omission]:
-        for read, count in Counter(question.read for question in self.comparison.expiries.undecided).items():
-            text = f"not decided: whether {plural(count, 'object')} of {read} had merely expired during a fault"
-            yield Omission(f"{text}, because no twin could show that", OmissionKind.CHECK, f"expiry of {read}")
+    def _allowed(self, evidence: Evidence) -> set[str]:
+        """Return the anomalies that are no damage, because the system does not claim to survive the run's faults."""
+        return {ANSWER_CHANGED} if self._survival(evidence).objection() else set()
 
     def _hang(self, repetition: Repetition) -> Anomaly:
         node, operation = repetition.node, repetition.operation
@@ -215,82 +182,15 @@ class Operations:
     def account(self, evidence: Evidence, verdict: Verdict) -> Iterator[Count | Omission]:
         for sentence in self.record.ignored:
             yield Omission(f"not compared: {sentence}", OmissionKind.FIELD)
-        for habits in self.comparison.habits.values():
-            yield from habits.omissions()
-            yield from self.comparison.tally.account(habits)
-        yield from self.comparison.twins.omissions()
-        if compared := self.comparison.twins.compared:
-            yield Count(CountKind.TWINS_COMPARED, "", len(compared))
-        yield from self._across_restarts(evidence)
-        yield from self._across_faults(evidence)
-        yield from self._uncompared(evidence)
-        yield from self._undecided()
+        yield from account.of_fields(self.comparison)
+        if not self._survival(evidence).objection():
+            yield from account.across_faults(self.comparison, evidence.faults, self.record.origin_ns)
+        yield from account.undecided(self.comparison)
+        yield from self._unrepeated()
         yield from self._refused_since_timeout(evidence)
         yield from self._untried(evidence)
 
-    def _across_faults(self, evidence: Evidence) -> Iterator[Count]:
-        """Count the changed objects that were compared across each kind of fault that took effect."""
-        if not self.record.log or self._survival(evidence).objection():
-            return
-        comparison = self.comparison
-        effective = {event.id for event in evidence.faults if event.bit}
-        moments_ns: dict[str, list[int]] = {}
-        for event in evidence.faults:
-            if event.type == "inject" and event.targets and event.id in effective:
-                moments_ns.setdefault(event.fault, []).append(event.time_ns - self.record.origin_ns)
-        across_any: set[str] = set()
-        for kind, of_kind in moments_ns.items():
-            keys = set(filter(comparison.objects.changes, comparison.tally.keys_across(of_kind, comparison.may_expire)))
-            across_any |= keys
-            yield Count(CountKind.OBJECTS_ACROSS, kind, len(keys))
-        yield Count(CountKind.OBJECTS_RECALLED, "", len(across_any))
-
-    def _uncompared(self, evidence: Evidence) -> Iterator[Count | Omission]:
-        """Count the objects of each read that were compared across any fault. A search needs some for every read."""
-        comparison = self.comparison
-        if self.record.criteria.habit_cost is not HabitCost.UNKNOWN or self._survival(evidence).objection():
-            return
-        injected_ns = (event.time_ns for event in evidence.faults if event.type == "inject")
-        moments_ns = sorted(time_ns - self.record.origin_ns for time_ns in injected_ns)
-        for read in (name for name, habits in comparison.habits.items() if "*" not in habits.declared.volatile):
-            objects, _ = comparison.tally.across(read, moments_ns, comparison.may_expire)
-            yield Count(CountKind.READS_COMPARED, read, objects)
-            if moments_ns and not objects:
-                yield Omission(f"not compared: any answer to {read} across a fault", OmissionKind.READ, read)
-
-    def _across_restarts(self, evidence: Evidence) -> Iterator[Count | Omission]:
-        stops = [event for event in evidence.faults if event.type == "inject" and event.has(Trait.STOPS_PROCESS)]
-        if not stops or self._survival(evidence).objection():
-            return
-        moments_ns = sorted(event.time_ns - self.record.origin_ns for event in stops)
-        for read in self._compared_reads():
-            objects, missed = self.comparison.tally.across(read, moments_ns, self.comparison.may_expire)
-            yield Count(CountKind.ANSWERS_RECALLED, read, objects)
-            if missed:
-                restarts = f"{missed} of the {len(stops)} restarts" if objects else "a restart"
-                text = (
-                    f"not tested: that the answers to {read} survive {restarts}, because no lasting object was read "
-                    "before and afterwards without a change in between"
-                )
-                yield Omission(text, OmissionKind.RESTART, read)
-        keyless = (one for one in self.record.declared if one.reads and not one.has_key and "*" not in one.volatile)
-        for read in (one.name for one in keyless if one.name not in self._compared_reads()):
-            text = f"not tested: that the answers to {read} survive a restart, because it names no key"
-            yield Omission(text, OmissionKind.RESTART, read)
-
-    def _undecided(self) -> Iterator[Omission]:
-        compared, vanished = self.comparison.twins.compared, self.comparison.vanished
-        without_twin = {read: key for (read, key), episodes in vanished.items() if (key, episodes) not in compared}
-        for read, key in without_twin.items():
-            text = f"not decided: {read} {key} lost its object in a fault, after an interrupted or deferred change"
-            yield Omission(text, OmissionKind.CHECK, f"vanished objects of {read}")
-        if self.record.criteria.compares.expiring_objects:
-            yield from self._undecided_expiries()
-        for signature, mismatch in self.comparison.relapses.items():
-            text = f"not decided: {summary_of(mismatch)}, which came and went while the cluster was quiet"
-            yield Omission(text, OmissionKind.CHECK, f"intermittent {signature.anomaly} of {signature.error}")
-        for signature, mismatch in {one.signature: one for one in self.comparison.undecided()}.items():
-            yield Omission(_not_decided(mismatch), OmissionKind.CHECK, f"{signature.anomaly} of {signature.error}")
+    def _unrepeated(self) -> Iterator[Omission]:
         for operation in dict.fromkeys(one.operation for one in self.record.repetitions if one.has_ended is None):
             text = f"not decided: the operation {operation} timed out, and the run ended before it could be repeated"
             yield Omission(text, OmissionKind.CHECK, f"{REQUEST_HANGS} of {operation}")
@@ -322,18 +222,6 @@ class Operations:
             if always_fails and (f, OpType.OK) in outcomes:
                 text = f"not tested: the operation {name} after a fault, because it was accepted only before the first"
                 yield Omission(text, OmissionKind.OPERATION, f"{f} after a fault")
-
-
-def _not_decided(mismatch: Mismatch) -> str:
-    return f"not decided: {summary_of(mismatch)}, but the run could not confirm or refute that"
-
-
-def _ended_by_expiry(mismatch: Mismatch) -> str:
-    difference = summary_of(mismatch) if mismatch.errors else f"the nodes disagreed on {summary_of(mismatch)}"
-    return (
-        f"not decided: {difference}, and this may have ended only because the data expired; "
-        "to decide it, draw some TTLs that are longer than --convergence-timeout"
-    )
 
 
 def _was_accepted_again(operation: str, evidence: Evidence) -> bool:

@@ -27,6 +27,7 @@ VALIDITY_OF_A_RUN: Final[Mapping[str, Validity]] = {
     STOP_HANGS: Validity.VALID,
 }
 # The keys of an anomaly's details that give `Problem.keys` and `Problem.objects`.
+EXCUSED: Final = "excused"  # the statistic that names the excuse for each kind of difference between answers
 FAILED_KEYS: Final = "failed_object_keys"
 FAILED_OBJECTS: Final = "failed_object_sequences"
 RETURNED_LATER: Final = "returned_later_by"  # The key that gives `Problem.is_stale_read`. It names the later read.

@@ -3,15 +3,16 @@
 import pytest
 
 from seatrial.checkers.answers.criteria import CRITERIA, Policy
+from seatrial.checkers.answers.excuses import Excuses
 from seatrial.checkers.answers.fields import Answer
-from seatrial.checkers.answers.habit_table import HabitTable, Reason
-from seatrial.checkers.answers.habits import EXISTENCE, Habits, is_among, listed
+from seatrial.checkers.answers.habits import EXISTENCE, Habits, Reason, is_among, listed
 from seatrial.checkers.answers.log import Change, Declaration, Question
 from seatrial.checkers.answers.written import Written
 
 
 def habits_of(policy=Policy.DECLARED, written=None, **declared):
-    return Habits(Declaration(name="get", reads=True, **declared), CRITERIA[policy], HabitTable(), written or Written())
+    read, criteria = Declaration(name="get", reads=True, **declared), CRITERIA[policy]
+    return Habits(read, criteria, written or Written(), Excuses(criteria).apply)
 
 
 def having(reason, path="a", seconds=0, **settings):
@@ -49,7 +50,6 @@ def test_a_read_begins_without_habits(policy):
         (Reason.LOCAL, False, True, ["get: local a"]),
         (Reason.DRIFTS, False, True, ["get: drifting a"]),
         (Reason.REGROUPED, False, True, ["get: regrouped a"]),
-        (Reason.TWINS, False, False, []),
     ],
 )
 def test_a_habit_removes_only_its_own_path_and_is_listed(policy, reason, is_ignored, is_ignored_over_time, subject):
@@ -118,7 +118,7 @@ def test_a_declaration_excuses_only_what_it_names(declared, paths, subjects):
 def test_an_earlier_edition_only_notes_another_order(declared, noted):
     habits = habits_of(Policy.LEARNED, ignore=("a",), **declared)
     assert differing(habits, {"a": 1, "rows": [1, 2]}, {"a": 2, "rows": [2, 1]}) == []
-    assert list(habits.paths(Reason.ORDER)) == noted
+    assert list(habits.learned[Reason.ORDER]) == noted
     assert differing(habits, {"rows": [1, 2]}, {"rows": [1, 3]}) == ["rows.*"]
 
 
@@ -191,18 +191,18 @@ def answers(key, *values):
 def test_a_field_names_its_node_if_each_node_has_its_own_value_for_all_objects(objects, declared, learned):
     habits = habits_of(**declared)
     habits.learn_node_names(objects)
-    assert list(habits.paths(Reason.VARIES)) == learned
+    assert list(habits.learned[Reason.VARIES]) == learned
 
 
 @pytest.mark.parametrize("may_be_damage", [True, False])
 @pytest.mark.parametrize("was_shared", [True, False])
-@pytest.mark.parametrize("reason", [Reason.TWINS, Reason.DRIFTS])
+@pytest.mark.parametrize("reason", [Reason.ORDER, Reason.DRIFTS])
 def test_a_field_that_nodes_agreed_on_is_not_excused_for_changing_after_a_fault(may_be_damage, was_shared, reason):
     habits = having(reason)
     habits.learn_node_names([answers("k1", "x", "x")] * was_shared)
     habits.note_constant_change("a", "1 and 2", may_be_damage=may_be_damage)
     is_suspect = may_be_damage and was_shared and reason is not Reason.DRIFTS
-    assert ("a" in habits.restless, habits.is_ignored("a")) == (is_suspect, not is_suspect)
+    assert ("a" in habits.fluctuating, habits.is_ignored("a")) == (is_suspect, not is_suspect)
 
 
 def test_a_field_that_varies_everywhere_is_listed_once():

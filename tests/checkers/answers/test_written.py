@@ -3,7 +3,7 @@ import pytest
 from seatrial.checkers.answers.comparison import Comparison
 from seatrial.checkers.answers.criteria import CRITERIA, Policy
 from seatrial.checkers.answers.fields import Answer
-from seatrial.checkers.answers.log import Change, Declaration, Question, Reading
+from seatrial.checkers.answers.log import Change, Declaration, Question, Reading, RunSettings
 from seatrial.checkers.answers.recurrences import is_excusable
 from seatrial.checkers.answers.rules import ANSWER_CHANGED, Mismatch, Replies
 from seatrial.checkers.answers.written import Written, constants_in
@@ -37,7 +37,8 @@ def test_a_float_that_a_system_file_fixes_must_be_exact(request_, policy, paths)
     system = SystemFile(name="store", endpoints={"http": "{port}"}, operations=operations)
     declared = [one.declaration for one in operations_of(operations_client(system, None, []))]
     one, other = (Answer({"rows": [{"price": number}], "mean": number}, "n1") for number in (0.3, 0.1 + 0.2))
-    assert list(Comparison(declared, criteria=CRITERIA[policy]).habits["get"].compare(one, other)) == paths
+    settings = RunSettings(declared={one.name: one for one in declared}, criteria=CRITERIA[policy])
+    assert list(Comparison(settings).habits["get"].compare(one, other)) == paths
 
 
 def test_a_double_in_a_command_counts_as_written():

@@ -64,7 +64,7 @@ def test_a_script_needs_no_recording_and_gets_the_settings_of_the_file(tmp_path)
     scripted = workload(tmp_path, BASE + HTTP + settings)
     scripted.use_cohort(None, [ChangeSequence((Step("PUT /{key}", {}), Step("GET /{key}", {})))])
     scripted.load_source()
-    declared = scripted.log.comparison.declared
+    declared = scripted.log.settings.declared
     assert (declared["object"].ignore, declared["PUT /{key}"].deferred, scripted.kind.timeout) == (("*.age",), True, 7)
     with pytest.raises(ValueError, match="no change 'create'"):
         scripted.use_cohort(None, [ChangeSequence((Step("create", 1),))])

@@ -41,9 +41,9 @@ def anomalies_of(comparison: Comparison, origin_ns: int, script: str = "") -> It
 
     `origin_ns` is the log's start in the history, and `script` is the name of the trial's only sequence.
     """
-    implied = {refusal_by_one_node(one.error) for one in comparison.found if one.anomaly == UNREADABLE}
+    implied = {refusal_by_one_node(one.error) for one in comparison.decisions.found if one.anomaly == UNREADABLE}
     losses = _keys_with_losses(comparison)
-    for signature, findings in comparison.found.items():
+    for signature, findings in comparison.decisions.found.items():
         if signature in implied:
             continue
         by_episode: dict[int, list[Finding]] = {}  # A system's manual may excuse the faults of only some episodes.
@@ -65,26 +65,36 @@ def _advice(mismatch: Mismatch, comparison: Comparison) -> str:
     """Return the clause with the lines that would excuse a finding, or "". Other anomalies have their own advice."""
     if not _can_add_lines(comparison) or mismatch.signature.anomaly not in (ANSWER_CHANGED, DIFFERENT_ANSWERS):
         return ""
-    lines = proposals.lines_of(proposals.for_mismatch(mismatch, comparison), comparison.declared)
+    lines = proposals.lines_of(proposals.for_mismatch(mismatch, comparison), comparison.settings.declared)
     return f"; if this is intended, add {' and '.join(map(str, lines))}" if lines else ""
 
 
 def _can_add_lines(comparison: Comparison) -> bool:
-    return comparison.criteria.habit_cost is not HabitCost.WARNING_WITHOUT_ADVICE
+    return comparison.settings.criteria.habit_cost is not HabitCost.WARNING_WITHOUT_ADVICE
 
 
 def describe_habits(comparison: Comparison) -> Iterator[tuple[proposals.Line, str]]:
     """Yield each line that the run's undeclared habits call for, and a sentence with its evidence."""
-    for line in proposals.lines_of(proposals.for_habits(comparison), comparison.declared):
+    for line in proposals.lines_of(proposals.for_habits(comparison), comparison.settings.declared):
         advice = "if this is intended, add" if _can_add_lines(comparison) else "the named system does not declare"
         yield line, f"in {line.operation}, {line.evidence[0]}; {advice} {line}"
 
 
+def describe_damage(comparison: Comparison) -> Iterator[str]:
+    """Yield a summary of each kind of difference that no line may excuse."""
+    for findings in comparison.decisions.found.values():
+        mismatch = next(iter(findings.values())).mismatch
+        if not proposals.for_mismatch(mismatch, comparison):
+            yield summary_of(mismatch)
+
+
 def warnings_of(comparison: Comparison, origin_ns: int) -> Iterator[Anomaly]:
     """Yield the habits, unless they make the run UNKNOWN, and the findings that need a later edition."""
-    for line, text in describe_habits(comparison) if comparison.criteria.habit_cost is not HabitCost.UNKNOWN else ():
+    for line, text in (
+        describe_habits(comparison) if comparison.settings.criteria.habit_cost is not HabitCost.UNKNOWN else ()
+    ):
         yield Anomaly(name=UNDECLARED_HABIT, message=text, detail={"error": f"{line.operation}: {line.word}"})
-    for finding in comparison.tolerated.values():
+    for finding in comparison.decisions.tolerated.values():
         anomaly = _anomaly(finding, origin_ns)
         advice = f"to fail on this, add {Edition.V0_8.line} to the system's file or driver"
         yield replace(anomaly, message=f"{anomaly.message}; {advice}")
@@ -98,9 +108,8 @@ def _order_of_key(finding: Finding) -> tuple[int, str]:
 def _keys_with_losses(comparison: Comparison) -> set[str]:
     """Return the objects in which most differing values became smaller. Lost and returning data are different bugs."""
     balance: Counter[str] = Counter()
-    for findings in comparison.found.values():
-        for mismatch in (one.mismatch for one in findings.values()):
-            balance[mismatch.question.key] += _fall_of(mismatch)
+    for mismatch in (one.mismatch for one in comparison.decisions.findings()):
+        balance[mismatch.question.key] += _fall_of(mismatch)
     return {key for key, count in balance.items() if count > 0}
 
 

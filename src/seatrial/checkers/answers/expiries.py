@@ -1,26 +1,38 @@
 """Decides whether an object that changed in a fault has merely expired, after a change that is marked `expires`.
 
+A table with a TTL of 10 s is gone after a restart. If it was 12 s old, that is right; if it was 3 s old, it is a loss.
+Seatrial does not know the TTL, and leaving such objects out would hide every bug of expiry. So it keeps the difference
+as a *suspicion*. After the last fault, a twin gets the same changes, and is read until it is as old as the original
+was. All suspicions share this one wait.
+
 Invariant: the mark excuses only what a twin of the object has lost too, without a fault and at the same age.
 """
 
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, field, replace
-from itertools import chain, pairwise, takewhile
-from typing import Final
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass, replace
+from itertools import chain, pairwise, product, takewhile
+from typing import Final, NamedTuple
 
 from seatrial.checkers.answers import rules
-from seatrial.checkers.answers.criteria import Criteria
 from seatrial.checkers.answers.drawn import has_reference
-from seatrial.checkers.answers.fields import Answer, are_rounded, field_of, has_risen, is_of_whole_list
-from seatrial.checkers.answers.habits import EXISTENCE, Habits, is_among
-from seatrial.checkers.answers.lives import general_error
-from seatrial.checkers.answers.log import Change, Declaration, Question
-from seatrial.checkers.answers.objects import Objects
+from seatrial.checkers.answers.fields import (
+    Answer,
+    Difference,
+    IsExcused,
+    are_rounded,
+    field_of,
+    has_risen,
+    is_of_whole_list,
+)
+from seatrial.checkers.answers.habits import EXISTENCE, Habits
+from seatrial.checkers.answers.log import Change, Question, RunSettings
+from seatrial.checkers.answers.pairs import Pairs
 from seatrial.checkers.answers.rules import Finding, Mismatch, Replies
-from seatrial.checkers.answers.twin_rules import size_at
+from seatrial.checkers.answers.timelines import general_error
+from seatrial.checkers.answers.twin_rules import FieldOfTwin, size_at
 
 LATENESS_NS: Final = 2_000_000_000  # A running system may remove what has expired this much later than a restart does.
 SENDING_NS_MAX: Final = 1_000_000_000  # If a twin gets all changes at once, a later one may meet other deadlines.
@@ -51,7 +63,7 @@ class _Suspicion:
 
 
 @dataclass(slots=True)
-class _Aged:
+class AgedTwin:
     """The replies about a twin, from the first to the last."""
 
     replies: list[Replies]
@@ -64,12 +76,12 @@ class _Aged:
     def last(self) -> Replies:
         return self.replies[-1]
 
-    def until(self, time_ns: int) -> _Aged:
+    def until(self, time_ns: int) -> AgedTwin:
         """Return the replies up to the first at or after this time."""
-        return _Aged(self.replies[: 1 + bisect_left(self.replies, time_ns, key=lambda one: one.time_ns)])
+        return AgedTwin(self.replies[: 1 + bisect_left(self.replies, time_ns, key=lambda one: one.time_ns)])
 
-    def while_existing(self, habits: Habits) -> _Aged:
-        return _Aged(list(takewhile(lambda one: any(map(habits.exists, one.answers[:1])), self.replies)))
+    def while_existing(self, habits: Habits) -> AgedTwin:
+        return AgedTwin(list(takewhile(lambda one: any(map(habits.exists, one.answers[:1])), self.replies)))
 
     def most(self, path: str) -> int:
         """Return the largest number of values that it has had at a path."""
@@ -82,17 +94,71 @@ class _Aged:
         return has_kept and not any(_has_new_value(path, *pair) for pair in pairwise(answers))
 
     def counts_down(self, path: str) -> bool:
+        """Return whether its number at a path has fallen and never risen, as a remaining time does."""
         answers = [one.answers[0] for one in self.replies if one.answers]
         has_grown = any(has_risen(path, *pair) for pair in pairwise(answers))
         return not has_grown and has_risen(path, answers[-1], answers[0])
 
 
 @dataclass(slots=True)
-class Conclusion:
+class ObjectAtSameAge(Difference):
+    """A mismatch of an object that may expire, and its twins up to the same age."""
+
+    mismatch: Mismatch
+    habits: Habits
+    twins: list[AgedTwin]
+
+
+@dataclass(slots=True)
+class FieldAtSameAge(Difference):
+    """One field of such a mismatch, and a twin that still exists. That was as old as its original at `same_age_ns`."""
+
+    path: str
+    mismatch: Mismatch
+    habits: Habits
+    twin: AgedTwin
+    same_age_ns: int
+
+    def has_changed_like_twin(self) -> bool:
+        """Return whether the original has lost no more than its twin, and has gained nothing that age cannot add."""
+        path, paths = self.path, self.mismatch.differences
+        young, old = self.twin.first.answers[0], self.twin.last.answers[0]
+        before, after = self.mismatch.expected, self.mismatch.actual
+        assert after is not None
+        changed_in_twin = self.habits.compare(young, old)
+        if is_of_whole_list(path):  # If any of the list's fields differ too, those decide.
+            return not all(map(is_of_whole_list, paths)) or field_of(path) in map(field_of, changed_in_twin)
+        if path not in changed_in_twin:  # The twin may have lost it before it was first read.
+            has_fewer = old.count(path) <= after.count(path) < before.count(path)
+            return has_fewer or old.without_key(path) == after.without_key(path)
+        if self.habits.criteria.compares.expiry_at_same_age and self._has_gained(before, after):
+            return False
+        loss, loss_of_twin = size_at(path, before) - size_at(path, after), size_at(path, young) - size_at(path, old)
+        return size_at(path, after) >= size_at(path, old) or loss <= max(0, loss_of_twin)
+
+    def _has_gained(self, before: Answer, after: Answer) -> bool:
+        """Return whether the original has gained time, elements or values, although its twin has only lost those."""
+        path, twin = self.path, self.twin
+        if has_risen(path, before, after) and twin.counts_down(path):
+            return True
+        if after.count(path) > max(before.count(path), twin.most(path)):
+            return True
+        return _has_new_value(path, before, after) and twin.only_loses(path, after.count(path), self.same_age_ns)
+
+
+@dataclass(slots=True)
+class ErrorsBeforeExpiry(Difference):
+    """The errors of a read until its object was gone, and those that twins gave. Their ids have been removed."""
+
+    errors: set[str]
+    errors_of_twins: set[str]
+
+
+class Conclusion(NamedTuple):
     """The losses that the twins do not explain, and the pairs of answers that have been compared."""
 
-    findings: list[Finding] = field(default_factory=list)
-    compared: list[tuple[Replies, Replies]] = field(default_factory=list)
+    findings: list[Finding]
+    compared: list[tuple[Replies, Replies]]
 
 
 class Expiries:
@@ -106,16 +172,19 @@ class Expiries:
     """
 
     def __init__(
-        self, declared: Mapping[str, Declaration], habits: Mapping[str, Habits], objects: Objects, criteria: Criteria
+        self, settings: RunSettings, pairs: Pairs, is_excused: IsExcused, as_finding: Callable[[Mismatch], Finding]
     ) -> None:
-        self._declared = declared
-        self._habits = habits
-        self._objects = objects
-        self._at_same_age = criteria.compares.expiry_at_same_age
+        self._declared = settings.declared
+        self._at_same_age = settings.criteria.compares.expiry_at_same_age
+        self._pairs = pairs
+        self._habits = pairs.habits
+        self._objects = pairs.objects
+        self._is_excused = is_excused
+        self._as_finding = as_finding
         self._suspicions: dict[Question, list[_Suspicion]] = {}
         self._twins: dict[str, list[str]] = {}  # by the key of their original
         self._twin_keys: set[str] = set()
-        self._aged: dict[Question, _Aged] = {}
+        self._aged: dict[Question, AgedTwin] = {}
         self._ageing: set[tuple[str, str]] = set()  # each read and field that age has changed in any twin
         self._latest: dict[Question, Replies] = {}  # of the originals
         self.undecided: set[Question] = set()
@@ -125,14 +194,51 @@ class Expiries:
         """The objects that await a twin. They must get no further change."""
         return list(dict.fromkeys(question.key for question in self._suspicions))
 
-    def mismatches(self, replies: Replies, before: Replies) -> list[Mismatch]:
+    # -- suspicions
+
+    def check(self, replies: Replies) -> Replies | None:
+        """Note how an object that may expire has changed in a fault. Return its earlier replies if it has not."""
+        habits, before = self._habits[replies.question.read], self._pairs.before(replies.question)
+        if before is None:
+            if not self._exists(replies):
+                self._check_missing(replies, habits)
+            return None
+        before = self._baseline(before)
+        if replies.late or not self._objects.has_fault_followed(before.position):
+            return None
+        has_appeared = self._at_same_age and self._exists(replies)
+        if not (habits.exists(before.answers[0]) or has_appeared):
+            return None
+        mismatches = self._mismatches(replies, before)
+        self._suspect(before, mismatches)
+        return None if mismatches else before
+
+    def _check_missing(self, replies: Replies, habits: Habits) -> None:
+        """Note a missing object that was changed after its last answer."""
+        question, last = replies.question, self._pairs.replies.get(replies.question)
+        if last and not habits.exists(last.answers[0]):  # A list may go on naming an object that has expired.
+            return
+        if was_listed := question.key in self._pairs.listings.moved:  # So it did still exist after that change.
+            self.undecided.add(question)
+        if last is None or not self._at_same_age or "*" in habits.declared.volatile or replies.late:
+            return
+        if was_listed or self._is_imitable_since(last):
+            self._suspect(last, self._mismatches(replies, last))
+
+    def _is_imitable_since(self, last: Replies) -> bool:
+        """Return whether an object has met a fault since these replies, and otherwise only what a twin can get."""
+        objects, key = self._objects, last.question.key
+        has_other_causes = objects.keyless_changes(key) or objects.may_be_undone_since(key, last.position)
+        return objects.has_fault_followed(last.position) and not has_other_causes
+
+    def _mismatches(self, replies: Replies, before: Replies) -> list[Mismatch]:
         question = replies.question
         habits = self._habits[question.read]
         if not replies.answers:
             return list(rules.failed_reads(replies, before, habits))
         return list(rules.over_time(replies, before, habits, self._objects.volatile(question.key)))
 
-    def baseline(self, before: Replies) -> Replies:
+    def _baseline(self, before: Replies) -> Replies:
         """Return the replies from before the first difference, if the object has got no change since then."""
         earlier = (one.before for one in self._suspicions.get(before.question, ()))
         return next((one for one in earlier if self._is_current(one)), before)
@@ -140,11 +246,11 @@ class Expiries:
     def _is_current(self, before: Replies) -> bool:
         return self._objects.is_unchanged_since(before.question.key, before.position)
 
-    def suspect(self, before: Replies, findings: list[Finding]) -> None:
+    def _suspect(self, before: Replies, mismatches: list[Mismatch]) -> None:
         """Note the differences of one check, except those that an earlier one has shown."""
         question = before.question
         known = [one.mismatch for some in self._suspicions.get(question, ()) for one in some.findings]
-        findings = [one for one in findings if not any(_are_alike(one.mismatch, other) for other in known)]
+        findings = [self._as_finding(one) for one in mismatches if not any(_are_alike(one, other) for other in known)]
         if not findings:
             return
         self.undecided.add(question)
@@ -161,6 +267,8 @@ class Expiries:
         """Return whether a change sets a deadline, or picks its target from what has not expired."""
         return self._declared[change.operation].expires or has_reference(change.value)
 
+    # -- the experiment
+
     def add_twin(self, key: str, original: str) -> None:
         self._twins.setdefault(original, []).append(key)
         self._twin_keys.add(key)
@@ -169,9 +277,10 @@ class Expiries:
         return key in self._twin_keys
 
     def add_replies(self, replies: Replies) -> None:
+        """Note the last replies of any survey, if they concern a twin or its original."""
         question = replies.question
         if question.key in self._twin_keys:
-            earlier = self._aged.setdefault(question, _Aged([])).replies
+            earlier = self._aged.setdefault(question, AgedTwin([])).replies
             for before, after in earlier[-1].by_node_with(replies) if earlier and self._at_same_age else ():
                 paths = self._habits[question.read].varying(before, after)
                 self._ageing.update((question.read, field_of(path)) for path in paths)
@@ -194,7 +303,7 @@ class Expiries:
             return
         if self._at_same_age and replies.errors and self._objects.has_fault_followed(suspicion.after.position):
             return
-        lasting = {one.signature for one in self.mismatches(replies, suspicion.before)}
+        lasting = {one.signature for one in self._mismatches(replies, suspicion.before)}
         if self._exists(replies):
             suspicion.findings = [one for one in suspicion.findings if one.mismatch.signature in lasting]
         suspicion.is_confirmed |= all(one.mismatch.signature in lasting for one in suspicion.findings)
@@ -202,11 +311,12 @@ class Expiries:
     def _exists(self, replies: Replies) -> bool:
         return any(map(self._habits[replies.question.read].exists, replies.answers))
 
-    def explains_errors(self, mismatch: Mismatch) -> bool:
-        """Return whether twins have failed in the same way without a fault, as they may while they are removed."""
+    def excuses_errors(self, mismatch: Mismatch) -> bool:
+        """Return whether the errors of twins excuse a read that failed until its object was gone."""
         aged = (one for question, one in self._aged.items() if question.read == mismatch.question.read)
         seen = {general_error(reply.error) for twin in aged for one in twin.replies for reply in one.errors.values()}
-        return bool(mismatch.errors) and all(general_error(reply.error) in seen for reply in mismatch.errors.values())
+        errors = {general_error(reply.error) for reply in mismatch.errors.values()}
+        return self._is_excused(ErrorsBeforeExpiry(mismatch.question.read, mismatch.observed, errors, seen))
 
     def lacking_twins(self) -> list[str]:
         """Return the objects of which no twin has accepted the same changes at the same ages.
@@ -237,7 +347,7 @@ class Expiries:
                 keys += [one.last.question.key for one in twins if not self._is_old_enough(one, suspicion)]
         return list(dict.fromkeys(keys))
 
-    def _is_old_enough(self, twin: _Aged, suspicion: _Suspicion) -> bool:
+    def _is_old_enough(self, twin: AgedTwin, suspicion: _Suspicion) -> bool:
         return twin.last.time_ns >= self._due_ns(twin.last.question.key, suspicion)
 
     def resting(self, now_ns: int) -> set[str]:
@@ -258,7 +368,7 @@ class Expiries:
 
     def conclude(self) -> Conclusion:
         """End the experiment."""
-        conclusion = Conclusion()
+        conclusion = Conclusion([], [])
         for question, suspicions in self._suspicions.items():
             are_decided = [self._decide(one, conclusion) for one in suspicions]
             if all(are_decided):
@@ -278,20 +388,20 @@ class Expiries:
             is_certain = is_punctual if self._at_same_age else suspicion.is_confirmed
             if has_further_changes or self._objects.has_overlap(question.key) or not (are_old_enough and is_certain):
                 return False
-        conclusion.findings += findings
+        conclusion.findings.extend(findings)
         if findings or self._exists(self._latest.get(question, suspicion.after)):
             conclusion.compared.append((suspicion.before, suspicion.after))
         return True
 
-    def _unexcused(self, suspicion: _Suspicion, twins: list[_Aged]) -> list[Finding]:
-        beyond = ((one, self._beyond(one.mismatch, twins, suspicion.age_ns)) for one in suspicion.findings)
+    def _unexcused(self, suspicion: _Suspicion, twins: list[AgedTwin]) -> list[Finding]:
+        beyond = ((one, self._unexcused_part(one.mismatch, twins, suspicion.age_ns)) for one in suspicion.findings)
         return [finding._replace(mismatch=mismatch) for finding, mismatch in beyond if mismatch]
 
     def _due_ns(self, twin: str, suspicion: _Suspicion) -> int:
         settling_ns = self._habits[suspicion.before.question.read].settling_ns
         return self._objects.changed_ns(twin) + suspicion.age_ns + LATENESS_NS + settling_ns
 
-    def _faithful_twins(self, suspicion: _Suspicion) -> list[_Aged]:
+    def _faithful_twins(self, suspicion: _Suspicion) -> list[AgedTwin]:
         """Return the twins that have accepted the same changes as their original, as they were up to its age.
 
         After late changes, the twins must also have begun with the original's values in the fields that have changed.
@@ -306,28 +416,29 @@ class Expiries:
         fields = {field_of(path) for one in suspicion.findings for path in one.mismatch.differences}
         paths = [path for path in before.fields if field_of(path) in fields and not habits.is_ignored_over_time(path)]
 
-        def began_alike(twin: _Aged) -> bool:
+        def began_alike(twin: AgedTwin) -> bool:
             return any(all(one.without_key(at) == before.without_key(at) for at in paths) for one in twin.first.answers)
 
         return twins if all(map(began_alike, twins)) else []
 
-    def _beyond(self, mismatch: Mismatch, twins: list[_Aged], age_ns: int) -> Mismatch | None:
-        """Return the part of a mismatch that none of the twins explains, if there is any."""
-        habits, paths = self._habits[mismatch.question.read], dict(mismatch.differences)
+    def _unexcused_part(self, mismatch: Mismatch, twins: list[AgedTwin], age_ns: int) -> Mismatch | None:
+        """Return the part of a mismatch for which the twins give no excuse, if there is any."""
+        read, key = mismatch.question
+        habits, paths = self._habits[read], dict(mismatch.differences)
         if self._is_altered(mismatch):
             twins = list(self._alive_at(age_ns, twins, habits))
-        if not twins or not all(replies.answers for twin in twins for replies in (twin.first, twin.last)):
+        if self._is_excused(ObjectAtSameAge(read, mismatch.observed, mismatch, habits, twins)):
             return None
-        has_appeared = not habits.exists(mismatch.expected)
-        if any(habits.exists(twin.last.answers[0]) == has_appeared for twin in twins):
+        if mismatch.actual is None or EXISTENCE in paths:
+            return replace(mismatch, is_beyond_expiry=True)
+        for twin, (path, text) in product(twins, mismatch.differences.items()):
+            field = FieldAtSameAge(read, {path: text}, path, mismatch, habits, twin, self._time_at(age_ns, twin))
+            if path in paths and self._is_excused(field):
+                del paths[path]
+        unpredictable = self._objects.unpredictable(key)
+        fields = (FieldOfTwin(read, {path: text}, path, unpredictable, set()) for path, text in paths.items())
+        if all(habits.is_ignored_over_time(one.path) or self._is_excused(one) for one in fields):
             return None
-        if mismatch.actual is not None and EXISTENCE not in paths:
-            unpredictable = self._objects.unpredictable(mismatch.question.key)
-            for twin in twins:
-                explained = set(_explained_by(twin, mismatch, habits, self._time_at(age_ns, twin)))
-                paths = {path: text for path, text in paths.items() if path not in explained}
-            if all(is_among(path, unpredictable) or habits.is_ignored_over_time(path) for path in paths):
-                return None
         return replace(mismatch, differences=paths, is_beyond_expiry=True)
 
     def _is_altered(self, mismatch: Mismatch) -> bool:
@@ -338,14 +449,14 @@ class Expiries:
         has_lost_values = any(after.count(path) < before.count(path) for path in before.fields)
         return not has_lost_values and self._ageing.isdisjoint((mismatch.question.read, field_of(at)) for at in paths)
 
-    def _alive_at(self, age_ns: int, twins: list[_Aged], habits: Habits) -> Iterator[_Aged]:
+    def _alive_at(self, age_ns: int, twins: list[AgedTwin], habits: Habits) -> Iterator[AgedTwin]:
         """Yield the twins that have not ended before this age, without their end, which explains no alteration."""
         for twin in twins:
             alive = twin.while_existing(habits)
             if alive == twin or (alive.replies and alive.last.time_ns >= self._time_at(age_ns, twin)):
                 yield alive
 
-    def _time_at(self, age_ns: int, twin: _Aged) -> int:
+    def _time_at(self, age_ns: int, twin: AgedTwin) -> int:
         """Return the time at which a twin has this age."""
         return self._objects.changed_ns(twin.first.question.key) + age_ns
 
@@ -358,31 +469,3 @@ def _has_new_value(path: str, earlier: Answer, later: Answer) -> bool:
     old, new = (set(one.fields.get(path, ())) for one in (earlier, later))
     gone = old - new
     return any(not any(are_rounded([value], [other]) for other in gone) for value in new - old)
-
-
-def _explained_by(twin: _Aged, mismatch: Mismatch, habits: Habits, same_age_ns: int) -> Iterator[str]:
-    """Yield the paths at which the original has changed no more than a twin, which was as old at `same_age_ns`."""
-    young, old = twin.first.answers[0], twin.last.answers[0]
-    before, after = mismatch.expected, mismatch.actual
-    assert after is not None
-    changed = habits.compare(young, old)
-    for path in mismatch.differences:
-        loss, loss_of_twin = size_at(path, before) - size_at(path, after), size_at(path, young) - size_at(path, old)
-        has_less = size_at(path, after) < size_at(path, old)
-        if is_of_whole_list(path):
-            has_other_paths = not all(map(is_of_whole_list, mismatch.differences))
-            is_explained = has_other_paths or field_of(path) in map(field_of, changed)
-        elif path in changed:
-            has_gained_time = has_risen(path, before, after) and twin.counts_down(path)
-            has_gained_elements = after.count(path) > max(before.count(path), twin.most(path))
-            has_new_value = _has_new_value(path, before, after)
-            has_gained_value = has_new_value and twin.only_loses(path, after.count(path), same_age_ns)
-            has_gained = habits.criteria.compares.expiry_at_same_age and (
-                has_gained_time or has_gained_elements or has_gained_value
-            )
-            is_explained = not (has_gained or (has_less and loss > max(0, loss_of_twin)))
-        else:  # The twin may have lost it before it was first read.
-            has_fewer = old.count(path) <= after.count(path) < before.count(path)
-            is_explained = has_fewer or old.without_key(path) == after.without_key(path)
-        if is_explained:
-            yield path

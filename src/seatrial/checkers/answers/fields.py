@@ -123,6 +123,21 @@ class Answer:
             fields.setdefault(path or WHOLE, []).append(_text_of(value))
 
 
+@dataclass(slots=True)
+class Difference:
+    """A difference that may have an excuse. Each subclass adds the evidence that some rows of `excuses` need.
+
+    Attributes:
+        observed: Text such as "4 and 1" for each path. It is empty if the caller only asks whether a field is compared.
+    """
+
+    operation: str
+    observed: Mapping[str, str]
+
+
+IsExcused: TypeAlias = Callable[[Difference], bool]
+
+
 def _text_of(value: Json) -> str:
     """Return the JSON text. For a number, `repr` is several times as fast."""
     return repr(value) if type(value) in (int, float) else json.dumps(value)
@@ -190,6 +205,11 @@ def differences(
     found |= _differences(ours, theirs, is_ignored)
     altered = {field_of(path) for path in found if not path.endswith(ORDER)}
     return {path: text for path, text in found.items() if not (path.endswith(ORDER) and field_of(path) in altered)}
+
+
+def all_differences(one: Answer, other: Answer) -> dict[str, str]:
+    """Return the differences as they are before any excuse."""
+    return {} if one.equals(other) else differences(one, other, lambda path: False, lambda path: True)
 
 
 def has_risen(path: str, earlier: Answer, later: Answer) -> bool:

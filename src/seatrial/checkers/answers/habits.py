@@ -1,27 +1,37 @@
-"""Decides which differences between the answers to one declared read are harmless, by its declaration and its habits.
+"""Compares two answers to one declared read, and keeps the habits that the read has shown.
 
-Invariant: whatever is learned here is in the run's `HabitTable`. Whether an object exists is never an unstable field.
+A sound system rarely gives the same answer twice: a field may count requests, name the node, or follow the clock. Such
+a *habit* looks like damage if a fault lies between two answers. So `learning` watches objects that have met no fault,
+and enters each field that differs anyway here, with its evidence. The rows of `excuses` then leave that field out, and
+the run goes on checking the others. The run's criteria decide whether the entry costs a warning or the verdict.
+
+Invariant: every entry is listed by `omissions`. Whether an object exists is never left out as a field.
 """
 
 from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from enum import Enum, auto
 from fnmatch import fnmatchcase
-from typing import Final
+from typing import Final, NamedTuple
 
 from seatrial.checkers.answers.criteria import ANY_ORDER, LATE_FIELD, Criteria
 from seatrial.checkers.answers.fields import (
     ORDER,
     WHOLE,
     Answer,
+    Difference,
+    IsExcused,
+    all_differences,
+    are_rounded,
     describe_differences,
     differences,
     is_within,
     name_of,
     without_suffix,
 )
-from seatrial.checkers.answers.habit_table import Habit, HabitTable, Reason
 from seatrial.checkers.answers.log import Declaration
 from seatrial.checkers.answers.written import Written
 from seatrial.checkers.problems import Omission, OmissionKind
@@ -30,7 +40,63 @@ EXISTENCE: Final = "the object's existence"  # This takes the place of a path.
 HTTP_STATUS: Final = "http_status"
 NOT_FOUND: Final = (["404"], ["410"])
 LISTED_PATHS_MAX: Final = 8
-_OVER_TIME: Final = (Reason.LOCAL, Reason.DRIFTS, Reason.REGROUPED)
+
+
+class Reason(Enum):
+    """The observations that show a habit. The comment on each names the comparisons from which it removes a path."""
+
+    VARIES = auto()  # all, because it differed between requests, or between nodes before any change
+    ORDER = auto()  # none, because only the order of a list varied under an edition that does not compare it
+    LOCAL = auto()  # those over time, because it differed between nodes after a change
+    DRIFTS = auto()  # those over time, because it changed with time alone
+    REGROUPED = auto()  # those over time, because values move between its elements with the state of the cluster
+    SETTLES = auto()  # those with an answer that was read too soon after a change
+    EXPIRES = auto()  # those over time, for the objects that have had all of `changes`
+
+
+class Habit(NamedTuple):
+    """One way in which the answers to a read have differed although no fault could explain that.
+
+    Attributes:
+        evidence: The first observation, such as "hits differs (1 and 2) between two requests".
+        seconds: For SETTLES, the greatest age of a change at which it first showed at this path.
+        changes: For EXPIRES, the operations that the object had received.
+    """
+
+    reason: Reason
+    path: str
+    evidence: str = ""
+    seconds: float = 0
+    changes: frozenset[str] = frozenset()
+
+
+@dataclass(slots=True)
+class Field(Difference):
+    """A field of a read, in any two of its answers."""
+
+    habits: Habits
+    path: str
+
+
+@dataclass(slots=True)
+class FieldOverTime(Field):
+    """A field in an earlier and a later answer. `volatile` has the paths that the object's changes declare as such."""
+
+    volatile: Collection[str]
+
+
+@dataclass(slots=True)
+class CloseFloats(Difference):
+    """Floats that are as close as two computations of the same number can be."""
+
+    may_be_written: bool
+
+
+@dataclass(slots=True)
+class RefusalByOneNode(Difference):
+    """A node that refuses a read which another node answers."""
+
+    declared: Declaration
 
 
 class Habits:
@@ -42,10 +108,10 @@ class Habits:
         passing_errors: The errors after which a further attempt was answered, without their keys and ids.
         is_served_by_all: False once some nodes have refused it for good without being at fault, as followers may.
         divergent: The paths at which the nodes differed after a change, before any fault.
-        restless: The paths on which nodes had agreed, and which then kept changing during a check.
+        fluctuating: The paths on which nodes had agreed, and which then kept changing during a check.
     """
 
-    def __init__(self, declared: Declaration, criteria: Criteria, table: HabitTable, written: Written) -> None:
+    def __init__(self, declared: Declaration, criteria: Criteria, written: Written, is_excused: IsExcused) -> None:
         self.declared = declared
         self.criteria = criteria
         self.missing: Answer | None = None
@@ -53,36 +119,37 @@ class Habits:
         self.passing_errors: set[str] = set()
         self.is_served_by_all = True
         self.divergent: set[str] = set()
-        self.restless: set[str] = set()
-        self._table = table
+        self.fluctuating: set[str] = set()
+        self.learned: dict[Reason, dict[str, Habit]] = {reason: {} for reason in Reason}  # by path
         self._written = written
-        self._varying = self.paths(Reason.VARIES)
-        # An earlier edition does not wait for a read to settle, and so cannot compare the fields that arrive late.
-        self._changeable = [
-            self.paths(one)
-            for one in (_OVER_TIME if LATE_FIELD in criteria.withheld_excuses else (*_OVER_TIME, Reason.SETTLES))
-        ]
+        self._is_excused = is_excused
         self._shared: set[str] = set()  # the paths at which two nodes have ever had the same value
 
-    # -- the table
-
-    def paths(self, reason: Reason) -> Mapping[str, Habit]:
-        return self._table.of(self.declared.name, reason)
+    # -- what has been learned
 
     def learn(self, reason: Reason, found: Mapping[str, str], circumstance: str, seconds: float = 0) -> None:
-        """Add these differences to the table. The circumstance is text such as "between two requests"."""
+        """Note these differences as habits. The circumstance is text such as "between two requests"."""
+        known = self.learned[reason]
         for path, text in found.items():
-            evidence = f"{describe_differences({path: text})} {circumstance}"
-            self._table.add(Habit(self.declared.name, reason, path, evidence, seconds))
+            if path not in known or seconds > known[path].seconds:
+                known[path] = Habit(reason, path, f"{describe_differences({path: text})} {circumstance}", seconds)
 
     def learn_expiry(self, changes: frozenset[str], evidence: str) -> None:
-        self._table.add(Habit(self.declared.name, Reason.EXPIRES, " ".join(sorted(changes)), evidence, changes=changes))
+        names = " ".join(sorted(changes))
+        self.learned[Reason.EXPIRES].setdefault(names, Habit(Reason.EXPIRES, names, evidence, changes=changes))
+
+    def has_habit(self, path: str, reason: Reason) -> bool:
+        """Return whether a habit covers a path. Under some criteria, none covers a field that the client wrote."""
+        if not (self.learned[reason] and is_within(path, self.learned[reason])) or path == EXISTENCE:
+            return False
+        return not (self.criteria.compares.written_fields and self.is_written(path))
 
     @property
     def slowest_arrival(self) -> Habit | None:
         """The field that took the longest to show a change, unless it has since turned out to change all the time."""
-        arrivals = (one for one in self.paths(Reason.SETTLES).values() if one.seconds)
-        lasting = (one for one in arrivals if not self._is_learned(one.path, self._varying, self.paths(Reason.DRIFTS)))
+        arrivals = (one for one in self.learned[Reason.SETTLES].values() if one.seconds)
+        constant_changes = Reason.VARIES, Reason.DRIFTS
+        lasting = (one for one in arrivals if not any(self.has_habit(one.path, reason) for reason in constant_changes))
         return max(lasting, key=lambda one: one.seconds, default=None)
 
     @property
@@ -98,11 +165,11 @@ class Habits:
 
     @property
     def appears_late(self) -> bool:
-        return EXISTENCE in self.paths(Reason.SETTLES)
+        return EXISTENCE in self.learned[Reason.SETTLES]
 
     def may_expire(self, operations: frozenset[str]) -> bool:
         """Return whether an object has expired after some of these operations."""
-        return any(known.changes <= operations for known in self.paths(Reason.EXPIRES).values())
+        return any(known.changes <= operations for known in self.learned[Reason.EXPIRES].values())
 
     # -- the paths that are compared
 
@@ -112,26 +179,34 @@ class Habits:
     def may_be_written(self, path: str) -> bool:
         return self._written.is_likely(self.declared.name, path)
 
-    def is_declared_ignored(self, path: str) -> bool:
-        if path.endswith(ORDER):
-            name = path.removesuffix(ORDER) or WHOLE
-            if any(fnmatchcase(name, pattern) for pattern in self.declared.unordered):
-                return True
-        return is_among(path, self.declared.ignore)
+    def is_declared_unordered(self, path: str) -> bool:
+        name = path.removesuffix(ORDER) or WHOLE
+        return path.endswith(ORDER) and any(fnmatchcase(name, pattern) for pattern in self.declared.unordered)
 
-    def _is_learned(self, path: str, *entries: Collection[str]) -> bool:
-        is_listed = any(is_within(path, paths) for paths in entries if paths)
-        return is_listed and not (self.criteria.compares.written_fields and self.is_written(path))
+    def is_declared_ignored(self, path: str) -> bool:
+        return self.is_declared_unordered(path) or is_among(path, self.declared.ignore)
 
     def is_ignored(self, path: str) -> bool:
-        if ANY_ORDER not in self.criteria.withheld_excuses and path.endswith(ORDER):
-            return True
-        return self._is_learned(path, self._varying) or self.is_declared_ignored(path)
+        return self._is_excused(Field(self.declared.name, {}, self, path))
 
-    def is_ignored_over_time(self, path: str) -> bool:
-        if self.is_ignored(path) or is_among(path, self.declared.volatile):
-            return True
-        return path != EXISTENCE and self._is_learned(path, *self._changeable)
+    def is_ignored_over_time(self, path: str, volatile: Collection[str] = ()) -> bool:
+        return self._is_excused(FieldOverTime(self.declared.name, {}, self, path, volatile))
+
+    def excuses_refusal(self, observed: Mapping[str, str]) -> bool:
+        """Return whether one node may refuse this read while others answer it."""
+        return self._is_excused(RefusalByOneNode(self.declared.name, observed, self.declared))
+
+    def note_excuses(self, one: Answer, other: Answer, volatile: Collection[str] | None = None) -> None:
+        """Let the excuses note each field in which two answers differ. With `volatile`, `other` is a later answer."""
+        for path, text in all_differences(one, other).items():
+            field = self.declared.name, {path: text}, self, path
+            is_excused = self._is_excused(Field(*field) if volatile is None else FieldOverTime(*field, volatile))
+            if not is_excused and path in one.fields and are_rounded(one.fields[path], other.fields.get(path, ())):
+                self._excuses_rounding(path, one, other, {path: text})
+
+    def _excuses_rounding(self, path: str, one: Answer, other: Answer, observed: Mapping[str, str]) -> bool:
+        may_be_written = self.may_be_written(path) or self._written.differ_in_fixed_float(path, one, other)
+        return self._is_excused(CloseFloats(self.declared.name, observed, may_be_written))
 
     # -- comparing
 
@@ -153,11 +228,7 @@ class Habits:
         if one.equals(other):
             return {}
         is_ignored = is_ignored or self.is_ignored
-
-        def is_exact(path: str) -> bool:
-            return self.may_be_written(path) or self._written.differ_in_fixed_float(path, one, other)
-
-        found = differences(one, other, is_ignored, is_exact)
+        found = differences(one, other, is_ignored, lambda path: not self._excuses_rounding(path, one, other, {}))
         if self._differ_in_existence(one, other):
             return {EXISTENCE: "present and absent" if self.exists(one) else "absent and present", **found}
         if not (found or ANY_ORDER in self.criteria.withheld_excuses):
@@ -165,7 +236,7 @@ class Habits:
         return found
 
     def _note_order(self, one: Answer, other: Answer, is_ignored: Callable[[str], bool]) -> None:
-        known = self.paths(Reason.ORDER)
+        known = self.learned[Reason.ORDER]
 
         def is_passed_over(path: str) -> bool:
             return (path in known or self.is_declared_ignored(path)) if path.endswith(ORDER) else is_ignored(path)
@@ -201,9 +272,10 @@ class Habits:
         return {path: text for path, text in found.items() if path in paths}
 
     def note_constant_change(self, path: str, text: str, *, may_be_damage: bool) -> None:
-        is_drifting = self._is_learned(path, self.paths(Reason.DRIFTS), self.paths(Reason.SETTLES))
+        """Note a field that keeps changing on one node. After a fault, that is no habit if the nodes used to agree."""
+        is_drifting = self.has_habit(path, Reason.DRIFTS) or self.has_habit(path, Reason.SETTLES)
         if may_be_damage and path in self._shared and not is_drifting:
-            self.restless.add(path)
+            self.fluctuating.add(path)
         else:
             self.learn(Reason.VARIES, {path: text}, "between two requests")
 
@@ -211,7 +283,8 @@ class Habits:
         """Find the paths at which each node has a value of its own, which is the same for several objects."""
         seen: defaultdict[str, list[dict[int | None, str]]] = defaultdict(list)
         for answers in objects:
-            for path in answers[0].fields.keys() - self._shared - self._varying.keys() if len(answers) > 1 else ():
+            unknown = answers[0].fields.keys() - self._shared - self.learned[Reason.VARIES].keys() if answers else ()
+            for path in unknown if len(answers) > 1 else ():
                 by_node = {one.node: str(sorted(set(one.without_key(path)))) for one in answers if path in one.fields}
                 if len(set(by_node.values())) < len(by_node):
                     self._shared.add(path)
@@ -224,17 +297,19 @@ class Habits:
                 self.learn(Reason.VARIES, {path: values}, "between nodes, in the same way for each object")
 
     def omissions(self) -> Iterator[Omission]:
-        name, declared, varying = self.declared.name, self.declared, self._varying.keys()
+        """Yield a sentence for each kind of field that a declaration or a habit keeps from being compared."""
+        name, declared, varying = self.declared.name, self.declared, self.learned[Reason.VARIES].keys()
         survival = "whether {} of {} survives a restart, because it "
-        late = () if LATE_FIELD in self.criteria.withheld_excuses else self.paths(Reason.SETTLES).keys() - {EXISTENCE}
+        is_withheld = LATE_FIELD in self.criteria.withheld_excuses
+        late = () if is_withheld else self.learned[Reason.SETTLES].keys() - {EXISTENCE}
         reasons: dict[str, tuple[str, Collection[str]]] = {
             "declared": ("{} of {}, as declared", [*declared.ignore, *(one + ORDER for one in declared.unordered)]),
             "volatile": (survival + "is declared volatile", declared.volatile),
             "unstable": ("{} of {}, which differed without a fault", varying),
-            "local": (survival + "differed between nodes without one", self.paths(Reason.LOCAL).keys() - varying),
-            "drifting": (survival + "changed without one", {*self.paths(Reason.DRIFTS), *late}),
-            "regrouped": (survival + "changed in the same way for a new object", self.paths(Reason.REGROUPED)),
-            "unordered": ("{} of {}, which varied", self.paths(Reason.ORDER)),
+            "local": (survival + "differed between nodes without one", self.learned[Reason.LOCAL].keys() - varying),
+            "drifting": (survival + "changed without one", {*self.learned[Reason.DRIFTS], *late}),
+            "regrouped": (survival + "changed in the same way for a new object", self.learned[Reason.REGROUPED]),
+            "unordered": ("{} of {}, which varied", self.learned[Reason.ORDER]),
         }
         for reason, (text, paths) in reasons.items():
             if paths:
@@ -243,7 +318,7 @@ class Habits:
         if self.appears_late:
             text = f"whether a missing object stays missing in {name}, because one appeared without a fault"
             yield not_compared(text, f"{name}: appearing")
-        if expiring := [sorted(one.changes) for one in self.paths(Reason.EXPIRES).values()]:
+        if expiring := [sorted(one.changes) for one in self.learned[Reason.EXPIRES].values()]:
             operations = listed(min(expiring, key=lambda names: (len(names), names)))
             text = f"whether {name} survives a restart after {operations}, because it changed without one"
             yield not_compared(text, f"{name}: expiring")

@@ -1,4 +1,7 @@
-"""Fills the table of habits from the answers about objects that no fault has met."""
+"""Learns the habits of each read from the answers about objects that no fault has met.
+
+Nothing here excuses a difference. It only supplies the evidence for the rows of `excuses` that need a habit.
+"""
 
 from __future__ import annotations
 
@@ -18,12 +21,11 @@ from seatrial.checkers.answers.fields import (
     for_any_id,
     has_risen,
 )
-from seatrial.checkers.answers.habit_table import Reason
-from seatrial.checkers.answers.habits import EXISTENCE, Habits
-from seatrial.checkers.answers.lives import general_error, is_same_error
+from seatrial.checkers.answers.habits import EXISTENCE, Habits, Reason
 from seatrial.checkers.answers.log import UNUSED_KEY, Declaration, Failure, Question
 from seatrial.checkers.answers.objects import Objects
 from seatrial.checkers.answers.rules import Mismatch, Replies
+from seatrial.checkers.answers.timelines import general_error, is_same_error
 from seatrial.checkers.answers.written import Written
 
 SETTLING_S_MAX: Final = 10.0  # A later change is the work of a periodic task, or an expiry.
@@ -47,6 +49,14 @@ class Ageing:
     @property
     def circumstance(self) -> str:
         return f"without a fault, {self.age_s:.1f} s after the last change"
+
+
+def from_unused_key(replies: Replies, habits: Habits) -> None:
+    """Learn how a read describes an object that does not exist."""
+    if replies.answers:
+        habits.missing = habits.missing or replies.answers[0]
+    elif replies.errors:
+        habits.error_if_missing = habits.error_if_missing or next(iter(replies.errors.values())).error
 
 
 def from_untouched(replies: Replies, habits: Habits) -> None:
@@ -129,7 +139,7 @@ class Learner:
     def from_expiring(self, ageing: Ageing, habits: Habits) -> None:
         """Learn from an object that may expire, and that was watched for a while.
 
-        Data may appear when a later deadline passes, such as that of a lock, but not when the object's life ends.
+        Data may appear when a later deadline passes, such as that of a lock, but not when the whole object expires.
         What the last change itself wrote has merely shown late.
         """
         first, *others = (change.operation for change in self._objects.changes(ageing.after.key))

@@ -1,17 +1,19 @@
 """The log of a run's declared operations: the changes that were sent, and what each node answered to each read.
 
-The entries are observations, in the order in which they were made. None of them is a conclusion. Their times count
-from the start of the log, which precedes the start of the history.
+The entries are observations, in the order in which they were made. None of them is a conclusion, so a stored run can be
+judged again without its cluster. Their times count from the start of the log, which precedes the start of the history.
 """
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from enum import Enum, StrEnum, auto
 from typing import Any, Final, NamedTuple, TypeAlias
 
 from msgspec import Struct, field
 
 from seatrial.checkers.access import DECLARED_CHANGE, DECLARED_READ
+from seatrial.checkers.answers.criteria import LEARNS_HABITS, Criteria
 from seatrial.checkers.answers.sequences import Severity, Step
 
 PREFIX: Final = "operations."  # of the keys in the history. The log and the system know them without it.
@@ -42,6 +44,30 @@ class Declaration(Struct, frozen=True, kw_only=True, omit_defaults=True):
     def f(self) -> str:
         """Its name in the history."""
         return f"{DECLARED_READ if self.reads or self.adds_read else DECLARED_CHANGE}{self.name}"
+
+
+@dataclass(slots=True, kw_only=True)
+class RunSettings:
+    """All that a comparison knows of a run apart from its log. A live run completes this as it starts.
+
+    Attributes:
+        declared: The operations by name.
+        expects_replication: Whether `unreplicated-change` fails the run. Only then is it worth waiting for.
+        has_cohort: Whether the trial tests many objects. Each episode then decides again, because another object with a
+            known signature may show another bug.
+        is_alone: Whether the log has every change that the system got. Only then are reads without a key compared.
+    """
+
+    declared: dict[str, Declaration]
+    criteria: Criteria = LEARNS_HABITS
+    expects_replication: bool = False
+    has_cohort: bool = False
+    is_alone: bool = False
+
+    @property
+    def logs_responses(self) -> bool:
+        """Whether the log has the responses that a comparison with twins needs."""
+        return self.has_cohort or self.criteria.compares.slow_links
 
 
 class Question(NamedTuple):

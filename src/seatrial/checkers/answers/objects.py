@@ -87,7 +87,7 @@ class Objects:
             self._crashed_at = position
 
     def sequence(self, key: str) -> ChangeSequence | None:
-        """Return the life of an object so far, with the changes without a key that it has met."""
+        """Return the changes of an object so far, with those without a key that it has met."""
         own = self._of(key)
         if own.steps:
             keyless = {position: step for position, step in self._keyless.steps.items() if position > own.created_at}

@@ -8,9 +8,9 @@ from dataclasses import dataclass, field
 from itertools import combinations
 from typing import Final
 
-from seatrial.checkers.answers.lives import Life, State
 from seatrial.checkers.answers.log import ChangeOutcome, Declaration, Responded
 from seatrial.checkers.answers.sequences import Timing
+from seatrial.checkers.answers.timelines import State, Timeline
 
 UNCERTAIN_MAX: Final = 3  # For more changes than this, not every combination of outcomes is tried.
 SHORT_PREFIXES: Final = (0, 1, 2, 4)
@@ -22,7 +22,7 @@ class Original:
 
     Attributes:
         baseline: Its last state before the fault.
-        state: Its state after all `responses`. For an elder, which shows what differs anyway, that is the baseline.
+        state: Its state after all `responses`. For a reference, which shows what differs anyway, that is the baseline.
         uncertain: The indexes of the changes that may have had no effect, or may have been undone.
         is_atomic: Whether the twins can show every outcome of those.
         was_delayed: Whether its only change since the baseline merely met slow links, which excuse no other result.
@@ -31,23 +31,23 @@ class Original:
         partial_twins: Those that lack some of the uncertain changes, or the cause of a rejection.
     """
 
-    life: Life
+    timeline: Timeline
     baseline: State
     state: State
     uncertain: tuple[int, ...] = ()
     is_atomic: bool = True
     was_delayed: bool = False
     ignore: frozenset[str] = frozenset()
-    twins: list[Life] = field(default_factory=list)
-    partial_twins: list[Life] = field(default_factory=list)
+    twins: list[Timeline] = field(default_factory=list)
+    partial_twins: list[Timeline] = field(default_factory=list)
 
     @property
     def key(self) -> str:
-        return self.life.key
+        return self.timeline.key
 
     @property
     def responses(self) -> list[Responded]:
-        return self.life.responses[: self.state.changes]
+        return self.timeline.responses[: self.state.changes]
 
     @property
     def later_responses(self) -> list[Responded]:
@@ -62,7 +62,7 @@ class Original:
         return self.read_ns - self.responses[0].time_ns
 
     @property
-    def is_elder(self) -> bool:
+    def is_reference(self) -> bool:
         return self.state is self.baseline
 
     @property
@@ -79,14 +79,14 @@ class Original:
     def drop_doubtful_twins(self) -> None:
         """Forget the twins in which a change that it accepted has an unknown effect, unless none would be left."""
 
-        def is_certain(twin: Life) -> bool:
+        def is_certain(twin: Timeline) -> bool:
             pairs = zip(self.responses, twin.responses, strict=False)
             repeated = (theirs for ours, theirs in pairs if ours.outcome is ChangeOutcome.ACCEPTED)
             return not any(one.outcome.is_in_doubt for one in repeated)
 
         self.twins = list(filter(is_certain, self.twins)) or self.twins
 
-    def excuse_refusals(self) -> None:
+    def treat_refusals_as_uncertain(self) -> None:
         """Treat the changes that it refused after the fault as uncertain. They must still not have wiped it."""
         later = enumerate(self.later_responses, self.baseline.changes)
         refused = {index: one.outcome for index, one in later if one.outcome is not ChangeOutcome.ACCEPTED}
@@ -116,10 +116,10 @@ class Original:
 
 
 def original_of(
-    life: Life, baseline: State, state: State, declared: Mapping[str, Declaration], *, has_crashed: bool
+    timeline: Timeline, baseline: State, state: State, declared: Mapping[str, Declaration], *, has_crashed: bool
 ) -> Original | None:
     """Return an object as an original, or None if no twin could show what its state should be."""
-    original = Original(life, baseline, state)
+    original = Original(timeline, baseline, state)
     responses = original.responses
     changes = [declared[one.step.operation] for one in responses]
     are_repeatable = all(change.has_key and not (change.expires or change.volatile) for change in changes)

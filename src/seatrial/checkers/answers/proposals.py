@@ -14,8 +14,7 @@ from typing import Final, NamedTuple
 
 from seatrial.checkers.answers.comparison import Comparison
 from seatrial.checkers.answers.fields import ORDER, WHOLE, describe_differences, for_any_id
-from seatrial.checkers.answers.habit_table import Habit, Reason
-from seatrial.checkers.answers.habits import Habits
+from seatrial.checkers.answers.habits import Habit, Habits, Reason
 from seatrial.checkers.answers.log import Declaration
 from seatrial.checkers.answers.recurrences import is_excusable
 from seatrial.checkers.answers.rules import Mismatch
@@ -69,13 +68,12 @@ def lines_of(proposals: Iterable[Proposal], declared: Mapping[str, Declaration])
 def all_lines(comparison: Comparison) -> list[Line]:
     """Return the lines for a run's habits, and for those of its findings that a sound system could have."""
     found = list(for_habits(comparison))
-    found += (Proposal(read, "volatile", "*", _INCOMPARABLE) for read in comparison.listings.incomparable())
-    for findings in comparison.found.values():
-        for finding in findings.values():
-            when = "between nodes" if finding.mismatch.may_be_lag else "after a restart"
-            excuses = for_mismatch(finding.mismatch, comparison)
-            found += (one._replace(evidence=f"{one.evidence} {when}, which may be a bug") for one in excuses)
-    return lines_of(found, comparison.declared)
+    found += (Proposal(read, "volatile", "*", _INCOMPARABLE) for read in comparison.pairs.listings.incomparable())
+    for mismatch in (one.mismatch for one in comparison.decisions.findings()):
+        when = "between nodes" if mismatch.may_be_lag else "after a restart"
+        proposals = for_mismatch(mismatch, comparison)
+        found += (one._replace(evidence=f"{one.evidence} {when}, which may be a bug") for one in proposals)
+    return lines_of(found, comparison.settings.declared)
 
 
 def for_habits(comparison: Comparison) -> Iterator[Proposal]:
@@ -83,12 +81,12 @@ def for_habits(comparison: Comparison) -> Iterator[Proposal]:
 
     Two objects need not have equal ids or times, so a difference between twins needs no exception.
     """
-    mismatches = [one.mismatch for findings in comparison.found.values() for one in findings.values()]
+    mismatches = [one.mismatch for one in comparison.decisions.findings()]
     for name, habits in comparison.habits.items():
         damaged = {path for one in mismatches if one.question.read == name for path in one.differences}
         garbled = set(filter(habits.is_written, damaged))
-        for habit in (one for one in comparison.table if one.operation == name and one.path not in garbled):
-            if habit.reason not in (Reason.TWINS, Reason.EXPIRES, Reason.SETTLES):
+        for reason in (one for one in Reason if one not in (Reason.EXPIRES, Reason.SETTLES)):
+            for habit in (one for one in habits.learned[reason].values() if one.path not in garbled):
                 yield from _for_field(habit, habits)
         if (slowest := habits.slowest_arrival) and slowest.path not in garbled:
             yield Proposal(name, "settles_within", math.ceil(habits.settling_ns / 1e9), slowest.evidence)
@@ -100,9 +98,9 @@ def _for_field(habit: Habit, habits: Habits) -> Iterator[Proposal]:
         return
     if habits.is_written(habit.path):  # It has merely arrived late, or else the run also has a finding.
         seconds = math.floor(habits.declared.settles_within) + 1
-        yield Proposal(habit.operation, "settles_within", seconds, habit.evidence)
+        yield Proposal(habits.declared.name, "settles_within", seconds, habit.evidence)
     else:
-        yield _for_path(habit.operation, habit.path, habit.evidence)
+        yield _for_path(habits.declared.name, habit.path, habit.evidence)
 
 
 def _for_path(operation: str, path: str, evidence: str) -> Proposal:
@@ -114,12 +112,13 @@ def _for_path(operation: str, path: str, evidence: str) -> Proposal:
 
 def _for_expiry(comparison: Comparison) -> Iterator[Proposal]:
     """Blame the changes after which the greatest share of the watched objects expired, until all are explained."""
-    marked = {name for name, one in comparison.declared.items() if one.expires}
-    expired = [one for one in comparison.table if one.reason is Reason.EXPIRES and marked.isdisjoint(one.changes)]
+    marked = {name for name, one in comparison.settings.declared.items() if one.expires}
+    learned = (one for habits in comparison.habits.values() for one in habits.learned[Reason.EXPIRES].values())
+    expired = [one for one in learned if marked.isdisjoint(one.changes)]
     watched = Counter(name for key in comparison.learner.watched for name in comparison.objects.operations(key))
     gone = (key for key, has_expired in comparison.learner.watched.items() if has_expired)
     lost = Counter(name for key in gone for name in comparison.objects.operations(key))
-    order = list(comparison.declared)
+    order = list(comparison.settings.declared)
     while candidates := {name for habit in expired for name in habit.changes}:
         blamed = max(candidates, key=lambda name: (lost[name] / watched[name], lost[name], order.index(name)))
         yield Proposal(blamed, "expires", True, next(one.evidence for one in expired if blamed in one.changes))

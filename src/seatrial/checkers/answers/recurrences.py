@@ -1,22 +1,24 @@
-"""Confirms that a difference follows its fault, by a fresh twin for which the run repeats that fault.
+"""Withdraws a finding that later twins show to be a habit.
 
-A twin without a fault is watched only briefly, so a slow periodic task can look like damage. Only a system that must
-declare its habits gets this experiment, and only for a difference that a line could excuse.
+A twin without a fault is watched only briefly, so a task that runs once a minute can look like damage: it happens to
+change a field while a node restarts. Real damage follows its fault, so the run repeats that fault for a fresh twin. It
+does so only for a difference that a line could excuse, because lost data counts even if it is lost only once.
 
-Invariant: a finding is withdrawn only if a faithful twin gave the same answer before and after that fault.
+Invariant: a finding is withdrawn only if a twin that began like its object has kept its answer across the same fault,
+or if an object has changed in exactly the same way without one.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
 from typing import Final
 
 from seatrial.checkers.answers.criteria import NOT_RECURRING
-from seatrial.checkers.answers.fields import ORDER, Answer, field_of, is_of_whole_list
-from seatrial.checkers.answers.habit_table import Reason
-from seatrial.checkers.answers.habits import EXISTENCE, HTTP_STATUS, Habits
+from seatrial.checkers.answers.fields import ORDER, Answer, Difference, IsExcused, field_of, is_of_whole_list
+from seatrial.checkers.answers.habits import EXISTENCE, HTTP_STATUS, Habits, Reason
 from seatrial.checkers.answers.log import Question
-from seatrial.checkers.answers.objects import Objects
+from seatrial.checkers.answers.pairs import Pairs
 from seatrial.checkers.answers.rules import ANSWER_CHANGED, LIST_REARRANGED, Finding, Mismatch, Replies
 from seatrial.checkers.answers.tally import Tally
 from seatrial.checkers.answers.twin_rules import ACCEPTANCE
@@ -24,6 +26,20 @@ from seatrial.checkers.problems import Signature
 
 ORIGINALS_MAX: Final = 8  # for each signature, because a bug may damage only some objects
 Found = dict[Signature, dict[Question, Finding]]
+
+
+@dataclass(slots=True)
+class RepeatedFault(Difference):
+    """The findings with one signature. `recurred` says for each twin that met their fault whether it changed too."""
+
+    recurred: Sequence[bool]
+
+
+@dataclass(slots=True)
+class LaterDrift(Difference):
+    """A finding, and a difference with the same signature that time alone has since made in another object."""
+
+    drift: Mismatch
 
 
 def is_excusable(mismatch: Mismatch, habits: Habits | None) -> bool:
@@ -49,13 +65,20 @@ def _has_elements(path: str, *answers: Answer) -> bool:
 class Recurrences:
     """The twins that meet a repeated fault. `found` has the run's findings, from which this withdraws some."""
 
-    def __init__(self, habits: Mapping[str, Habits], objects: Objects, found: Found, tally: Tally) -> None:
-        self._habits = habits
-        self._objects = objects
+    def __init__(self, pairs: Pairs, found: Found, tally: Tally, is_excused: IsExcused) -> None:
+        self._habits = pairs.habits
+        self._objects = pairs.objects
+        self._is_excused = is_excused
         self._found = found
         self._tally = tally
         self._originals: dict[str, str] = {}  # by the key of their twin
         self._replies: dict[Question, list[Replies]] = {}
+
+    def review_findings(self, drift: Mismatch) -> None:
+        """Withdraw the findings that a change without a fault excuses."""
+        for question, finding in self._found.pop(drift.signature, {}).items():
+            if not self._is_excused(LaterDrift(question.read, finding.mismatch.observed, drift)):
+                self._found.setdefault(drift.signature, {})[question] = finding
 
     def originals(self) -> dict[int, dict[str, Finding]]:
         """Return the findings to confirm by key, for each number of episodes that had begun by then."""
@@ -93,7 +116,8 @@ class Recurrences:
         """Turn each signature that no twin has shown into a habit, which makes the run UNKNOWN."""
         for signature, findings in self._doubtful().items():
             outcomes = [has_recurred for one in findings for has_recurred in self._outcomes(one)]
-            if outcomes and not any(outcomes):
+            first_mismatch = findings[0].mismatch
+            if self._is_excused(RepeatedFault(first_mismatch.question.read, first_mismatch.observed, outcomes)):
                 for mismatch in (one.mismatch for one in self._found.pop(signature).values()):
                     circumstance = "across a fault, but not in a twin for which the fault was repeated"
                     self._habits[mismatch.question.read].learn(Reason.DRIFTS, mismatch.differences, circumstance)

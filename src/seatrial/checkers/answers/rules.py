@@ -1,6 +1,7 @@
-"""The rules by which the replies to one question can be wrong.
+"""Finds the differences in a pair of replies: between two nodes, between two moments, or below a counter's peak.
 
-A rule yields a mismatch. That is not yet an anomaly, because a node may be catching up, and an object may expire.
+Each function yields mismatches. A mismatch is not yet an anomaly, because it may have an excuse, a node may be catching
+up, and an object may expire. `pairs` decides which of these functions apply.
 """
 
 from __future__ import annotations
@@ -13,8 +14,8 @@ from dataclasses import dataclass, field, replace
 from itertools import combinations
 from typing import Final, NamedTuple, TypeAlias
 
-from seatrial.checkers.answers.fields import ELEMENTS, Answer, field_of, is_rearrangement, is_within
-from seatrial.checkers.answers.habits import EXISTENCE, HTTP_STATUS, Habits, is_among, listed
+from seatrial.checkers.answers.fields import ELEMENTS, WHOLE, Answer, field_of, is_rearrangement, is_within
+from seatrial.checkers.answers.habits import EXISTENCE, Habits, is_among, listed
 from seatrial.checkers.answers.log import Change, Failure, Peak, Question, Reading, Reply
 from seatrial.checkers.answers.sequences import ChangeSequence, Severity
 from seatrial.checkers.problems import Signature
@@ -134,6 +135,11 @@ class Mismatch:
     def question(self) -> Question:
         return self.replies.question
 
+    @property
+    def observed(self) -> Mapping[str, str]:
+        """Its differences, or else its first error."""
+        return self.differences or {WHOLE: f"an answer and {next(iter(self.errors.values())).error}"}
+
 
 class Finding(NamedTuple):
     """A mismatch that counts, the time for which it was seen, and the changes that its object had received.
@@ -171,7 +177,7 @@ def between_nodes(replies: Replies, habits: Habits) -> Iterator[Mismatch]:
 
 
 def _anomaly_at(path: str, habits: Habits) -> str:
-    if path in habits.restless:
+    if path in habits.fluctuating:
         return UNSTABLE_ANSWER
     return UNREPLICATED_CHANGE if is_within(path, habits.divergent) else DIFFERENT_ANSWERS
 
@@ -201,13 +207,13 @@ def without_edition(mismatch: Mismatch, habits: Habits) -> Iterator[Mismatch]:
     if mismatch.signature.anomaly != UNREADABLE or not mismatch.replies.answers or is_broken(mismatch, habits):
         is_ignored = habits.is_ignored_over_time if mismatch.may_be_expiry else habits.is_ignored
         yield _unless_rearranged(mismatch, is_ignored, any_row_numbers=True)
-    elif not habits.is_declared_ignored(HTTP_STATUS):
+    elif not habits.excuses_refusal(mismatch.observed):
         yield replace(mismatch, signature=refusal_by_one_node(mismatch.question.read))
 
 
 def is_broken(mismatch: Mismatch, habits: Habits) -> bool:
     """Return whether a node fails at a read that all nodes used to answer, in a way that no standby explains."""
-    if mismatch.signature.anomaly != UNREADABLE or habits.is_declared_ignored(HTTP_STATUS):
+    if mismatch.signature.anomaly != UNREADABLE or habits.excuses_refusal({}):
         return False
     return any(reply.is_broken for reply in mismatch.errors.values())
 
@@ -235,7 +241,7 @@ def over_time(replies: Replies, earlier: Replies, habits: Habits, volatile: Coll
         return
 
     def is_ignored(path: str) -> bool:
-        return path in habits.restless or habits.is_ignored_over_time(path) or is_among(path, volatile)
+        return path in habits.fluctuating or habits.is_ignored_over_time(path, volatile)
 
     first, *rest = (habits.compare(expected, answer, is_ignored) for answer in replies.answers)
     paths = set(first).intersection(*rest) - disputed
@@ -352,7 +358,7 @@ def failed_reads(replies: Replies, earlier: Replies | None, habits: Habits) -> I
         # If only some nodes answered before, the leader or the owner of the object may have changed.
         if earlier is not None and not earlier.failures:
             signature, expected = _signature(UNREADABLE, replies), earlier.answers[0]
-        elif habits.is_served_by_all and not habits.is_declared_ignored(HTTP_STATUS):
+        elif habits.is_served_by_all and not habits.excuses_refusal({}):
             signature, expected = refusal_by_one_node(replies.question.read), replies.answers[0]
         else:
             return

@@ -68,7 +68,7 @@ def moment_of(episode: int, timing: Timing) -> tuple[int, int]:
 
 
 class ChangeSequence(Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
-    """The life of one object. It is read until `episodes` of the plan have ended, or by default until all have."""
+    """The changes of one object. It is read until `episodes` of the plan have ended, or by default until all have."""
 
     changes: Annotated[tuple[Step, ...], Meta(min_length=1)]
     episodes: EpisodeIndex | None = None
@@ -121,7 +121,7 @@ def _size(argument: Any) -> int:
 
 
 class FailedObject(Struct, frozen=True):
-    """An object that showed a problem, with its life until then.
+    """An object that showed a problem, with its timeline until then.
 
     It `has_lost` if most of its values fell. That is None if the problem's own field went the other way.
     """

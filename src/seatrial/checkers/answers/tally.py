@@ -8,11 +8,10 @@ from collections.abc import Callable, Iterator, Sequence
 from itertools import accumulate
 from typing import Final, NamedTuple
 
-from seatrial.checkers.answers.fields import BLANK, without_ids
+from seatrial.checkers.answers.fields import BLANK, Answer, is_within, without_ids
 from seatrial.checkers.answers.habits import HTTP_STATUS, Habits, not_compared
 from seatrial.checkers.answers.log import Failure, Peak, Question
 from seatrial.checkers.answers.rules import Replies
-from seatrial.checkers.answers.shown import Shown
 from seatrial.checkers.counts import Count, CountKind
 from seatrial.checkers.problems import Omission
 
@@ -27,6 +26,41 @@ class Span(NamedTuple):
     end_ns: int
 
 
+class SeenFields:
+    """The fields of the answers that later ones had to equal, and of those about objects that met no fault.
+
+    A field that was always empty may have held data that no read had shown yet, and that a fault destroyed unseen.
+    """
+
+    def __init__(self) -> None:
+        # The next three are by the name of the read.
+        self._paths: defaultdict[str, set[str]] = defaultdict(set)
+        self._filled: defaultdict[str, set[str]] = defaultdict(set)
+        self._first: dict[str, Answer] = {}
+        self._have_objects_differed = False
+
+    def add(self, answer: Answer, habits: Habits) -> None:
+        if not (habits.criteria.compares.late_data and habits.exists(answer)):
+            return
+        read = habits.declared.name
+        self._paths[read].update(answer.fields)
+        self._filled[read].update(path for path, values in answer.fields.items() if not BLANK.issuperset(values))
+        if habits.declared.has_key and not self._have_objects_differed:
+            first = self._first.setdefault(read, answer)
+            paths = first.fields.keys() | answer.fields.keys()
+            unequal = (path for path in paths if first.without_key(path) != answer.without_key(path))
+            self._have_objects_differed = not all(map(habits.is_ignored_over_time, unequal))
+
+    def may_lack_data(self, habits: Habits) -> bool:
+        """Return whether all objects have had the same answers, or a field of this read was always empty or 0."""
+        read = habits.declared.name
+        if read in self._first and not self._have_objects_differed:
+            return True
+        filled = self._filled[read]
+        blank = (path for path in self._paths[read] - filled if not habits.is_ignored_over_time(path))
+        return any(not any(is_within(other, [path]) for other in filled) for path in blank)
+
+
 class Tally:
     """The totals of one run.
 
@@ -36,7 +70,7 @@ class Tally:
 
     def __init__(self) -> None:
         self.compared = self.recalled = 0
-        self.shown = Shown()
+        self.seen = SeenFields()
         self._between_nodes: set[Question] = set()
         self._spans: list[Span] = []
         self._keys: set[str] = set()
@@ -75,7 +109,7 @@ class Tally:
     def add_span(self, earlier: Replies, replies: Replies, habits: Habits) -> None:
         """Count a comparison over time, unless the earlier answer had nothing to lose in the fields that it covered."""
         answer = earlier.answers[0]
-        self.shown.add(answer, habits)
+        self.seen.add(answer, habits)
         fields = {path: values for path, values in answer.fields.items() if path != HTTP_STATUS}
         filled = (path for path, values in fields.items() if not BLANK.issuperset(values))
         is_bare = not fields or fields == {"body": ['""']}  # Such an answer only says that the object exists.

@@ -4,13 +4,15 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Set as AbstractSet
+from dataclasses import dataclass
 from itertools import product
 from typing import Final, NamedTuple
 
-from seatrial.checkers.answers.fields import BLANK, ORDER, Answer, are_rounded, differences, without_ids
+from seatrial.checkers.answers.fields import BLANK, ORDER, Answer, Difference, are_rounded, differences, without_ids
 from seatrial.checkers.answers.habits import EXISTENCE
-from seatrial.checkers.answers.lives import MISSING, UNREADABLE, without_key
 from seatrial.checkers.answers.log import ChangeOutcome, Responded
+from seatrial.checkers.answers.timelines import MISSING, UNREADABLE, without_key
 
 ACCEPTANCE: Final = "the acceptance"  # This takes the place of a path.
 BELOW: Final = "**"  # As the last step of a path, this stands for all fields below the others.
@@ -18,7 +20,7 @@ _DIGITS: Final = re.compile(r"\d{1,40}")
 IsIgnored = Callable[[str], bool]
 
 
-class Difference(NamedTuple):
+class TwinDifference(NamedTuple):
     """The paths at which a twin and its original differ, in the answers to a read or in a `response` to a change."""
 
     operation: str
@@ -31,7 +33,7 @@ class Difference(NamedTuple):
     def is_refusal(self) -> bool:
         return self.response is not None and self.response.outcome is not ChangeOutcome.ACCEPTED
 
-    def only(self, paths: Collection[str]) -> Difference:
+    def only(self, paths: Collection[str]) -> TwinDifference:
         return self._replace(paths={path: text for path, text in self.paths.items() if path in paths})
 
     def general_paths(self) -> Iterator[str]:
@@ -39,6 +41,61 @@ class Difference(NamedTuple):
         for path in self.paths:
             lacking = [side for side in (self.expected, self.actual) if path not in side.fields]
             yield _place_of(path, lacking[0]) if len(lacking) == 1 else path
+
+
+@dataclass(slots=True)
+class FieldOfTwin(Difference):
+    """A field in which an object differs from its twin.
+
+    Attributes:
+        unpredictable: The fields that the object's changes declare under `ignore`.
+        varying: The paths at which any two objects with the same changes have differed without a fault.
+    """
+
+    path: str
+    unpredictable: Collection[str]
+    varying: AbstractSet[str]
+
+
+@dataclass(slots=True)
+class ResponseInFault(Difference):
+    """A change that an object got during a fault, and to which it responded otherwise than its twin."""
+
+    was_delayed: bool  # whether that fault only slowed the links
+
+
+@dataclass(slots=True)
+class ResponseAfterFault(Difference):
+    """The first response since a fault in which an object differs from its twin, although both accepted the change.
+
+    Attributes:
+        earlier: The twin's responses to its earlier changes.
+        of_reads: The differences in the two objects' last answers.
+    """
+
+    response: TwinDifference
+    was_delayed: bool
+    earlier: Sequence[Answer]
+    of_reads: Sequence[TwinDifference]
+
+
+@dataclass(slots=True)
+class RetriedRefusal(Difference):
+    """A change that only the original refused, and the error of a further attempt, which is empty after a success."""
+
+    error: str
+    later_error: str
+
+
+@dataclass(slots=True)
+class FieldAfterUncertainChanges(Difference):
+    """A field of an object with changes that may have had no effect. `is_possible` describes the attributes."""
+
+    path: str
+    actual: Answer
+    outcomes: Sequence[Answer]
+    is_atomic: bool
+    is_exact: bool
 
 
 def _place_of(path: str, lacking: Answer) -> str:
@@ -60,7 +117,7 @@ def places_above(path: str) -> Iterator[str]:
         yield ".".join([*steps[:length], BELOW])
 
 
-def between_responses(twin: Responded, original: Responded, is_ignored: IsIgnored) -> Difference:
+def between_responses(twin: Responded, original: Responded, is_ignored: IsIgnored) -> TwinDifference:
     """Compare two responses to one change. The texts of two errors may differ, and so may the order of a list."""
     expected, actual = (without_key(one.error or one.value, one.key) for one in (twin, original))
     paths = {}
@@ -68,21 +125,21 @@ def between_responses(twin: Responded, original: Responded, is_ignored: IsIgnore
         paths = {ACCEPTANCE: f"{twin.outcome} and {original.outcome}"}
     elif original.outcome is ChangeOutcome.ACCEPTED:
         paths = differences(expected, actual, lambda path: path.endswith(ORDER) or is_ignored(path))
-    return Difference(original.step.operation, paths, expected, actual, original)
+    return TwinDifference(original.step.operation, paths, expected, actual, original)
 
 
-def between_answers(read: str, expected: Answer, actual: Answer, is_ignored: IsIgnored) -> Difference:
+def between_answers(read: str, expected: Answer, actual: Answer, is_ignored: IsIgnored) -> TwinDifference:
     if _exists(expected) and _exists(actual):
-        return Difference(read, differences(expected, actual, is_ignored), expected, actual)
+        return TwinDifference(read, differences(expected, actual, is_ignored), expected, actual)
     is_alike = expected is actual or is_ignored(EXISTENCE)
-    return Difference(read, {} if is_alike else {EXISTENCE: f"{expected.text} and {actual.text}"}, expected, actual)
+    return TwinDifference(read, {} if is_alike else {EXISTENCE: f"{expected.text} and {actual.text}"}, expected, actual)
 
 
 def _exists(answer: Answer) -> bool:
     return answer is not MISSING and answer is not UNREADABLE
 
 
-def skips_ahead(difference: Difference, earlier: Sequence[Answer]) -> bool:
+def skips_ahead(difference: TwinDifference, earlier: Sequence[Answer]) -> bool:
     """Return whether the twin got new numbers, and the original higher ones. Many systems skip ids in a restart."""
     for path in difference.paths:
         expected, actual = _highest_id(path, difference.expected), _highest_id(path, difference.actual)
@@ -110,7 +167,7 @@ def _highest_id(path: str, answer: Answer) -> _Id | None:
     return max(ids, default=None)
 
 
-def counts_extra_elements(of_response: Difference, of_read: Difference) -> bool:
+def counts_extra_elements(of_response: TwinDifference, of_read: TwinDifference) -> bool:
     """Return whether a higher number in a response is no skipped id, because a list is longer by just as much."""
     lists = [path for path in of_read.paths if "*" in path.split(".")]
     for number_path, list_path in product(of_response.paths, lists):

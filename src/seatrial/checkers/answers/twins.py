@@ -1,7 +1,15 @@
 """Compares objects that have met a fault with twins: new objects that got the same changes without one.
 
+An object's own earlier answer says nothing once it has been changed again. A table gets two rows, its node is killed,
+and it gets a third row with the id 1. No read has changed across the kill, but a twin gives that row the id 3, so the
+recovery has lost a counter. Twins also show which answers are possible if the fault has left a change in doubt: a
+*partial* twin omits that change.
+
+Two objects also differ for harmless reasons, such as random ids. Further twins show those, and so does the twin of a
+*reference*: an older object, as it was before it met any fault.
+
 Invariant: a difference counts only if all twins show it, and if they equalled the original before the fault.
-Whatever differs between twins, or between a twin and an object that has met no fault, is listed by `omissions`.
+Whatever differs between twins, or between a twin and a reference, is listed by `omissions`.
 """
 
 from __future__ import annotations
@@ -9,27 +17,26 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
-from functools import cache, partial
+from functools import cache
 from typing import Final
 
 from seatrial.checkers.answers import twin_rules
-from seatrial.checkers.answers.fields import field_of
-from seatrial.checkers.answers.habit_table import Habit, HabitTable, Reason
-from seatrial.checkers.answers.habits import EXISTENCE, Habits, is_among, listed, not_compared
-from seatrial.checkers.answers.lives import MISSING, UNREADABLE, Life, State, without_key
+from seatrial.checkers.answers.fields import IsExcused, field_of
+from seatrial.checkers.answers.habits import EXISTENCE, Habits, listed, not_compared
 from seatrial.checkers.answers.log import ChangeOutcome, Declaration, Question, Reading, Responded, Retried, Twinned
 from seatrial.checkers.answers.objects import Objects
 from seatrial.checkers.answers.originals import Original, original_of
 from seatrial.checkers.answers.rules import ANSWER_CHANGED, FIELDS_MAX, Mismatch, Replies, TwinEvidence
 from seatrial.checkers.answers.sequences import Timing
-from seatrial.checkers.answers.twin_rules import ACCEPTANCE, Difference, IsIgnored, places_above
+from seatrial.checkers.answers.timelines import MISSING, UNREADABLE, State, Timeline, without_key
+from seatrial.checkers.answers.twin_rules import ACCEPTANCE, FieldOfTwin, IsIgnored, TwinDifference
 from seatrial.checkers.problems import Omission, OmissionKind, Signature
 
 TWINS_MIN: Final = 12  # for a new signature. With fewer, a change with a random result could look like damage.
 
 
 class Twins:
-    """The lives of a cohort's objects, and the current experiment.
+    """The timelines of a cohort's objects, and the current experiment.
 
     Attributes:
         originals: The objects of that experiment, by key.
@@ -38,25 +45,26 @@ class Twins:
     """
 
     def __init__(
-        self, declared: Mapping[str, Declaration], habits: Mapping[str, Habits], objects: Objects, table: HabitTable
+        self, declared: Mapping[str, Declaration], habits: Mapping[str, Habits], objects: Objects, is_excused: IsExcused
     ) -> None:
         self._declared = declared
         self._objects = objects
-        self._table = table
+        self._is_excused = is_excused
+        self._varying: defaultdict[str, set[str]] = defaultdict(set)  # the paths that differ anyway, by operation
         self._skipping: set[str] = set()
         self._undecided: dict[Signature, str] = {}  # with a key
         self._was_cut_short = False
         self.reads = {name: one for name, one in habits.items() if one.declared.has_key}
-        self.lives: dict[str, Life] = {}
+        self.timelines: dict[str, Timeline] = {}
         self.originals: dict[str, Original] = {}
         self._disputed: defaultdict[Question, set[str]] = defaultdict(set)
         self.compared: set[tuple[str, int]] = set()
         self.established: set[Signature] = set()
 
-    def life(self, key: str) -> Life:
-        if key not in self.lives:
-            self.lives[key] = Life(key, self._objects.episodes)
-        return self.lives[key]
+    def timeline(self, key: str) -> Timeline:
+        if key not in self.timelines:
+            self.timelines[key] = Timeline(key, self._objects.episodes)
+        return self.timelines[key]
 
     def exclude(self, mismatch: Mismatch) -> None:
         """Leave the fields of this object to the check that has seen them differ."""
@@ -64,38 +72,47 @@ class Twins:
 
     def as_original(self, key: str) -> Original | None:
         """Return an object that has been read before the last fault and since, if a twin can imitate it."""
-        life, objects = self.life(key), self._objects
-        baseline, state = life.state_before(objects.episodes), life.current_state(objects.episodes)
+        timeline, objects = self.timeline(key), self._objects
+        baseline, state = timeline.state_before(objects.episodes), timeline.current_state(objects.episodes)
         if baseline is None or state is None:
             return None
         is_lost = any(EXISTENCE in self._disputed.get(Question(read, key), ()) for read in self.reads)
-        if is_lost or objects.keyless_changes(key) or not life.is_complete:
+        if is_lost or objects.keyless_changes(key) or not timeline.is_complete:
             return None
-        original = original_of(life, baseline, state, self._declared, has_crashed=objects.has_met_crash(key))
+        original = original_of(timeline, baseline, state, self._declared, has_crashed=objects.has_met_crash(key))
         if original and objects.are_links_merely_slow:
             original.was_delayed = [one.step.timing for one in original.later_responses] == [Timing.DURING]
         return original
 
-    def as_elder(self, key: str) -> Original | None:
+    def as_reference(self, key: str) -> Original | None:
         """Return an object of an earlier episode as it was when it was first read, before it met any fault."""
-        life = self.lives[key]
-        if not life.states or not life.first_state.episodes == life.episodes < self._objects.episodes:
+        timeline = self.timelines[key]
+        if not timeline.states or not timeline.first_state.episodes == timeline.episodes < self._objects.episodes:
             return None
-        elder = original_of(life, life.first_state, life.first_state, self._declared, has_crashed=False)
-        return None if elder is None or elder.uncertain else elder
+        reference = original_of(timeline, timeline.first_state, timeline.first_state, self._declared, has_crashed=False)
+        return None if reference is None or reference.uncertain else reference
 
     def add_twin(self, entry: Twinned) -> None:
-        find = self.as_elder if entry.is_reference else self.as_original
+        find = self.as_reference if entry.is_reference else self.as_original
         original = self.originals.get(entry.original) or find(entry.original)
         assert original is not None
         self.originals[original.key] = original
-        (original.partial_twins if entry.omitted else original.twins).append(self.life(entry.key))
+        (original.partial_twins if entry.omitted else original.twins).append(self.timeline(entry.key))
 
     def add_retry(self, entry: Retried) -> None:
         original = self.originals[entry.key]
-        original.life.retried = entry
-        if not entry.error:
-            original.excuse_refusals()
+        original.timeline.retried = entry
+        refused = (one for one in original.later_responses if one.outcome is not ChangeOutcome.ACCEPTED)
+        if not entry.error and any(self._excuses_refusal(original, one) for one in refused):
+            original.treat_refusals_as_uncertain()
+
+    def _excuses_refusal(self, original: Original, refused: Responded) -> bool:
+        if (retried := original.timeline.retried) is None:
+            return False
+        observed = {ACCEPTANCE: f"{ChangeOutcome.ACCEPTED} and {refused.outcome}"}
+        return self._is_excused(
+            twin_rules.RetriedRefusal(refused.step.operation, observed, refused.error, retried.error)
+        )
 
     def learn(self) -> None:
         """Note the fields that differ although no fault lies between the objects' changes."""
@@ -103,19 +120,19 @@ class Twins:
             if all(read.criteria.compares.replaces_doubtful_objects for read in self.reads.values()):
                 original.drop_doubtful_twins()
             first, *others = original.twins
-            found = list(self.differences_before_fault(original)) if original.is_elder else []
+            found = list(self.differences_before_fault(original)) if original.is_reference else []
             for other in others:
                 found += self._between(original, first, other, other.first_state, first.first_state)
                 found += self._between(original, first, other, other.last_state, first.last_state)
             for difference in found:
-                for path in set(difference.general_paths()) - {EXISTENCE}:
-                    self._table.add(Habit(difference.operation, Reason.TWINS, path))
+                self._varying[difference.operation].update(set(difference.general_paths()) - {EXISTENCE})
 
     def conclude(self) -> list[Mismatch]:
         """End the experiment, and return the mismatches that count."""
-        suspects = {one: self.mismatches(one) for one in self.originals.values() if not one.is_elder}
+        suspects = {one: self.mismatches(one) for one in self.originals.values() if not one.is_reference}
         credible = [one for one in suspects if self.is_credible(one) and not self._lacks_further_twins(one)]
         for original in credible:
+            self._note_excuses(original)
             self.compared.add((original.key, original.state.episodes))
             if len(original.twins) >= TWINS_MIN:
                 self.established.update(one.signature for one in suspects[original])
@@ -139,7 +156,7 @@ class Twins:
         if self._was_cut_short:
             yield Omission("not decided: a comparison with twins ran out of time", OmissionKind.CHECK, "twins")
         for operation in self._declared:
-            if paths := self._table.of(operation, Reason.TWINS):
+            if paths := self._varying[operation]:
                 text = f"{listed(paths)} of {operation} with that of a twin, because it differed without a fault"
                 yield not_compared(text, f"{operation}: varying between twins")
         for operation in sorted(self._skipping):
@@ -174,20 +191,20 @@ class Twins:
         return None
 
     def lacks_retry(self, original: Original) -> bool:
-        return original.life.retried is None and any(one.is_refusal for one in self.differences(original))
+        return original.timeline.retried is None and any(one.is_refusal for one in self.differences(original))
 
     def _lacks_further_twins(self, original: Original) -> bool:
         if not self.differences(original):
             return False
         return bool(self.missing_partial_twins(original)) or self.lacks_retry(original)
 
-    def differences_before_fault(self, original: Original) -> Iterator[Difference]:
+    def differences_before_fault(self, original: Original) -> Iterator[TwinDifference]:
         for twin in original.twins:
-            yield from self._between(original, twin, original.life, original.baseline, twin.first_state)
+            yield from self._between(original, twin, original.timeline, original.baseline, twin.first_state)
 
-    def differences(self, original: Original) -> list[Difference]:
+    def differences(self, original: Original) -> list[TwinDifference]:
         """Return the differences since the fault that nothing explains so far."""
-        if not original.was_delayed and self._was_answered_otherwise_in_fault(original):
+        if self._excuses_response_in_fault(original):
             return []
         if original.uncertain:
             return [one for one in self._impossible_answers(original) if one.paths]
@@ -200,16 +217,18 @@ class Twins:
     def mismatches(self, original: Original) -> list[Mismatch]:
         return [one for difference in self.differences(original) for one in _mismatches(original, difference)]
 
-    def _was_answered_otherwise_in_fault(self, original: Original) -> bool:
-        """Return whether a change during the fault reported another result than for the twin, such as a partial one."""
+    def _excuses_response_in_fault(self, original: Original) -> bool:
+        """Return whether a change during the fault had another result than for the twin, and has an excuse."""
         for index, response in enumerate(original.later_responses, original.baseline.changes):
             if index in original.uncertain or response.step.timing is Timing.BEFORE:
                 continue
-            if self._of_responses(original, original.twins[0].responses[index], response).paths:
+            paths = self._of_responses(original, original.twins[0].responses[index], response).paths
+            difference = twin_rules.ResponseInFault(response.step.operation, paths, original.was_delayed)
+            if paths and self._is_excused(difference):
                 return True
         return False
 
-    def _since_fault(self, original: Original, twin: Life) -> list[Difference]:
+    def _since_fault(self, original: Original, twin: Timeline) -> list[TwinDifference]:
         """Return the first difference in a response, which may cause all others, or else those in the answers."""
         for index, response in enumerate(original.later_responses, original.baseline.changes):
             difference = self._of_responses(original, twin.responses[index], response)
@@ -219,25 +238,25 @@ class Twins:
                 return []
             if not difference.paths:
                 continue
-            if not original.was_delayed and self._has_skipped_ids(original, twin, index, difference):
+            if self._excuses_response(original, twin, index, difference):
                 self._skipping.add(difference.operation)
                 return []
             return [difference]
         return list(self._of_states(original, twin.last_state, original.state))
 
-    def _has_skipped_ids(self, original: Original, twin: Life, index: int, difference: Difference) -> bool:
+    def _excuses_response(self, original: Original, twin: Timeline, index: int, found: TwinDifference) -> bool:
         earlier = [without_key(one.value, one.key) for one in twin.accepted(index)]
-        if not twin_rules.skips_ahead(difference, earlier):
-            return False
-        of_reads = self._of_states(original, twin.last_state, original.state)
-        return not any(twin_rules.counts_extra_elements(difference, one) for one in of_reads)
+        of_reads = list(self._of_states(original, twin.last_state, original.state))
+        evidence = found, original.was_delayed, earlier, of_reads
+        return self._is_excused(twin_rules.ResponseAfterFault(found.operation, found.paths, *evidence))
 
     def _is_wrong_outcome(self, original: Original, response: Responded, of_twin: Responded) -> bool:
+        """Return whether it counts that only one of the two objects has accepted a change."""
         if self._ignoring(original, response.step.operation)(ACCEPTANCE) or self._has_known_damage(original):
             return False
         if response.outcome is ChangeOutcome.ACCEPTED:
             return of_twin.outcome is ChangeOutcome.REJECTED
-        return of_twin.outcome is ChangeOutcome.ACCEPTED and original.life.still_refuses(response)
+        return of_twin.outcome is ChangeOutcome.ACCEPTED and not self._excuses_refusal(original, response)
 
     def _has_known_damage(self, original: Original) -> bool:
         """Return whether a fault has altered what the client wrote to an object, which explains any other outcome."""
@@ -245,25 +264,24 @@ class Twins:
         disputed = ((habits, self._disputed.get(Question(read, original.key), ())) for read, habits in reads)
         return any(any(map(habits.is_written, paths)) for habits, paths in disputed)
 
-    def _impossible_answers(self, original: Original) -> Iterator[Difference]:
+    def _impossible_answers(self, original: Original) -> Iterator[TwinDifference]:
+        """Yield the differences from a twin that no outcome of the original's uncertain changes excuses."""
         twins = [*original.twins, *original.partial_twins]
+        is_exact = original.was_delayed and len(original.uncertain) == 1
         for difference in self._of_states(original, twins[0].last_state, original.state):
-            answers = [twin.last_state.answer(self.reads[difference.operation]) or MISSING for twin in twins]
-            is_possible = partial(
-                twin_rules.is_possible,
-                actual=difference.actual,
-                outcomes=answers,
-                is_atomic=original.are_all_outcomes_known,
-                is_exact=original.was_delayed and len(original.uncertain) == 1,
-            )
-            yield difference.only([path for path in difference.paths if not is_possible(path)])
+            read = difference.operation
+            outcomes = [twin.last_state.answer(self.reads[read]) or MISSING for twin in twins]
+            evidence = difference.actual, outcomes, original.are_all_outcomes_known, is_exact
+            paths = difference.paths.items()
+            fields = (twin_rules.FieldAfterUncertainChanges(read, {at: text}, at, *evidence) for at, text in paths)
+            yield difference.only([one.path for one in fields if not self._is_excused(one)])
 
     def _between(
-        self, original: Original, twin: Life, other: Life, state: State, state_of_twin: State
-    ) -> Iterator[Difference]:
+        self, original: Original, twin: Timeline, other: Timeline, state: State, state_of_twin: State
+    ) -> Iterator[TwinDifference]:
         """Yield the differences until these states, or until only one of the two objects accepts a change."""
         for index, response in enumerate(other.responses[: state.changes]):
-            if other is original.life and index in original.uncertain:
+            if other is original.timeline and index in original.uncertain:
                 continue
             difference = self._of_responses(original, twin.responses[index], response)
             if difference.paths:
@@ -272,10 +290,10 @@ class Twins:
                 return
         yield from self._of_states(original, state_of_twin, state)
 
-    def _of_responses(self, original: Original, expected: Responded, actual: Responded) -> Difference:
+    def _of_responses(self, original: Original, expected: Responded, actual: Responded) -> TwinDifference:
         return twin_rules.between_responses(expected, actual, self._ignoring(original, actual.step.operation))
 
-    def _of_states(self, original: Original, of_twin: State, state: State) -> Iterator[Difference]:
+    def _of_states(self, original: Original, of_twin: State, state: State) -> Iterator[TwinDifference]:
         operations = self._objects.operations(original.key)
         for read, habits in self.reads.items():
             expected, actual = of_twin.answer(habits), state.answer(habits)
@@ -288,11 +306,11 @@ class Twins:
     def _ignoring(self, original: Original, operation: str) -> IsIgnored:
         """Return a test for the paths that are not compared. A response may have the fields of any read."""
         reads: Sequence[str] = [operation] if operation in self.reads else list(self.reads)
-        varying = self._table.of(operation, Reason.TWINS).keys()
+        varying = self._varying[operation]
 
         @cache
         def is_ignored(path: str) -> bool:
-            if not varying.isdisjoint([path, *places_above(path)]) or is_among(path, original.ignore):
+            if self._is_excused(FieldOfTwin(operation, {}, path, original.ignore, varying)):
                 return True
             if any(path in self._disputed.get(Question(read, original.key), ()) for read in reads):
                 return True
@@ -300,9 +318,21 @@ class Twins:
 
         return is_ignored
 
+    def _note_excuses(self, original: Original) -> None:
+        """Let the excuses note the fields in which an object has differed from its twin since the fault."""
+        twin, since = original.twins[0], original.baseline.changes
+        responses = zip(twin.responses[since:], original.later_responses, strict=False)
+        found = [twin_rules.between_responses(*pair, lambda path: False) for pair in responses]
+        for read, habits in self.reads.items():
+            if (expected := twin.last_state.answer(habits)) and (actual := original.state.answer(habits)):
+                found.append(twin_rules.between_answers(read, expected, actual, lambda path: False))
+        for operation, paths, *_ in found:
+            for path, text in paths.items():
+                self._is_excused(FieldOfTwin(operation, {path: text}, path, original.ignore, self._varying[operation]))
 
-def _mismatches(original: Original, difference: Difference) -> Iterator[Mismatch]:
-    """Yield a mismatch for each field. Any fault in the object's life may have caused it."""
+
+def _mismatches(original: Original, difference: TwinDifference) -> Iterator[Mismatch]:
+    """Yield a mismatch for each field. Any fault that the object has met may have caused it."""
     by_error: defaultdict[str, dict[str, str]] = defaultdict(dict)
     has_many_fields = len(set(map(field_of, difference.paths))) > FIELDS_MAX
     for path, text in difference.paths.items():
@@ -319,7 +349,7 @@ def _mismatches(original: Original, difference: Difference) -> Iterator[Mismatch
         )
 
 
-def _error_of(original: Original, difference: Difference, path: str) -> str:
+def _error_of(original: Original, difference: TwinDifference, path: str) -> str:
     """Return the error of a signature. Damage that a read shows at once has the same one as without a twin."""
     if path == ACCEPTANCE:
         return "a change is refused" if difference.is_refusal else "a change is no longer refused"

@@ -6,13 +6,10 @@ from collections.abc import Callable, Mapping
 
 from seatrial.checkers.answers import learning
 from seatrial.checkers.answers.fields import field_of
-from seatrial.checkers.answers.habit_table import Reason
-from seatrial.checkers.answers.habits import EXISTENCE, Habits
+from seatrial.checkers.answers.habits import EXISTENCE, Habits, Reason
 from seatrial.checkers.answers.learning import Ageing, Learner
-from seatrial.checkers.answers.listings import Listings
 from seatrial.checkers.answers.log import UNUSED_KEY, Question
-from seatrial.checkers.answers.memory import Memory
-from seatrial.checkers.answers.objects import Objects
+from seatrial.checkers.answers.pairs import Pairs
 from seatrial.checkers.answers.rules import ANSWER_CHANGED, Mismatch, Replies
 from seatrial.checkers.problems import Signature
 
@@ -20,13 +17,11 @@ from seatrial.checkers.problems import Signature
 class Unfaulted:
     """The repeated requests and the watched objects of one run."""
 
-    def __init__(
-        self, habits: Mapping[str, Habits], objects: Objects, listings: Listings, memory: Memory, learner: Learner
-    ) -> None:
-        self._habits = habits
-        self._objects = objects
-        self._listings = listings
-        self._memory = memory
+    def __init__(self, pairs: Pairs, learner: Learner) -> None:
+        self._habits = pairs.habits
+        self._objects = pairs.objects
+        self._listings = pairs.listings
+        self._pairs = pairs
         self._learner = learner
         self._garbled: dict[tuple[str, str], Mismatch] = {}  # by read and path
 
@@ -52,7 +47,7 @@ class Unfaulted:
 
     def learn_from_repetition(self, replies: Replies, habits: Habits) -> None:
         question = replies.question
-        earlier = self._memory.since_last_change(question)
+        earlier = self._pairs.since_last_change(question)
         is_expiring = habits.criteria.compares.expiry_at_same_age and self._objects.is_expiring(question.key)
         if earlier is None or not (is_expiring or self._objects.is_settled(question.key)):
             return
@@ -62,27 +57,22 @@ class Unfaulted:
             ageing = Ageing(before, after, habits.varying(before, after), self._age_s(replies, earlier))
             self._learner.from_repetition(ageing, habits)
         if is_expiring and question in self._learner.moved:  # A further repetition is compared with this one.
-            self._memory.keep(replies)
+            self._pairs.keep(replies)
 
     def learn_from_expiring(self, replies: Replies, habits: Habits) -> None:
         """Learn from a watched object that may expire."""
-        earlier = self._memory.since_last_change(replies.question)
+        earlier = self._pairs.since_last_change(replies.question)
         if earlier and not self._objects.has_fault_followed(earlier.position):
             for before, after in earlier.by_node_with(replies):
                 ageing = Ageing(before, after, habits.varying(before, after), self._age_s(replies, earlier))
                 self._learner.from_expiring(ageing, habits)
-
-    def keys_to_repeat(self) -> list[str]:
-        """Return the objects whose answer has changed by itself, either by a habit or because of a deadline."""
-        moved = self._learner.moved.items()
-        return [one.key for one, paths in moved if not all(self._habits[one.read].is_ignored(at) for _, at in paths)]
 
     def learn_from_ageing(
         self, replies: Replies, survey: Mapping[Question, Replies], suspects: Callable[[], list[Mismatch]]
     ) -> list[Mismatch]:
         """Learn from the replies about a watched object. Return the ways in which time alone has changed it."""
         question, habits = replies.question, self._habits[replies.question.read]
-        earlier = self._memory.since_last_change(question)
+        earlier = self._pairs.since_last_change(question)
         if earlier is None:
             return []
         if self._objects.has_fault_followed(earlier.position):
@@ -90,9 +80,9 @@ class Unfaulted:
             if is_missing_object and not habits.criteria.compares.server_fields:
                 learning.from_missing_object(replies, earlier, habits)
             return []
-        if not (habits.declared.has_key or self._memory.is_unchanged_since(question, earlier.position)):
+        if not (habits.declared.has_key or self._pairs.is_unchanged_since(question, earlier.position)):
             return []
-        drifts = self._memory.over_time(replies, earlier, survey)
+        drifts = self._pairs.over_time(replies, earlier, survey)
         changed = {path: text for one in drifts for path, text in one.differences.items()}
         before, after = earlier.answers[0], (replies.answers or earlier.answers)[0]
         if drifts and drifts[0].actual:  # Only a part of a list may have been compared.
@@ -105,13 +95,15 @@ class Unfaulted:
         else:
             self._learner.from_ageing(ageing, habits)
         drifts = [one for one in drifts if all(map(habits.is_ignored_over_time, one.differences))]
-        for before, after in earlier.by_node_with(replies) if habits.restless else ():
-            restless = {path: text for path, text in habits.varying(before, after).items() if path in habits.restless}
-            habits.learn(Reason.VARIES, restless, "between two requests")
+        for before, after in earlier.by_node_with(replies) if habits.fluctuating else ():
+            fluctuating = {
+                path: text for path, text in habits.varying(before, after).items() if path in habits.fluctuating
+            }
+            habits.learn(Reason.VARIES, fluctuating, "between two requests")
         of_read = [one for one in suspects() if one.question.read == question.read]
         learning.from_suspects(replies, of_read, habits, self._objects)
         return drifts if self._objects.is_settled(question.key) else []
 
     def _age_s(self, replies: Replies, earlier: Replies) -> float:
-        changed_ns = self._memory.changed_ns(replies.question, replies.position)
+        changed_ns = self._pairs.changed_ns(replies.question, replies.position)
         return (replies.time_ns - (changed_ns or earlier.time_ns)) / 1e9

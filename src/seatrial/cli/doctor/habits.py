@@ -6,7 +6,7 @@ The experiment is an ordinary cohort, except that its first objects are watched 
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from contextlib import closing
 from typing import Final
 
@@ -14,9 +14,9 @@ from msgspec.structs import replace
 
 from seatrial.assumptions import Edition
 from seatrial.checkers.answers import proposals
-from seatrial.checkers.answers.anomalies import summary_of
 from seatrial.checkers.answers.comparison import Comparison
 from seatrial.checkers.answers.criteria import DECLARES_HABITS, HabitCost
+from seatrial.checkers.answers.experiments import SWEEP_S
 from seatrial.harness.cluster.driver_edition import edition_of
 from seatrial.harness.environments.registry import real_environment_for
 from seatrial.harness.faults.episodes import Episode, beyond_budget, plan_of
@@ -24,7 +24,6 @@ from seatrial.harness.faults.generators.rebuilds import DOWN_US
 from seatrial.harness.faults.plan import Load, PlannedFault
 from seatrial.harness.faults.targets import Target
 from seatrial.harness.operations.operations_workload import NAME, OperationsWorkload
-from seatrial.harness.operations.twin_experiment import SWEEP_S
 from seatrial.harness.output.report.console import Console
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.search.draw.cohorts import COHORTS
@@ -85,11 +84,3 @@ def format_lines(lines: Sequence[proposals.Line]) -> str:
             text.append(f"# in the operation {(operation := line.operation)}")
         text += [*(f"#   {evidence}" for evidence in line.evidence), f"{line.word} = {line.value}"]
     return "\n".join(text)
-
-
-def describe_damage(comparison: Comparison) -> Iterator[str]:
-    """Yield a sentence for each kind of difference that no line may excuse."""
-    for findings in comparison.found.values():
-        mismatch = next(iter(findings.values())).mismatch
-        if not proposals.for_mismatch(mismatch, comparison):
-            yield f"probably a bug, which `seatrial search` explains: {summary_of(mismatch)}"

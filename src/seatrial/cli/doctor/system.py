@@ -25,7 +25,8 @@ from msgspec.structs import replace
 from seatrial.assumptions import Edition
 from seatrial.checkers.access import access_of, is_particular
 from seatrial.checkers.answers import proposals
-from seatrial.checkers.answers.anomalies import summary_of
+from seatrial.checkers.answers.account import notes_on_calibration
+from seatrial.checkers.answers.anomalies import describe_damage
 from seatrial.checkers.operations import REPLICATION
 from seatrial.checkers.problems import READ_NEEDS_WRITE, Harm, OmissionKind
 from seatrial.checkers.txn.levels import STRONGEST
@@ -33,7 +34,7 @@ from seatrial.checkers.weak_registers import LINEARIZABLE, REGISTER_LEVELS
 from seatrial.cli.doctor.behavior import try_operations
 from seatrial.cli.doctor.checklist import advice_on, probed_facts, run_checklist
 from seatrial.cli.doctor.ending import format_ending, format_entry
-from seatrial.cli.doctor.habits import describe_damage, find_habits, format_lines, watch_s_for
+from seatrial.cli.doctor.habits import find_habits, format_lines, watch_s_for
 from seatrial.cli.doctor.outsiders import joining_problem
 from seatrial.env import RealClock, Rng
 from seatrial.harness.cluster.driver import Driver, NoAnswer
@@ -247,8 +248,8 @@ def _report_habits(prepared: Prepared, run: RunDirectory, report: Report) -> Non
     except (CouldNotRun, BadTrial) as error:
         report.add("note", f"the habits of the reads could not be found: {error}")
         return
-    for sentence in describe_damage(comparison):
-        report.add("note", sentence)
+    for summary in describe_damage(comparison):
+        report.add("note", f"probably a bug, which `seatrial search` explains: {summary}")
     lines = proposals.all_lines(comparison)
     if lines:
         report.add("add", format_lines(lines))
@@ -604,13 +605,8 @@ async def _check_operations(cluster: ProcessCluster, workload: OperationsWorkloa
             )
         else:
             problems.append(f"the operation {operation.name} failed on every node: {outcome.error}")
-    comparison = workload.log.comparison
-    for habits in comparison.habits.values():
-        for omission in habits.omissions():
-            report.add("note", omission.text)
-    for mismatch in {one.signature: one for one in comparison.undecided()}.values():
-        advice = f"if this is intended, {REPLICATION.switch}"
-        report.add("note", f"the nodes differ after a change: {summary_of(mismatch)}; {advice}")
+    for note in notes_on_calibration(workload.log.comparison, f"if this is intended, {REPLICATION.switch}"):
+        report.add("note", note)
     return problems
 
 

@@ -1,4 +1,4 @@
-"""Asks every node the declared reads, and logs each answer or error. It decides what to ask, and never what is wrong.
+"""Asks every node the declared reads, and performs the experiments that `checkers.answers` plans. It logs each result.
 
 Invariant: every method may be cancelled, and the log then shows how far it got. These requests are not in the history.
 """
@@ -6,8 +6,7 @@ Invariant: every method may be cancelled, and the log then shows how far it got.
 from __future__ import annotations
 
 import asyncio
-import math
-from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
 from itertools import chain, compress
@@ -16,7 +15,8 @@ from typing import Final
 from msgspec import structs
 
 from seatrial.checkers.access import DECLARED_READ
-from seatrial.checkers.answers.comparison import ATTEMPTS
+from seatrial.checkers.answers import actions
+from seatrial.checkers.answers.actions import AGREEMENT_S, PAUSE_S_MAX, PAUSE_S_MIN, POLL_S_MIN, PlannedChange
 from seatrial.checkers.answers.log import (
     PREFIX,
     UNUSED_KEY,
@@ -24,13 +24,17 @@ from seatrial.checkers.answers.log import (
     Question,
     Reading,
     Reply,
+    Retried,
     Survey,
     Surveyed,
     SurveyKind,
+    TwinsEnded,
+    TwinsRead,
 )
+from seatrial.checkers.answers.planner import SETTLE_S, Planner
 from seatrial.checkers.answers.sequences import ChangeSequence, Step
 from seatrial.env import Rng
-from seatrial.harness.operations.change_sender import ChangeSender, Offer
+from seatrial.harness.operations.change_sender import ChangeSender
 from seatrial.harness.operations.declaration import Operation
 from seatrial.harness.operations.operation_log import OperationLog
 from seatrial.harness.operations.operation_requests import OperationRequests
@@ -39,16 +43,13 @@ from seatrial.history import OpType
 
 CALIBRATION_S: Final = 5.0
 UNTOUCHED_S: Final = 0.2
-PAUSE_S_MIN: Final = 0.05
-PAUSE_S_MAX: Final = 2.0
 SURVEY_PATIENCES_MAX: Final = 3  # A node may need all of its time to recover, and only then show a difference.
 ROUND_S_MAX: Final = 60.0  # for one node's answers to all questions
-POLL_S_MIN: Final = 0.5
 POLL_S_MAX: Final = 5.0
 REFRESH_S: Final = 1.0  # Many indexes show a change within this time.
 SUPPLIED_OBJECTS: Final = 12  # for the calibration, if the changes come from a source
 KEPT_KEYS: Final = 6
-SETTLE_S: Final = 0.25  # A system may finish a change in the background, just after its response.
+WIDTH: Final = 4  # twins at a time
 WATCHED_MAX: Final = 24  # While the nodes differ on more questions than this, only so many are repeated.
 
 
@@ -60,12 +61,13 @@ class AnswerWatch:
     ) -> None:
         self._requests = requests
         self._log = log
-        self._comparison = log.comparison
+        self._settings = log.settings
+        self.planner = Planner(log.comparison, requests, log.accepting, log.now_ns)
         self._new_client = new_client
         self._request_s = request_s
         self._rng = Rng(0)
         self._now = asyncio.get_running_loop().time
-        self._waits = log.comparison.criteria.waits
+        self._waits = log.settings.criteria.waits
         self._sender = ChangeSender(log, partial(new_client, request_s))
         self._discarded: set[str] = set()
 
@@ -79,7 +81,7 @@ class AnswerWatch:
         first = changes[:1]
         if self._waits.for_service and first and requests.reads:
             await self._await_service(first)
-        if self._comparison.has_cohort and (creators := await self._creators_among(changes)):
+        if self._settings.has_cohort and (creators := await self._creators_among(changes)):
             requests.choice.creators, first = creators, creators[:1]
         # A change without a key comes first, because it could erase the results of the others.
         ordered = sorted(changes, key=lambda change: change.has_key)
@@ -88,17 +90,15 @@ class AnswerWatch:
             keys += (supplied := [requests.new_key() for _ in range(SUPPLIED_OBJECTS)])
             await self._send(chain.from_iterable(requests.for_supplied_object(key, self._rng) for key in supplied))
         await self._survey(SurveyKind.CALIBRATION, keys, CALIBRATION_S)
-        if (
-            disputed := self._comparison.undecided_keys()
-        ):  # Only a second object shows whether a field merely names its node.
+        if disputed := self.planner.undecided_keys():  # Only a second object shows whether a field names its node.
             twins = [requests.new_key() for _ in disputed]
-            await self._sender.send([self.changes_of(*pair) for pair in zip(disputed, twins, strict=True)])
+            await self._sender.send([self.planner.changes_of(*pair) for pair in zip(disputed, twins, strict=True)])
             await self._survey(SurveyKind.CALIBRATION, [*disputed, *twins], CALIBRATION_S)
         await self._survey(SurveyKind.REPETITION, keys)
-        if changed := self._comparison.unfaulted.keys_to_repeat():
+        if changed := self.planner.keys_changed_by_themselves():
             await self._survey(SurveyKind.REPETITION, changed)
         if self._may_show_changes_late() and not sequences:
-            await self.watch(keys, REFRESH_S, CALIBRATION_S)
+            await self._watch(actions.Watch(keys, REFRESH_S, CALIBRATION_S))
         await self.discard_old_keys(scripted)
 
     async def _await_service(self, changes: Sequence[Operation]) -> None:
@@ -107,7 +107,7 @@ class AnswerWatch:
         Reads may fail for every missing object, so only a change can show that the system serves.
         """
         deadline, key = self._now() + CALIBRATION_S, None
-        while all(one.missing is None for one in self._comparison.habits.values()) and self._now() < deadline:
+        while not self.planner.has_answered_for_missing_object() and self._now() < deadline:
             key = key or self._requests.new_key()
             await self._send(self._requests.for_new_object(key, changes, self._rng))
             if self._log.accepting:
@@ -118,22 +118,15 @@ class AnswerWatch:
     def _may_show_changes_late(self) -> bool:
         """Return whether the run must look for that. A fault could otherwise destroy data that no read has shown."""
         is_undeclared = not all(read.settles_within for read in self._requests.reads)
-        return self._comparison.criteria.compares.late_data and is_undeclared and not self._requests.skips_late_data
-
-    def changes_of(self, original: str, twin: str) -> list[Offer]:
-        """Return the changes that an object may have received, as those of its twin."""
-        nodes = sorted(self._requests.nodes, key=lambda node: node not in self._log.accepting)
-        changes = self._comparison.objects.changes(original)
-        attempts = ATTEMPTS if self._waits.for_busy_nodes else 1
-        return [Offer(twin, Step(change.operation, change.value), nodes, attempts) for change in changes]
+        return self._settings.criteria.compares.late_data and is_undeclared and not self._requests.skips_late_data
 
     async def _send(self, requests: Iterable[Request]) -> None:
-        def offers() -> Iterator[Offer]:
+        def changes() -> Iterator[PlannedChange]:
             for request in requests:
                 step = Step(self._requests.operations[request.f].name, request.value)
-                yield Offer((request.key or "").removeprefix(PREFIX), step, self._requests.nodes)
+                yield PlannedChange((request.key or "").removeprefix(PREFIX), step, self._requests.nodes)
 
-        await self._sender.send([offers()])
+        await self._sender.send([changes()])
 
     async def _creators_among(self, changes: Sequence[Operation]) -> list[Operation]:
         """Return the changes after which a new object exists."""
@@ -141,7 +134,7 @@ class AnswerWatch:
         candidates = [change for change in lasting if not change.needs]
         keys = await self._new_objects([[change] for change in candidates])
         await self.take_baseline(keys)
-        exists = map(self._comparison.memory.remembers, keys)
+        exists = map(self.planner.remembers, keys)
         return list(compress(candidates, exists))
 
     def _after_needs(self, changes: Iterable[Operation]) -> list[Operation]:
@@ -164,10 +157,10 @@ class AnswerWatch:
         """Reset all but the newest keys, if a change can. Each may have a log and a leader, which cost CPU time."""
         requests = self._requests
         resets = [change for change in requests.operations.values() if change.resets and change.has_key]
-        if not resets or requests.is_hasty:
+        if not resets or requests.skips_waits:
             return
-        kept = {*living, *self._comparison.undecided_keys(), *self._comparison.expiries.keys, *self._discarded}
-        old = [key for key in requests.keys[:-KEPT_KEYS] if key not in kept and self._comparison.objects.changes(key)]
+        kept = {*living, *self.planner.undecided_keys(), *self.planner.keys_awaiting_twins(), *self._discarded}
+        old = [key for key in requests.keys[:-KEPT_KEYS] if key not in kept and self.planner.is_changed(key)]
         self._discarded.update(old)
         with suppress(TimeoutError):
             async with asyncio.timeout(ROUND_S_MAX):
@@ -175,7 +168,7 @@ class AnswerWatch:
 
     async def settle(self) -> None:
         """Let the last changes show, unless the next survey waits for each read itself."""
-        if not (self._waits.for_late_reads and self._comparison.has_cohort):
+        if not (self._waits.for_late_reads and self._settings.has_cohort):
             await asyncio.sleep(SETTLE_S)
 
     async def take_baseline(self, keys: Sequence[str]) -> None:
@@ -183,31 +176,68 @@ class AnswerWatch:
         await self.settle()
         await self._survey(SurveyKind.BASELINE, keys)
 
-    async def read_again(self, keys: Sequence[str], timeout: float = 0) -> None:
-        if keys:
-            await self._survey(SurveyKind.BASELINE, keys, timeout)
+    # -- experiments
 
-    async def read_twins(self, keys: Sequence[str], timeout: float) -> None:
-        """Read objects that no fault has met. Whatever has changed since their last change did so by itself."""
-        await self._survey(SurveyKind.UNFAULTED, keys, timeout)
-
-    async def watch(
-        self, keys: Sequence[str], seconds: float, timeout: float, is_wanted: Callable[[], bool] = lambda: True
+    async def perform(
+        self,
+        plan: Iterable[actions.Action],
+        sender: ChangeSender,
+        other_work: Callable[[], Awaitable[None]] | None = None,
     ) -> None:
-        """Keep reading such objects for this long, or until that is no longer wanted."""
-        began_s = self._now()
-        while (remaining_s := began_s + seconds - self._now()) > 0 and is_wanted():
-            pause_s = min(max(POLL_S_MIN, (self._now() - began_s) / 3), POLL_S_MAX)
-            is_last = pause_s >= remaining_s
-            await self._log.pause(min(pause_s, remaining_s))
-            await self.read_twins(keys, timeout)
-            if is_last:
-                return
+        """Perform each action of a plan before asking for the next."""
+        for action in plan:
+            match action:
+                case actions.Experiment() if action.twins:
+                    await self._make_twins(action, sender)
+                case actions.TimedExperiment(entries, schedules):
+                    for entry in entries:
+                        self._log.add(entry)
+                    self._log.flush()
+                    await sender.send_on_time(schedules, WIDTH)
+                    await self._survey(SurveyKind.UNFAULTED, [entry.key for entry in entries], AGREEMENT_S)
+                case actions.Send(series):
+                    await sender.send(series, WIDTH)
+                case actions.Retry(change):
+                    self._log.add(Retried(change.key, (await sender.retry(change)).error or ""))
+                case actions.Read(purpose, keys, patience_s):
+                    await self._survey(purpose, keys, patience_s)
+                    if purpose is SurveyKind.CHECK:
+                        self._log.flush()
+                case actions.Watch():
+                    await self._watch(action)
+                case actions.Pause(seconds):
+                    await self._log.pause(seconds)
+                case actions.OtherWork() if other_work:
+                    await other_work()
+                case TwinsEnded():
+                    self._log.add(action)
+                    self._log.flush()
 
-    async def check(self, keys: Sequence[str], timeout: float) -> None:
-        """Read these retired keys, and those that are still undecided. The nodes get `timeout` seconds to agree."""
-        await self._survey(SurveyKind.CHECK, [*self._comparison.undecided_keys(), *keys], timeout)
-        self._log.flush()
+    async def _make_twins(self, experiment: actions.Experiment, sender: ChangeSender) -> None:
+        async def change_and_read(changes: dict[str, Sequence[PlannedChange]]) -> None:
+            await asyncio.wait_for(sender.send(list(changes.values()), WIDTH), experiment.sending_s_max)
+            if self._settings.has_cohort:  # Any other trial may read an object as soon as it has been changed.
+                await self.settle()
+            await self._survey(SurveyKind.UNFAULTED, list(changes), AGREEMENT_S)
+
+        twins = experiment.twins
+        for entry in filter(None, (twin.entry for twin in twins)):
+            self._log.add(entry)
+        await change_and_read({twin.key: twin.earlier for twin in twins})
+        await self._watch(actions.Watch([twin.key for twin in twins], experiment.watch_s))
+        if later := {twin.key: twin.later for twin in twins if twin.later}:
+            await change_and_read(later)
+        self._log.add(TwinsRead())
+
+    async def _watch(self, watch: actions.Watch) -> None:
+        """Read the objects at growing intervals."""
+        began_s = self._now()
+        while (remaining_s := began_s + watch.seconds - self._now()) > 0 and watch.is_wanted():
+            pause_s = min(max(POLL_S_MIN, (self._now() - began_s) / 3), POLL_S_MAX)
+            await self._log.pause(min(pause_s, remaining_s))
+            await self._survey(SurveyKind.UNFAULTED, watch.keys, watch.patience_s)
+            if pause_s >= remaining_s:
+                return
 
     # -- surveys
 
@@ -236,7 +266,7 @@ class AnswerWatch:
             if self._waits.for_busy_nodes:
                 await self._repeat_refused(closing, request_s)
             rounds += 1
-            questions, waited_s = self._comparison.pending(), self._now() - began
+            questions, waited_s = self.planner.pending(), self._now() - began
             if is_second_look := rounds > 1 and not questions:
                 questions, second_look = second_look, []
             is_overdue = waited_s > SURVEY_PATIENCES_MAX * patience_s and rounds > 1
@@ -252,23 +282,18 @@ class AnswerWatch:
 
     async def _await_settling(self, questions: Sequence[Question]) -> None:
         """Wait until the answers must show the last changes."""
-        due_ns = self._comparison.memory.settled_ns(questions)
-        if self._waits.for_late_reads:
-            undeclared = (one for one in questions if not self._comparison.declared[one.read].settles_within)
-            changed_ns = max((self._comparison.memory.changed_ns(one, math.inf) for one in undeclared), default=0)
-            due_ns = max(due_ns, changed_ns and changed_ns + round(SETTLE_S * 1e9))
-        if (remaining_ns := due_ns - self._log.now_ns()) > 0:
+        if (remaining_ns := self.planner.settled_ns(questions) - self._log.now_ns()) > 0:
             await self._log.pause(remaining_ns / 1e9 + 0.001)
 
     async def _repeat_refused(self, closing: Sequence[Question], request_s: float) -> None:
-        while refused := self._comparison.refused():
+        while refused := self.planner.refused():
             await asyncio.sleep(PAUSE_S_MIN)
             await self._ask([*(one for one in refused if one.key != UNUSED_KEY), *closing], request_s)
 
     def _applies(self, question: Question) -> bool:
         """Return whether the object has had the changes that a read needs. If not, no request would be sent."""
         needs = self._requests.operations[DECLARED_READ + question.read].needs
-        return not needs or self._comparison.objects.operations(question.key).issuperset(needs)
+        return not needs or self.planner.has_received(question.key, needs)
 
     async def _ask(self, questions: Sequence[Question], request_s: float) -> set[Question]:
         """Ask every node once, and log the readings. Return the questions that timed out."""

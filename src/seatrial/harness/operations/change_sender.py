@@ -4,53 +4,16 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from itertools import pairwise
-from typing import Final, NamedTuple
+from typing import Final
 
+from seatrial.checkers.answers.actions import PlannedChange, Schedule
 from seatrial.checkers.answers.log import PREFIX
-from seatrial.checkers.answers.sequences import Step
 from seatrial.harness.operations.operation_log import OperationLog
 from seatrial.harness.workloads.base import Client, Completion, Request
 from seatrial.history import OpType
 from seatrial.lifetimes.cancellation import gather_or_cancel
 
 RETRY_S: Final = 0.02
-PAUSE_NS_MIN: Final = 250_000_000
-
-
-class Offer(NamedTuple):
-    """A change of one object, and the nodes to which it is offered in turn.
-
-    Attributes:
-        attempts: How often it is offered while it certainly fails.
-        delay_ns: In a `Schedule`, how long after the responses to the changes without a delay it is sent.
-    """
-
-    key: str
-    step: Step
-    nodes: Sequence[int | None]
-    attempts: int = 1
-    delay_ns: int = 0
-
-
-class Schedule(NamedTuple):
-    """The changes of one object. They begin no sooner than at `start_ns` in the log."""
-
-    start_ns: int
-    offers: Sequence[Offer]
-
-    def split(self) -> tuple[Sequence[Offer], Sequence[Offer]]:
-        """Return its changes before and after the first pause."""
-        gaps_ns = (later.delay_ns - earlier.delay_ns for earlier, later in pairwise(self.offers))
-        count = next((count for count, gap_ns in enumerate(gaps_ns, 1) if gap_ns >= PAUSE_NS_MIN), len(self.offers))
-        return self.offers[:count], self.offers[count:]
-
-    def shifted(self, shift_ns: int) -> Schedule:
-        """Return a schedule whose first pause is longer by this time, or shorter as far as possible."""
-        first, rest = self.split()
-        shift_ns = max(shift_ns, first[-1].delay_ns - rest[0].delay_ns) if rest else 0
-        later = (offer._replace(delay_ns=offer.delay_ns + shift_ns) for offer in rest)
-        return Schedule(self.start_ns - shift_ns, [*first, *later])
 
 
 class ChangeSender:
@@ -60,17 +23,17 @@ class ChangeSender:
         self._log = log
         self._new_client = new_client
 
-    async def send(self, series: Sequence[Iterable[Offer]], width: int = 1) -> None:
+    async def send(self, series: Sequence[Iterable[PlannedChange]], width: int = 1) -> None:
         """Send each series in order, up to `width` of them at a time, and log the responses."""
         remaining = iter(series)
         await gather_or_cancel(self._work(remaining) for _ in series[:width])
 
-    async def _work(self, series: Iterator[Iterable[Offer]]) -> None:
+    async def _work(self, series: Iterator[Iterable[PlannedChange]]) -> None:
         client = self._new_client()
         try:
-            for offers in series:
-                for offer in offers:
-                    self._log.responded(offer.key, offer.step, await self._insist(client, offer))
+            for changes in series:
+                for change in changes:
+                    self._log.responded(change.key, change.step, await self._insist(client, change))
         finally:
             await client.close()
 
@@ -79,12 +42,12 @@ class ChangeSender:
         starting = asyncio.Semaphore(width)
         idle: list[Client] = []
 
-        async def send_all(offers: Iterable[Offer], began_ns: int) -> None:
-            for offer in offers:
-                await self._await_time(began_ns + offer.delay_ns)
+        async def send_all(changes: Iterable[PlannedChange], began_ns: int) -> None:
+            for change in changes:
+                await self._await_time(began_ns + change.delay_ns)
                 client = idle.pop() if idle else self._new_client()
                 try:
-                    self._log.responded(offer.key, offer.step, await self._insist(client, offer))
+                    self._log.responded(change.key, change.step, await self._insist(client, change))
                 finally:
                     idle.append(client)
 
@@ -106,29 +69,29 @@ class ChangeSender:
         if (remaining_ns := time_ns - self._log.now_ns()) > 0:
             await asyncio.sleep(remaining_ns / 1e9)
 
-    async def _insist(self, client: Client, offer: Offer) -> Completion:
-        for _ in range(offer.attempts - 1):
-            if (completion := await self._offer(client, offer)).type is not OpType.FAIL:
+    async def _insist(self, client: Client, change: PlannedChange) -> Completion:
+        for _ in range(change.attempts - 1):
+            if (completion := await self._send_once(client, change)).type is not OpType.FAIL:
                 return completion
             await asyncio.sleep(RETRY_S)
-        return await self._offer(client, offer)
+        return await self._send_once(client, change)
 
-    async def retry(self, offer: Offer) -> Completion:
+    async def retry(self, change: PlannedChange) -> Completion:
         """Send a change again, whose first response is in the log already."""
         client = self._new_client()
         try:
-            return await self._offer(client, offer)
+            return await self._send_once(client, change)
         finally:
             await client.close()
 
-    async def _offer(self, client: Client, offer: Offer) -> Completion:
+    async def _send_once(self, client: Client, change: PlannedChange) -> Completion:
         """Try one node after another, because only a leader may accept a change.
 
         An unknown outcome ends that, unless the node has accepted nothing since the last fault, and may be a follower.
         """
-        key, step, nodes = offer.key, offer.step, offer.nodes
+        key, step, nodes = change.key, change.step, change.nodes
         for node in nodes:
-            request = Request(self._log.comparison.declared[step.operation].f, PREFIX + key, step.arguments, node)
+            request = Request(self._log.settings.declared[step.operation].f, PREFIX + key, step.arguments, node)
             completion = await client.perform(request)
             if completion.type is OpType.OK or (completion.type is OpType.INFO and node in self._log.accepting):
                 break

@@ -116,7 +116,7 @@ class CohortSender:
         """Send a change to the first node. If that may be a follower that accepts none, try the others."""
         nodes = sorted(nodes, key=self._declining.__contains__)
         log = partial(self.log.responded, key, step, is_concurrent=is_concurrent)
-        declared, rejections = self.log.comparison.declared[step.operation], []
+        declared, rejections = self.log.settings.declared[step.operation], []
         for tried, node in enumerate(nodes):
             request = Request(declared.f, PREFIX + key, step.arguments, node)
             completion = Completion(type=OpType.INFO, error="cancelled")

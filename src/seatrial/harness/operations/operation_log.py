@@ -19,6 +19,7 @@ from seatrial.checkers.answers.log import (
     Faulted,
     Peak,
     Responded,
+    RunSettings,
 )
 from seatrial.checkers.answers.sequences import Step
 from seatrial.harness.operations.declaration import Operation
@@ -52,7 +53,7 @@ class OperationLog:
     """The log of one run. Every request of a declared operation passes through it.
 
     Attributes:
-        comparison: The conclusions from the entries so far. They only decide which requests are sent next.
+        comparison: The conclusions from the entries so far, from which a `Planner` decides what is sent next.
         timed_out: The last request that got no response, for each operation and node.
         outcomes: For each operation, a completion to show: if possible, the first successful one on a key in use.
         accepting: The nodes that have accepted a change since the last fault.
@@ -62,11 +63,13 @@ class OperationLog:
     def __init__(self, operations: Iterable[Operation], criteria: Criteria = LEARNS_HABITS) -> None:
         self._declared = {one.f: one.declaration for one in operations}
         self._counters = list(dict.fromkeys(path for one in self._declared.values() for path in one.grows))
+        self._peaks: dict[tuple[str, str], int] = {}  # by key and path
         self._sourced: dict[str, Operation] = {}
         self._began_s: float | None = None
         self._ranks: dict[str, tuple[bool, bool]] = {}  # of the outcomes
         self.entries: list[Entry] = []
-        self.comparison = Comparison(self._declared.values(), criteria=criteria)
+        self.settings = RunSettings(declared={one.name: one for one in self._declared.values()}, criteria=criteria)
+        self.comparison = Comparison(self.settings)
         self.timed_out: dict[tuple[str, int | None], Request] = {}
         self.outcomes: dict[str, Completion] = {}
         self.accepting: set[int | None] = set()
@@ -75,7 +78,7 @@ class OperationLog:
 
     def declare(self, change: Operation) -> None:
         """Add a change before its first request."""
-        self._declared[change.f] = self.comparison.declared[change.name] = change.declaration
+        self._declared[change.f] = self.settings.declared[change.name] = change.declaration
         self._sourced[change.f] = change
 
     def now_ns(self) -> int:
@@ -93,7 +96,7 @@ class OperationLog:
 
     def flush(self) -> None:
         """Store the entries if they have ever shown a difference, so that ending the run cannot discard it."""
-        if self.store and (self._is_stored or self.comparison.found or self.comparison.undecided()):
+        if self.store and (self._is_stored or self.comparison.has_seen_difference()):
             self._is_stored = True
             self.store()
 
@@ -122,13 +125,14 @@ class OperationLog:
 
     def responded(self, key: str, step: Step, completion: Completion, *, is_concurrent: bool = False) -> None:
         """Log the end of a change, so that a twin can repeat it."""
-        if not self.comparison.follows_lives:
+        if not self.settings.logs_responses:
             return
         outcome, error = outcome_of(completion), completion.error or ""
         self.add(Responded(key, step, self.now_ns(), outcome, completion.value, error, completion.node, is_concurrent))
 
     def _add_peaks(self, answer: Answer) -> None:
         for path in self._counters:
-            value, peak = answer.counter(path), self.comparison.objects.peak(answer.key, path)
-            if value is not None and (peak is None or value > peak.value):
+            value, peak = answer.counter(path), self._peaks.get((answer.key, path))
+            if value is not None and (peak is None or value > peak):
+                self._peaks[answer.key, path] = value
                 self.add(Peak(answer.key, path, value, self.now_ns()))

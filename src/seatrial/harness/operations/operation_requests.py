@@ -63,7 +63,7 @@ class OperationRequests:
         keyless: The changes that name no key. No answer can be compared across one of those.
         withholds_keyless: Whether to omit them for now.
         is_silent: Whether the clients send nothing, because the trial tests only its cohort.
-        is_hasty: Whether the run only guides a shrinker, and so may omit the experiments on time.
+        skips_waits: Whether the run only guides a shrinker, and so may omit the experiments on time.
         skips_late_data: Whether an earlier cohort of the search has waited for data that shows late.
         watch_s: For how long the first objects are watched before any fault, to find the system's habits.
         avoided: The sequences that no drawn object of a cohort may come to contain.
@@ -80,7 +80,7 @@ class OperationRequests:
         self.keyless = [one for one in self.changes if not one.has_key]
         self.keys: list[str] = []
         self.withholds_keyless = False
-        self.is_silent = self.is_hasty = self.skips_late_data = False
+        self.is_silent = self.skips_waits = self.skips_late_data = False
         self.watch_s = 0.0
         self.avoided: Sequence[ChangeSequence] = ()
         self.nodes: Sequence[int | None] = (None,)

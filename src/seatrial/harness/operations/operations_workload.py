@@ -82,13 +82,15 @@ class OperationsWorkload:
         self.objects: int | None = None
         self.sequences: Sequence[ChangeSequence] = ()
 
-    def use_cohort(self, objects: int | None, sequences: Sequence[ChangeSequence], *, is_hasty: bool = False) -> None:
+    def use_cohort(
+        self, objects: int | None, sequences: Sequence[ChangeSequence], *, skips_waits: bool = False
+    ) -> None:
         """Send only the changes of a trial's `objects` and `sequences`. Raises ValueError."""
         self.objects, self.sequences, self.clients = objects, sequences, 1
         self._declare_sourced_changes()
         check_sequences(sequences, self.requests)
-        self.requests.is_hasty = is_hasty
-        self.requests.is_silent = self.log.comparison.has_cohort = self.log.comparison.memory.is_alone = True
+        self.requests.skips_waits = skips_waits
+        self.requests.is_silent = self.log.settings.has_cohort = self.log.settings.is_alone = True
 
     def look_for_habits(self, watch_s: float) -> None:
         """Watch the first objects of the cohort for this long, and compare them as edition 0.8 does."""

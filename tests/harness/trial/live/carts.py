@@ -110,7 +110,7 @@ class Store:
             kind=self.client_class().configured(store=self), open_http=LeanHttp, criteria=CRITERIA[self.policy]
         )
         if trial.has_cohort:
-            workload.use_cohort(trial.objects, trial.sequences or (), is_hasty=bool(trial.is_hasty))
+            workload.use_cohort(trial.objects, trial.sequences or (), skips_waits=bool(trial.is_hasty))
             workload.requests.avoided = trial.avoided_sequences or ()
         await workload.setup(nodes, timeout=5)
         check = self.check_class(self, [workload], nodes, collected, Rng(trial.seed), timeout=self.timeout_s, advice="")

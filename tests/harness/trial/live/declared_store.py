@@ -13,11 +13,11 @@ from tests.harness.trial.live.generated_store import TRUTH, Case, Store, method_
 
 from seatrial.api import Client, Failed
 from seatrial.assumptions import Edition
+from seatrial.checkers.answers.experiments import SWEEP_S
 from seatrial.checkers.answers.proposals import all_lines
 from seatrial.checkers.operations import Operations
 from seatrial.harness.operations.arguments import Arguments
 from seatrial.harness.operations.declaration import Operation, operations_of
-from seatrial.harness.operations.twin_experiment import SWEEP_S
 from seatrial.harness.trial.judge.checking import Checks, judge
 
 HABITS = (

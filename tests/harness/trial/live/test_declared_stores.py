@@ -13,12 +13,12 @@ from tests.harness.trial.live.generated_store import Case, method_of, now, recor
 
 from seatrial.api import Failed
 from seatrial.assumptions import Edition
+from seatrial.checkers.answers.experiments import SWEEP_S
 from seatrial.checkers.answers.proposals import all_lines
 from seatrial.checkers.counts import CountKind, total
 from seatrial.checkers.operations import Operations
 from seatrial.checkers.problems import UNDECLARED_HABIT, OmissionKind
 from seatrial.harness.operations.arguments import Arguments
-from seatrial.harness.operations.twin_experiment import SWEEP_S
 from seatrial.harness.trial.judge.checking import Checks, judge
 
 STORES = int(os.environ.get("SEATRIAL_TEST_STORES", len(HABITS) * len(DAMAGES)))

@@ -10,11 +10,11 @@ from tests.harness.trial.live.test_declared_stores import case_of, doubts_in, ve
 
 from seatrial.api import Client, Failed
 from seatrial.assumptions import Edition
+from seatrial.checkers.answers.experiments import LATE_DATA_S
 from seatrial.checkers.answers.log import Retried
 from seatrial.checkers.answers.proposals import all_lines
 from seatrial.checkers.operations import Operations
 from seatrial.harness.operations.declaration import Operation
-from seatrial.harness.operations.twin_experiment import LATE_DATA_S
 from seatrial.harness.trial.judge.checking import Checks, judge
 
 

@@ -48,7 +48,7 @@ def outcome_of(store):
     """Return the verdict, and the reads that `doctor` would call incomparable."""
     record = record_of(store)
     comparison = Operations(record.observed.claims.operations).comparison
-    return verdict_of(judge(record, Checks())), comparison.listings.incomparable()
+    return verdict_of(judge(record, Checks())), comparison.pairs.listings.incomparable()
 
 
 @pytest.mark.parametrize("form", FORMS)

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Final
 
 from seatrial.checkers import verdict_text
-from seatrial.checkers.problems import NO_RECOVERY, OmissionKind
+from seatrial.checkers.problems import EXCUSED, NO_RECOVERY, OmissionKind
 from seatrial.checkers.stops import StopKind
 from seatrial.harness.environments.registry import SIMULATED
 from seatrial.harness.output.report.life import Life
@@ -211,6 +211,7 @@ def _each_checker(summary: RunSummary) -> list[Paragraph]:
         first = f"{GLYPHS.get(one.state, '?')} {one.state}  {one.checker}" + (f": {remark}" if remark else "")
         parts.append(Paragraph("", first, STYLES.get(one.state, "yellow")))
         parts += [Paragraph("", f"  {line}") for line in verdict_text.remarks(one.stats)]
+        parts += [Paragraph("", f"  Excused by the rule {text}") for text in one.stats.get(EXCUSED, ())]
     versions = ", ".join(f"{name} {version}" for name, version in summary.versions.items())
     return [*parts, _GAP, *([Paragraph("versions", versions)] if versions else [])]
 

@@ -4,20 +4,22 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
+from contextlib import suppress
 from functools import partial
 from itertools import islice
 from typing import Final
 
-from seatrial.checkers.answers.log import ChangeOutcome, Faulted
-from seatrial.checkers.answers.rules import Finding
+from seatrial.checkers.answers.actions import Read
+from seatrial.checkers.answers.experiments import Experiments, FaultRepetition
+from seatrial.checkers.answers.log import Faulted, SurveyKind, TwinsEnded
 from seatrial.checkers.answers.sequences import Severity, Step, Timing
 from seatrial.env import Rng
 from seatrial.fault_traits import Trait
 from seatrial.harness.faults.upgrade_plans import UPGRADE
+from seatrial.harness.operations.change_sender import ChangeSender
 from seatrial.harness.operations.cohort import Cohort
 from seatrial.harness.operations.cohort_sender import CohortSender
 from seatrial.harness.operations.operations_workload import OperationsWorkload
-from seatrial.harness.operations.twin_experiment import TwinExperiment
 from seatrial.harness.workloads.base import Endpoint
 from seatrial.harness.workloads.recorder import Recorder
 from seatrial.history import FaultEvent
@@ -38,7 +40,7 @@ class CohortCheck:
     ) -> None:
         assert workload.watch is not None
         self._watch, self._requests, self._log = workload.watch, workload.requests, workload.log
-        self._comparison = workload.log.comparison
+        self._planner = workload.watch.planner
         self._compares = workload.criteria.compares
         self._rng = rng
         self._timeout = timeout
@@ -46,13 +48,12 @@ class CohortCheck:
         self.cohort = Cohort(*drawing, must_decide_expiries=self._compares.expiry_at_same_age)
         new_client = partial(workload.client, endpoints, 0, rng)
         self._sender = partial(CohortSender, self.cohort, self._requests, self._log, new_client, recorder)
-        parts = self._watch, self._requests, self._log, new_client, rng.child("twins"), timeout
-        self._twins = TwinExperiment(*parts, has_script=bool(workload.sequences))
+        self._experiments = Experiments(self._planner, rng.child("twins"), timeout, has_script=bool(workload.sequences))
+        self._perform = partial(self._watch.perform, sender=ChangeSender(self._log, new_client))
         self._has_script = bool(workload.sequences)  # Its objects are fresh twins already.
         self._has_ended = False
-        self._to_confirm: list[list[Finding]] = []  # for each episode that is yet to be repeated
+        self._to_confirm: list[FaultRepetition] = []
         self._upgrades: set[int] = set()  # the numbers of the episodes that have changed a node's build
-        self._recurring: list[str] = []  # the twins of the current one
         self._checked_keys = 0
         self._episodes = 0  # that have begun
         self._is_unread = False  # since the last fault
@@ -67,7 +68,7 @@ class CohortCheck:
         """Change the objects and read them. The first fault spares other nodes for `absence_s`, or `slows_links`."""
         await self._end_episode()
         if self._to_confirm:
-            self._recurring = await self._twins.prepare_recurrence(self._to_confirm.pop(0))
+            await self._perform(self._experiments.before_repeated_fault(self._to_confirm.pop(0)))
             return
         if self._episodes and not self.cohort.is_small:
             await self.discard_retired()
@@ -119,9 +120,7 @@ class CohortCheck:
         """Read the objects after an episode. At the end, also make the changes that no fault follows."""
         await self._end_episode()
         if self._has_ended:
-            if twins := self._recurring:
-                self._recurring = []
-                await self._twins.conclude_recurrence(twins)
+            await self._perform(self._experiments.after_repeated_fault())
             return
         if self.cohort.is_small:
             await self._read_with_load(FINAL_KEYS if is_final else OLD_KEYS)
@@ -130,11 +129,12 @@ class CohortCheck:
         self._is_unread = False
         self._retire()
         if is_final:
-            async with self._twins.ageing():
-                if not self.cohort.is_small:
-                    await self._make_last_changes()
+            await self._perform(self._experiments.begin_ageing())
             if not self.cohort.is_small:
-                await self._twins.await_late_data(self._requests.keys)
+                await self._make_last_changes()
+            await self._perform(self._experiments.end_ageing())
+            if not self.cohort.is_small:
+                await self._perform(self._experiments.await_late_data())
 
     async def episodes_to_repeat(self) -> list[int]:
         """Return the indexes of the episodes that must be repeated on fresh twins to confirm a finding.
@@ -144,18 +144,16 @@ class CohortCheck:
         if self.cohort.is_small or self._has_script or not self._repeatable():
             return []
         await self.check(is_final=True)
-        by_episode = sorted(self._repeatable().items())
-        self._to_confirm, self._has_ended = [list(findings.values()) for _, findings in by_episode], True
-        return [episodes - 1 for episodes, _ in by_episode]
+        self._to_confirm, self._has_ended = self._repeatable(), True
+        return [one.episode for one in self._to_confirm]
 
-    def _repeatable(self) -> dict[int, dict[str, Finding]]:
-        """Return the findings to confirm, except those of an upgrade. Repeating that would do nothing."""
-        by_episode = self._comparison.recurrences.originals()
-        return {episodes: findings for episodes, findings in by_episode.items() if episodes not in self._upgrades}
+    def _repeatable(self) -> list[FaultRepetition]:
+        """Return the faults to repeat, except those of an upgrade. Repeating that would do nothing."""
+        return [one for one in self._experiments.faults_to_repeat() if one.episode + 1 not in self._upgrades]
 
     def _expiring_keys(self) -> list[str]:
         """Return the retired objects that await a twin. What has changed in one fault must not hide a later loss."""
-        return self._comparison.expiries.keys if self._compares.expiry_at_same_age else []
+        return self._planner.keys_awaiting_twins() if self._compares.expiry_at_same_age else []
 
     async def _make_last_changes(self) -> None:
         if not self._episodes:
@@ -187,47 +185,51 @@ class CohortCheck:
                 await sender.send(self.cohort.add_stand_ins(self._changes_of_stand_in))
 
     def _changes_of_stand_in(self, key: str) -> list[Step]:
-        """Return an object's changes if the healthy cluster has left it in doubt, without those that would again."""
-        comparison = self._comparison
-        responses = comparison.twins.life(key).responses
-        has_own_doubt = any(one.outcome.is_in_doubt for one in responses if one.step.timing is Timing.BEFORE)
-        if not (has_own_doubt or comparison.objects.has_met_keyless_doubt(key)):
-            return []
-        slow = {operation for operation, _ in self._log.timed_out}
-        steps = (one.step for one in responses if one.outcome in (ChangeOutcome.ACCEPTED, ChangeOutcome.UNKNOWN))
-        return [step for step in steps if comparison.declared[step.operation].has_key and step.operation not in slow]
+        return self._planner.changes_of_replacement(key, slow={operation for operation, _ in self._log.timed_out})
 
     async def _read_changed(self) -> None:
         """Check the objects before the fault, which could repair a replica, or do damage that seems normal."""
         await self._watch.settle()
-        await self._check(list(filter(self._comparison.memory.is_unread, self.cohort.keys)))
-        await self._watch.read_again(self._expiring_keys())  # They may have been loading when they were last read.
+        await self._check(list(filter(self._planner.is_unread, self.cohort.keys)))
+        if expiring := self._expiring_keys():  # They may have been loading when they were last read.
+            await self._perform([Read(SurveyKind.BASELINE, expiring)])
         if watch_s := self._watch_s:
             self._watch_s = 0
-            await self._twins.watch_for_habits(self.cohort.keys, watch_s)
+            await self._perform(self._experiments.watch_for_habits(self.cohort.keys, watch_s))
         self._retire()
 
     async def _check(self, keys: Sequence[str]) -> None:
         """Read these objects. Compare those that have not failed with twins, where only that can show damage."""
         compare = partial(self._compare_with_twins, set(keys))
-        await self._twins.check(keys, compare if self._comparison.criteria.waits.overlaps_experiments else None)
-        while moved := [key for key in self._comparison.listings.moved if key not in self._moved]:
+        overlaps = self._log.settings.criteria.waits.overlaps_experiments
+        await self._perform(self._experiments.check(keys, has_other_work=overlaps), other_work=compare)
+        while moved := [key for key in self._planner.keys_moved_in_lists() if key not in self._moved]:
             self._moved.update(moved)
-            await self._twins.check(moved)
+            await self._perform(self._experiments.check(moved))
         await compare()
 
     async def _compare_with_twins(self, remaining: set[str]) -> None:
         """Take the objects that are known to be sound out of `remaining`, and compare those."""
-        sound = remaining.difference(self._comparison.undecided_keys()) - self._comparison.failed_keys()
+        sound = remaining.difference(self._planner.undecided_keys()) - self._planner.failed_keys()
         remaining -= sound
         members = [member for member in self.cohort.members if member.key in sound]
         scripted = [member.key for member in members if not member.is_drawn]
-        await self._twins.compare(scripted, [member.key for member in members if member.is_drawn])
+        plan = self._experiments.comparison(scripted, [member.key for member in members if member.is_drawn])
+        if plan is None:
+            return
+        is_complete = False
+        try:
+            with suppress(TimeoutError):  # The log says so, and the requests that timed out are repeated later.
+                await self._perform(plan)
+                is_complete = True
+        finally:
+            self._log.add(TwinsEnded(is_complete))
+        self._log.flush()
 
     def _retire(self) -> None:
         """Drop the objects that have failed. One that may have expired must stay as it is, unless a script goes on."""
         scripted = {member.key for member in self.cohort.members if member.script}
-        self.cohort.retire(self._comparison.failed_keys() | (set(self._comparison.expiries.keys) - scripted))
+        self.cohort.retire(self._planner.failed_keys() | (set(self._planner.keys_awaiting_twins()) - scripted))
 
     async def _start_race(self) -> None:
         """Start the changes that race with the fault, and return when some of them have been answered."""
@@ -258,7 +260,7 @@ class CohortCheck:
         elif requests.withholds_keyless:
             requests.retire_keys()
             await self._watch.take_baseline(requests.keys[-OLD_KEYS:])
-        elif self._comparison.expects_replication:
+        elif self._log.settings.expects_replication:
             await self._watch.take_baseline(self.cohort.keys)
 
     async def _read_with_load(self, old_keys: int) -> None:
@@ -267,7 +269,7 @@ class CohortCheck:
         requests.retire_keys()
         old, new = requests.keys[: self._checked_keys], requests.keys[self._checked_keys :]
         # Only a key that has been read before can show what a fault did to all of its replicas.
-        known = filter(self._comparison.memory.remembers, reversed(requests.keys))
+        known = filter(self._planner.remembers, reversed(requests.keys))
         keys = [
             *reversed(list(islice(known, old_keys))),
             *self.cohort.keys,
@@ -275,8 +277,8 @@ class CohortCheck:
             *sample(new, min(len(new), max(NEW_KEYS_MAX, old_keys))),
             *sample(old, min(len(old), old_keys)),
         ]
-        await self._twins.check(keys)
-        if self._comparison.objects.are_links_merely_slow:
+        await self._perform(self._experiments.check(keys))
+        if self._planner.were_links_merely_slow():
             await self._compare_with_twins(set(self.cohort.keys))
         self._checked_keys = len(old) + len(new)
         requests.withholds_keyless = False

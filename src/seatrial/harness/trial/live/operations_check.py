@@ -77,8 +77,8 @@ class OperationsCheck:
         self._unanswered: dict[str, int] = {}  # by maintenance operation: the last node on which it timed out
         self._repetitions: list[Repetition] = []
         if self._workload is not None:
-            self._workload.log.comparison.expects_replication = REPLICATION.applies_in(edition_of(cluster.driver))
-            self._workload.log.comparison.memory.is_alone &= len(workloads) == 1
+            self._workload.log.settings.expects_replication = REPLICATION.applies_in(edition_of(cluster.driver))
+            self._workload.log.settings.is_alone &= len(workloads) == 1
 
     def store_differences(self, sink: Callable[[OperationsRecord], None] | None) -> None:
         """Pass the record to `sink` before each long wait, once it shows a difference."""
@@ -166,12 +166,12 @@ class OperationsCheck:
         log = self._workload.log
         return replace(
             record,
-            declared=tuple(log.comparison.declared.values()),
+            declared=tuple(log.settings.declared.values()),
             log=tuple(log.entries),
             origin_ns=self._collected.recorder.now_ns() - log.now_ns(),
-            expects_replication=log.comparison.expects_replication,
-            has_cohort=log.comparison.has_cohort,
-            is_alone=log.comparison.memory.is_alone,
+            expects_replication=log.settings.expects_replication,
+            has_cohort=log.settings.has_cohort,
+            is_alone=log.settings.is_alone,
             policy=self._workload.criteria.policy,
             script=self._workload.script,
             replayed=source.replayed() if (source := self._workload.requests.source) else (),

@@ -149,7 +149,7 @@ def _set_cohort(workloads: tuple[Workload, ...], trial: Trial, plan: FaultPlan) 
         raise BadTrial("`objects` and `sequences` require the workload `operations`")
     if plan.faults and not plan.episodes():
         raise BadTrial("`objects` and `sequences` require episodes: give each fault `episode` and `ordered = true`")
-    workload.use_cohort(trial.objects, trial.sequences or (), is_hasty=bool(trial.is_hasty))
+    workload.use_cohort(trial.objects, trial.sequences or (), skips_waits=bool(trial.is_hasty))
     workload.requests.skips_late_data = bool(trial.skips_late_data)
     workload.requests.avoided = trial.avoided_sequences or ()
 

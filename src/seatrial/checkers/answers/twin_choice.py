@@ -8,18 +8,18 @@ from typing import Final, NamedTuple
 
 from seatrial.checkers.answers.fields import BLANK, Answer, field_of
 from seatrial.checkers.answers.habits import EXISTENCE
-from seatrial.checkers.answers.lives import without_key
 from seatrial.checkers.answers.log import ChangeOutcome
 from seatrial.checkers.answers.objects import Objects
 from seatrial.checkers.answers.originals import Original
-from seatrial.checkers.answers.twin_rules import ACCEPTANCE, Difference, between_answers, is_possible, size_at
+from seatrial.checkers.answers.timelines import without_key
+from seatrial.checkers.answers.twin_rules import ACCEPTANCE, TwinDifference, between_answers, is_possible, size_at
 from seatrial.checkers.answers.twins import Twins
 from seatrial.env import Rng
 
 SUSPECTS_MAX: Final = 3
 SAMPLED: Final = 2
 SAMPLED_CHANGES_MAX: Final = 24
-ELDERS_MAX: Final = 6
+REFERENCES_MAX: Final = 6
 
 
 def candidates(twins: Twins, keys: Iterable[str]) -> Iterator[Original]:
@@ -77,13 +77,13 @@ def _symptom_of(twins: Twins, original: Original) -> _Symptom:
     fields = frozenset(map(field_of, wiped | shrunk))
     if not original.was_changed_after_recovery:
         return _Symptom(2 * bool(wiped) + bool(shrunk), fields)
-    earlier = [one.value for one in original.life.accepted(original.baseline.changes) if one.value]
+    earlier = [one.value for one in original.timeline.accepted(original.baseline.changes) if one.value]
     repeats_response = any(one.value in earlier for one in original.later_responses)
     refuses_all = all(one.outcome is not ChangeOutcome.ACCEPTED for one in original.later_responses)
     return _Symptom(bool(fields) + repeats_response + refuses_all, fields)
 
 
-def _changed_answers(twins: Twins, original: Original) -> Iterator[Difference]:
+def _changed_answers(twins: Twins, original: Original) -> Iterator[TwinDifference]:
     for read, habits in twins.reads.items():
         before, after = original.baseline.answer(habits), original.state.answer(habits)
         if before and after:
@@ -102,7 +102,7 @@ def first_uses(objects: Objects, keys: Iterable[str]) -> list[tuple[str, int]]:
     return list(soonest.values())
 
 
-def elders(twins: Twins, suspects: Iterable[Original]) -> list[Original]:
+def references(twins: Twins, suspects: Iterable[Original]) -> list[Original]:
     """Return the oldest objects that had the suspects' differing fields before any fault.
 
     Their twins show the fields that depend on the hour, on the server's term, or on other objects.
@@ -112,20 +112,22 @@ def elders(twins: Twins, suspects: Iterable[Original]) -> list[Original]:
         for difference in (*twins.differences(suspect), *twins.differences_before_fault(suspect)):
             wanted |= {(difference.operation, path) for path in difference.paths if path != EXISTENCE}
     chosen: list[Original] = []
-    unused = [key for key in twins.lives if key not in twins.originals]
-    for elder in filter(_is_short, filter(None, map(twins.as_elder, unused))):
-        if not wanted or len(chosen) == ELDERS_MAX:
+    unused = [key for key in twins.timelines if key not in twins.originals]
+    for reference in filter(_is_short, filter(None, map(twins.as_reference, unused))):
+        if not wanted or len(chosen) == REFERENCES_MAX:
             break
-        if shown := wanted.intersection(_fields_of(twins, elder)):
-            wanted -= shown
-            chosen.append(elder)
+        if covered := wanted.intersection(_fields_of(twins, reference)):
+            wanted -= covered
+            chosen.append(reference)
     return chosen
 
 
-def _fields_of(twins: Twins, elder: Original) -> Iterator[tuple[str, str]]:
+def _fields_of(twins: Twins, reference: Original) -> Iterator[tuple[str, str]]:
     """Yield the operation and the path of each value that is not blank."""
-    answers: list[tuple[str, Answer | None]] = [(read, elder.state.answer(one)) for read, one in twins.reads.items()]
-    for response in elder.life.accepted(elder.state.changes):
+    answers: list[tuple[str, Answer | None]] = [
+        (read, reference.state.answer(one)) for read, one in twins.reads.items()
+    ]
+    for response in reference.timeline.accepted(reference.state.changes):
         yield response.step.operation, ACCEPTANCE
         answers.append((response.step.operation, without_key(response.value, response.key)))
     for operation, answer in answers:

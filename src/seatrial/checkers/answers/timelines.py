@@ -55,7 +55,7 @@ class State:
 
 
 @dataclass(slots=True)
-class Life:
+class Timeline:
     """The observations of one object, which was first changed when so many `episodes` had begun.
 
     Attributes:
@@ -83,10 +83,6 @@ class Life:
     def last_state(self) -> State:
         """Its state when it was last read. No read is sent if each of them needs a change that it lacks."""
         return self.states[-1] if self.states else State(len(self.responses), self.episodes)
-
-    def still_refuses(self, refused: Responded) -> bool:
-        """Return false if a further attempt succeeded, or failed for another reason."""
-        return self.retried is None or is_same_error(self.retried.error, refused.error)
 
     def add_replies(self, replies: Replies, episodes: int) -> None:
         if self.retried:  # No twin gets its changes in that order.

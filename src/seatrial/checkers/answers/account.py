@@ -1,0 +1,161 @@
+"""States what a finished comparison has established, and what it has left out or undecided."""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Collection, Iterator, Sequence
+
+from seatrial.checkers.answers.anomalies import describe_habits, summary_of
+from seatrial.checkers.answers.comparison import Comparison
+from seatrial.checkers.answers.criteria import HabitCost
+from seatrial.checkers.answers.rules import ANSWER_CHANGED, Mismatch
+from seatrial.checkers.counts import Count, CountKind
+from seatrial.checkers.problems import Omission, OmissionKind
+from seatrial.fault_traits import Trait
+from seatrial.history import FaultEvent
+from seatrial.text.wording import plural
+
+
+def totals(comparison: Comparison) -> tuple[int, int]:
+    """Return the numbers of comparisons between nodes, and with earlier answers."""
+    return comparison.tally.compared, comparison.tally.recalled
+
+
+def excused(comparison: Comparison) -> list[str]:
+    """Return the row that has excused each kind of difference, with an example."""
+    return comparison.excuses.uses()
+
+
+def seen_mismatches(comparison: Comparison) -> list[Mismatch]:
+    """Return the mismatches of all findings, and then the undecided ones."""
+    return [*(finding.mismatch for finding in comparison.decisions.findings()), *comparison.undecided()]
+
+
+def lasting_reads(comparison: Comparison) -> list[str]:
+    """Return the reads whose answers must survive a fault in this run."""
+    settings = comparison.settings
+    includes_keyless = settings.is_alone and settings.criteria.compares.keyless_reads
+    reads = (one for one in settings.declared.values() if one.reads and "*" not in one.volatile)
+    return [one.name for one in reads if one.has_key or includes_keyless]
+
+
+def doubts(comparison: Comparison, allowed: Collection[str]) -> Iterator[str]:
+    """Yield the reasons for which the verdict cannot be VALID. The `allowed` anomalies are no sign of damage."""
+    must_decide = comparison.settings.criteria.habit_cost is HabitCost.UNKNOWN
+    if must_decide and (habits := [text for _, text in describe_habits(comparison)]):
+        yield f"some answers differ without a fault, so they were not compared: {'; '.join(habits)}"
+    if comparison.survey.latest or comparison.decisions.suspects():  # A check that was cut short says so itself.
+        return
+    yield from (_not_decided(one) for one in comparison.undecided() if one.signature.anomaly not in allowed)
+    for signature, mismatch in comparison.ended_by_expiry.items():
+        is_decided = signature in comparison.decisions.found or comparison.expiries.excuses_errors(mismatch)
+        if signature.anomaly not in allowed and not is_decided:
+            yield _ended_by_expiry(mismatch)
+    if must_decide and ANSWER_CHANGED not in allowed:
+        yield from (one.text for one in _undecided_expiries(comparison))
+
+
+def _not_decided(mismatch: Mismatch) -> str:
+    return f"not decided: {summary_of(mismatch)}, but the run could not confirm or refute that"
+
+
+def _ended_by_expiry(mismatch: Mismatch) -> str:
+    difference = summary_of(mismatch) if mismatch.errors else f"the nodes disagreed on {summary_of(mismatch)}"
+    return (
+        f"not decided: {difference}, and this may have ended only because the data expired; "
+        "to decide it, draw some TTLs that are longer than --convergence-timeout"
+    )
+
+
+def _undecided_expiries(comparison: Comparison) -> Iterator[Omission]:
+    for read, count in Counter(question.read for question in comparison.expiries.undecided).items():
+        text = f"not decided: whether {plural(count, 'object')} of {read} had merely expired during a fault"
+        yield Omission(f"{text}, because no twin could show that", OmissionKind.CHECK, f"expiry of {read}")
+
+
+def undecided(comparison: Comparison) -> Iterator[Omission]:
+    """Yield each kind of difference that is neither a finding nor excused."""
+    vanished, compared = comparison.vanished.items(), comparison.twins.compared
+    without_twin = {read: key for (read, key), episodes in vanished if (key, episodes) not in compared}
+    for read, key in without_twin.items():
+        text = f"not decided: {read} {key} lost its object in a fault, after an interrupted or deferred change"
+        yield Omission(text, OmissionKind.CHECK, f"vanished objects of {read}")
+    if comparison.settings.criteria.compares.expiring_objects:
+        yield from _undecided_expiries(comparison)
+    for signature, mismatch in comparison.relapses().items():
+        text = f"not decided: {summary_of(mismatch)}, which came and went while the cluster was quiet"
+        yield Omission(text, OmissionKind.CHECK, f"intermittent {signature.anomaly} of {signature.error}")
+    for signature, mismatch in {one.signature: one for one in comparison.undecided()}.items():
+        yield Omission(_not_decided(mismatch), OmissionKind.CHECK, f"{signature.anomaly} of {signature.error}")
+
+
+def of_fields(comparison: Comparison) -> Iterator[Count | Omission]:
+    """Yield the objects and the fields that were compared, and the fields that were left out."""
+    for habits in comparison.habits.values():
+        yield from habits.omissions()
+        yield from comparison.tally.account(habits)
+    yield from comparison.twins.omissions()
+    if compared := comparison.twins.compared:
+        yield Count(CountKind.TWINS_COMPARED, "", len(compared))
+
+
+def notes_on_calibration(comparison: Comparison, advice: str) -> Iterator[str]:
+    """Yield the fields that a comparison without any fault has left out, and those on which the nodes differ."""
+    for habits in comparison.habits.values():
+        yield from (omission.text for omission in habits.omissions())
+    for mismatch in {one.signature: one for one in comparison.undecided()}.values():
+        yield f"the nodes differ after a change: {summary_of(mismatch)}; {advice}"
+
+
+def across_faults(comparison: Comparison, faults: Sequence[FaultEvent], origin_ns: int) -> Iterator[Count | Omission]:
+    """Count the objects that were compared across faults. `origin_ns` is the log's start in the history."""
+    injections = [event for event in faults if event.type == "inject"]
+    effective = {event.id for event in faults if event.bit}
+    by_kind: defaultdict[str, list[int]] = defaultdict(list)
+    for event in (one for one in injections if one.targets and one.id in effective):
+        by_kind[event.fault].append(event.time_ns - origin_ns)
+    if stops_ns := sorted(event.time_ns - origin_ns for event in injections if event.has(Trait.STOPS_PROCESS)):
+        yield from _across_restarts(comparison, stops_ns)
+    if comparison.position:  # Release 0.6.0 stored no log.
+        yield from _objects_across(comparison, by_kind)
+    if comparison.settings.criteria.habit_cost is HabitCost.UNKNOWN:
+        yield from _reads_across(comparison, sorted(event.time_ns - origin_ns for event in injections))
+
+
+def _objects_across(comparison: Comparison, moments_ns: dict[str, list[int]]) -> Iterator[Count]:
+    """Count the changed objects that were compared across each kind of fault that took effect."""
+    across_any: set[str] = set()
+    for kind, of_kind in moments_ns.items():
+        keys = set(
+            filter(comparison.objects.changes, comparison.tally.keys_across(of_kind, comparison.pairs.may_expire))
+        )
+        across_any |= keys
+        yield Count(CountKind.OBJECTS_ACROSS, kind, len(keys))
+    yield Count(CountKind.OBJECTS_RECALLED, "", len(across_any))
+
+
+def _reads_across(comparison: Comparison, moments_ns: Sequence[int]) -> Iterator[Count | Omission]:
+    """Count the objects of each read that were compared across any fault. A search needs some for every read."""
+    for read in (name for name, habits in comparison.habits.items() if "*" not in habits.declared.volatile):
+        objects, _ = comparison.tally.across(read, moments_ns, comparison.pairs.may_expire)
+        yield Count(CountKind.READS_COMPARED, read, objects)
+        if moments_ns and not objects:
+            yield Omission(f"not compared: any answer to {read} across a fault", OmissionKind.READ, read)
+
+
+def _across_restarts(comparison: Comparison, moments_ns: Sequence[int]) -> Iterator[Count | Omission]:
+    lasting = lasting_reads(comparison)
+    for read in lasting:
+        objects, missed = comparison.tally.across(read, moments_ns, comparison.pairs.may_expire)
+        yield Count(CountKind.ANSWERS_RECALLED, read, objects)
+        if missed:
+            restarts = f"{missed} of the {len(moments_ns)} restarts" if objects else "a restart"
+            text = (
+                f"not tested: that the answers to {read} survive {restarts}, because no lasting object was read "
+                "before and afterwards without a change in between"
+            )
+            yield Omission(text, OmissionKind.RESTART, read)
+    for read, habits in comparison.habits.items():
+        if read not in lasting and "*" not in habits.declared.volatile:
+            text = f"not tested: that the answers to {read} survive a restart, because it names no key"
+            yield Omission(text, OmissionKind.RESTART, read)
