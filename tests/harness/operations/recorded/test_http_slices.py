@@ -243,6 +243,7 @@ def test_a_prerequisite_is_known_by_its_own_id_in_any_order_of_the_fields(sliced
         ({"response": '{"rev": 7}'}, {"path": "/a/revisions/7"}, "/revisions/{@rev}"),
         ({"response": '{"version": 7}'}, {"body": '{"version": 7, "size": 7}'}, '{@version}, "size": 7}'),
         ({"response": '{"_seq_no": 7}'}, {"body": '{"version": 7}'}, '{"version": 7}'),
+        ({"response": '{"rev": 7}'}, {"body": '{"base_price": 7, "base_version": 7}'}, '7, "base_version": {@rev}'),
         ({"body": '{"version": 7}', "response": '{"version": 7}'}, {"body": '{"version": 7, "a": 1}'}, ": 7,"),
     ],
 )

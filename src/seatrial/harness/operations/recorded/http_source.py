@@ -142,7 +142,11 @@ class HttpSource(Source):
         if OWN_ID in arguments.returns and KEY not in call.operation and OWN_ID in memory.ids:
             raise Failed("not sent, because the object already exists")
         if self._rules.is_read(call.operation):
-            request = self._request_of(call, arguments, key)
+            try:
+                request = self._request_of(call, arguments, key)
+            except Failed as error:
+                self._tally.note(key, call, str(error))
+                raise
             self._answer_of(response := await self._send_read(client, key, request, call, arguments.login))
             memory.reads[request] = call, arguments.login
             answer: Json = {}

@@ -19,7 +19,10 @@ _VERSION: Final = re.compile(
     r"(?:etag|rev|revision|version|seq|seqno|sequence|generation|term|\bcas|casid|casunique|modified|updatedat"
     r"|(?:modify|modified|consul|etcd|raft|commit|prev)index)s?$"
 )
-_CONDITION: Final = re.compile(r"^x?if(?:none)?match|^if|^x?expect|^prev|^cas$|^base|match$")
+# A condition may name its version quite differently than the response did.
+_CONDITION: Final = re.compile(
+    rf"if(?:none)?match$|^(?:ifrange|ifunmodifiedsince|cas|expect|expected)$|^x?(?:if|expect|prev|base).*{_VERSION.pattern}"
+)
 
 
 @lru_cache(maxsize=4096)
