@@ -57,3 +57,10 @@ def test_a_missing_or_oversized_file_is_rejected_unread(tmp_path):
     os.truncate(path, FILE_BYTES_MAX + 1)
     with pytest.raises(ValueError, match="larger than 256 MiB"):
         list(rows_of(path, HttpExchange))
+
+
+def test_an_invalid_byte_is_named_by_its_line(recording):
+    path = recording("http", [ROW])
+    path.write_bytes(path.read_bytes() + b'{"body": "\xe9"}\n')
+    with pytest.raises(ValueError, match="line 3: byte 0xe9 is not UTF-8"):
+        list(rows_of(path, HttpExchange))

@@ -270,4 +270,4 @@ def test_a_time_limit_ends_the_reading_of_a_large_recording(sliced):
 def test_a_slow_reading_shows_its_progress(sliced, monkeypatch, capsys):
     monkeypatch.setattr("seatrial.harness.operations.recorded.progress.FIRST_S", 0)
     sliced([row("GET /_up")] * 1000, "/{key}")
-    assert capsys.readouterr().err.startswith("reading the recording requests-0.jsonl: 0%")
+    assert capsys.readouterr().err.startswith("reading the recording requests-0.jsonl: ")

@@ -14,13 +14,15 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from enum import StrEnum
+from io import TextIOWrapper
+from json import detect_encoding
 from pathlib import Path
 from typing import Annotated, Final, Literal, TypeVar
 
 import msgspec
 from msgspec import Meta
 
-from seatrial.harness.operations.recorded.progress import with_progress
+from seatrial.harness.operations.recorded.progress import stream_with_progress
 from seatrial.inputs.files import text_of
 
 FORMAT: Final = "seatrial-recording"
@@ -119,10 +121,11 @@ def line_of_row(row: Header | HttpExchange | RespExchange) -> bytes:
 
 def rows_of(path: Path, kind: type[Row]) -> Iterator[tuple[int, Row]]:
     """Yield each request with the number of its line. Raises ValueError that names the file and the line."""
-    lines = [(number, line) for number, line in enumerate(_text(path).split("\n"), 1) if line.strip()]
-    _check_header(path, lines[0][1] if lines else "", "http" if kind is HttpExchange else "resp")
+    lines = ((number, line.strip()) for number, line in enumerate(_lines(path), 1) if not line.isspace())
+    _, header = next(lines, (0, ""))
+    _check_header(path, header, "http" if kind is HttpExchange else "resp")
     decoder = msgspec.json.Decoder(kind)
-    for number, line in with_progress(lines[1:], f"reading the recording {path.name}"):
+    for number, line in lines:
         try:
             row = decoder.decode(line)
         except (ValueError, RecursionError) as error:
@@ -130,13 +133,20 @@ def rows_of(path: Path, kind: type[Row]) -> Iterator[tuple[int, Row]]:
         yield number, row
 
 
-def _text(path: Path) -> str:
+def _lines(path: Path) -> Iterator[str]:
     try:
         if not path.is_file():
             raise ValueError("there is no such recording; create it with `seatrial up --record`")
-        if path.stat().st_size > FILE_BYTES_MAX:
+        if (size := path.stat().st_size) > FILE_BYTES_MAX:
             raise ValueError(f"the recording is larger than {FILE_BYTES_MAX >> 20} MiB; record fewer tests")
-        return text_of(path.read_bytes())
+        with path.open("rb") as file, TextIOWrapper(file, detect_encoding(file.peek(4))) as text:
+            try:
+                yield from stream_with_progress(
+                    text, f"reading the recording {path.name}", lambda _: file.tell() / size
+                )
+            except UnicodeDecodeError:
+                text_of(path.read_bytes())  # Its error names the line.
+                raise
     except OSError as error:
         raise ValueError(f"cannot read the recording {path}: {error.strerror}") from error
     except ValueError as error:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from contextvars import ContextVar
 from typing import Final, TypeVar
@@ -29,15 +29,19 @@ def reading_checked_by(check: Callable[[], None]) -> Iterator[None]:
 
 
 def with_progress(items: Sequence[Item], activity: str) -> Iterator[Item]:
-    """Yield the items. If their consumer takes long, print lines such as "reading the recording: 35%"."""
-    if len(items) < ITEMS_PER_LOOK:
-        yield from items
-        return
-    due_s = time.monotonic() + FIRST_S
-    for number, item in enumerate(items):
-        if number % ITEMS_PER_LOOK == 0:
-            _check.get()()
-            if time.monotonic() >= due_s:
-                print(printable(f"{activity}: {number / len(items):.0%}"), file=sys.stderr, flush=True)
-                due_s = time.monotonic() + INTERVAL_S
+    """Yield the items. If their consumer takes long, print lines such as "slicing the recording: 35%"."""
+    return stream_with_progress(items, activity, lambda count: count / len(items))
+
+
+def stream_with_progress(items: Iterable[Item], activity: str, share_after: Callable[[int], float]) -> Iterator[Item]:
+    """Do the same for items whose number is unknown. `share_after` estimates the part that so many of them are."""
+    due_s = None
+    for count, item in enumerate(items, 1):
         yield item
+        if count % ITEMS_PER_LOOK:
+            continue
+        _check.get()()
+        due_s = due_s or time.monotonic() + FIRST_S
+        if time.monotonic() >= due_s:
+            print(printable(f"{activity}: {share_after(count):.0%}"), file=sys.stderr, flush=True)
+            due_s = time.monotonic() + INTERVAL_S
