@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 
 from seatrial.harness.cluster.node import Address
 from seatrial.harness.operations.resp.connection import Connection, Login
-from seatrial.harness.operations.resp.framing import Conversation, Parser, packed
+from seatrial.harness.operations.resp.framing import Conversation, Parser, is_error, packed
 
 WORDS = st.text("abQ :", max_size=5).map(str.encode)
 STRINGS = st.binary(max_size=8) | st.sampled_from([b"\r\n", b"QUEUED", b"*1\r\n"])
@@ -105,3 +105,7 @@ def test_the_client_uses_resp2_only_if_a_running_server_lacks_hello(dialect):
             asyncio.run(get())
     else:
         assert asyncio.run(get()) == [b"GET"]
+
+
+def test_the_error_of_another_client_library_is_an_error_too():
+    assert list(map(is_error, [*parsed(b"-ERR a\r\n+ERR\r\n"), hiredis.ReplyError("ERR")])) == [True, False, True]

@@ -48,7 +48,8 @@ class Answered(NamedTuple):
 
 
 def is_error(reply: object) -> bool:
-    return isinstance(reply, ErrorReply)
+    """The named system `redis` returns the exceptions of its own client library."""
+    return isinstance(reply, Exception)
 
 
 def packed(command: Command) -> bytes:

@@ -74,7 +74,7 @@ class RespSource(Source):
         try:
             self._commands = await describe(client.send_reads)
         except ConnectionError:
-            if not await client.is_closed_by([b"COMMAND"]):
+            if not (isinstance(client, RespClient) and await client.is_closed_by([b"COMMAND"])):
                 raise
         if not (self._recording or any(one.can_be_drawn for one in self._commands.values())):
             self._commands |= {one.name: one for one in REGISTER_COMMANDS}
