@@ -9,6 +9,7 @@ from seatrial.checkers.answers.log import (
     Controlled,
     Declaration,
     Failure,
+    Faulted,
     Question,
     Reading,
     Repetition,
@@ -238,3 +239,9 @@ def test_the_conclusions_that_an_earlier_release_stored_still_count():
     assert (verdict.anomalies[0].message, verdict.examined) == ("lost", 3)
     assert [entry.text for entry in checker.account(evidence, verdict)] == ["not compared: age of get"]
     assert "does not claim to survive" in checker.checks(evidence)[-1].objection()
+
+
+@pytest.mark.parametrize(("later", "is_checked"), [([], False), (survey(OLD, OLD), True)])
+def test_the_answers_count_as_checked_only_if_they_were_read_after_a_fault(later, is_checked):
+    checker = checker_of([*survey(OLD, OLD, at=20), Faulted(1), *later])
+    assert bool(checker.check(Evidence(history=History(), faults=[KILL])).not_checked) != is_checked

@@ -25,7 +25,7 @@ from seatrial.checkers.answers.rules import (
     Mismatch,
 )
 from seatrial.checkers.answers.tally import speakers
-from seatrial.checkers.base import Anomaly, Evidence, Verdict
+from seatrial.checkers.base import Anomaly, Evidence, Validity, Verdict
 from seatrial.checkers.counts import Count
 from seatrial.checkers.findings import Findings
 from seatrial.checkers.problems import EXCUSED, REQUEST_HANGS, Omission, OmissionKind
@@ -112,7 +112,9 @@ class Operations:
         return Comparison(settings, record.log)
 
     def checks(self, evidence: Evidence) -> list[Check]:
-        checks = [self._ending(), AGREEMENT, REPLICATION]
+        may_ignore = account.may_all_be_ignored(self.comparison, REPLICATION.anomalies)
+        replication = REPLICATION if may_ignore else replace(REPLICATION, switch="accept the finding")
+        checks = [self._ending(), AGREEMENT, replication]
         if self.record.recalled or account.lasting_reads(self.comparison):
             checks.append(self._survival(evidence))
         return checks
@@ -154,7 +156,12 @@ class Operations:
         findings = Findings(self.name, anomalies, listed_max=len(anomalies))  # No signature may go unlisted.
         findings.undecided += account.doubts(self.comparison, self._allowed(evidence) | set(REPLICATION.anomalies))
         excused = account.excused(self.comparison)
-        return replace(findings.verdict(stats | ({EXCUSED: excused} if excused else {})), examined=sum(stats.values()))
+        verdict = replace(
+            findings.verdict(stats | ({EXCUSED: excused} if excused else {})), examined=sum(stats.values())
+        )
+        if verdict.validity is Validity.VALID and account.has_ended_before_check(self.comparison):
+            return replace(verdict, not_checked="the run ended before any answer was compared across a fault")
+        return verdict
 
     def warnings(self, evidence: Evidence) -> Iterator[Anomaly]:
         may_lose_data = self._survival(evidence).objection()

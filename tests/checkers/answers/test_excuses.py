@@ -5,6 +5,7 @@ import asyncio
 import pytest
 from tests.harness.trial.live.declared_store import DeclaredStore
 from tests.harness.trial.live.generated_store import now, record_of
+from tests.harness.trial.live.http_store import Documents
 from tests.harness.trial.live.journals import Journals, JournalStore
 from tests.harness.trial.live.test_declared_stores import case_of
 from tests.harness.trial.live.test_expiring_objects import Tables
@@ -44,6 +45,14 @@ def journals(*habits, kind=Journals, sequences=SEQUENCES, if_sound=""):
         store.client_class = lambda: kind
         store.run(trial("kill", sequences=sequences))
         return store.record, store.evidence
+
+    return run
+
+
+def documents(*habits, if_sound="", ignore=(), edition=Edition.V0_9, nodes=1):
+    def run(damage):
+        record = record_of(Documents(case_of(damage or if_sound, *habits, edition=edition, nodes=nodes), ignore=ignore))
+        return record.observed.claims.operations, record.evidence
 
     return run
 
@@ -173,6 +182,9 @@ STORES = {  # with the damage
     "unpredictable": (journals(kind=Caching, sequences=AUDITS), "reuses-ids"),
     "rounding": (shelves(kind=with_field(total_of)), "a wrong total"),
     "any-order": (shelves("hash-order", **EARLIER), "mixes-up"),
+    "any-header": (documents(if_sound="resets-type", edition=Edition.V0_8), "loses-row"),
+    "other-content": (documents("counts-restarts", ignore=["restarts"]), "resets-type"),
+    "etag-of-node": (documents("own-etags", nodes=2), "resets-etag"),
     "serves-no-reads": (shelves(kind=Standby, nodes=2), "one-unreadable"),
     "varies": (shelves("node-names", nodes=2, **EARLIER), "one-loses-item"),
     "local": (shelves(kind=with_field(time_of_loading), nodes=2, edition=Edition.BASE), "resets-counter"),

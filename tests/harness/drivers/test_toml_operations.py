@@ -68,7 +68,7 @@ def echo(status, request):
 def test_a_request_is_filled_in_and_its_answer_has_the_status(tmp_path):
     added, described = outcomes(file_with(HTTP, tmp_path), partial(echo, 200))
     assert added.value["got"] == 'POST /t/n1 {"size": 3}'
-    assert described.value == {"http_status": 200, "got": "GET /t/n1 "}
+    assert described.value == {"http_status": 200, "got": "GET /t/n1 ", "header:content-type": "application/json"}
 
 
 @pytest.mark.parametrize(("status", "types"), [(404, ["fail", "ok"]), (403, ["fail", "fail"]), (503, ["info", "fail"])])

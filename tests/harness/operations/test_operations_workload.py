@@ -24,6 +24,7 @@ class OwnDriver(Driver):
 @pytest.mark.parametrize(
     ("driver", "edition", "client", "policy"),
     [
+        (OwnDriver, "0.9", Own, Policy.DECLARED_WITH_HEADERS),
         (OwnDriver, "0.8", Own, Policy.DECLARED),
         (OwnDriver, "0.7", Own, Policy.LEARNED),
         (EtcdDriver, "0.8", EtcdOperations, Policy.NAMED),

@@ -8,6 +8,7 @@ from collections.abc import Collection, Iterator, Sequence
 from seatrial.checkers.answers.anomalies import describe_habits, summary_of
 from seatrial.checkers.answers.comparison import Comparison
 from seatrial.checkers.answers.criteria import HabitCost
+from seatrial.checkers.answers.proposals import for_mismatch
 from seatrial.checkers.answers.rules import ANSWER_CHANGED, Mismatch
 from seatrial.checkers.counts import Count, CountKind
 from seatrial.checkers.problems import Omission, OmissionKind
@@ -19,6 +20,20 @@ from seatrial.text.wording import plural
 def totals(comparison: Comparison) -> tuple[int, int]:
     """Return the numbers of comparisons between nodes, and with earlier answers."""
     return comparison.tally.compared, comparison.tally.recalled
+
+
+def has_ended_before_check(comparison: Comparison) -> bool:
+    """Return whether the run has injected a fault, but has ended before it had read the objects again."""
+    has_reads = bool(comparison.habits)
+    return has_reads and comparison.objects.has_fault_followed(0) and not comparison.has_checked_after_fault
+
+
+def may_all_be_ignored(comparison: Comparison, anomalies: Collection[str]) -> bool:
+    """Return whether no finding with these names concerns a response's status, or a field that the client wrote."""
+    mismatches = (
+        one.mismatch for one in comparison.decisions.findings() if one.mismatch.signature.anomaly in anomalies
+    )
+    return all(for_mismatch(one, comparison) for one in mismatches)
 
 
 def excused(comparison: Comparison) -> list[str]:
@@ -118,8 +133,17 @@ def across_faults(comparison: Comparison, faults: Sequence[FaultEvent], origin_n
         yield from _across_restarts(comparison, stops_ns)
     if comparison.position:  # Release 0.6.0 stored no log.
         yield from _objects_across(comparison, by_kind)
+    injected_ns = sorted(event.time_ns - origin_ns for event in injections)
     if comparison.settings.criteria.habit_cost is HabitCost.UNKNOWN:
-        yield from _reads_across(comparison, sorted(event.time_ns - origin_ns for event in injections))
+        yield from _reads_across(comparison, injected_ns)
+    elif comparison.pairs.queued.has_any:
+        yield from _queued_objects_across(comparison, injected_ns)
+    if count := len(comparison.pairs.queued.uncompared):
+        text = (
+            f"not compared: {plural(count, 'object')} across a fault, because no read had shown a change that was "
+            "answered with 202; declare settles_within in the reads"
+        )
+        yield Omission(text, OmissionKind.CHECK, "queued changes")
 
 
 def _objects_across(comparison: Comparison, moments_ns: dict[str, list[int]]) -> Iterator[Count]:
@@ -140,6 +164,16 @@ def _reads_across(comparison: Comparison, moments_ns: Sequence[int]) -> Iterator
         objects, _ = comparison.tally.across(read, moments_ns, comparison.pairs.may_expire)
         yield Count(CountKind.READS_COMPARED, read, objects)
         if moments_ns and not objects:
+            yield Omission(f"not compared: any answer to {read} across a fault", OmissionKind.READ, read)
+
+
+def _queued_objects_across(comparison: Comparison, moments_ns: Sequence[int]) -> Iterator[Count | Omission]:
+    """Count the changed objects that were compared, for each read. Queued changes must not leave a search with none."""
+    keys = comparison.tally.keys_across(moments_ns, comparison.pairs.may_expire)
+    objects = sum(bool(comparison.objects.changes(key)) for key in keys)
+    for read in (one for one in lasting_reads(comparison) if comparison.settings.declared[one].has_key):
+        yield Count(CountKind.READS_COMPARED, read, objects)
+        if comparison.pairs.queued.uncompared and not objects:
             yield Omission(f"not compared: any answer to {read} across a fault", OmissionKind.READ, read)
 
 

@@ -14,7 +14,8 @@ from seatrial.checkers.answers import proposals
 from seatrial.checkers.answers.comparison import Comparison
 from seatrial.checkers.answers.criteria import HabitCost
 from seatrial.checkers.answers.fields import Answer, describe_differences
-from seatrial.checkers.answers.habits import EXISTENCE, HTTP_STATUS
+from seatrial.checkers.answers.habits import EXISTENCE
+from seatrial.checkers.answers.http_fields import header_at
 from seatrial.checkers.answers.log import PREFIX, UNUSED_KEY
 from seatrial.checkers.answers.rules import (
     ANSWER_CHANGED,
@@ -96,7 +97,8 @@ def warnings_of(comparison: Comparison, origin_ns: int) -> Iterator[Anomaly]:
         yield Anomaly(name=UNDECLARED_HABIT, message=text, detail={"error": f"{line.operation}: {line.word}"})
     for finding in comparison.decisions.tolerated.values():
         anomaly = _anomaly(finding, origin_ns)
-        advice = f"to fail on this, add {Edition.V0_8.line} to the system's file or driver"
+        edition = Edition.V0_9 if any(map(header_at, finding.mismatch.differences)) else Edition.V0_8
+        advice = f"to fail on this, add {edition.line} to the system's file or driver"
         yield replace(anomaly, message=f"{anomaly.message}; {advice}")
 
 
@@ -201,7 +203,7 @@ def _circumstances(finding: Finding) -> str:
     quiet = f"after {finding.lasted_ns / 1e9:.3g} s without changes or faults, " if finding.lasted_ns else ""
     answered = f"{quiet}{speakers([expected.node])} answered {expected.text}"
     if actual is None and name == UNREPLICATED_CHANGE:
-        return f"{answered}, which counts as a difference in the field {HTTP_STATUS}"
+        return f"{answered}, so the other node may have become a standby"
     if mismatch.is_beyond_expiry:
         later = f"it was {actual.text}" if actual else "the read failed"
         return f"the answer was {expected.text}, and later {later}, which a twin of the same age does not explain"

@@ -16,6 +16,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from seatrial.checkers.answers import learning, log, rules
+from seatrial.checkers.answers.criteria import ANY_HEADER
 from seatrial.checkers.answers.decisions import Decisions
 from seatrial.checkers.answers.excuses import Excuses
 from seatrial.checkers.answers.expiries import Expiries
@@ -66,6 +67,7 @@ class Comparison:
         self.ended_by_expiry: dict[Signature, Mismatch] = {}
         self._relapses: dict[Signature, Mismatch] = {}  # of the earlier surveys
         self.position = 0
+        self.has_checked_after_fault = False
         for entry in entries:
             self.add(log.converted(entry))
 
@@ -80,10 +82,12 @@ class Comparison:
                 self.objects.add_change(entry, declared[entry.operation], self.position)
                 self.twins.timeline(entry.key).effects += 1
                 self._written.add_change(entry)
+                self.pairs.queued.add_change(entry, self.position)
             case log.Sent():
                 self.objects.add_step(entry, declared[entry.step.operation], self.position)
             case log.Faulted():
                 self.objects.add_fault(entry, self.position)
+                self.pairs.queued.add_fault(self.position)
                 if self.settings.has_cohort:
                     self.decisions.decided.clear()
             case log.Peak():
@@ -155,6 +159,7 @@ class Comparison:
 
     def _end_survey(self) -> None:
         survey = self.survey
+        self.has_checked_after_fault |= survey.is_check and self.objects.has_fault_followed(0)
         for read, habits in self.habits.items():
             habits.learn_node_names(one.answers for question, one in survey.latest.items() if question.read == read)
             if survey.is_check and habits.fluctuating:
@@ -243,11 +248,24 @@ class Comparison:
         if self.settings.has_cohort and not may_expire and self._has_vanished_in_doubt(replies, habits):
             self.vanished[question] = self.objects.episodes
         pairs.note_excuses(replies, earlier)
+        self._note_what_fault_may_hide(replies, habits)
         self.tally.add(replies, habits, self._compared_with(replies, earlier), floors)
         if earlier and not habits.declared.has_key and self._compares.keyless_reads:
             is_open |= pairs.listings.note_moved(replies, earlier, survey.latest)
         if earlier is None or not is_open:
             pairs.keep(replies)
+
+    def _note_what_fault_may_hide(self, replies: Replies, habits: Habits) -> None:
+        """Count an object whose queued change was not done before a fault, and warn of headers that are excused."""
+        question, pairs = replies.question, self.pairs
+        last = pairs.since_last_change(question)
+        if not (last and habits.declared.has_key and self.objects.has_fault_followed(last.position)):
+            return
+        if not pairs.queued.is_done(question.key, last):
+            pairs.queued.uncompared.update([question.key] if self.objects.changes(question.key) else [])
+        elif ANY_HEADER not in self.settings.criteria.withheld_excuses and pairs.earlier(question):
+            for mismatch in rules.changed_headers(replies, last, habits, self.objects.volatile(question.key)):
+                self.decisions.tolerate(self._finding(mismatch))
 
     def _compared_with(self, replies: Replies, earlier: Replies | None) -> Replies | None:
         """Look at a read without a key, or at an object that may expire. Return the replies that count as compared."""

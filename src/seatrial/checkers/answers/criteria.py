@@ -1,22 +1,23 @@
-"""The three sets of criteria by which a run compares answers.
+"""The sets of criteria by which a run compares answers.
 
 Suppose that a read has a field `hits`, which grows with each request. A system file from before edition 0.8 could not
 be expected to declare that, so its run finds the habit by watching, leaves the field out, and warns. But a habit that
 is guessed can hide damage, and the watching takes minutes. From edition 0.8, the file must therefore declare it, and
 the run compares more and waits less. A named system lies in between: it declares its habits, but its user cannot add
-one.
+one. Edition 0.9 differs from 0.8 only in that it also compares headers.
 
 A run stores only the name of its criteria, its `Policy`. All other code asks for the one criterion that it needs.
 """
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import Enum, StrEnum, auto
 from typing import Final
 
 # The rows of `excuses.EXCUSES` that some criteria withhold. Every other row applies to all runs.
 ANY_ORDER: Final = "any-order"
+ANY_HEADER: Final = "any-header"
 LATE_FIELD: Final = "late-field"
 READ_TOO_SOON: Final = "read-too-soon"
 ARRIVED_LATE: Final = "arrived-late"
@@ -29,6 +30,7 @@ class Policy(StrEnum):
     LEARNED = "learned"
     NAMED = "named"
     DECLARED = "declared"
+    DECLARED_WITH_HEADERS = "declared-with-headers"
 
 
 class HabitCost(Enum):
@@ -130,7 +132,7 @@ NAMED_SYSTEM: Final = Criteria(
     ),
     habit_cost=HabitCost.WARNING_WITHOUT_ADVICE,
 )
-DECLARES_HABITS: Final = Criteria(  # from edition 0.8
+DECLARES_HABITS: Final = Criteria(  # edition 0.8
     policy=Policy.DECLARED,
     compares=Comparisons(
         keyless_reads=True,
@@ -148,4 +150,9 @@ DECLARES_HABITS: Final = Criteria(  # from edition 0.8
     waits=Waits(twin_watch_s_max=4, for_late_reads=True, for_busy_nodes=True, for_service=True),
     habit_cost=HabitCost.UNKNOWN,
 )
-CRITERIA: Final = {one.policy: one for one in (LEARNS_HABITS, NAMED_SYSTEM, DECLARES_HABITS)}
+COMPARES_HEADERS: Final = replace(  # from edition 0.9
+    DECLARES_HABITS,
+    policy=Policy.DECLARED_WITH_HEADERS,
+    withheld_excuses=(*DECLARES_HABITS.withheld_excuses, ANY_HEADER),
+)
+CRITERIA: Final = {one.policy: one for one in (LEARNS_HABITS, NAMED_SYSTEM, DECLARES_HABITS, COMPARES_HEADERS)}

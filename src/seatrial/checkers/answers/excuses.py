@@ -20,6 +20,7 @@ from typing import Any, Final, Generic, TypeVar
 
 from seatrial.checkers.answers import twin_rules
 from seatrial.checkers.answers.criteria import (
+    ANY_HEADER,
     ANY_ORDER,
     ARRIVED_LATE,
     LATE_FIELD,
@@ -31,14 +32,15 @@ from seatrial.checkers.answers.expiries import ErrorsBeforeExpiry, FieldAtSameAg
 from seatrial.checkers.answers.fields import ORDER, Difference, describe_differences, field_of
 from seatrial.checkers.answers.habits import (
     EXISTENCE,
-    HTTP_STATUS,
     CloseFloats,
     Field,
     FieldOverTime,
+    Header,
     Reason,
     RefusalByOneNode,
     is_among,
 )
+from seatrial.checkers.answers.http_fields import ETAG, HTTP_STATUS, describe_same_content, header_at
 from seatrial.checkers.answers.pairs import ChangedAnswer
 from seatrial.checkers.answers.recurrences import LaterDrift, RepeatedFault
 from seatrial.checkers.answers.surveys import ErrorOfNode
@@ -69,6 +71,12 @@ def _is_volatile(field: FieldOverTime) -> bool:
 
 def _has_habit(reason: Reason) -> Callable[[Field], bool]:
     return lambda field: field.habits.has_habit(field.path, reason)
+
+
+def _is_etag_of_another_node(header: Header) -> bool:
+    """Excuse the ETags of one reading, because each node may derive its own from its own file."""
+    one, other = header.one, header.other
+    return header_at(header.path) == ETAG and one.node != other.node and one.time_ns == other.time_ns
 
 
 def _serves_no_reads(error: ErrorOfNode) -> bool:
@@ -107,7 +115,9 @@ def _has_expired(aged: ObjectAtSameAge) -> bool:
 
 
 def _varies_between_objects(field: FieldOfTwin) -> bool:
-    return not field.varying.isdisjoint([field.path, *twin_rules.places_above(field.path)])
+    """Excuse an ETag, and any field that has differed between two objects."""
+    places = field.path, *twin_rules.places_above(field.path)
+    return header_at(field.path) == ETAG or not field.varying.isdisjoint(places)
 
 
 def _has_skipped_ids(found: ResponseAfterFault) -> bool:
@@ -132,6 +142,9 @@ EXCUSES: Final[list[Excuse[Any]]] = [
     # The answers themselves
     Excuse("rounding", CloseFloats, lambda floats: not floats.may_be_written),
     Excuse(ANY_ORDER, Field, lambda field: field.path.endswith(ORDER)),
+    Excuse(ANY_HEADER, Field, lambda field: bool(header_at(field.path))),
+    Excuse("other-content", Header, lambda header: not describe_same_content(header.path, header.one, header.other)),
+    Excuse("etag-of-node", Header, _is_etag_of_another_node),
     Excuse("serves-no-reads", ErrorOfNode, _serves_no_reads),
     # A habit, which an object has shown without a fault
     Excuse("varies", Field, _has_habit(Reason.VARIES)),

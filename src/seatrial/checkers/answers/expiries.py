@@ -218,6 +218,8 @@ class Expiries:
         question, last = replies.question, self._pairs.replies.get(replies.question)
         if last and not habits.exists(last.answers[0]):  # A list may go on naming an object that has expired.
             return
+        if last and not self._pairs.queued.is_done(question.key, last):
+            return
         if was_listed := question.key in self._pairs.listings.moved:  # So it did still exist after that change.
             self.undecided.add(question)
         if last is None or not self._at_same_age or "*" in habits.declared.volatile or replies.late:

@@ -32,12 +32,12 @@ from seatrial.checkers.answers.fields import (
     name_of,
     without_suffix,
 )
+from seatrial.checkers.answers.http_fields import HEADER, HTTP_STATUS, header_at
 from seatrial.checkers.answers.log import Declaration
 from seatrial.checkers.answers.written import Written
 from seatrial.checkers.problems import Omission, OmissionKind
 
 EXISTENCE: Final = "the object's existence"  # This takes the place of a path.
-HTTP_STATUS: Final = "http_status"
 NOT_FOUND: Final = (["404"], ["410"])
 LISTED_PATHS_MAX: Final = 8
 
@@ -83,6 +83,15 @@ class FieldOverTime(Field):
     """A field in an earlier and a later answer. `volatile` has the paths that the object's changes declare as such."""
 
     volatile: Collection[str]
+
+
+@dataclass(slots=True)
+class Header(Difference):
+    """A header in which two answers differ."""
+
+    path: str
+    one: Answer
+    other: Answer
 
 
 @dataclass(slots=True)
@@ -186,6 +195,9 @@ class Habits:
     def is_declared_ignored(self, path: str) -> bool:
         return self.is_declared_unordered(path) or is_among(path, self.declared.ignore)
 
+    def is_echoed(self, path: str) -> bool:
+        return self._written.is_echoed(self.declared.name, path)
+
     def is_ignored(self, path: str) -> bool:
         return self._is_excused(Field(self.declared.name, {}, self, path))
 
@@ -204,6 +216,9 @@ class Habits:
             if not is_excused and path in one.fields and are_rounded(one.fields[path], other.fields.get(path, ())):
                 self._excuses_rounding(path, one, other, {path: text})
 
+    def excuses_header(self, path: str, text: str, one: Answer, other: Answer) -> bool:
+        return bool(header_at(path)) and self._is_excused(Header(self.declared.name, {path: text}, path, one, other))
+
     def _excuses_rounding(self, path: str, one: Answer, other: Answer, observed: Mapping[str, str]) -> bool:
         may_be_written = self.may_be_written(path) or self._written.differ_in_fixed_float(path, one, other)
         return self._is_excused(CloseFloats(self.declared.name, observed, may_be_written))
@@ -217,10 +232,10 @@ class Habits:
         if says_missing(answer):
             return False
         missing = self.missing
-        if missing is None or answer.fields.keys() != missing.fields.keys():
+        if missing is None or not _have_same_fields(answer, missing):
             return True
-        unequal = (path for path, values in answer.fields.items() if values != missing.fields[path])
-        compared = (path for path in unequal if not self.is_ignored(path))
+        unequal = (path for path, values in answer.fields.items() if values != missing.fields.get(path))
+        compared = (path for path in unequal if not (header_at(path) or self.is_ignored(path)))
         return any(answer.without_key(path) != missing.without_key(path) for path in compared)
 
     def compare(self, one: Answer, other: Answer, is_ignored: Callable[[str], bool] | None = None) -> dict[str, str]:
@@ -229,6 +244,7 @@ class Habits:
             return {}
         is_ignored = is_ignored or self.is_ignored
         found = differences(one, other, is_ignored, lambda path: not self._excuses_rounding(path, one, other, {}))
+        found = {path: text for path, text in found.items() if not self.excuses_header(path, text, one, other)}
         if self._differ_in_existence(one, other):
             return {EXISTENCE: "present and absent" if self.exists(one) else "absent and present", **found}
         if not (found or ANY_ORDER in self.criteria.withheld_excuses):
@@ -239,13 +255,15 @@ class Habits:
         known = self.learned[Reason.ORDER]
 
         def is_passed_over(path: str) -> bool:
-            return (path in known or self.is_declared_ignored(path)) if path.endswith(ORDER) else is_ignored(path)
+            if path.endswith(ORDER) and not header_at(path):
+                return path in known or self.is_declared_ignored(path)
+            return is_ignored(path)
 
         self.learn(Reason.ORDER, differences(one, other, is_passed_over), "between two answers")
 
     def _differ_in_existence(self, one: Answer, other: Answer) -> bool:
         has_same_status = one.fields.get(HTTP_STATUS) == other.fields.get(HTTP_STATUS)
-        has_same_form = one.fields.keys() == other.fields.keys() and (one.value is None) == (other.value is None)
+        has_same_form = _have_same_fields(one, other) and (one.value is None) == (other.value is None)
         if has_same_status and has_same_form:  # A count of 0 is a value, even if a missing object has it too.
             return False
         return self.exists(one) != self.exists(other) and bool(differences(one, other, self.is_declared_ignored))
@@ -292,7 +310,7 @@ class Habits:
                     seen[path].append(by_node)
         for path, (first, *others) in seen.items():
             is_constant = bool(others) and all(other == first for other in others)
-            if is_constant and not (path in self._shared or self.is_declared_ignored(path)):
+            if is_constant and not (path in self._shared or self.is_declared_ignored(path) or header_at(path)):
                 values = " and ".join(f"{value:.80}" for value in list(first.values())[:2])
                 self.learn(Reason.VARIES, {path: values}, "between nodes, in the same way for each object")
 
@@ -324,14 +342,20 @@ class Habits:
             yield not_compared(text, f"{name}: expiring")
 
 
+def _have_same_fields(one: Answer, other: Answer) -> bool:
+    return all(map(header_at, one.fields.keys() ^ other.fields.keys()))
+
+
 def says_missing(answer: Answer) -> bool:
     return answer.value is None or answer.fields.get(HTTP_STATUS) in NOT_FOUND
 
 
 def is_among(path: str, patterns: Collection[str]) -> bool:
-    """Return whether the patterns of a declaration's `ignore` cover a path."""
+    """Return whether the patterns of a declaration's `ignore` cover a path. A header may be named in any case."""
     if not patterns:
         return False
+    if (header := header_at(path)) and header in (pattern.lower().removeprefix(HEADER) for pattern in patterns):
+        return True
     dotted = f"{without_suffix(path)}."
     return path in patterns or any(fnmatchcase(dotted, f"{pattern}.*") for pattern in patterns)
 

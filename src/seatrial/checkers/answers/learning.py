@@ -22,6 +22,7 @@ from seatrial.checkers.answers.fields import (
     has_risen,
 )
 from seatrial.checkers.answers.habits import EXISTENCE, Habits, Reason
+from seatrial.checkers.answers.http_fields import is_status
 from seatrial.checkers.answers.log import UNUSED_KEY, Declaration, Failure, Question
 from seatrial.checkers.answers.objects import Objects
 from seatrial.checkers.answers.rules import Mismatch, Replies
@@ -215,6 +216,10 @@ class Learner:
         self.watched[key] = True
         habits.learn_expiry(self._objects.operations(key), evidence)
 
+    def looks_like_arrival(self, ageing: Ageing, habits: Habits) -> bool:
+        """Return whether an answer has changed as it would when a change takes effect."""
+        return EXISTENCE in ageing.differences or bool(self._arrivals(ageing, habits))
+
     def _learn_arrival(self, ageing: Ageing, habits: Habits) -> bool:
         """Return whether the result of a change has shown late. That then explains the other differences too."""
         arrivals = self._arrivals(ageing, habits)
@@ -235,7 +240,7 @@ class Learner:
         before, after, written = ageing.before, ageing.after, self._written
 
         def is_arrival(path: str) -> bool:
-            if before.count(path) != after.count(path):
+            if before.count(path) != after.count(path) or is_status(path):
                 return True
             ours, theirs = (set(one.fields.get(path, ())) for one in (before, after))
             gone, new = ours - theirs if ageing.age_s <= SETTLING_S_MAX else set(), theirs - ours

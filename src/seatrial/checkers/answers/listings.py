@@ -18,6 +18,7 @@ from seatrial.checkers.answers.fields import Answer
 from seatrial.checkers.answers.habits import Habits
 from seatrial.checkers.answers.log import UNUSED_KEY, Question
 from seatrial.checkers.answers.objects import Objects
+from seatrial.checkers.answers.queued import QueuedChanges
 from seatrial.checkers.answers.rules import Mismatch, Names, Replies
 from seatrial.checkers.answers.server_ids import ServerIds
 from seatrial.history import Json
@@ -31,29 +32,31 @@ class Listings:
             reads can show whether it should name them.
     """
 
-    def __init__(self, habits: Mapping[str, Habits], objects: Objects, ids: ServerIds) -> None:
+    def __init__(self, habits: Mapping[str, Habits], objects: Objects, queued: QueuedChanges, ids: ServerIds) -> None:
         self._habits = habits
         self._objects = objects
+        self._queued = queued
         self.ids = ids
         self.moved: dict[str, None] = {}
         self._is_comparable: dict[str, bool] = {}  # for each read that was answered before and after a fault
 
-    def _steady(self, position: int) -> dict[str, bool]:
-        steady = self._objects.steady_since(position)
-        return {key: is_so and not self._has_expiring_habit(key) for key, is_so in steady.items()}
+    def _steady(self, earlier: Replies) -> dict[str, bool]:
+        steady = self._objects.steady_since(earlier.position)
+        return {key: is_so and not self._may_change_by_itself(key, earlier) for key, is_so in steady.items()}
 
-    def _has_expiring_habit(self, key: str) -> bool:
-        return any(one.may_expire(self._objects.operations(key)) for one in self._habits.values())
+    def _may_change_by_itself(self, key: str, earlier: Replies) -> bool:
+        has_expiring_habit = any(one.may_expire(self._objects.operations(key)) for one in self._habits.values())
+        return has_expiring_habit or not self._queued.is_done(key, earlier)
 
-    def _partly_volatile(self, position: int) -> dict[str, frozenset[str]]:
+    def _partly_volatile(self, earlier: Replies) -> dict[str, frozenset[str]]:
         """Return the volatile fields of each object that is otherwise steady."""
         objects = self._objects
-        kept = (key for key in objects.keys if objects.volatile(key) and objects.is_kept_since(key, position))
-        return {key: objects.volatile(key) for key in kept if not self._has_expiring_habit(key)}
+        kept = (key for key in objects.keys if objects.volatile(key) and objects.is_kept_since(key, earlier.position))
+        return {key: objects.volatile(key) for key in kept if not self._may_change_by_itself(key, earlier)}
 
     def is_whole(self, earlier: Replies) -> bool:
         """Return whether the whole answer must be as it was."""
-        return self._objects.is_settled(UNUSED_KEY) and all(self._steady(earlier.position).values())
+        return self._objects.is_settled(UNUSED_KEY) and all(self._steady(earlier).values())
 
     def mismatches(self, replies: Replies, earlier: Replies, survey: Mapping[Question, Replies]) -> list[Mismatch]:
         """Return the differences from earlier replies. `survey` has the replies to the other questions by now."""
@@ -66,8 +69,8 @@ class Listings:
         unexpired = self._unexpired(earlier, survey)
         if not has_met_fault:  # One may have expired since its own read. Only after a fault is that read repeated.
             unexpired.difference_update(self.no_longer_named(replies, earlier))
-        steady = self._steady(earlier.position) | dict.fromkeys(unexpired, True)
-        volatile = self._partly_volatile(earlier.position) if habits.criteria.compares.list_entries else {}
+        steady = self._steady(earlier) | dict.fromkeys(unexpired, True)
+        volatile = self._partly_volatile(earlier) if habits.criteria.compares.list_entries else {}
         names_in = partial(self._names_in, habits=habits)
         found = list(rules.of_named_objects(replies, earlier, names_in, steady, volatile, self.ids.name_of))
         if (
@@ -116,6 +119,7 @@ class Listings:
     def _may_only_expire(self, key: str, earlier: Replies) -> bool:
         objects = self._objects
         is_kept = objects.is_unchanged_since(key, earlier.position) and not objects.volatile(key)
+        is_kept = is_kept and self._queued.is_done(key, earlier)
         return objects.is_expiring(key) and is_kept and not objects.may_be_undone_since(key, earlier.position)
 
     def no_longer_named(self, replies: Replies, earlier: Replies) -> list[str]:
@@ -166,6 +170,6 @@ class Listings:
         """Return whether a check has compared anything with these replies."""
         if self.is_whole(earlier):
             return True
-        steady = self._steady(earlier.position)
+        steady = self._steady(earlier)
         compared = {key for key, is_steady in steady.items() if is_steady} | self._unexpired(earlier, survey)
         return bool(self._named_by(earlier, compared))

@@ -142,6 +142,7 @@ class Change(_Entry, frozen=True):
     Attributes:
         time_ns: The time at which it ended, `lasted_ns` after it was sent.
         texts: The start of each generated text.
+        is_queued: Whether it was answered with the status 202. Releases before 0.9.0 did not record this.
     """
 
     operation: str
@@ -151,6 +152,7 @@ class Change(_Entry, frozen=True):
     time_ns: int = 0
     texts: tuple[str, ...] = ()
     lasted_ns: int = 0
+    is_queued: bool = False
 
 
 class Sent(_Entry, frozen=True):

@@ -1,7 +1,7 @@
 """Pairs the replies to each question with the earlier ones that they must equal, and returns their mismatches.
 
 An earlier answer binds a later one only if nothing may have changed the object in between. So this asks `objects` for
-the changes that were sent, in doubt, deferred or marked as expiring.
+the changes that were sent, in doubt, deferred or marked as expiring, and `queued` for those that were not done.
 """
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ from seatrial.checkers.answers.habits import EXISTENCE, Habits
 from seatrial.checkers.answers.listings import Listings
 from seatrial.checkers.answers.log import Peak, Question, RunSettings
 from seatrial.checkers.answers.objects import Objects
+from seatrial.checkers.answers.queued import QueuedChanges
 from seatrial.checkers.answers.rules import Mismatch, Replies
 from seatrial.checkers.answers.server_ids import ServerIds
 from seatrial.checkers.problems import Signature
@@ -52,7 +53,8 @@ class Pairs:
         self._is_excused = is_excused
         self.habits = habits
         self.objects = objects
-        self.listings = Listings(habits, objects, ServerIds(habits, settings.declared))
+        self.queued = QueuedChanges(settings.declared, habits, objects)
+        self.listings = Listings(habits, objects, self.queued, ServerIds(habits, settings.declared))
         self.replies: dict[Question, Replies] = {}
         self.keyless: dict[Question, Replies] = {}
 
@@ -139,7 +141,8 @@ class Pairs:
         replies = self.since_last_change(question)
         if replies is None or self.objects.may_be_undone_since(question.key, replies.position):
             return None
-        is_exempt = "*" in self._declared[question.read].volatile
+        read = self._declared[question.read]
+        is_exempt = "*" in read.volatile or (read.has_key and not self.queued.is_done(question.key, replies))
         return None if is_exempt or self.is_too_soon(question, replies.time_ns, replies.position) else replies
 
     def is_too_soon(self, question: Question, time_ns: int, position: int) -> bool:

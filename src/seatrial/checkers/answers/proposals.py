@@ -1,6 +1,6 @@
 """Turns a run's observations into the lines that would declare them in the system's file.
 
-Invariant: a line never removes a field that returns what the client wrote from the comparison.
+Invariant: a line never removes a response's status, or a field that the client wrote, from the comparison.
 """
 
 from __future__ import annotations
@@ -15,6 +15,7 @@ from typing import Final, NamedTuple
 from seatrial.checkers.answers.comparison import Comparison
 from seatrial.checkers.answers.fields import ORDER, WHOLE, describe_differences, for_any_id
 from seatrial.checkers.answers.habits import Habit, Habits, Reason
+from seatrial.checkers.answers.http_fields import header_at, is_status
 from seatrial.checkers.answers.log import Declaration
 from seatrial.checkers.answers.recurrences import is_excusable
 from seatrial.checkers.answers.rules import Mismatch
@@ -96,7 +97,8 @@ def for_habits(comparison: Comparison) -> Iterator[Proposal]:
 def _for_field(habit: Habit, habits: Habits) -> Iterator[Proposal]:
     if habits.is_declared_ignored(habit.path):
         return
-    if habits.is_written(habit.path):  # It has merely arrived late, or else the run also has a finding.
+    is_sent = habits.is_written(habit.path) or habits.is_echoed(habit.path)
+    if is_sent or is_status(habit.path):  # It has merely arrived late, or else the run also has a finding.
         seconds = math.floor(habits.declared.settles_within) + 1
         yield Proposal(habits.declared.name, "settles_within", seconds, habit.evidence)
     else:
@@ -104,6 +106,8 @@ def _for_field(habit: Habit, habits: Habits) -> Iterator[Proposal]:
 
 
 def _for_path(operation: str, path: str, evidence: str) -> Proposal:
+    if header := header_at(path):
+        return Proposal(operation, "ignore", header, evidence)
     path = for_any_id(path)
     if path.endswith(ORDER):
         return Proposal(operation, "unordered", path.removesuffix(ORDER) or WHOLE, evidence)

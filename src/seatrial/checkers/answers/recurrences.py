@@ -16,7 +16,8 @@ from typing import Final
 
 from seatrial.checkers.answers.criteria import NOT_RECURRING
 from seatrial.checkers.answers.fields import ORDER, Answer, Difference, IsExcused, field_of, is_of_whole_list
-from seatrial.checkers.answers.habits import EXISTENCE, HTTP_STATUS, Habits, Reason
+from seatrial.checkers.answers.habits import EXISTENCE, Habits, Reason
+from seatrial.checkers.answers.http_fields import CONTENT_TYPE, header_at, is_status
 from seatrial.checkers.answers.log import Question
 from seatrial.checkers.answers.pairs import Pairs
 from seatrial.checkers.answers.rules import ANSWER_CHANGED, LIST_REARRANGED, Finding, Mismatch, Replies
@@ -45,14 +46,17 @@ class LaterDrift(Difference):
 def is_excusable(mismatch: Mismatch, habits: Habits | None) -> bool:
     """Return whether an exception could excuse a mismatch. None can if data seems to be lost or wrong."""
     paths, actual = mismatch.differences, mismatch.actual
-    if actual is None or mismatch.is_counter or not {EXISTENCE, ACCEPTANCE, HTTP_STATUS}.isdisjoint(paths):
+    if actual is None or mismatch.is_counter or not {EXISTENCE, ACCEPTANCE}.isdisjoint(paths):
         return False
     for path in paths:
+        if is_status(path) or header_at(path) == CONTENT_TYPE:
+            return False
         if mismatch.expected.count(path) != actual.count(path) and _has_elements(path, mismatch.expected, actual):
             return False
         if habits and not path.endswith(ORDER) and mismatch.signature.anomaly != LIST_REARRANGED:
             columns = [one for one in actual.fields if field_of(one) == field_of(path)]
-            if any(map(habits.may_be_written, columns if is_of_whole_list(path) else [path])):
+            affected = columns if is_of_whole_list(path) else [path]
+            if any(habits.may_be_written(one) or habits.is_echoed(one) for one in affected):
                 return False
     return True
 

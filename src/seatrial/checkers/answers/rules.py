@@ -14,8 +14,9 @@ from dataclasses import dataclass, field, replace
 from itertools import combinations
 from typing import Final, NamedTuple, TypeAlias
 
-from seatrial.checkers.answers.fields import ELEMENTS, WHOLE, Answer, field_of, is_rearrangement, is_within
+from seatrial.checkers.answers.fields import ELEMENTS, WHOLE, Answer, differences, field_of, is_rearrangement, is_within
 from seatrial.checkers.answers.habits import EXISTENCE, Habits, is_among, listed
+from seatrial.checkers.answers.http_fields import header_at
 from seatrial.checkers.answers.log import Change, Failure, Peak, Question, Reading, Reply
 from seatrial.checkers.answers.sequences import ChangeSequence, Severity
 from seatrial.checkers.problems import Signature
@@ -260,6 +261,28 @@ def over_time(replies: Replies, earlier: Replies, habits: Habits, volatile: Coll
         since=earlier.position,
     )
     yield from (_unless_rearranged(part, is_ignored) for part in _by_field(whole))
+
+
+def changed_headers(replies: Replies, earlier: Replies, habits: Habits, volatile: Collection[str]) -> list[Mismatch]:
+    """Return the headers that have changed on a node, for a run that only warns of those."""
+    declared = (*habits.declared.ignore, *habits.declared.volatile, *volatile)
+    found = []
+    for before, after in earlier.by_node_with(replies):
+        if before.equals(after) or not any(map(header_at, {**before.fields, **after.fields})):
+            continue
+        headers = differences(before, after, lambda path: is_among(path, declared))
+        headers = {path: text for path, text in headers.items() if header_at(path)}
+        paths = {path: text for path, text in headers.items() if not habits.excuses_header(path, text, before, after)}
+        whole = Mismatch(
+            signature=_signature(ANSWER_CHANGED, replies),
+            replies=replies,
+            expected=before,
+            actual=after,
+            differences=paths,
+            may_be_lag=False,
+        )
+        found += _by_field(whole)
+    return found
 
 
 def of_named_objects(

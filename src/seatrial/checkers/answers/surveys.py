@@ -96,6 +96,7 @@ class OpenSurvey:
             self._served_reads.setdefault(question.read, set()).update(reply.nodes)
         if question.key == UNUSED_KEY:
             learning.from_unused_key(replies, habits)
+        self._pairs.queued.add_replies(replies)
         self._count_refusals(replies, habits)
         if habits.criteria.waits.for_busy_nodes and 0 < self._refusals[question] < ATTEMPTS:
             return
@@ -136,11 +137,12 @@ class OpenSurvey:
         habits = self._pairs.habits[newer.question.read]
         changed: set[str] = set()
         may_lose_objects = not habits.declared.has_key and self._may_age(older)
+        has_cause = may_lose_objects or not self._pairs.queued.are_all_done(older)
         for before, after in older.by_node_with(newer):
             for path, text in habits.varying(before, after).items():
                 changed.add(path)
                 self._changes[newer.question, after.node, path] += 1
-                if self._changes[newer.question, after.node, path] > CHANGES_MAX and not may_lose_objects:
+                if self._changes[newer.question, after.node, path] > CHANGES_MAX and not has_cause:
                     habits.note_constant_change(path, text, may_be_damage=self.is_check)
         return changed - habits.fluctuating
 
@@ -227,6 +229,8 @@ class OpenSurvey:
         """Return whether these replies need another reading even if they have no mismatch."""
         question, habits = replies.question, self._pairs.habits[replies.question.read]
         if replies.time_ns in self._cleared_ns.get(question, {}).values():  # Its end may be luck.
+            return True
+        if self._pairs.queued.needs_another_reading(replies):
             return True
         has_stopped_serving = question.key == UNUSED_KEY and not replies.answers and habits.missing is not None
         may_be_loading = bool(replies.late) or (has_stopped_serving and habits.criteria.waits.for_service)

@@ -9,7 +9,8 @@ from itertools import accumulate
 from typing import Final, NamedTuple
 
 from seatrial.checkers.answers.fields import BLANK, Answer, is_within, without_ids
-from seatrial.checkers.answers.habits import HTTP_STATUS, Habits, not_compared
+from seatrial.checkers.answers.habits import Habits, not_compared
+from seatrial.checkers.answers.http_fields import HTTP_STATUS, header_at
 from seatrial.checkers.answers.log import Failure, Peak, Question
 from seatrial.checkers.answers.rules import Replies
 from seatrial.checkers.counts import Count, CountKind
@@ -110,7 +111,7 @@ class Tally:
         """Count a comparison over time, unless the earlier answer had nothing to lose in the fields that it covered."""
         answer = earlier.answers[0]
         self.seen.add(answer, habits)
-        fields = {path: values for path, values in answer.fields.items() if path != HTTP_STATUS}
+        fields = {path: values for path, values in answer.fields.items() if path != HTTP_STATUS and not header_at(path)}
         filled = (path for path, values in fields.items() if not BLANK.issuperset(values))
         is_bare = not fields or fields == {"body": ['""']}  # Such an answer only says that the object exists.
         if habits.exists(answer) and (is_bare or not all(map(habits.is_ignored_over_time, filled))):

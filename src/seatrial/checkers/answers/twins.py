@@ -79,10 +79,17 @@ class Twins:
         is_lost = any(EXISTENCE in self._disputed.get(Question(read, key), ()) for read in self.reads)
         if is_lost or objects.keyless_changes(key) or not timeline.is_complete:
             return None
+        if any(one.is_queued for one in objects.changes(key)) and not self._has_waited_for_queue(timeline):
+            return None
         original = original_of(timeline, baseline, state, self._declared, has_crashed=objects.has_met_crash(key))
         if original and objects.are_links_merely_slow:
             original.was_delayed = [one.step.timing for one in original.later_responses] == [Timing.DURING]
         return original
+
+    def _has_waited_for_queue(self, timeline: Timeline) -> bool:
+        """Return whether an object's changes were done before each fault and each reading, as its twin's will be."""
+        are_declared = all(read.declared.settles_within for read in self.reads.values())
+        return are_declared and all(one.step.timing is Timing.BEFORE for one in timeline.responses)
 
     def as_reference(self, key: str) -> Original | None:
         """Return an object of an earlier episode as it was when it was first read, before it met any fault."""

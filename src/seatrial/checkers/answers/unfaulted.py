@@ -55,7 +55,8 @@ class Unfaulted:
             return
         for before, after in earlier.by_node_with(replies):
             ageing = Ageing(before, after, habits.varying(before, after), self._age_s(replies, earlier))
-            self._learner.from_repetition(ageing, habits)
+            if not self._is_work_of_queue(ageing, earlier):
+                self._learner.from_repetition(ageing, habits)
         if is_expiring and question in self._learner.moved:  # A further repetition is compared with this one.
             self._pairs.keep(replies)
 
@@ -65,7 +66,8 @@ class Unfaulted:
         if earlier and not self._objects.has_fault_followed(earlier.position):
             for before, after in earlier.by_node_with(replies):
                 ageing = Ageing(before, after, habits.varying(before, after), self._age_s(replies, earlier))
-                self._learner.from_expiring(ageing, habits)
+                if not self._is_work_of_queue(ageing, earlier):
+                    self._learner.from_expiring(ageing, habits)
 
     def learn_from_ageing(
         self, replies: Replies, survey: Mapping[Question, Replies], suspects: Callable[[], list[Mismatch]]
@@ -88,6 +90,8 @@ class Unfaulted:
         if drifts and drifts[0].actual:  # Only a part of a list may have been compared.
             before, after = drifts[0].expected, drifts[0].actual
         ageing = Ageing(before, after, changed, self._age_s(replies, earlier))
+        if self._is_work_of_queue(ageing, earlier) or not (replies.answers or self._pairs.queued.are_all_done(earlier)):
+            return []
         if not habits.declared.has_key:
             self._learner.from_listing(ageing, habits, self._listings.no_longer_named(replies, earlier))
         elif EXISTENCE in changed or learning.is_refused_as_missing(replies, habits, survey):
@@ -103,6 +107,14 @@ class Unfaulted:
         of_read = [one for one in suspects() if one.question.read == question.read]
         learning.from_suspects(replies, of_read, habits, self._objects)
         return drifts if self._objects.is_settled(question.key) else []
+
+    def _is_work_of_queue(self, ageing: Ageing, earlier: Replies) -> bool:
+        """Return whether a queued change may have caused a difference, which then shows no habit."""
+        queued, habits = self._pairs.queued, self._habits[earlier.question.read]
+        if queued.are_all_done(earlier):
+            return False
+        is_total = not habits.declared.has_key
+        return is_total or queued.has_shown_since(earlier) or self._learner.looks_like_arrival(ageing, habits)
 
     def _age_s(self, replies: Replies, earlier: Replies) -> float:
         changed_ns = self._pairs.changed_ns(replies.question, replies.position)

@@ -23,6 +23,9 @@ MANY_MATCHES: Final = 8  # With so many, a third of the objects is enough, becau
 WORDS_MAX: Final = 64  # of a command
 _DECIMAL: Final = re.compile(r"[+-]?\d{1,30}(\.\d*)?([eE][+-]?\d{1,2})?")
 _FLOAT: Final = re.compile(r"-?\d+[.e][-+\de]+")  # the text of a field with a finite one
+# In place of a field's name, these mark the start of a generated text, and an argument that any field may return.
+TEXT: Final = "{text}"
+ARGUMENT: Final = "{argument}"
 Argument: TypeAlias = tuple[str, str, str]  # the names of a read, of a change, and of an argument of that change
 
 
@@ -41,13 +44,14 @@ class Written:
         self._fixed: defaultdict[str, set[float]] = defaultdict(set)  # by the name of their field
         for path, text in chain.from_iterable(self._constants.values()):
             if _FLOAT.fullmatch(text):
-                self._fixed[_last_name(path)].add(float(text))
+                self._fixed[last_name(path)].add(float(text))
         self._values: defaultdict[str, set[str]] = defaultdict(set)  # by key
         self._last_values: dict[str, set[str]] = {}
         self._named: defaultdict[str, set[tuple[str, str]]] = defaultdict(set)  # by key, with their fields' names
         self._last: dict[str, Change] = {}
         self._texts: set[str] = set()
         self._text_paths: set[tuple[str, str]] = set()
+        self._echoing: set[tuple[str, str]] = set()  # by read and path
         self._unwritten: defaultdict[tuple[str, str], set[str]] = defaultdict(set)  # by read and path
         self._latest: dict[Question, tuple[Change, _Observation]] = {}
         self._observed: Counter[Argument] = Counter()
@@ -62,7 +66,7 @@ class Written:
         self._values[change.key] |= self._last_values[change.key]
         arguments = change.value.values() if isinstance(change.value, dict) else ()
         sent = chain(self._constants.get(change.operation, ()), *map(constants_in, arguments))
-        self._named[change.key].update((_last_name(path), text) for path, text in sent)
+        self._named[change.key].update((last_name(path), text) for path, text in sent)
 
     def add_answer(self, question: Question, answer: Answer) -> None:
         """Count an answer about an object that has met no fault since its last change. It replaces earlier ones."""
@@ -78,8 +82,10 @@ class Written:
             columns[for_any_id(path)].update(texts)
         for path, values in columns.items():
             observation.matches.extend((one, path, text) for one, text in arguments.items() if text in values)
-            if self._texts and not self._texts.isdisjoint(map(_start_of, values)):
+            if self._texts and not self._texts.isdisjoint(map(start_of, values)):
                 self._text_paths.add((read, path))
+            if self._named[question.key] and self.has_named(question.key, path, values):
+                self._echoing.add((read, path))
             if len(unwritten := self._unwritten[read, path]) < DISTINCT_MIN:
                 unwritten.update(values - self._values[question.key])
         self._latest[question] = change, observation
@@ -98,6 +104,10 @@ class Written:
             return self.is_certain(read, path)
         return (read, path) in self._text_paths or any(self._returned(read, path))
 
+    def is_echoed(self, read: str, path: str) -> bool:
+        """Return whether a field has returned a value that a request's body had in a field of the same name."""
+        return (read, for_any_id(path)) in self._echoing
+
     def is_certain(self, read: str, path: str) -> bool:
         """Return whether a field returns what the client wrote, beyond chance."""
         path = for_any_id(path)
@@ -115,7 +125,7 @@ class Written:
         A constant often equals a sum or a mean, so the value alone does not show that the client wrote it.
         """
         ours, theirs = one.numbers(path), other.numbers(path)
-        return any(ours.count(number) != theirs.count(number) for number in self._fixed.get(_last_name(path), ()))
+        return any(ours.count(number) != theirs.count(number) for number in self._fixed.get(last_name(path), ()))
 
     def has_any(self, key: str, values: Iterable[str]) -> bool:
         """Return whether the client wrote one of these values to an object."""
@@ -126,7 +136,15 @@ class Written:
 
     def has_named(self, key: str, path: str, values: Iterable[str]) -> bool:
         """Return whether the body of one of an object's changes had one of these values, in a field of this name."""
-        return any((_last_name(path), value) in self._named.get(key, ()) for value in values)
+        return any((last_name(path), value) in self._named.get(key, ()) for value in values)
+
+
+def marks_of(change: Change, declared: Declaration) -> set[tuple[str, str]]:
+    """Return the values by which an answer could show a change, each with the name of the field that would have it."""
+    arguments = change.value.values() if isinstance(change.value, dict) else ()
+    named = {(last_name(path), text) for path, text in chain(declared.constants, *map(constants_in, arguments))}
+    texts = {(TEXT, f'"{text}') for text in change.texts}
+    return named | texts | {(ARGUMENT, text) for text in _arguments_of(change).values()}
 
 
 def constants_in(body: Json) -> tuple[tuple[str, str], ...]:
@@ -135,14 +153,14 @@ def constants_in(body: Json) -> tuple[tuple[str, str], ...]:
 
 
 def _has_any(written: Collection[str], values: Iterable[str]) -> bool:
-    return any(value in written or _start_of(value) in written for value in values)
+    return any(value in written or start_of(value) in written for value in values)
 
 
-def _last_name(path: str) -> str:
+def last_name(path: str) -> str:
     return path.rstrip(".*").rpartition(".")[2]
 
 
-def _start_of(value: str) -> str:
+def start_of(value: str) -> str:
     return value[: 1 + TEXT_PREFIX]  # with its quote
 
 

@@ -14,6 +14,7 @@ from itertools import count
 from typing import Any, Final
 
 from seatrial.assumptions import Edition
+from seatrial.checkers.answers.http_fields import header_fields
 from seatrial.harness.cluster.driver_calls import TIMEOUT_STATUSES
 from seatrial.harness.drivers.toml_client import KEY_PLACEHOLDERS, VALUE_PLACEHOLDERS, unknown_placeholders
 from seatrial.harness.drivers.toml_schema import ClientTable, OperationTable, SystemFile
@@ -169,12 +170,12 @@ class Responses:
         if status in TIMEOUT_STATUSES and not reads:  # A read that keeps failing is an unreadable object.
             raise TimeoutError(message)
         if status in ANSWERS and (reads or status not in REJECTIONS):
-            return _answer_of(response)
+            return _answer_of(response) | (header_fields(response.headers) if reads and status < 300 else {})
         _, is_definite = read_error(response)
         raise Failed(message) if is_definite or status in REJECTIONS else PlainError(message)
 
 
-def _answer_of(response: Any) -> Json:
+def _answer_of(response: Any) -> dict[str, Json]:
     """Return the fields of a JSON object, or else the whole body as one field, together with the status."""
     try:
         body = response.json()

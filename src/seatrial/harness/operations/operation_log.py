@@ -9,6 +9,7 @@ from typing import Final
 from seatrial.checkers.answers.comparison import Comparison
 from seatrial.checkers.answers.criteria import LEARNS_HABITS, Criteria
 from seatrial.checkers.answers.fields import Answer
+from seatrial.checkers.answers.http_fields import is_queued
 from seatrial.checkers.answers.log import (
     PREFIX,
     TEXT_PREFIX,
@@ -117,7 +118,8 @@ class OperationLog:
         if not declared.reads and completion.type is not OpType.FAIL:
             recorded = self._sourced[request.f].texts(request.value) if request.f in self._sourced else ()
             texts = (*_generated_texts(request.value, sent), *(text[:TEXT_PREFIX] for text in recorded))
-            self.add(Change(declared.name, key, request.value, is_ok, self.now_ns(), texts, lasted_ns))
+            is_pending = is_ok and is_queued(completion.value)
+            self.add(Change(declared.name, key, request.value, is_ok, self.now_ns(), texts, lasted_ns, is_pending))
         if is_ok and not (declared.reads or declared.adds_read):
             self.accepting.add(request.node)
         if is_ok and declared.has_key:

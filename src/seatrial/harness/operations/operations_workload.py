@@ -10,7 +10,14 @@ from typing import Any, Final
 import httpx
 
 from seatrial.assumptions import Edition
-from seatrial.checkers.answers.criteria import DECLARES_HABITS, LEARNS_HABITS, NAMED_SYSTEM, Criteria
+from seatrial.checkers.answers.criteria import (
+    COMPARES_HEADERS,
+    DECLARES_HABITS,
+    LEARNS_HABITS,
+    NAMED_SYSTEM,
+    Criteria,
+    HabitCost,
+)
 from seatrial.checkers.answers.log import PREFIX
 from seatrial.checkers.answers.sequences import ChangeSequence, only_one_of
 from seatrial.checkers.base import Checker
@@ -53,7 +60,9 @@ def criteria_of(driver: object, edition: Edition, kind: type | None) -> Criteria
         is_of_base_edition = kind is getattr(type(driver), "clients", {}).get(NAME)
         return LEARNS_HABITS if is_of_base_edition else NAMED_SYSTEM
     driver_class = type(driver).__mro__[1] if getattr(driver, "is_user_build", False) else type(driver)
-    return LEARNS_HABITS if driver_class.__module__.startswith(_NAMED_SYSTEMS) else DECLARES_HABITS
+    if driver_class.__module__.startswith(_NAMED_SYSTEMS):
+        return LEARNS_HABITS
+    return COMPARES_HEADERS if edition.includes(Edition.V0_9) else DECLARES_HABITS
 
 
 @dataclass(eq=False, kw_only=True)
@@ -93,8 +102,10 @@ class OperationsWorkload:
         self.requests.is_silent = self.log.settings.has_cohort = self.log.settings.is_alone = True
 
     def look_for_habits(self, watch_s: float) -> None:
-        """Watch the first objects of the cohort for this long, and compare them as edition 0.8 does."""
-        self.criteria, self.requests.watch_s = DECLARES_HABITS, watch_s
+        """Watch the first objects of the cohort for this long, and compare them at least as edition 0.8 does."""
+        if self.criteria.habit_cost is not HabitCost.UNKNOWN:
+            self.criteria = DECLARES_HABITS
+        self.requests.watch_s = watch_s
         self.log = OperationLog(self.requests.operations.values(), self.criteria)
         self.use_cohort(self.objects, self.sequences)
 

@@ -76,7 +76,12 @@ def test_an_object_is_read_with_the_reads_among_its_steps():
     (notes := Notes()).send(CREATE)
     assert notes.read() is None
     notes.send(READ, READ)
-    assert notes.read() == {"GET {key}.http_status": [200], "GET {key}.id": ['a/"b']}
+    assert notes.read() == {
+        "GET {key}.http_status": [200],
+        "GET {key}.id": ['a/"b'],
+        "GET {key}.header:content-type": ["application/json"],
+        "GET {key}.header:etag": ['"v1"'],
+    }
     assert notes.read("n3") is None
     notes.status = 404
     assert notes.read() is None

@@ -471,7 +471,10 @@ class Campaign:
             remedy = "correct or delete that line, or set omit = true for its kind under [operations]"
             return f"{steps[0].text}{others}: {remedy}"
         if reads := self._uncompared_reads():
-            remedy = 'raise --budget or --repeat, or set volatile = ["*"] in a read whose answer need not survive'
+            remedy = (
+                "raise --budget or --repeat, declare settles_within if changes are answered with 202, "
+                'or set volatile = ["*"] in a read whose answer need not survive'
+            )
             return f"no answer to {' or '.join(reads)} was compared across a fault: {remedy}"
         if not self.effective:
             outcome = "took effect" if self.totals.injected else "was tried"

@@ -1,0 +1,92 @@
+"""Headers must survive a fault from edition 0.9, and no advice names a status or a field that the client wrote."""
+
+import pytest
+from tests.harness.trial.live.generated_store import record_of
+from tests.harness.trial.live.http_store import Documents
+from tests.harness.trial.live.test_declared_stores import case_of, verdict_of
+
+from seatrial.assumptions import Edition
+from seatrial.checkers.answers import proposals
+from seatrial.checkers.answers.comparison import Comparison
+from seatrial.checkers.answers.criteria import COMPARES_HEADERS
+from seatrial.checkers.answers.fields import Answer
+from seatrial.checkers.answers.habits import Reason, is_among
+from seatrial.checkers.answers.http_fields import describe_same_content, header_at, is_status
+from seatrial.checkers.answers.log import (
+    Change,
+    Declaration,
+    Question,
+    Reading,
+    Reply,
+    RunSettings,
+    Survey,
+    Surveyed,
+    SurveyKind,
+)
+from seatrial.checkers.answers.rules import Replies, over_time
+from seatrial.harness.trial.judge.checking import Checks, judge
+
+HEADERS = {"resets-type": "content-type", "resets-etag": "etag"}
+
+
+def result_of(damage, edition=Edition.V0_9, **read):
+    return judge(record_of(Documents(case_of(damage, edition=edition), **read)), Checks())
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("damage", HEADERS)
+def test_a_header_must_survive_a_fault_unless_it_is_ignored(damage):
+    (problem,) = result_of(damage).problems.values()
+    assert problem.signature.error == f"describe: header:{HEADERS[damage]}"
+    assert ('ignore = ["etag"]' in problem.message, "ignore" in problem.message) == (damage == "resets-etag",) * 2
+    assert verdict_of(result_of(damage, ignore=[HEADERS[damage].title()])) == "VALID"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("edition", [Edition.V0_7, Edition.V0_8])
+@pytest.mark.parametrize("damage", HEADERS)
+def test_before_the_edition_a_changed_header_only_warns(damage, edition):
+    result = result_of(damage, edition)
+    (warning,) = result.warnings
+    assert (verdict_of(result), warning.signature.error) == ("VALID", f"describe: header:{HEADERS[damage]}")
+    assert Edition.V0_9.line in warning.message
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("edition", [Edition.V0_8, Edition.V0_9])
+def test_a_sound_store_passes_and_a_changed_body_is_one_finding(edition):
+    sound, damaged = result_of("", edition), result_of("loses-row", edition)
+    assert (verdict_of(sound), sound.warnings, damaged.warnings) == ("VALID", [], [])
+    assert [signature.error for signature in damaged.problems] == ["describe: rows"]
+
+
+def test_the_paths_of_a_recorded_read_have_a_status_and_headers_too():
+    assert all(map(is_status, ["http_status", "GET {key}/a.http_status.*", "GET {key}.http_status[order]"]))
+    assert not any(map(is_status, ["my_http_status", "header:etag"]))
+    assert [header_at(path) for path in ("GET {key}.header:etag.*", "etag", "http_status")] == ["etag", "", ""]
+    assert all(is_among("GET {key}.header:etag.*", [name]) for name in ("ETag", "header:etag"))
+    assert not is_among("GET {key}.header:etag.*", ["Content-Type"])
+
+
+def test_only_the_body_of_its_own_request_explains_an_etag():
+    one, other = (Answer({"GET a.body": [1], "GET b.body": [number]}, "n2") for number in (1, 2))
+    assert describe_same_content("GET a.header:etag.*", one, other)
+    assert not describe_same_content("GET b.header:etag.*", one, other)
+    assert describe_same_content("GET b.header:content-type.*", one, other)
+
+
+@pytest.mark.parametrize(("field", "words"), [("http_status", set()), ("title", set()), ("hits", {"ignore"})])
+def test_no_line_ignores_a_status_or_a_field_that_a_recorded_request_wrote(field, words):
+    def reading(**changed):
+        fields = {"http_status": 200, "title": "Dune", "hits": 1} | changed
+        value = {f"GET {{key}}.{name}": [one] for name, one in fields.items()}
+        return Reading(Question("object", "n2"), 1, (Reply((1,), value),))
+
+    declared = {"PUT": Declaration(name="PUT"), "object": Declaration(name="object", reads=True)}
+    log = [Change("PUT", "n2", {"json": '{"title": "Dune"}'}), Survey(SurveyKind.BASELINE, 0), reading(), Surveyed()]
+    comparison = Comparison(RunSettings(declared=declared, criteria=COMPARES_HEADERS), log)
+    habits = comparison.habits["object"]
+    (mismatch,) = over_time(Replies(reading(**{field: 404}), 0), Replies(reading(), 0), habits)
+    assert {one.word for one in proposals.for_mismatch(mismatch, comparison)} == words
+    habits.learn(Reason.DRIFTS, mismatch.differences, "without a fault")
+    assert {one.word for one in proposals.for_habits(comparison)} == (words or {"settles_within"})
