@@ -12,11 +12,13 @@ from seatrial.harness.workloads.user_client import Failed
 
 PASSWORD = 'hunter "12"&'
 USER = {"user": "ada", "password": PASSWORD}
-# The response that issues a token, and the header that carries it.
+# The response that issues a token, and the header or parameter that carries it.
 STYLES = {
     "bearer": (lambda token: (200, [], json.dumps({"data": {"jwt": token}}).encode()), "Authorization", "Bearer "),
     "text": (lambda token: (200, [], token.encode() + b"\n"), "Authorization", "Token "),
     "header": (lambda token: (204, [("X-Subject-Token", token)], b""), "X-Auth-Token", ""),
+    "query": (lambda token: (200, [], json.dumps({"token": token}).encode()), "?token", ""),
+    "csrf": (lambda token: (200, [("Set-Cookie", f"csrf={token}; Path=/")], b""), "X-CSRF-Token", ""),
     "cookie": (
         lambda token: (
             303,
@@ -47,16 +49,18 @@ class Store:
                 return 401, [], b"no such user"
             self.tokens.append(secrets.token_hex(8) + "x")
             return self.issue(self.tokens[-1])
-        if request.header(self.header.lower()) not in [self.prefix + token for token in self.tokens]:
+        path, _, query = request.path.partition("?token=")
+        if (query or request.header(self.header.lower())) not in [self.prefix + token for token in self.tokens]:
             return 401, [], b""
-        self.changed.append(request.path)
+        self.changed.append(path)
         return 200, [], b""
 
     def test(self, address):
         with httpx.Client(base_url=f"http://{address}", trust_env=False, timeout=60) as client:
             client.post("/users", json=USER)
             client.post("/login", data=USER)
-            client.put("/docs/a", headers={self.header: self.prefix + self.tokens[0]}).raise_for_status()
+            credential = {self.header.removeprefix("?"): self.prefix + self.tokens[0]}
+            client.put("/docs/a", **{"params" if "?" in self.header else "headers": credential}).raise_for_status()
 
 
 @pytest.fixture(params=STYLES)

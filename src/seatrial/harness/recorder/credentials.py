@@ -8,9 +8,11 @@ from collections.abc import Iterator
 from contextlib import suppress
 from functools import lru_cache
 from typing import Final
+from urllib.parse import parse_qsl
 
 from seatrial.harness.operations.recorded import http_values
 from seatrial.harness.operations.recorded.file import REDACTED
+from seatrial.harness.operations.recorded.http_logins import PARAMETER
 from seatrial.harness.operations.recorded.http_values import Value
 from seatrial.harness.recorder.logins import Pairs
 
@@ -110,6 +112,11 @@ def _is_secret(name: str) -> bool:
 def is_secret_header(name: str) -> bool:
     is_key = name.endswith("-key") and not _KEY_OF_DATA.search(name)
     return is_key or _is_secret(name) or bool(_SECRET_HEADER.search(name))
+
+
+def secret_parameters(path: str) -> Pairs:
+    parameters = parse_qsl(path.partition("?")[2])
+    return [(PARAMETER + name, text) for name, text in parameters if name.isprintable() and _is_secret(name)]
 
 
 def _carried_by(name: str, header: str) -> Iterator[str]:

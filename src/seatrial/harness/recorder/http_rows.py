@@ -15,7 +15,7 @@ import httpx
 
 from seatrial.harness.operations.recorded.file import MESSAGE_BYTES_MAX, REDACTED, Alteration, Headers, HttpExchange
 from seatrial.harness.operations.recorded.http_requests import ENCODERS
-from seatrial.harness.recorder.credentials import Credentials, is_secret_header
+from seatrial.harness.recorder.credentials import Credentials, is_secret_header, secret_parameters
 from seatrial.harness.recorder.logins import Logins, Pairs
 
 OF_CONNECTION: Final = frozenset({"host", "content-length", "connection", "keep-alive"})  # A replay has its own.
@@ -79,7 +79,7 @@ class HttpRows:
         assert isinstance(response.head, h11.Response)
         credentials, sent, returned = self.credentials, request.headers(), response.headers()
         secret = [pair for pair in sent if is_secret_header(pair[0])]
-        use = self.logins.use_by(secret)
+        use = self.logins.use_by([*secret, *secret_parameters(request.head.target.decode())])
         headers = credentials.in_request_headers([pair for pair in sent if not _is_of_client(pair)])
         headers = [pair for pair in headers if pair[0] not in OF_CONNECTION]
         path = credentials.in_path(request.head.target.decode())

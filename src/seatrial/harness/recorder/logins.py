@@ -10,7 +10,7 @@ from collections import OrderedDict
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
-from seatrial.harness.operations.recorded.http_logins import COOKIES
+from seatrial.harness.operations.recorded.http_logins import COOKIE, COOKIES
 from seatrial.harness.operations.recorded.http_values import WHOLE, json_or_none, returned_values
 
 Pairs = Sequence[tuple[str, str]]  # headers, with their names in lower case
@@ -41,10 +41,10 @@ class Logins:
         self._issued: OrderedDict[str, _Issued] = OrderedDict()
         self._sessions = 0
 
-    def use_by(self, secret_headers: Pairs) -> Use:
-        """Return the newest session whose credentials are among a request's headers."""
+    def use_by(self, secrets: Pairs) -> Use:
+        """Return the newest session whose credentials are among these headers and parameters of a request."""
         found: list[tuple[int, str, str]] = []
-        for name, scheme, value in _credentials_in(secret_headers):
+        for name, scheme, value in _credentials_in(secrets):
             session, place = self._issued.setdefault(value, _Issued(0, ""))
             self._issued.move_to_end(value)
             if session:
@@ -70,7 +70,10 @@ class Logins:
         """Note the cookies of a response. A server may replace those of a session at any time."""
         for name, text in headers:
             if name == "set-cookie":
-                self._issue(text.partition(";")[0].strip(), _Issued(session, COOKIES))
+                self._issue(cookie := text.partition(";")[0].strip(), _Issued(session, COOKIES))
+                cookie_name, _, value = cookie.partition("=")
+                if len(value) >= TOKEN_LENGTH_MIN:  # A token against CSRF comes back in a header of its own.
+                    self._issue(value, _Issued(session, COOKIE + cookie_name))
 
     def _issue(self, value: str, origin: _Issued) -> None:
         self._issued.setdefault(value, origin)

@@ -33,6 +33,7 @@ REDACTED: Final = "REDACTED"  # in place of a credential
 Protocol = Literal["http", "resp"]
 HeaderName = Annotated[str, Meta(pattern=r"\A[!#-'*+.0-9^-z|~-]+\Z")]  # in lower case
 HeaderValue = Annotated[str, Meta(pattern=r"\A[^\x00-\x08\n-\x1f\x7f]*\Z")]
+Carrier = Annotated[str, Meta(pattern=r"\A(?:\?.+|[!#-'*+.0-9^-z|~-]+)\Z")]  # a header, or "?" and a parameter
 Headers = dict[HeaderName, HeaderValue | list[HeaderValue]]  # A list has one value for each line with that name.
 
 
@@ -70,8 +71,9 @@ class HttpExchange(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True
         altered: What the recorder has changed in the request.
         opens_session: For a login, the number by which later requests refer to it.
         session: The number of the login that issued the request's credentials.
-        credentials: The headers that carried those. {cookies} stands for the cookies that the login has set, and any
-            other text in braces for a place in its response, such as {access_token} or {header:x-auth-token}.
+        credentials: The headers that carried those, and the parameters, as "?NAME". {cookies} stands for the cookies
+            that the login has set, and any other text in braces for a place in its response, such as {access_token},
+            {header:x-auth-token} or {cookie:csrftoken}.
     """
 
     method: Annotated[str, Meta(pattern=r"\A[!-~]+\Z")]
@@ -87,7 +89,7 @@ class HttpExchange(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True
     altered: tuple[Alteration, ...] = ()
     opens_session: int = 0
     session: int = 0
-    credentials: dict[HeaderName, HeaderValue] = {}
+    credentials: dict[Carrier, HeaderValue] = {}
 
 
 class RespExchange(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True, gc=False, forbid_unknown_fields=True):

@@ -15,12 +15,13 @@ from typing import Annotated, Any, Final
 import msgspec
 
 from seatrial.harness.operations.recorded import http_values
-from seatrial.harness.operations.recorded.file import REDACTED, HeaderName, HeaderValue, HttpExchange
+from seatrial.harness.operations.recorded.file import REDACTED, Carrier, HeaderValue, HttpExchange
 from seatrial.harness.operations.recorded.http_requests import (
     KIND,
     Request,
     Template,
     arguments_of,
+    path_with_secrets,
     redacted_names,
     request_of,
 )
@@ -30,11 +31,13 @@ from seatrial.harness.workloads.user_client import Failed
 from seatrial.history import Json
 
 COOKIES: Final = "cookies"  # in place of a path in the response
+COOKIE: Final = "cookie:"  # This precedes the name of a single one.
+PARAMETER: Final = "?"  # This precedes a name that is not that of a header.
 UNAUTHORIZED: Final = (401, 403)
 SIGNUPS_MAX: Final = 50  # A login's user is looked for among so many of the latest requests with a secret.
 _PLACE: Final = re.compile(r"\{(.+)\}")
 # Both clients join repeated headers by commas. The comma in a date is not followed by a name and "=".
-_COOKIE: Final = re.compile(r"(?:^|,)\s*([^\s;,=]+=[^;,]*)")
+_COOKIE: Final = re.compile(r"(?:^|,)\s*([^\s;,=]+)=([^;,]*)")
 Send = Callable[[Request], Awaitable[Any]]
 
 
@@ -48,11 +51,11 @@ class Login(_Preparation, frozen=True, kw_only=True):
     """The argument `login` of a step.
 
     Attributes:
-        grants: The headers that the step gets, as in the field `credentials` of a recording.
+        grants: The credentials that the step gets, as in the field `credentials` of a recording.
         signup: The request that creates the user. It is sent only if the login is rejected.
     """
 
-    grants: dict[HeaderName, HeaderValue]
+    grants: dict[Carrier, HeaderValue]
     signup: _Preparation | None = None
 
     def secrets(self) -> list[str]:
@@ -115,13 +118,13 @@ class Sessions:
         by_node = self._responses[opening]
         session = by_node.get(node) or next(iter(by_node.values()), None)
         if session is not None:
-            response = await send(request.with_headers(_granted(login, session)))
+            response = await send(_with_credentials(request, login, session))
             if response.status_code not in UNAUTHORIZED:
                 return response
         async with self._locks[opening, node]:
             if by_node.get(node, session) is session:  # Otherwise, another client has just logged in.
                 by_node[node] = await self._log_in(login, send)
-        return await send(request.with_headers(_granted(login, by_node[node])))
+        return await send(_with_credentials(request, login, by_node[node]))
 
     async def _log_in(self, login: Login, send: Send) -> Any:
         response = await send(self._request_of(login))
@@ -136,16 +139,21 @@ class Sessions:
         return request_of(preparation.operation, preparation, "", {}, self._secrets).with_headers(self._headers)
 
 
-def _granted(login: Login, response: Any) -> dict[str, str]:
-    """Return the headers with the credentials in the response to a login. Raises Failed if it lacks one."""
+def _with_credentials(request: Request, login: Login, response: Any) -> Request:
+    """Add the credentials in the response to a login. Raises Failed if it lacks one."""
+    cookies = dict(_COOKIE.findall(response.headers.get("set-cookie", "")))
 
     def value(place: re.Match[str]) -> str:
         if place[1] == COOKIES:
-            text: str | None = "; ".join(_COOKIE.findall(response.headers.get("set-cookie", "")))
+            text: str | None = "; ".join(map("=".join, cookies.items()))
+        elif place[1].startswith(COOKIE):
+            text = cookies.get(place[1].removeprefix(COOKIE))
         else:
             text = http_values.returned_at(place[1], response)
         if not (text and text.isprintable()):
             raise Failed(f"not sent, because the response to {login.operation} has no {place[0]}")
         return text
 
-    return {name: _PLACE.sub(value, template) for name, template in login.grants.items()}
+    granted = {name: _PLACE.sub(value, template) for name, template in login.grants.items()}
+    parameters = {name[1:]: granted.pop(name) for name in list(granted) if name.startswith(PARAMETER)}
+    return request._replace(path=path_with_secrets(request.path, parameters)).with_headers(granted)

@@ -103,14 +103,17 @@ def request_of(kind: str, template: Template, key: str, ids: Mapping[str, str], 
     escape = _escaped_for_json if http_values.is_json(text) else _escaped_for_url
     path, text = filled(template.path or path, _escaped_for_url), filled(text, escape)
     if secrets:
-        resource, mark, query = path.partition("?")
-        path = resource + mark + http_values.in_query(query, partial(_secret, secrets, _escaped_for_url))
-        text = http_values.in_body(text, partial(_secret, secrets, escape))
+        path, text = path_with_secrets(path, secrets), http_values.in_body(text, partial(_secret, secrets, escape))
     content = b64decode(template.base64) or text.encode()
     if template.encoding:
         headers.append(("content-encoding", template.encoding))
         content = ENCODERS[template.encoding](content)
     return Request(method, path, tuple(headers), content)
+
+
+def path_with_secrets(path: str, secrets: Mapping[str, str]) -> str:
+    resource, mark, query = path.partition("?")
+    return resource + mark + http_values.in_query(query, partial(_secret, secrets, _escaped_for_url))
 
 
 def redacted_names(path: str, body: str) -> list[str]:
