@@ -1,7 +1,7 @@
 import pytest
 
 from seatrial.stress.suites import go_tests
-from seatrial.stress.suites.discovery import Kind, is_for_a_test_tool, kind_of
+from seatrial.stress.suites.discovery import Kind, command_here, is_for_a_test_tool, kind_of
 from seatrial.stress.suites.model import Invocation
 
 
@@ -45,3 +45,9 @@ def test_a_pattern_is_split_as_go_splits_it(pattern, alternatives):
 def test_only_gos_own_exec_flag_is_removed():
     arguments = ("go", "test", "-exec", "x y", "--exec=z", "-race", "-args", "-exec", "kept")
     assert go_tests.without_exec(arguments) == ("go", "test", "-race", "-args", "-exec", "kept")
+
+
+def test_the_variables_of_env_join_the_environment():
+    command = command_here(["env", "SLOW=a=b", "go", "test"])
+    assert (command.arguments, command.environment["SLOW"]) == (("go", "test"), "a=b")
+    assert command_here(["env", "-u", "SLOW", "true"]).arguments[0] == "env"

@@ -60,8 +60,7 @@ def settings_with(seed: int | None, jobs: int | None, **others: Any) -> Settings
 
 def stress_command(arguments: Sequence[str], settings: Settings, outputs: Outputs) -> int:
     """Run the tests, print the result and return the exit status. Raises BadTrial."""
-    environment = discovery.inherited_environment()
-    command = Invocation(arguments=tuple(arguments), directory=str(Path.cwd()), environment=environment)
+    command = discovery.command_here(arguments)
     outputs = replace(outputs, runner=outputs.runner or discovery.is_for_a_test_tool(command))
     if outputs.runner and discovery.only_lists(command):
         return _become(command)

@@ -87,7 +87,7 @@ def _result_of(track: Track, findings: Sequence[int], why_unscheduled: str) -> C
         group=track.case.group,
         state=state,
         schedules=track.schedules,
-        tests=1 if track.first.ran is None or (track.case.is_one_test and track.first.ran) else track.first.ran,
+        tests=0 if track.first.ran == 0 else track.tests,
         skipped=min(1, track.first.skipped) if track.case.is_one_test else track.first.skipped,
         wall_s=round(track.wall_s, 3),
         virtual_s=round(track.virtual_s, 3),

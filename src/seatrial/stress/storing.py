@@ -97,7 +97,7 @@ class Store:
             case=case.name,
             is_one_test=case.is_one_test,
             test_directory=os.path.relpath(case.invocation.directory, self._recipe.directory),
-            tests=track.first.ran or 1,
+            tests=track.tests,
         )
         suspect.stored = directory
 

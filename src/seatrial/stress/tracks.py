@@ -95,12 +95,17 @@ class Track:
         return all(number in self._unlearned for number in range(self._learned, self._needed))
 
     @property
+    def tests(self) -> int:
+        """The number of tests that run in a schedule. A program that does not count them is one test."""
+        return 1 if self.case.is_one_test else self.first.ran or 1
+
+    @property
     def is_settled(self) -> bool:
         """Whether further schedules could show nothing new."""
         if self.limit or (self.first.ran == 0 and not self.suspects):
             return True
         always = sum(suspect.fails_always for suspect in self.suspects.values())
-        return always >= (self.first.ran or 1)
+        return always >= self.tests
 
     @property
     def may_hang(self) -> bool:

@@ -24,6 +24,7 @@ class Progress:
 
     def note(self, text: str) -> None:
         """Print a line that stays."""
+        self._shown_s = time.monotonic()
         self._write(printable_line(text) + "\n")
 
     def is_due(self) -> bool:

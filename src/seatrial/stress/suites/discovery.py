@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import os
+import re
 import shlex
 import shutil
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from enum import Enum, auto
+from itertools import takewhile
 from pathlib import Path
 from typing import Final
 
@@ -62,6 +64,17 @@ def inherited_environment() -> dict[str, str]:
     return environment
 
 
+def command_here(arguments: Sequence[str]) -> Invocation:
+    """Return the user's command in this directory. The variables of a leading `env NAME=VALUE` join the environment."""
+    environment = inherited_environment()
+    settings = list(takewhile(re.compile(r"\w+=").match, arguments[1:])) if Path(arguments[0]).name == "env" else []
+    rest = arguments[1 + len(settings) :]
+    if settings and rest and not rest[0].startswith("-"):
+        arguments = rest
+        environment |= dict(setting.split("=", 1) for setting in settings)
+    return Invocation(arguments=tuple(arguments), directory=str(Path.cwd()), environment=environment)
+
+
 def rebuilding(command: Invocation) -> Invocation:
     """Return the command that builds the same tests again. For a runner, that is the command of its parent."""
     if kind_of(command) not in (Kind.GO_PROGRAM, Kind.CARGO_PROGRAM):
@@ -99,6 +112,8 @@ def suite_of(
         if kind is Kind.GO_PROGRAM and cover:
             suite.coverage = go_tests.coverage_run(command, cover).decode(errors="replace").splitlines()
     for program in filter(wants, _with_distinct_groups(programs)):
+        if kind is not Kind.OTHER and only_lists(program.invocation):
+            raise CannotStress("the command only lists its tests; remove the flag that asks for the list")
         if cover and kind in (Kind.CARGO_TEST, Kind.CARGO_PROGRAM) and PROFILE_VARIABLE in command.environment:
             cover(program, ["*.profraw"])
         if together or kind is Kind.OTHER:
