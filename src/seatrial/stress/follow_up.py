@@ -78,7 +78,8 @@ def native_timeout_s(suspect: Suspect) -> float:
 def _compare(track: Track, suspect: Suspect) -> None:
     """Run new seeds with and without the remaining holds.
 
-    A hold also changes every later random choice, so it can be necessary under one seed and yet be no cause.
+    A hold also changes every later random choice, so it can be necessary under one seed and yet be no cause. The
+    holds count only if they at least double the failures.
     """
     schedule, unheld_failure = suspect.run.schedule, None
     for number in range(1, COMPARED_SEEDS + 1):
@@ -88,7 +89,7 @@ def _compare(track: Track, suspect: Suspect) -> None:
         suspect.with_holds = _counting(suspect.with_holds, suspect, held)
         suspect.without_holds = _counting(suspect.without_holds, suspect, unheld)
         unheld_failure = unheld if unheld.failure_like(suspect.failure) else unheld_failure
-    if unheld_failure and suspect.without_holds.failed >= suspect.with_holds.failed:
+    if unheld_failure and 2 * suspect.without_holds.failed > suspect.with_holds.failed:
         _adopt(suspect, unheld_failure)
 
 
