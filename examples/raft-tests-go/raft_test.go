@@ -90,32 +90,35 @@ func TestFiveNodesNeedThree(t *testing.T) {
 
 func TestUncommittedEntriesAreNotAcknowledged(t *testing.T) {
 	c := start(t, 3)
-	old := c.WaitForLeader()
-	split := c.Partition(old)
-	c.WaitForLeader(seatrial.Not(old))
-	write(t, c, 1, 3)
+	write(t, c, 0, 0)
+	for round := 1; round <= 3; round++ { // A wrong acknowledgement must come before the store's own timeout.
+		c.WaitForConsensus()
+		old := c.WaitForLeader()
+		split := c.Partition(old)
+		c.WaitForLeader(seatrial.Not(old))
+		write(t, c, round, round)
 
-	// The old leader may still append a write, at an index that its successor has used for another entry.
-	before := c.Statuses()[old]
-	outcome := make(chan error, 1)
-	go func() {
-		outcome <- c.TryPut(context.Background(), "late", "7", seatrial.Via(old), seatrial.Once(), seatrial.Within(3*time.Second))
-	}()
-	err := c.TryWaitUntil(context.Background(), "the old leader has the entry", func(s map[seatrial.Node]seatrial.Status) bool {
-		return s[old].LastIndex > before.LastIndex || !s[old].Leads()
-	}, seatrial.Within(time.Second))
-	if err != nil && !errors.Is(err, seatrial.ErrTimeout) { // Not every system reports its last index.
-		t.Fatal(err)
-	}
-	split.Heal()
+		// The old leader may still append a write, at an index that its successor has used for another entry.
+		key, before, outcome := fmt.Sprint("late", round), c.Statuses()[old], make(chan error, 1)
+		go func() {
+			outcome <- c.TryPut(context.Background(), key, "7", seatrial.Via(old), seatrial.Once(), seatrial.Within(3*time.Second))
+		}()
+		err := c.TryWaitUntil(context.Background(), "the old leader has the entry", func(s map[seatrial.Node]seatrial.Status) bool {
+			return s[old].LastIndex > before.LastIndex || !s[old].Leads()
+		}, seatrial.Within(500*time.Millisecond))
+		if err != nil && !errors.Is(err, seatrial.ErrTimeout) { // Not every system reports its last index.
+			t.Fatal(err)
+		}
+		split.Heal()
 
-	// The write may fail, or reach the new leader. If it is acknowledged, it must be there.
-	if err := <-outcome; err == nil {
-		if _, ok := c.Get("late"); !ok {
-			t.Error("the old leader acknowledged a write that was never committed")
+		// The write may fail, or reach the new leader. If it is acknowledged, it must be there.
+		if err := <-outcome; err == nil {
+			if _, ok := c.Get(key); !ok {
+				t.Fatal("the old leader acknowledged a write that was never committed")
+			}
 		}
 	}
-	expect(t, c, 1, 3)
+	expect(t, c, 0, 3)
 }
 
 func TestANodeCatchesUpWhenItRejoins(t *testing.T) {

@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import gc
 import importlib
+import importlib.util
 import json
 import os
 import secrets
@@ -33,6 +34,7 @@ import msgspec
 from seatrial import __version__
 from seatrial.exit_status import USAGE_ERROR, leave_threads_behind, print_error, run_command
 from seatrial.harness.environments.local.nodes import http_client
+from seatrial.harness.workloads.http_outcomes import open_client
 from seatrial.inputs.structs import parse_struct_json
 from seatrial.scenario.control.api import API_VERSION
 from seatrial.scenario.control.up import SUITE_VARIABLE, host_needs, require_pipe_as_stdin
@@ -88,7 +90,10 @@ def _preload() -> None:
     for module in PRELOADED:
         with suppress(ImportError):  # Another version of a library may have other modules, and a fork imports those.
             importlib.import_module(module)
+    if importlib.util.find_spec("sniffio") is None:  # httpcore would search the path for it at each request.
+        sys.modules["sniffio"] = None  # type: ignore[assignment]
     host_needs()
+    open_client()
     http_client(1.0)
     gc.freeze()
 
@@ -103,6 +108,7 @@ def _accept(listener: socket.socket, forks: set[int], run_arguments: Callable[[l
             return
         try:
             listener.close()
+            os.setsid()  # If the tests' whole process group is killed, the fork can still keep the logs.
             for descriptor in (0, 1, 2):
                 os.dup2(connection.fileno(), descriptor)
             connection.close()
@@ -131,7 +137,7 @@ def _run_cluster(client: int, run_arguments: Callable[[list[str]], int]) -> int:
     if request.environment is not None:
         os.environ.clear()
         os.environ.update(request.environment)
-    os.environ[SUITE_VARIABLE] = _suite_of(client)
+    os.environ.setdefault(SUITE_VARIABLE, _suite_of(client))
     return run_arguments(["up", "--json", "--exit-on-stdin-eof", *request.arguments])
 
 

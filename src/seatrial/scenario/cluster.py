@@ -42,6 +42,7 @@ from seatrial.harness.workloads.base import Endpoint, Workload
 from seatrial.harness.workloads.detect_protocol import Dialect
 from seatrial.harness.workloads.kafka.librdkafka_settings import bootstrap
 from seatrial.harness.workloads.kafka.security import Servers, for_librdkafka
+from seatrial.harness.workloads.kv_register import KvWorkload
 from seatrial.harness.workloads.user_workload import Workload as UserWorkload
 from seatrial.history import FaultEvent, MessageSeen
 from seatrial.lifetimes.cancellation import cancel_and_wait
@@ -178,6 +179,8 @@ class ScenarioCluster(RecordedCluster):
             edition=edition_of(self.driver),
         )
         workload = registry.create(name, settings, rate=rate, **arguments)
+        if isinstance(workload, KvWorkload):
+            workload.open_fast_http = self.open_fast_http
         if not arguments and isinstance(name, str) and name in registry.names():
             self._fixed_keys.append(name)
         return workload

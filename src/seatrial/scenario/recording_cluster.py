@@ -67,6 +67,8 @@ class RecordedCluster(Cluster):
         records: The recorded events, for checkers and reports.
     """
 
+    open_fast_http: Callable[..., Any] | None = None  # If it is set, the key-value workloads prefer it to httpx.
+
     def __init__(self, inner: Cluster, surroundings: EnvironmentOps, *, seed: int) -> None:
         # `Cluster.__init__` is not called, because all of its state belongs to the wrapped cluster.
         self._inner = inner

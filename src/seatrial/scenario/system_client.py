@@ -62,6 +62,7 @@ class SystemClient:
         settings = registry.Settings(use="test", clients=driver.clients, open_http=self._open_http, driver=driver)
         workload = registry.create("kv", settings, prefix="cluster.")
         assert isinstance(workload, KvWorkload)
+        workload.open_fast_http = self._cluster.open_fast_http
         running = [one for one in self._endpoints() if one.id in self._cluster.running()] or self._endpoints()
         if workload.kind is None and not all(endpoint.http for endpoint in running):
             raise NotSupported(f"{driver.name} has no key-value client; give it one, or an HTTP endpoint")
@@ -100,8 +101,10 @@ class SystemClient:
             completion = await client.perform(replace(request, node=node))
         finally:
             await client.close()
-        if completion.type is OpType.OK or completion.error == MISMATCH:
+        if completion.type is OpType.OK or (completion.error == MISMATCH and request.f == "cas"):
             return completion
+        if completion.error == MISMATCH:
+            raise Refused("it reported a failed comparison, although the request had no condition")
         error = completion.error or "it failed"
         if request.f in METHODS and (error == NO_VERSION or completion.http_status == NOT_ALLOWED):
             raise NotSupported(f"{self._cluster.system} does not support this {METHODS[request.f]} ({error})")

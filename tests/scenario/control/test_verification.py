@@ -5,6 +5,7 @@ import os
 import shutil
 import signal
 import subprocess
+import sys
 import time
 from contextlib import contextmanager
 from pathlib import Path
@@ -15,6 +16,26 @@ from tests import warm
 
 pytestmark = [pytest.mark.slow, pytest.mark.full]
 RAFT = Path(__file__).parents[3] / "examples/raft"
+REFUSING_STORE = """
+import sys
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+values = {}
+class Handler(BaseHTTPRequestHandler):
+    def respond(self, status, body=b""):
+        self.send_response(status)
+        self.send_header("Content-Length", str(len(body)))
+        self.end_headers()
+        self.wfile.write(body)
+    def do_GET(self):
+        self.respond(200, values[self.path]) if self.path in values else self.respond(404)
+    def do_PUT(self):
+        value = self.rfile.read(int(self.headers["Content-Length"]))
+        if "refused" in self.path:
+            return self.respond(412)
+        values[self.path] = value
+        self.respond(200)
+ThreadingHTTPServer((sys.argv[1], 7000), Handler).serve_forever()
+"""
 
 
 @pytest.fixture(scope="module")
@@ -144,6 +165,16 @@ def test_text_is_stored_unchanged(tmp_path):
         assert httpx.get(f"{url}/api/v1/kv/k", trust_env=False).text == "plain"
         post(control, "/kv/delete", key="k")
         assert post(control, "/kv/get", key="k") == {"value": None}
+        assert post(control, "/verify")["validity"] == "VALID"
+
+
+def test_a_write_that_is_answered_like_a_failed_comparison_is_not_a_success(tmp_path):
+    (tmp_path / "node.py").write_text(REFUSING_STORE)
+    command = json.dumps([sys.executable, "./node.py", "{peer_host}"])
+    text = f'name = "s"\ncommand = {command}\nports.peer = 7000\nendpoints.http = "http://{{peer_address}}"'
+    (tmp_path / "s.toml").write_text(text)
+    with up("s.toml", tmp_path, "--nodes", "1") as control:
+        assert control.post("/kv/put", json={"key": "refused", "value": "1"}).json()["code"] == "refused"
         assert post(control, "/verify")["validity"] == "VALID"
 
 

@@ -51,24 +51,30 @@ fn a_lagging_follower_catches_up() -> Result<()> {
 #[test]
 fn an_overwritten_entry_is_not_acknowledged() -> Result<()> {
     let cluster = start(3)?;
-    let old = cluster.wait_for_leader()?;
-    let split = cluster.partition(old)?;
-    cluster.wait_for_leader_other_than(old)?;
-    write(&cluster, 1..=3)?;
+    write(&cluster, 0..=0)?;
+    // A wrong acknowledgement must come before the store's own timeout, so there are several tries.
+    for round in 1..=3 {
+        cluster.wait_for_consensus()?;
+        let old = cluster.wait_for_leader()?;
+        let split = cluster.partition(old)?;
+        cluster.wait_for_leader_other_than(old)?;
+        write(&cluster, round..=round)?;
 
-    // The old leader may still append a write, at an index that its successor has used for another entry.
-    let before = cluster.statuses()?[&old].last_index;
-    let client = cluster.via(old).once().within(Duration::from_secs(3));
-    let late = thread::spawn(move || client.put("late", "7"));
-    let appended = cluster.within(Duration::from_secs(1)).wait_until("the old leader has the entry", |statuses| {
-        statuses[&old].last_index > before || !statuses[&old].leads()
-    });
-    if !matches!(appended, Err(Error::Timeout(_))) {
-        appended?; // Not every system reports its last index, so the wait may time out.
+        // The old leader may still append a write, at an index that its successor has used for another entry.
+        let before = cluster.statuses()?[&old].last_index;
+        let client = cluster.via(old).once().within(Duration::from_secs(3));
+        let late = thread::spawn(move || client.put(&format!("late{round}"), "7"));
+        let appended =
+            cluster.within(Duration::from_millis(500)).wait_until("the old leader has the entry", |statuses| {
+                statuses[&old].last_index > before || !statuses[&old].leads()
+            });
+        if !matches!(appended, Err(Error::Timeout(_))) {
+            appended?; // Not every system reports its last index, so the wait may time out.
+        }
+        split.heal()?;
+
+        // The write may fail, or reach the new leader. If it is acknowledged, the check requires it to be there.
+        println!("the late write returned {:?}", late.join().unwrap());
     }
-    split.heal()?;
-
-    // The write may fail, or reach the new leader. If it is acknowledged, the check requires it to be there.
-    println!("the late write returned {:?}", late.join().unwrap());
     cluster.verify()
 }

@@ -32,11 +32,14 @@ from seatrial.harness.cluster.machine_faults import NEEDS
 from seatrial.harness.cluster.node import KafkaLogin
 from seatrial.harness.cluster.spec import ENVIRONMENTS
 from seatrial.harness.drivers import registry as drivers
+from seatrial.harness.drivers.etcd import EtcdDriver
 from seatrial.harness.drivers.install_command import install_once
 from seatrial.harness.drivers.packages import installer
 from seatrial.harness.drivers.toml_driver import TomlDriver
+from seatrial.harness.environments.exact.lean_transport import LeanClient, LeanTransport
 from seatrial.harness.environments.local.cluster import ProcessCluster
 from seatrial.harness.environments.local.machine_faults import machine_lacks, needed_at_start
+from seatrial.harness.environments.local.nodes import http_client
 from seatrial.harness.faults.registry import by_name
 from seatrial.harness.output.view.http import listen, served, url_of
 from seatrial.harness.recorder.session import ADDRESS_VARIABLE, RecordingSession
@@ -48,6 +51,7 @@ from seatrial.harness.trial.settings.resolver import resolve
 from seatrial.harness.workloads.base import SetupFailed
 from seatrial.harness.workloads.kafka.aiokafka_final_reads import create_topic
 from seatrial.harness.workloads.kafka.security import for_librdkafka
+from seatrial.harness.workloads.lean_http import LeanHttp
 from seatrial.history import Json
 from seatrial.inputs import plugins
 from seatrial.lifetimes import cancellation
@@ -62,8 +66,9 @@ LEADER_TIMEOUT_S = 60.0
 TOPIC_TIMEOUT_S = 30.0
 WATCH_INTERVAL_S = 0.1
 STOP_TIMEOUT_S = 6.0
+OWNED_STOP_TIMEOUT_S = 40.0  # No person is waiting then, so there is time to keep the logs on a busy host.
 STATUS_INTERVAL_S = 0.2
-POLL_S = 0.05  # between the status queries of a wait; many clusters may share the host's processors
+POLL_S = 0.05  # between the status queries of a test's wait
 SUITE_VARIABLE = "SEATRIAL_SUITE"  # The clusters with the same value run a system's `install` only once.
 
 
@@ -171,8 +176,8 @@ async def _up(options: UpOptions) -> int:
         if not life.done():
             if not ending.by_stdin:
                 print("stopping", file=sys.stderr if options.json else sys.stdout, flush=True)
-            is_abandoned = ending.by_stdin and not ending.has_started
-            done, _ = await asyncio.wait({life}, timeout=0 if is_abandoned else STOP_TIMEOUT_S)
+            timeout_s = (OWNED_STOP_TIMEOUT_S if ending.has_started else 0) if ending.by_stdin else STOP_TIMEOUT_S
+            done, _ = await asyncio.wait({life}, timeout=timeout_s)
             if not done:  # interrupted before there was a leader
                 life.cancel()
         return await life
@@ -252,7 +257,8 @@ async def _install(options: UpOptions) -> None:
 async def _prepare(options: UpOptions, cluster: ScenarioCluster) -> None:
     for note in cluster.start_notes:
         print(printable(f"note: {note}"), file=sys.stderr, flush=True)
-    cluster.poll_s = max(cluster._inner.poll_s, POLL_S)
+    if options.test:
+        await _economize(cluster)
     if cluster.driver.tells_leader:
         await cluster.wait_for_leader(LEADER_TIMEOUT_S)
     for topic, partitions in options.topics.items():
@@ -260,6 +266,15 @@ async def _prepare(options: UpOptions, cluster: ScenarioCluster) -> None:
         await create_topic(
             cluster.endpoints(), topic, partitions=partitions, replication=replication, timeout=TOPIC_TIMEOUT_S
         )
+
+
+async def _economize(cluster: ScenarioCluster) -> None:
+    """Make requests and status queries cheap, because the clusters of parallel tests share the host's processors."""
+    inner = cast(ProcessCluster, cluster._inner)
+    cluster.poll_s = max(inner.poll_s, POLL_S)
+    cluster.open_fast_http = partial(LeanHttp, reuse=False)
+    if isinstance(inner.driver, TomlDriver | EtcdDriver):  # A driver in Python may rely on any feature of httpx.
+        await inner.replace_http(lambda limit: http_client(limit, inner.http_headers, LeanTransport(limit), LeanClient))
 
 
 async def _serve(
@@ -293,7 +308,8 @@ async def _serve(
     if control.planned:
         await control.planned.stop(for_good=True)
         print(printable("\n".join(control.planned.describe())), file=sys.stderr, flush=True)
-    await control.faults.end_all()
+    with suppress(ClusterError) if options.test else nullcontext():  # The verdict of a test reports such a failure.
+        await control.faults.end_all()
     _print_exits(cluster)
     for text in cluster.node_checks.take_unmatched_filters():
         print(printable(f"warning: {text}"), file=sys.stderr, flush=True)

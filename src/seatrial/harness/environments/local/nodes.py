@@ -158,6 +158,11 @@ class Nodes(NodeGroup):
     def _http_for_driver(self, timeout: float) -> httpx.AsyncClient:
         return http_client(timeout, self.http_headers)
 
+    async def replace_http(self, open_http: Callable[[float], httpx.AsyncClient]) -> None:
+        """Send the driver's further requests, such as status queries, with another client. It takes a timeout."""
+        former, self._http = self._http, open_http(ANSWER_S)
+        await former.aclose()
+
     async def close(self) -> None:
         """Kill every process."""
         try:
