@@ -13,6 +13,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
+from functools import cache
 from itertools import pairwise
 from pathlib import Path
 from typing import Any, Final, Self
@@ -158,6 +159,11 @@ def settings_of(command: Command, schedule: Schedule, program: str) -> Settings:
     )
 
 
+@cache
+def _top_level_mounts() -> Mapping[str, Path]:
+    return host_mounts([])
+
+
 @contextmanager
 def on_this_host(command: Command, settings: Settings) -> Iterator[Settings]:
     """Yield the settings with this host's files, and with a disassembler for its programs."""
@@ -167,7 +173,7 @@ def on_this_host(command: Command, settings: Settings) -> Iterator[Settings]:
     mentioned = "\0".join([str(settings.program), *command.arguments, *command.environment.values()])
     with layers.writable(wanted, mentioned) as layout, disassembling() as channel:
         # The tables have a mount of their own, because an overlay would not show those that are written later.
-        mounts = host_mounts([]) | layout.read_only | layout.layers | {str(tables): tables}
+        mounts = {**_top_level_mounts(), **layout.read_only, **layout.layers, str(tables): tables}
         mounts = {path: mounts[path] for path in sorted(mounts)}
         yield replace(settings, mounts=mounts, layers=frozenset(layout.layers), tables=tables, disassembler=channel)
 

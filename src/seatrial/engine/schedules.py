@@ -25,8 +25,10 @@ from seatrial.engine.coverage import ProgramCoverage
 from seatrial.engine.execution import Execution
 from seatrial.frames import Frame
 
-SURVEY_PERIOD: Final = 8  # One schedule in this many has no holds, and looks for new places.
+PLAIN_PERIOD: Final = 8  # One schedule in this many has no holds.
+SURVEYED_PLACES: Final = 100  # A test with this many places is surveyed in every run, and a larger one less often.
 HOLDS_MAX: Final = 64
+VISITS_PER_HOLD: Final = 3
 # A hold that only changes the order ends after the other threads have worked for this long.
 ORDER_NS: Final = (20_000, 4_000_000)
 SLOW_NS: Final = (1_000_000, 500_000_000)
@@ -142,12 +144,14 @@ class Planner:
     def next(self) -> Schedule:
         """Return a new schedule. Until a place is known, it has no holds."""
         self._count += 1
-        if not self._candidates or self._count % SURVEY_PERIOD == 1:
-            # A survey is costly, and later ones find little. They become rarer.
-            return Schedule(self._seed(), surveys=not self._candidates or _is_square(self._count // SURVEY_PERIOD))
+        # A survey costs a stop at each block, and later ones find little. Some places are reached only after a hold.
+        is_cheap = self._random.random() * len(self._candidates) < SURVEYED_PLACES
+        surveys = is_cheap or (self._count > PLAIN_PERIOD and self._count.bit_count() == 1)
+        if not self._candidates or self._count % PLAIN_PERIOD == 1:
+            return Schedule(self._seed(), surveys=surveys)
         visits = sum(candidate.visits for candidate in self._candidates.values())
-        most = min(SLOW_HOLDS_MAX if self._is_slow else HOLDS_MAX, math.isqrt(visits) + 1)
-        return Schedule(self._seed(), self._draw(self._chances(), self._log_uniform(1, most)))
+        most = min(SLOW_HOLDS_MAX if self._is_slow else HOLDS_MAX, visits // VISITS_PER_HOLD + 1)
+        return Schedule(self._seed(), self._draw(self._chances(), self._log_uniform(1, most)), surveys)
 
     def near(self, frame: Frame | None, hold: Hold) -> Schedule | None:
         """Return a schedule with a hold like one of an earlier build, which took place at `frame`.
@@ -218,10 +222,6 @@ class Planner:
 
     def _seed(self) -> int:
         return self._random.getrandbits(32)
-
-
-def _is_square(number: int) -> bool:
-    return math.isqrt(number) ** 2 == number
 
 
 def _distinct(holds: Iterable[Hold]) -> tuple[Hold, ...]:
