@@ -31,8 +31,8 @@ OUTPUT_FILES = [
     ("check --report", "<html", [f"run {SIM} --out made", "check made"]),
     ("run --junit", "<testsuite", [f"run {SIM}"]),
     ("run --junit", "<testsuite", [f"run {SIM} --repeat 2 --jobs 1"]),
-    ("search --junit", "<testsuite", [f"search --env sim --workload kv {SEARCH}"]),
-    ("merge --junit", "<testsuite", [f"search --env sim --workload kv {SEARCH} --out made", "merge made"]),
+    ("search --junit", "<testsuite", [f"search {EXACT} {SEARCH}"]),
+    ("merge --junit", "<testsuite", [f"search {EXACT} {SEARCH} --out made", "merge made"]),
     (
         "explore --junit",
         "<testsuite",
@@ -83,7 +83,7 @@ def test_an_option_writes_through_a_link_and_a_pipe(option, text, commands, tmp_
     write = {"client": 1, "op": "put", "key": "x", "value": 1, "start": 1, "end": 2}
     read = write | {"op": "get", "start": 3, "end": 4}
     (tmp_path / "history.jsonl").write_text(f"{json.dumps(write)}\n{json.dumps(read)}\n")
-    if "--lcov" in option:
+    if EXACT in commands[0]:
         from tests.harness.environments.exact.test_native_store import SYSTEM
 
         request.getfixturevalue("engine")

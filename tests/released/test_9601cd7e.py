@@ -73,7 +73,7 @@ def test_the_stored_search_merges_as_before(with_raftkv):
     expect(with_raftkv, 1, "merge found --out again")
     before, now = result_of(with_raftkv / "found"), result_of(with_raftkv / "again")
     assert facts(now) == facts(before)
-    assert keys_of(before) <= keys_of(now)
+    assert keys_of(before) - {"source_coverage"} <= keys_of(now)  # Only a search has that key.
 
 
 @NEEDS_ENGINE
