@@ -103,7 +103,7 @@ def test_an_option_writes_through_a_link_and_a_pipe(option, text, commands, tmp_
 def test_a_page_that_is_updated_is_not_read_from_a_pipe(option, tmp_path):
     with link_to_a_pipe(tmp_path) as (link, received):
         PAGES[option](link)
-    assert "|---|" in received[0]
+    assert received[0].startswith("# ") and "\n| " in received[0]
 
 
 def test_a_pipe_stays_a_pipe(tmp_path):
