@@ -184,6 +184,7 @@ def _anomaly(finding: Finding, origin_ns: int) -> Anomaly:
 
 
 def _changes_of(finding: Finding) -> str:
+    """Return the clause that lists an object's changes, or "" for the key that no change names."""
     if finding.mismatch.question.key == UNUSED_KEY:
         return ""
     accepted = ", ".join(without_repeats(one.operation for one in finding.changes if one.is_acknowledged))
@@ -193,6 +194,7 @@ def _changes_of(finding: Finding) -> str:
 
 
 def _circumstances(finding: Finding) -> str:
+    """Return the clause that says which answers were compared, and why they should have been equal."""
     mismatch = finding.mismatch
     name, expected, actual = mismatch.signature.anomaly, mismatch.expected, mismatch.actual
     if mismatch.twins and actual:

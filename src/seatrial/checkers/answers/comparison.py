@@ -72,6 +72,7 @@ class Comparison:
             self.add(log.converted(entry))
 
     def add(self, entry: log.Entry) -> None:
+        """Pass the next entry of the log to the parts that need it."""
         self.position += 1
         declared = self.settings.declared
         match entry:
@@ -132,6 +133,7 @@ class Comparison:
                     self.decisions.add(self._finding(mismatch))
 
     def _end_expiry_experiment(self) -> None:
+        """Add the losses that no twin excuses, as findings or as warnings, and count the objects that were compared."""
         findings, compared = self.expiries.conclude()
         if not self._compares.expiring_objects:
             for finding in findings:
@@ -158,6 +160,7 @@ class Comparison:
     # -- the end of a survey
 
     def _end_survey(self) -> None:
+        """Learn from the last replies to each question, and then use them as the survey's purpose requires."""
         survey = self.survey
         self.has_checked_after_fault |= survey.is_check and self.objects.has_fault_followed(0)
         for read, habits in self.habits.items():
@@ -211,6 +214,7 @@ class Comparison:
         learning.from_untouched(replies, habits)
 
     def _learn_from_calibration(self, replies: Replies, habits: Habits) -> None:
+        """Learn from the first changed objects, and keep their replies for the first check."""
         learning.from_calibration(replies, habits)
         if mismatches := self.survey.mismatches(replies):  # A check has more patience, and so decides.
             self.decisions.unconfirmed[replies.question] = mismatches
@@ -223,6 +227,7 @@ class Comparison:
             self.pairs.keep(replies)
 
     def _learn_from_unfaulted(self, replies: Replies, habits: Habits) -> None:
+        """Learn what time alone does to a watched object, and withdraw the findings which that explains."""
         key = replies.question.key
         if self._compares.expiry_at_same_age and self.objects.is_expiring(key) and habits.declared.has_key:
             self.unfaulted.learn_from_expiring(replies, habits)

@@ -234,6 +234,7 @@ class Expiries:
         return objects.has_fault_followed(last.position) and not has_other_causes
 
     def _mismatches(self, replies: Replies, before: Replies) -> list[Mismatch]:
+        """Return the differences from earlier replies, or the errors if no node has answered."""
         question = replies.question
         habits = self._habits[question.read]
         if not replies.answers:

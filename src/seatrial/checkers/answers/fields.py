@@ -113,6 +113,7 @@ class Answer:
         return f"{path}.{step}" if path else step
 
     def _add_fields(self, value: Json, path: str, fields: dict[str, list[str]]) -> None:
+        """Add the text of each plain value, empty list and empty table within a value to `fields`, by its path."""
         if isinstance(value, dict) and value:
             for name, inner in value.items():
                 self._add_fields(inner, self._below(path, name), fields)
@@ -253,6 +254,7 @@ def _lists_in(value: Json) -> Json:
 
 
 def _differences(one: Fields, other: Fields, is_ignored: Callable[[str], bool]) -> dict[str, str]:
+    """Return the paths whose values differ in more than their order, each with both values as text."""
     found = {}
     for path in {**one, **other}:
         ours, theirs = one.get(path, []), other.get(path, [])

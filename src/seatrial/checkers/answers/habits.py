@@ -252,6 +252,7 @@ class Habits:
         return found
 
     def _note_order(self, one: Answer, other: Answer, is_ignored: Callable[[str], bool]) -> None:
+        """List the orders that differ, for a run that excuses them all."""
         known = self.learned[Reason.ORDER]
 
         def is_passed_over(path: str) -> bool:
@@ -262,6 +263,7 @@ class Habits:
         self.learn(Reason.ORDER, differences(one, other, is_passed_over), "between two answers")
 
     def _differ_in_existence(self, one: Answer, other: Answer) -> bool:
+        """Return whether only one of two answers has the object."""
         has_same_status = one.fields.get(HTTP_STATUS) == other.fields.get(HTTP_STATUS)
         has_same_form = _have_same_fields(one, other) and (one.value is None) == (other.value is None)
         if has_same_status and has_same_form:  # A count of 0 is a value, even if a missing object has it too.

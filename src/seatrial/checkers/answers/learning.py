@@ -66,6 +66,7 @@ def from_untouched(replies: Replies, habits: Habits) -> None:
 
 
 def from_calibration(replies: Replies, habits: Habits) -> None:
+    """Learn which nodes serve a read, and the fields in which they differ after a change but before any fault."""
     if replies.answers and replies.errors:
         habits.is_served_by_all = False
     for mismatch in list(rules.between_nodes(replies, habits)):

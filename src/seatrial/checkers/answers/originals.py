@@ -143,6 +143,7 @@ def original_of(
 
 
 def _is_uncertain(response: Responded, change: Declaration, *, is_later: bool) -> bool:
+    """Return whether a twin may not repeat a change's effect. It `is_later` if it came after the baseline."""
     if response.is_concurrent or response.outcome is ChangeOutcome.UNKNOWN:
         return True
     if response.step.timing is not Timing.BEFORE:  # The fault may have caused the rejection of all or a part of it.

@@ -95,6 +95,7 @@ def for_habits(comparison: Comparison) -> Iterator[Proposal]:
 
 
 def _for_field(habit: Habit, habits: Habits) -> Iterator[Proposal]:
+    """Yield the exception for one habit, unless it is declared already."""
     if habits.is_declared_ignored(habit.path):
         return
     is_sent = habits.is_written(habit.path) or habits.is_echoed(habit.path)
@@ -106,6 +107,7 @@ def _for_field(habit: Habit, habits: Habits) -> Iterator[Proposal]:
 
 
 def _for_path(operation: str, path: str, evidence: str) -> Proposal:
+    """Return the exception that leaves out a field, a header or an order."""
     if header := header_at(path):
         return Proposal(operation, "ignore", header, evidence)
     path = for_any_id(path)

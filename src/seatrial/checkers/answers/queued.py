@@ -55,6 +55,7 @@ class QueuedChanges:
         self._faults.append(position)
 
     def add_change(self, change: Change, position: int) -> None:
+        """Note a change, and the values by which a read could tell the last queued one from all others."""
         declared, key = self._declared[change.operation], change.key
         if change.is_queued:
             self._last[key if declared.has_key else None] = _Queued(position, change.time_ns)
@@ -84,6 +85,7 @@ class QueuedChanges:
             self._previous[question] = len(self._objects.changes(key)), first
 
     def _shows_change(self, question: Question, answer: Answer) -> bool:
+        """Return whether an answer could not have been given before the object's last queued change took effect."""
         habits = self._habits[question.read]
         count, previous = self._previous.get(question, (0, None))
         changes = self._objects.changes(question.key)[count:]

@@ -47,6 +47,7 @@ class ServerIds:
             self._keys |= dict.fromkeys(self._ids[key], key)
 
     def add_survey(self, survey: Mapping[Question, Replies]) -> None:
+        """Compare each list of a survey with the objects that the same survey has found by their own reads."""
         if not self._id_names:
             return
         existing: set[str] = set()

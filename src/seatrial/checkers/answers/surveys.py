@@ -89,6 +89,7 @@ class OpenSurvey:
     # -- one reading
 
     def add(self, reading: Reading) -> None:
+        """Take one round of replies to a question, and update its disputes."""
         replies, question = Replies(reading, self._position), reading.question
         habits = self._pairs.habits[question.read]
         for reply in (one for one in reading.replies if one.failure is None):
@@ -115,6 +116,7 @@ class OpenSurvey:
         self._time_disputes(replies, disputes, moving)
 
     def _count_refusals(self, replies: Replies, habits: Habits) -> None:
+        """Count the refusals in a row, and learn the errors that a further attempt has overcome."""
         question = replies.question
         self._refusals[question] = self._refusals[question] + 1 if self._may_be_busy(replies, habits) else 0
         if failed := self._with_errors.pop(question, None):
@@ -248,6 +250,7 @@ class OpenSurvey:
                 self._pairs.habits[replies.question.read].is_served_by_all = False
 
     def _excuses_error(self, node: int | None, mismatch: Mismatch) -> bool:
+        """Pass one node's error to the excuses, with what else that node has done in this survey."""
         reply, read = mismatch.errors[node], mismatch.question.read
         is_connected = reply.failure is not Failure.DISCONNECTED
         error = ErrorOfNode(

@@ -118,6 +118,7 @@ class Tally:
             self._spans.append(Span(replies.question, earlier.time_ns, replies.time_ns))
 
     def _add_failures(self, replies: Replies, habits: Habits) -> None:
+        """Remember the last error of each node, unless it may only mean that the object is missing."""
         read = replies.question.read
         may_be_missing = habits.missing is None and not replies.answers  # Some reads fail for every missing object.
         for node, reply in replies.failures.items():

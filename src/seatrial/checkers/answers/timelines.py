@@ -85,6 +85,7 @@ class Timeline:
         return self.states[-1] if self.states else State(len(self.responses), self.episodes)
 
     def add_replies(self, replies: Replies, episodes: int) -> None:
+        """Add replies to its current state, or begin a new one after a change or a fault."""
         if self.retried:  # No twin gets its changes in that order.
             return
         if self.current_state(episodes) is None:

@@ -69,6 +69,7 @@ def _is_short(original: Original) -> bool:
 
 
 def _symptom_of(twins: Twins, original: Original) -> _Symptom:
+    """Rate how damaged an object looks: it has lost fields, repeats an old response, or refuses every change."""
     if original.was_changed_after_recovery and not _is_short(original):
         return _Symptom(0)
     changed = [(path, one.expected, one.actual) for one in _changed_answers(twins, original) for path in one.paths]
@@ -84,6 +85,7 @@ def _symptom_of(twins: Twins, original: Original) -> _Symptom:
 
 
 def _changed_answers(twins: Twins, original: Original) -> Iterator[TwinDifference]:
+    """Yield the differences between an object's own answers before and after the fault."""
     for read, habits in twins.reads.items():
         before, after = original.baseline.answer(habits), original.state.answer(habits)
         if before and after:

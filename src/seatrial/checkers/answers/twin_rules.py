@@ -160,6 +160,7 @@ class _Id(NamedTuple):
 
 
 def _highest_id(path: str, answer: Answer) -> _Id | None:
+    """Return the highest number at a path, or else the highest text with digits."""
     if (number := answer.counter(path)) is not None:
         return _Id([number], [])
     texts = [text for text in answer.fields.get(path, ()) if text.startswith('"') and _DIGITS.search(text)]

@@ -100,6 +100,7 @@ class Twins:
         return None if reference is None or reference.uncertain else reference
 
     def add_twin(self, entry: Twinned) -> None:
+        """Attach a new twin to its original, which thereby joins the experiment."""
         find = self.as_reference if entry.is_reference else self.as_original
         original = self.originals.get(entry.original) or find(entry.original)
         assert original is not None
@@ -107,6 +108,7 @@ class Twins:
         (original.partial_twins if entry.omitted else original.twins).append(self.timeline(entry.key))
 
     def add_retry(self, entry: Retried) -> None:
+        """Note a further attempt. If it has succeeded, the refusals before it leave the object's state uncertain."""
         original = self.originals[entry.key]
         original.timeline.retried = entry
         refused = (one for one in original.later_responses if one.outcome is not ChangeOutcome.ACCEPTED)
@@ -114,6 +116,7 @@ class Twins:
             original.treat_refusals_as_uncertain()
 
     def _excuses_refusal(self, original: Original, refused: Responded) -> bool:
+        """Return whether a further attempt has excused a change that only the original refused."""
         if (retried := original.timeline.retried) is None:
             return False
         observed = {ACCEPTANCE: f"{ChangeOutcome.ACCEPTED} and {refused.outcome}"}
@@ -160,6 +163,7 @@ class Twins:
         self.originals = {}
 
     def omissions(self) -> Iterator[Omission]:
+        """Yield the fields and the objects that the experiments have left out or undecided."""
         if self._was_cut_short:
             yield Omission("not decided: a comparison with twins ran out of time", OmissionKind.CHECK, "twins")
         for operation in self._declared:
@@ -301,6 +305,7 @@ class Twins:
         return twin_rules.between_responses(expected, actual, self._ignoring(original, actual.step.operation))
 
     def _of_states(self, original: Original, of_twin: State, state: State) -> Iterator[TwinDifference]:
+        """Yield the differences between the answers of a twin and those of another object, for each read."""
         operations = self._objects.operations(original.key)
         for read, habits in self.reads.items():
             expected, actual = of_twin.answer(habits), state.answer(habits)

@@ -46,6 +46,7 @@ class Unfaulted:
         return [self._garbled.pop(place) for place in certain]
 
     def learn_from_repetition(self, replies: Replies, habits: Habits) -> None:
+        """Learn the fields that have changed between two requests in a row."""
         question = replies.question
         earlier = self._pairs.since_last_change(question)
         is_expiring = habits.criteria.compares.expiry_at_same_age and self._objects.is_expiring(question.key)

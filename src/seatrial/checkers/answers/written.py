@@ -60,6 +60,7 @@ class Written:
         )
 
     def add_change(self, change: Change) -> None:
+        """Remember the texts, arguments and body fields that a change has sent to its object."""
         self._last[change.key] = change
         self._texts.update(texts := [f'"{text}' for text in change.texts])
         self._last_values[change.key] = {*texts, *_arguments_of(change).values()}

@@ -121,6 +121,8 @@ class AnswerWatch:
         return self._settings.criteria.compares.late_data and is_undeclared and not self._requests.skips_late_data
 
     async def _send(self, requests: Iterable[Request]) -> None:
+        """Send these requests one at a time, each to the first node that accepts it."""
+
         def changes() -> Iterator[PlannedChange]:
             for request in requests:
                 step = Step(self._requests.operations[request.f].name, request.value)
@@ -214,6 +216,8 @@ class AnswerWatch:
                     self._log.flush()
 
     async def _make_twins(self, experiment: actions.Experiment, sender: ChangeSender) -> None:
+        """Log the twins, send their changes in two parts, and read them after each."""
+
         async def change_and_read(changes: dict[str, Sequence[PlannedChange]]) -> None:
             await asyncio.wait_for(sender.send(list(changes.values()), WIDTH), experiment.sending_s_max)
             if self._settings.has_cohort:  # Any other trial may read an object as soon as it has been changed.
@@ -327,6 +331,7 @@ class AnswerWatch:
 
 
 def _reply(node: int | None, completion: Completion | None) -> Reply:
+    """Return a node's completion as a reply of the log. Without one, the node was not asked."""
     if completion is None:
         return Reply((node,), failure=Failure.NOT_ASKED, error="earlier reads took too long")
     if completion.type is OpType.OK:

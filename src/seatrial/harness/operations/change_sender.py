@@ -29,6 +29,7 @@ class ChangeSender:
         await gather_or_cancel(self._work(remaining) for _ in series[:width])
 
     async def _work(self, series: Iterator[Iterable[PlannedChange]]) -> None:
+        """Take series from a shared iterator, and send them with one client."""
         client = self._new_client()
         try:
             for changes in series:
@@ -70,6 +71,7 @@ class ChangeSender:
             await asyncio.sleep(remaining_ns / 1e9)
 
     async def _insist(self, client: Client, change: PlannedChange) -> Completion:
+        """Send a change until it may have taken effect, or has had all of its attempts."""
         for _ in range(change.attempts - 1):
             if (completion := await self._send_once(client, change)).type is not OpType.FAIL:
                 return completion

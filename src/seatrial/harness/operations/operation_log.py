@@ -133,6 +133,7 @@ class OperationLog:
         self.add(Responded(key, step, self.now_ns(), outcome, completion.value, error, completion.node, is_concurrent))
 
     def _add_peaks(self, answer: Answer) -> None:
+        """Log each declared counter that is higher than in any earlier response about this object."""
         for path in self._counters:
             value, peak = answer.counter(path), self._peaks.get((answer.key, path))
             if value is not None and (peak is None or value > peak):
