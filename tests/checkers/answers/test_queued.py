@@ -47,8 +47,8 @@ def test_a_run_says_that_it_compared_nothing_if_no_read_has_shown_a_change(editi
 @pytest.mark.parametrize(("damage", "verdict"), [("", "VALID"), ("loses-row", "INVALID")])
 @pytest.mark.parametrize(
     "settings",
-    [{"queue_s": 0.01}, {"queue_s": 3, "text": "1..2", "settles_within": 4}],
-    ids=["a read has shown it", "its time has passed"],
+    [{"queue_s": 0.01}, {"queue_s": 4}, {"queue_s": 3, "text": "1..2", "settles_within": 4}],
+    ids=["a read has shown it", "the run has waited for that", "its time has passed"],
 )
 def test_an_object_is_compared_once_its_change_is_done(edition, settings, damage, verdict):
     result = result_of(edition, damage=damage, **settings)

@@ -51,6 +51,10 @@ class QueuedChanges:
     def has_any(self) -> bool:
         return bool(self._last)
 
+    def is_awaited(self, key: str) -> bool:
+        """Return whether an object has a queued change that no read has shown."""
+        return key in self._last and key not in self._shown_ns
+
     def add_fault(self, position: int) -> None:
         self._faults.append(position)
 
@@ -78,8 +82,7 @@ class QueuedChanges:
         first = replies.answers[0]
         for path, values in first.fields.items() if self._last else ():
             self._defaults.update((last_name(path), value) for value in values if value not in self._sent[key])
-        is_awaited = key in self._last and key not in self._shown_ns
-        if is_awaited and all(self._shows_change(question, answer) for answer in replies.answers):
+        if self.is_awaited(key) and all(self._shows_change(question, answer) for answer in replies.answers):
             self._shown_ns[key] = replies.ended_ns
         if self.is_done(key, replies):
             self._previous[question] = len(self._objects.changes(key)), first

@@ -180,6 +180,9 @@ class AnswerWatch:
 
     # -- experiments
 
+    async def read_once(self, keys: Sequence[str]) -> None:
+        await self._survey(SurveyKind.BASELINE, keys)
+
     async def perform(
         self,
         plan: Iterable[actions.Action],

@@ -466,16 +466,16 @@ class Campaign:
             return "every trial had anomalies that the system documents, which can hide others: choose other --faults"
         if self.facts.large_values_refused and not self.passed:
             return "the system refused large values, and no other trial ran: use a longer --budget"
-        if steps := self._refused_steps():
-            others = f", and {plural(len(steps) - 1, 'other step')} likewise" if steps[1:] else ""
-            remedy = "correct or delete that line, or set omit = true for its kind under [operations]"
-            return f"{steps[0].text}{others}: {remedy}"
         if reads := self._uncompared_reads():
             remedy = (
                 "raise --budget or --repeat, declare settles_within if changes are answered with 202, "
                 'or set volatile = ["*"] in a read whose answer need not survive'
             )
             return f"no answer to {' or '.join(reads)} was compared across a fault: {remedy}"
+        if steps := self._refused_steps():
+            others = f", and {plural(len(steps) - 1, 'other step')} likewise" if steps[1:] else ""
+            remedy = "correct or delete that line, or set omit = true for its kind under [operations]"
+            return f"{steps[0].text}{others}: {remedy}"
         if not self.effective:
             outcome = "took effect" if self.totals.injected else "was tried"
             return f"no fault {outcome}: use a longer --budget, or choose other --faults"

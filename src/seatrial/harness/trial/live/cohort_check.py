@@ -20,6 +20,7 @@ from seatrial.harness.operations.change_sender import ChangeSender
 from seatrial.harness.operations.cohort import Cohort
 from seatrial.harness.operations.cohort_sender import CohortSender
 from seatrial.harness.operations.operations_workload import OperationsWorkload
+from seatrial.harness.operations.queue_wait import QueueWait
 from seatrial.harness.workloads.base import Endpoint
 from seatrial.harness.workloads.recorder import Recorder
 from seatrial.history import FaultEvent
@@ -50,6 +51,7 @@ class CohortCheck:
         self._sender = partial(CohortSender, self.cohort, self._requests, self._log, new_client, recorder)
         self._experiments = Experiments(self._planner, rng.child("twins"), timeout, has_script=bool(workload.sequences))
         self._perform = partial(self._watch.perform, sender=ChangeSender(self._log, new_client))
+        self._queue = QueueWait(self._watch, self._log)
         self._has_script = bool(workload.sequences)  # Its objects are fresh twins already.
         self._has_ended = False
         self._to_confirm: list[FaultRepetition] = []
@@ -190,7 +192,9 @@ class CohortCheck:
     async def _read_changed(self) -> None:
         """Check the objects before the fault, which could repair a replica, or do damage that seems normal."""
         await self._watch.settle()
-        await self._check(list(filter(self._planner.is_unread, self.cohort.keys)))
+        unread = list(filter(self._planner.is_unread, self.cohort.keys))
+        await self._queue.await_changes(unread)
+        await self._check(unread)
         if expiring := self._expiring_keys():  # They may have been loading when they were last read.
             await self._perform([Read(SurveyKind.BASELINE, expiring)])
         if watch_s := self._watch_s:
