@@ -26,6 +26,7 @@ STORIES = {"README": [ROOT / "README.md"], "tutorial": [ROOT / "docs/start/tutor
 STORIES["stress"] = [ROOT / "docs/guides/stress.md"]
 PICTURE = ROOT / "docs/report.png"
 PLACE = ROOT / "runs/demo"
+SHOWN_PLACE = "/home/me/demo"  # The pages must not depend on the path of the checkout.
 BLOCK = re.compile(
     r"(?P<comment><!-- excerpt: (?P<pattern>[^\n]*) -->\n|)```(?P<language>sh|text)\n(?P<body>.*?)```", flags=re.DOTALL
 )
@@ -43,7 +44,7 @@ def run_command(line: str) -> str:
     expected = 1 if line.endswith("# exits with 1") else 0
     if done.returncode != expected:
         sys.exit(f"{done.stdout}the exit status was {done.returncode}, and the page expects {expected}")
-    return done.stdout
+    return done.stdout.replace(str(PLACE), SHOWN_PLACE)
 
 
 def excerpt(output: str, pattern: str) -> str:

@@ -78,7 +78,14 @@ def stress_command(arguments: Sequence[str], settings: Settings, outputs: Output
         if root or result.findings:
             root = root or stack.enter_context(new_output(None, default_directory(command, outputs.out)))
             result = store.publish(result, root.absolute() if outputs.runner else root)
+            _write_page(result)
     return _print(command, result, tracks, outputs)
+
+
+def _write_page(result: StressResult) -> None:
+    from seatrial.cli.stress_page import write_page  # A test tool starts many runners, of which few write a page.
+
+    write_page(result)
 
 
 def _become(command: Invocation) -> int:

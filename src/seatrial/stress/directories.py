@@ -6,6 +6,7 @@ from pathlib import Path
 from typing import Final
 
 RESULT: Final = "stress.json"
+REPORT: Final = "report.html"
 FINDING: Final = "stress-finding.json"
 
 

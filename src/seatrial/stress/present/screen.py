@@ -10,7 +10,7 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Final
 
-from seatrial.stress.directories import RESULT
+from seatrial.stress.directories import REPORT
 from seatrial.stress.present.wording import (
     command_for,
     describe_comparison,
@@ -115,7 +115,7 @@ def _steps(result: StressResult) -> list[Step]:
         for finding in result.findings[:1]
         for action, purpose in (("run", "replay it"), ("debug", "open it in gdb"), ("verify", "check a fix"))
     ]
-    file = shlex.quote(str(Path(result.directory, RESULT))) if result.directory else ""
+    file = shlex.quote(str(Path(result.directory, REPORT))) if result.directory else ""
     return [*steps, Step(file, "the full result", may_go=True)]
 
 

@@ -1,4 +1,4 @@
-"""The sentences about a finding that the screen and the JUnit file share."""
+"""The sentences about a finding that the screen, the page and the JUnit file share."""
 
 from __future__ import annotations
 
@@ -56,11 +56,17 @@ def describe_hold(hold: ShownHold) -> str:
 
 def describe_stuck(threads: StuckThreads) -> str:
     """Return one line, such as "2 threads wait for a lock: put (store.c:12) < main (test.c:30)"."""
-    calls = [
+    return f"{describe_threads(threads)} in {' < '.join(calls_of(threads)) or 'code without symbols'}"
+
+
+def describe_threads(threads: StuckThreads) -> str:
+    return plural(threads.count, "thread") + (f" [{threads.waits_for}]" if threads.waits_for else "")
+
+
+def calls_of(threads: StuckThreads) -> list[str]:
+    return [
         f"{one.function} ({one.describe()})" if one.line and one.function else one.describe() for one in threads.frames
     ]
-    state = f" [{threads.waits_for}]" if threads.waits_for else ""
-    return f"{plural(threads.count, 'thread')}{state} in {' < '.join(calls) or 'code without symbols'}"
 
 
 def command_for(action: str, finding: Finding) -> str:

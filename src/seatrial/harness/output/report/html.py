@@ -153,10 +153,13 @@ def _environment(*, has_times: bool = True) -> jinja2.Environment:
     return environment
 
 
+def render_template(name: str, **context: object) -> str:
+    return _environment().get_template(name).render(context)
+
+
 def render_exploration(verdict: Mapping[str, Json]) -> str:
     """Return the page for a verdict of `seatrial explore`."""
-    template = _environment().get_template("exploration.html.j2")
-    return template.render(verdict=verdict, system=shown_name(str(verdict["system"])))
+    return render_template("exploration.html.j2", verdict=verdict, system=shown_name(str(verdict["system"])))
 
 
 def render_search(system: str, result: Mapping[str, Json], root: Path, limits: Mapping[str, Sequence[str]]) -> str:
@@ -180,9 +183,9 @@ def render_search(system: str, result: Mapping[str, Json], root: Path, limits: M
 
     findings = [one for first in (*result["findings"], *result["accepted"]) for one in (first, *first["related"])]
     rules = [breach.rule for one in findings if (breach := breach_of(one))]
-    template = _environment().get_template("search.html.j2")
     checked = describe_counts(msgspec.convert(result["established"], list[Count]))
-    return template.render(
+    return render_template(
+        "search.html.j2",
         system=system,
         result=result,
         checked=checked,
