@@ -16,8 +16,7 @@ from seatrial.cache import cache_directory
 pytestmark = [pytest.mark.slow, pytest.mark.external, pytest.mark.timeout(1200)]
 ROOT = Path(__file__).resolve().parents[2]
 PROGRAMS = {"go": "go", "rust": "cargo"}
-# The tests mostly wait, so more of them run at once than there are cores.
-TEST = {"go": "go test -parallel 4", "rust": "cargo test -- --test-threads 4"}
+TEST = {"go": "go test -parallel 2", "rust": "cargo test -- --test-threads 2"}
 languages = pytest.mark.parametrize("language", PROGRAMS)
 
 

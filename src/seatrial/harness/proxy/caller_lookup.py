@@ -39,6 +39,7 @@ class Callers:
     def __init__(self) -> None:
         self._pids: dict[str, tuple[int, ...]] = {}
         self._recent: deque[tuple[str, str | None]] = deque(maxlen=RECENT_MAX)  # /proc/PID/fd/N, and its owner
+        self._last_position: dict[int, int] = {}  # by process, in its list of descriptors
         self._netlink: socket.socket | None = None
         self._sequence = 0
 
@@ -58,12 +59,15 @@ class Callers:
                 raise ApiError(f"cannot identify callers, because sock_diag is unavailable ({error})", 501) from None
         self._pids = {name: tuple(those) for name, those in pids.items()}
         self._recent.clear()
+        self._last_position.clear()
 
-    def identify(self, client: Address, local: Address, holders: Mapping[str, str] | None = None) -> str | None:
+    def identify(
+        self, client: Address, local: Address, holders: Mapping[str, str] | None = None, *, likely: str | None = None
+    ) -> str | None:
         """Return the name of the caller, such as a node, whose process opened this connection, or None if unknown.
 
         `client` and `local` are the numeric addresses of the connection's client end and proxy end. To speed up many
-        lookups, pass a recent result of `holders()` as `holders`.
+        lookups, pass a recent result of `holders()` as `holders`. The caller `likely` is searched first.
         """
         inode = self._inode(client, local)
         if not inode:
@@ -71,6 +75,8 @@ class Callers:
         wanted = f"socket:[{inode}]"
         if holders is not None:
             return holders.get(wanted)
+        if likely is not None and any(self._holds(pid, wanted) for pid in self._pids.get(likely, ())):
+            return likely
         for descriptor, name in self._recent:
             if _file_of(descriptor) == wanted:
                 return name
@@ -80,6 +86,21 @@ class Callers:
                     self._recent.appendleft((descriptor, name))
                     return name
         return None
+
+    def _holds(self, pid: int, file: str) -> bool:
+        """Return whether a process has a file open.
+
+        A node that is cut off may open hundreds of connections each second, usually with consecutive descriptors. The
+        search therefore begins where the last one ended.
+        """
+        descriptors = _descriptors(pid)
+        first = self._last_position.get(pid, 0)
+        for step in range(len(descriptors)):
+            position = (first + step) % len(descriptors)
+            if _file_of(descriptors[position]) == file:
+                self._last_position[pid] = position
+                return True
+        return False
 
     def is_listening(self, address: tuple[str, int]) -> bool:
         """Return whether a socket listens on this IPv4 address of the host, without connecting to it."""

@@ -22,7 +22,7 @@ from seatrial.harness.proxy.connection import Connection
 from seatrial.harness.proxy.counters import ProxyCounters, ToxicCounters
 from seatrial.harness.proxy.errors import ApiError
 from seatrial.harness.proxy.events import EventLog
-from seatrial.harness.proxy.routes import Route, node_of
+from seatrial.harness.proxy.routes import Route, caller_name, node_of
 from seatrial.harness.proxy.toxic import STREAMS, Toxic
 from seatrial.harness.proxy.toxic_types import update_from_json
 from seatrial.harness.proxy.traffic_log import Segments
@@ -308,7 +308,8 @@ class Proxy:
         addresses = numeric(peer), numeric(accepted.getsockname()[:2])
         caller = None
         if self._needs_callers:
-            caller = self.callers.identify(*addresses)
+            source = self.route and self.route.source
+            caller = self.callers.identify(*addresses, likely=caller_name(source) if source else None)
             self.counters.callers_unknown += caller is None
         owner = self._owner_for(caller)
         owner.counters.connections_adopted += owner is not self
