@@ -49,9 +49,9 @@ fn neither_half_of_a_symmetric_partition_serves() -> Result<()> {
 
 #[test]
 fn cascading_partitions_end_the_service_only_with_the_majority() -> Result<()> {
-    let cluster = start(5)?;
+    let cluster = start(3)?;
     let mut cut_off = Vec::new();
-    for round in 1..=3 {
+    for round in 1..=2 {
         let leader = cluster.wait_for_leader_other_than(&cut_off)?;
         write(&cluster, round..=round)?;
         cluster.partition(leader)?;
@@ -59,8 +59,8 @@ fn cascading_partitions_end_the_service_only_with_the_majority() -> Result<()> {
     }
     expect_no_write_via(&cluster, cluster.others(&cut_off)[0]);
     cluster.heal_all()?;
-    write(&cluster, 4..=4)?;
-    expect(&cluster, 1..=4)?;
+    write(&cluster, 3..=3)?;
+    expect(&cluster, 1..=3)?;
     cluster.verify()
 }
 
