@@ -53,7 +53,11 @@ class Command(msgspec.Struct, frozen=True, kw_only=True):
     @classmethod
     def here(cls, arguments: Sequence[str], **changes: Any) -> Self:
         """Return a command with the directory and the environment of this process, and today's date."""
-        usual = {"directory": str(Path.cwd()), "environment": dict(os.environ), "date_ns": time.time_ns()}
+        usual: dict[str, Any] = {
+            "directory": str(Path.cwd()),
+            "environment": dict(os.environ),
+            "date_ns": time.time_ns(),
+        }
         return cls(arguments=tuple(arguments), **usual | changes)
 
     def program(self) -> str | None:
