@@ -36,7 +36,7 @@ MISTAKES = {
         "if (role == CANDIDATE) abort(); term++, vote = me,",
         "process-crashed",
     ),
-    "three-leaders": ("now >= election_at) campaign", "now >= election_at && !restarted) campaign", "no-recovery"),
+    "three-leaders": ("now >= election_at) campaign", "now >= election_at && !restarted) campaign", "majority-stalls"),
     "write-failed": ('must(write(fd, data, size) == (ssize_t)size, "write");', "write(fd, data, size);", "lost-write"),
     "write-cut-short": (
         "    save_term();\n    rewrite();",
