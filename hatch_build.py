@@ -1,15 +1,18 @@
-"""The wheel's build hook: type stubs for old module names, and optional compilation with mypyc.
+"""The wheel's build hook: the engine, type stubs for old module names, and optional compilation with mypyc.
+
+On Linux with a C compiler, the wheel carries the engine, so that its users need no compiler. SEATRIAL_ENGINE_CC names
+another compiler, such as aarch64-linux-gnu-gcc for arm64. If it is empty, the engine is compiled at its first use.
 
     SEATRIAL_COMPILE=1 pip wheel --no-deps -w dist .
 
-Compilation makes simulation three to four times as fast. Without the variable the wheel is pure Python. With it, the
-sources stay next to the extensions, because tracebacks and mutants need them. All modules are compiled in one call of
-mypyc, so that calls between them are native.
+mypyc makes simulation three to four times as fast. The sources stay next to its extensions, because tracebacks and
+mutants need them. All modules are compiled in one call, so that calls between them are native.
 """
 
 from __future__ import annotations
 
 import os
+import struct
 import subprocess
 import sys
 import tempfile
@@ -40,6 +43,20 @@ options = ["--ignore-missing-imports", "--follow-imports=silent", "--config-file
 extensions = mypycify([*options, *{modules!r}], opt_level="3", debug_level="0", target_dir={target!r})
 setup(name="seatrial-compiled", ext_modules=extensions, packages=[])
 """
+ELF_MACHINES = {62: "x86_64", 183: "aarch64"}
+PT_INTERP = 3
+
+
+def describe_program(program: bytes) -> tuple[str, bool]:
+    """Return the machine of an ELF program, and whether it is linked statically."""
+    machine, table, entry_size, count = struct.unpack_from("<18xH12xQ14xHH", program)
+    segments = [struct.unpack_from("<I", program, table + index * entry_size)[0] for index in range(count)]
+    return ELF_MACHINES[machine], PT_INTERP not in segments
+
+
+def platform_tag(machine: str, is_static: bool) -> str:
+    """A static engine runs with any C library. Otherwise the wheel fits only hosts like the one that built it."""
+    return f"manylinux_2_17_{machine}.musllinux_1_1_{machine}" if is_static else f"linux_{machine}"
 
 
 def write_stubs(package: Path, target: Path) -> None:
@@ -53,7 +70,7 @@ def write_stubs(package: Path, target: Path) -> None:
 
 
 class CompilingHook(BuildHookInterface[Any]):
-    """Adds the stubs and the extensions to the wheel."""
+    """Adds the engine, the stubs and the extensions to the wheel."""
 
     PLUGIN_NAME = "custom"
     _built: tempfile.TemporaryDirectory[str] | None = None  # until the wheel is written, or the build has failed
@@ -63,6 +80,30 @@ class CompilingHook(BuildHookInterface[Any]):
 
     def dependencies(self) -> list[str]:
         return ["mypy>=1.15", "setuptools>=65", "msgspec>=0.19"] if self._is_wanted() else []
+
+    def _add_engine(self, source: Path, scratch: Path, build_data: dict[str, Any]) -> None:
+        sys.path.insert(0, str(source))
+        from seatrial.engine import build
+        from seatrial.errors import CannotRunHere
+
+        chosen = os.environ.get("SEATRIAL_ENGINE_CC")
+        compiler = build.find_compiler() if chosen is None and sys.platform == "linux" else chosen
+        if not compiler:
+            return
+        scratch.mkdir()
+        try:
+            engine = build.compile_engine(compiler, scratch)
+        except (CannotRunHere, OSError, subprocess.TimeoutExpired) as error:
+            if chosen:
+                raise
+            self.app.display_warning(f"The wheel will lack the engine, which only --env exact needs: {error}")
+            return
+        machine, is_static = describe_program(engine.read_bytes())
+        packed = build.PREBUILT.relative_to(source) / build.engine_name(machine=machine)
+        build_data["force_include"][str(engine)] = str(packed)
+        build_data["pure_python"] = False
+        if not self._is_wanted():  # The extensions of mypyc need a narrower tag.
+            build_data["tag"] = f"py3-none-{platform_tag(machine, is_static)}"
 
     def initialize(self, version: str, build_data: dict[str, Any]) -> None:
         if version == "editable":
@@ -74,6 +115,7 @@ class CompilingHook(BuildHookInterface[Any]):
         write_stubs(package, target / "stubs")
         for stub in sorted((target / "stubs").rglob("*.pyi")):
             build_data["force_include"][str(stub)] = str(stub.relative_to(target / "stubs"))
+        self._add_engine(source, target / "engine", build_data)
         if not self._is_wanted():
             return
         modules = [

@@ -1,31 +1,32 @@
 #!/bin/bash
-# Tests disk faults, power failures and exploration on Debian's arm64 kernel, under qemu-system-aarch64.
-# It requires a Debian host with qemu-system-arm and cpio. Arguments select checks of tests/arm64/guest.py.
-# Each planted bug takes about two minutes of CPU time, and the guest prints nothing meanwhile.
+# Runs checks on Debian's arm64 kernel, under qemu-system-aarch64:
+#
+#   scripts/test-arm64.sh [--new] CHECK...             the checks of tests/arm64/guest.py
+#   scripts/test-arm64.sh [--new] pytest ARGUMENT...   tests of the engine
+#   scripts/test-arm64.sh [--new] sh -c COMMAND        anything else
+#
+# The guest has a Cortex-A53 and the stable kernel. With --new it is closer to Apple silicon: the CPU has atomic
+# instructions and pointer authentication, and the kernel comes from the backports and has pages of 16 KiB.
+#
+# It requires a Debian host with qemu-system-arm, gcc-aarch64-linux-gnu, libc6-dev-arm64-cross and cpio. Checks of Go
+# programs also need Go. The guest is some twenty times slower than the host, and may print nothing for minutes.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 python=${PYTHON:-.venv/bin/python}
-cache=${XDG_CACHE_HOME:-$HOME/.cache}/seatrial/arm64-$(cat "$0" pyproject.toml requirements.lock | sha256sum | cut -c1-16)
+cpu=cortex-a53 kernel=linux-image-cloud-arm64
+if [ "${1:-}" = --new ]; then
+  cpu=max,pauth-impdef=on,sve=off,sme=off kernel=linux-image-arm64-16k
+  shift
+fi
+programs=(python3 libstdc++6 busybox-static gcc libc6-dev gdb)
+cache=${XDG_CACHE_HOME:-$HOME/.cache}/seatrial/arm64
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 
-archive() { (cd "$1" && find . | cpio --quiet -o -H newc); }
+archive() { (cd "$1" && find . | cpio --quiet -o -H newc -R 0:0); }
 
-if [ ! -e "$cache/base.cpio" ]; then
-  mkdir -p "$cache" "$work"/{lists,archives}/partial "$work/base"
-  touch "$work/status"
-  apt=(-qq -o APT::Architecture=arm64 -o APT::Architectures=arm64 -o Debug::NoLocking=1 -o "Dir::Cache=$work"
-    -o "Dir::Cache::archives=$work/archives" -o "Dir::State::lists=$work/lists" -o "Dir::State::status=$work/status")
-  printf '#clear APT::Update::%s;\n' Pre-Invoke Post-Invoke Post-Invoke-Success > "$work/apt.conf"
-  apt-get "${apt[@]}" -c "$work/apt.conf" update
-  apt-get "${apt[@]}" install --yes --download-only --no-install-recommends python3 libstdc++6 busybox-static
-  for package in "$work"/archives/*.deb; do dpkg-deb --extract "$package" "$work/base"; done
-  kernel=$(apt-cache "${apt[@]}" depends linux-image-cloud-arm64 | awk '/Depends: linux-image/ { print $2 }')
-  (cd "$work" && apt-get "${apt[@]}" download "$kernel")
-  dpkg-deb --fsys-tarfile "$work"/linux-image*.deb | tar -xO --wildcards './boot/vmlinuz-*' > "$cache/kernel"
-  version=$(readlink "$work/base/usr/bin/python3")
-  # pip evaluates the markers of requirements for the host, even with --platform.
-  "$python" - > "$work/requirements.txt" <<'PYTHON'
+# pip evaluates the markers of requirements for the host, even with --platform.
+"$python" - > "$work/requirements.txt" <<'PYTHON'
 import tomllib
 from packaging.requirements import Requirement
 
@@ -34,37 +35,84 @@ with open("pyproject.toml", "rb") as file:
 for requirement in requirements:
     if requirement.marker is None or requirement.marker.evaluate({"platform_machine": "aarch64"}):
         print(f"{requirement.name}{requirement.specifier}")
+print("hypothesis", "pytest", "pytest-timeout", sep="\n")
 PYTHON
-  "$python" -m pip install --quiet --disable-pip-version-check --only-binary :all: --python-version "${version#python}" \
-    --platform manylinux2014_aarch64 --platform manylinux_2_28_aarch64 -c requirements.lock -r "$work/requirements.txt" \
-    --target "$work/base/usr/lib/python3/dist-packages"
-  rm -rf "$work/base/usr/share"
-  # The guest compiles slowly. This helps if the host has the same version of Python.
-  "$python" -m compileall -qq --invalidation-mode unchecked-hash "$work/base/usr/lib/$version" || true
-  archive "$work/base" > "$cache/new.cpio"
-  mv "$cache/new.cpio" "$cache/base.cpio"
+base=$cache/$(cat "$work/requirements.txt" requirements.lock - <<< "${programs[*]}" | sha256sum | cut -c1-16).cpio
+pip=("$python" -m pip --quiet --disable-pip-version-check)
+for_guest=(--only-binary :all: --platform manylinux2014_aarch64 --platform manylinux_2_17_aarch64
+  --platform manylinux_2_28_aarch64)
+apt=(-qq -o APT::Architecture=arm64 -o APT::Architectures=arm64 -o Debug::NoLocking=1 -o "Dir::Cache=$work"
+  -o "Dir::Cache::archives=$work/archives" -o "Dir::State::lists=$work/lists" -o "Dir::State::status=$work/status"
+  -o "Dir::Etc::sourcelist=$work/sources.list" -o Dir::Etc::sourceparts=- -o "APT::Sandbox::User=$(id -un)")
+
+if [ ! -e "$base" ] || [ ! -e "$cache/$kernel" ]; then
+  mkdir -p "$cache" "$work"/{lists,archives}/partial "$work/base"
+  touch "$work/status"
+  release=$(. /etc/os-release && echo "$VERSION_CODENAME")
+  mirror=$(apt-get indextargets --no-release-info --format '$(REPO_URI)' "Release: $release" | sed -n 1p)
+  printf "deb $mirror %s main\n" "$release" "$release-backports" > "$work/sources.list"
+  printf '#clear APT::Update::%s;\n' Pre-Invoke Post-Invoke Post-Invoke-Success > "$work/apt.conf"
+  apt-get "${apt[@]}" -c "$work/apt.conf" update
 fi
 
+if [ ! -e "$cache/$kernel" ]; then
+  package=$(apt-cache "${apt[@]}" depends "$kernel" | awk '/Depends: linux-image/ { print $2 }')
+  (cd "$work" && apt-get "${apt[@]}" download "$package")
+  dpkg-deb --fsys-tarfile "$work"/linux-image*.deb | tar -xO --wildcards './boot/vmlinuz-*' > "$cache/new"
+  mv "$cache/new" "$cache/$kernel"
+fi
+
+if [ ! -e "$base" ]; then
+  apt-get "${apt[@]}" install --yes --download-only --no-install-recommends "${programs[@]}"
+  for package in "$work"/archives/*.deb; do dpkg-deb --extract "$package" "$work/base"; done
+  version=$(readlink "$work/base/usr/bin/python3")
+  "${pip[@]}" install "${for_guest[@]}" --python-version "${version#python}" --no-compile -c requirements.lock \
+    -r "$work/requirements.txt" --target "$work/base/usr/lib/python3/dist-packages"
+  find "$work/base/usr/share" -mindepth 1 -maxdepth 1 ! -name gdb -exec rm -rf {} +
+  rm -rf "$work/base"/usr/bin/*lto-dump* "$work/base"/usr/lib/gcc/*/*/lto1 "$work/base"/usr/lib/*/{gconv,perl*}
+  ln -s gcc "$work/base/usr/bin/cc"
+  # The guest compiles slowly. This helps if the host has the same version of Python.
+  "$python" -m compileall -qq -x /tests/ --invalidation-mode unchecked-hash "$work/base"/usr/lib/python3* || true
+  rm -f "$cache"/*.cpio
+  archive "$work/base" > "$cache/new"
+  mv "$cache/new" "$base"
+fi
+
+# The guest gets the wheel for arm64, with its engine.
 packages=$work/top/usr/lib/python3/dist-packages
-mkdir -p "$packages" "$work"/top/{proc,dev,tmp,tests/harness}
-cp -a src/seatrial "$packages"
-cp -a tests/arm64 "$work/top/tests"
-cp -a tests/harness/explore "$work/top/tests/harness"
-"$python" -m compileall -qq "$packages"
+mkdir -p "$packages" "$work"/top/{proc,sys,dev,tmp,etc,bin,usr/bin,project}
+SEATRIAL_ENGINE_CC=aarch64-linux-gnu-gcc "${pip[@]}" wheel --no-deps -w "$work/wheel" .
+"${pip[@]}" install "${for_guest[@]}" --no-deps --no-compile --target "$packages" "$work"/wheel/*.whl
+"$python" -m compileall -qq --invalidation-mode unchecked-hash "$packages"
+sed '1s|.*|#!/usr/bin/python3|' "$packages/bin/seatrial" > "$work/top/usr/bin/seatrial"
+cp -a --parents pyproject.toml README.md examples/raft tests/{.,harness}/*.py tests/{arm64,engine} \
+  tests/harness/{explore,environments/exact} "$work/top/project"
+if command -v go > /dev/null && [[ $* = *test_arm64* ]]; then
+  for name in conformance races stuck; do
+    GOARCH=arm64 CGO_ENABLED=0 go build -o "$work/top/project/go/$name" "tests/engine/programs/$name.go"
+  done
+fi
+case ${1:-} in
+  pytest) command=(python3 -u -m "$@") ;;
+  sh) command=("$@") ;;
+  *) command=(python3 -u tests/arm64/guest.py "$@") ;;
+esac
+echo 'root:x:0:0::/tmp:/bin/sh' > "$work/top/etc/passwd"
+echo '127.0.0.1 localhost' > "$work/top/etc/hosts"
 cat > "$work/top/init" <<INIT
 #!/bin/busybox sh
-export PATH=/usr/bin:/bin HOME=/tmp
+export PATH=/usr/bin:/bin HOME=/root TERM=dumb
 /bin/busybox --install -s /bin
-mount -t proc proc /proc; mount -t devtmpfs dev /dev; mount -t tmpfs tmp /tmp; ip link set lo up
-cd /tmp && python3 -u /tests/arm64/guest.py $* && echo "arm64: all checks passed"
+mount -t proc proc /proc; mount -t sysfs sys /sys; mount -t devtmpfs dev /dev; mount -t tmpfs tmp /tmp
+mkdir -p /root /dev/shm; ln -s /proc/self/fd /dev/fd; ulimit -n 65536; ip link set lo up
+cd /project && ${command[*]@Q} && echo "arm64: all checks passed"
 poweroff -f
 INIT
-chmod +x "$work/top/init"
-mkdir "$work/top/bin"
-[ -z "$(cpio --quiet -t usr/bin/busybox < "$cache/base.cpio")" ] || ln -s /usr/bin/busybox "$work/top/bin"
-{ cat "$cache/base.cpio"; archive "$work/top"; } > "$work/initrd"
+chmod +x "$work/top/init" "$work/top/usr/bin/seatrial"
+[ -z "$(cpio --quiet -t usr/bin/busybox < "$base")" ] || ln -s /usr/bin/busybox "$work/top/bin"
+{ cat "$base"; archive "$work/top"; } > "$work/initrd"
 # With -icount, the guest's clock counts instructions, so its deadlines do not depend on the speed or load of the host.
-timeout --foreground 4h qemu-system-aarch64 -M virt -cpu cortex-a53 -m 2G -nographic -nic none -no-reboot \
+timeout --foreground 4h qemu-system-aarch64 -M virt -cpu "$cpu" -m 4G -nographic -nic none -no-reboot \
   -icount shift=0,sleep=off \
-  -kernel "$cache/kernel" -initrd "$work/initrd" -append 'quiet panic=-1 mitigations=off' < /dev/null | tee "$work/log"
+  -kernel "$cache/$kernel" -initrd "$work/initrd" -append 'quiet panic=-1 mitigations=off' < /dev/null | tee "$work/log"
 grep -q "arm64: all checks passed" "$work/log"

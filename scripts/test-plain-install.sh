@@ -19,8 +19,10 @@ import sys
 from importlib.util import find_spec
 
 import seatrial
+from seatrial.engine.build import PREBUILT, engine_name, find_compiler
 
 assert not seatrial.__file__.startswith(sys.argv[1]), seatrial.__file__
+assert (PREBUILT / engine_name()).exists() or not find_compiler(), "the wheel lacks the engine"
 assert not (extras := [name for name in ("uvloop", "grpc", "pysyncobj") if find_spec(name)]), extras
 EOF
 # Type checkers must resolve the import paths that earlier releases documented.

@@ -9,7 +9,7 @@ import platform
 import time
 from pathlib import Path
 
-from seatrial.cli.parser import run_arguments
+from story import check_local_search, check_story
 
 EXPLORE = Path(__file__).parents[1] / "harness/explore"
 BUGS = next(
@@ -21,6 +21,8 @@ STORES = {"directory-not-synced": "FilePerKey", "mapping-not-synced": "Mapped"}
 
 
 def seatrial(line):
+    from seatrial.cli.parser import run_arguments  # The import is slow in the guest, and not every check needs it.
+
     with contextlib.redirect_stdout(io.StringIO()) as output:
         run_arguments([*line.split(), "--json"])
     return json.loads(output.getvalue())
@@ -33,9 +35,15 @@ def explore(bug, mode):
 
 def check(name):
     if name == "host":
-        faults = seatrial("doctor")["faults"]
+        report = seatrial("doctor")
+        assert report["environments"]["exact"] is None, report
+        faults = report["faults"]
         assert faults["disk-full"] is faults["power-failure"] is None, faults
         assert "x86-64" in faults["clock-skew"], faults
+    elif name == "story":
+        check_story()
+    elif name == "local":
+        check_local_search()
     elif name == "sound":
         verdict = explore("", "power")
         assert verdict["validity"] == "VALID", verdict
@@ -53,7 +61,9 @@ def checks_named(word):
 
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("checks", nargs="*", default=["host", "sound", *BUGS], help="host, sound, bugs or fault modes")
+    parser.add_argument(
+        "checks", nargs="*", default=["host", "sound", *BUGS], help="host, sound, story, local, bugs or fault modes"
+    )
     checks = [name for word in parser.parse_args().checks for name in checks_named(word)]
     print(platform.platform())
     assert platform.machine() == "aarch64"

@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from seatrial.engine.availability import unavailable
+from seatrial.engine.build import ARCHITECTURES
 from seatrial.harness.environments.local.linux import ptrace
 
 pytestmark = pytest.mark.slow
@@ -30,8 +31,8 @@ def python_without(engine, tmp_path):
 
 def test_the_engine_runs_on_a_host_that_allows_namespaces_and_ptrace():
     """Without this test, a broken engine would only cause its tests to be skipped."""
-    if platform.machine() != "x86_64" or not all(map(shutil.which, ("cc", "unshare"))):
-        pytest.skip("this test requires x86-64, cc and unshare")
+    if platform.machine() not in ARCHITECTURES or not all(map(shutil.which, ("cc", "unshare"))):
+        pytest.skip("this test requires x86-64 or arm64, cc and unshare")
     isolated = ["unshare", "--map-root-user", "--net", "--pid", "--fork", "--mount-proc", "true"]
     if reason := ptrace.unavailable() or subprocess.run(isolated, capture_output=True, text=True).stderr:
         pytest.skip(reason)
@@ -52,7 +53,7 @@ def test_the_engine_runs_on_a_host_that_allows_namespaces_and_ptrace():
 def test_what_is_denied_is_named_with_a_fix(call, named, python_without):
     reason = python_without(call, "-c", PROBE)
     assert named in reason
-    assert "--privileged" in reason
+    assert "--security-opt seccomp=" in reason
 
 
 @pytest.mark.full

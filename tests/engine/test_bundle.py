@@ -2,6 +2,7 @@
 
 import json
 import os
+import platform
 import random
 import shutil
 import subprocess
@@ -46,6 +47,7 @@ def test_a_lookup_ends_where_the_kernels_does(seed, tmp_path):
 
 def written(directory, entries=(), **changes):
     manifest = {"command": [], "variables": [], "cpu_features": [], "mounts": {}, "entries": [*SMALLEST, *entries]}
+    manifest |= {"machine": platform.machine(), "page_size": os.sysconf("SC_PAGE_SIZE")}
     (directory / "bundle" / "objects").mkdir(parents=True)
     (directory / "bundle" / "manifest.json").write_text(json.dumps(manifest | changes))
     return Bundle.of_run(directory)
@@ -87,6 +89,15 @@ def test_a_missing_or_changed_content_is_named(stored, tmp_path, monkeypatch):
 def test_another_class_of_cpu_is_refused(tmp_path):
     with pytest.raises(CannotRunHere, match=r"differ in .*future"):
         written(tmp_path, cpu_features=["future"]).require_matching_cpu()
+
+
+@pytest.mark.parametrize(
+    ("change", "message"),
+    [({"machine": "riscv64"}, "recorded on riscv64, and its programs cannot run"), ({"page_size": 2048}, "had 2 KiB")],
+)
+def test_another_architecture_or_page_size_is_refused(change, message, tmp_path):
+    with pytest.raises(CannotRunHere, match=message):
+        written(tmp_path, **change).require_matching_cpu()
 
 
 def recorded(script, files, run):

@@ -8,9 +8,7 @@ from pathlib import Path
 
 import pytest
 
-pytest.importorskip("iced_x86", reason="the disassembler is installed only on x86-64")
-
-from seatrial.engine.blocks.decoding import decode
+from seatrial.engine.blocks.disassembly import decode
 from seatrial.engine.blocks.functions import Origin
 from seatrial.engine.blocks.sources import Location, Sources
 
@@ -64,7 +62,7 @@ def test_lines_agree_with_gdb(tmp_path, build):
     functions = [function for function in program.functions if program.origin_of(function) is not Origin.RUNTIME]
     if command[0] == "rustc":  # Most of its code is the standard library's.
         functions = [function for function in functions if "races" in function.name]
-    addresses = [at for function in functions for at in decode(elf.code_of(function), function.start).instructions]
+    addresses = [at for function in functions for at in decode(elf, function).instructions]
     addresses = addresses[:: 1 + len(addresses) // SAMPLE]
     ours = sources.locate_offsets(map(elf.offset_of, addresses))
     compared = 0

@@ -5,8 +5,9 @@ from __future__ import annotations
 from functools import cache
 from typing import Final
 
-from seatrial.engine.execution import Settings, execute
+from seatrial.engine.execution import Execution, Settings, execute
 from seatrial.errors import CannotRunHere
+from seatrial.text.container_advice import ADVICE, is_in_container
 
 # For the pipe, the engine must also follow a fork and borrow a descriptor.
 COMMAND: Final = ("/bin/sh", "-c", "echo line | read line")
@@ -22,12 +23,17 @@ def unavailable() -> str | None:
         return str(error)
     except OSError as error:
         return f"the engine cannot be started: {error}; set XDG_CACHE_HOME to a directory that allows programs"
+    problem = _problem_of(execution)
+    return f"{problem}. In a container, first {ADVICE}" if problem and is_in_container() else problem
+
+
+def _problem_of(execution: Execution) -> str | None:
     if execution.failure:
         return execution.failure
     if execution.status == NOT_PREPARED:
         return (
             "the engine needs 8 MiB of stack and the system calls personality, close_range and seccomp, and one of "
-            "them is denied; raise `ulimit -Hs`, or start the container with --privileged"
+            "them is denied; raise `ulimit -Hs`"
         )
     if execution.status:
         return f"{COMMAND[0]} ended with status {execution.status} under the engine"

@@ -1,4 +1,7 @@
-"""Compiles the engine on first use, and caches it under the digest of its source."""
+"""Takes the engine from the wheel or compiles it, and caches it under the digest of its source.
+
+The build of the wheel imports this module, so it and its imports may use only the standard library.
+"""
 
 from __future__ import annotations
 
@@ -22,6 +25,8 @@ from seatrial.errors import CannotRunHere
 from seatrial.text.preparations import preparations
 
 SOURCES: Final = Path(__file__).with_name("native")
+PREBUILT: Final = Path(__file__).with_name("prebuilt")  # Only a wheel has this directory (hatch_build.py).
+ARCHITECTURES: Final = {"x86_64": "x86_64", "aarch64": "arm64"}  # The files in native/arch for each machine.
 BUILD_TIMEOUT_S: Final = 300
 FLAGS: Final = ("-O1",)  # The engine spends its time in the kernel, so -O2 would only take longer to compile.
 # These parts run inside the sandbox, so they are compiled without the flags that a caller adds.
@@ -46,17 +51,18 @@ def source_digest() -> str:
 
 
 def require_platform() -> None:
-    if (sys.platform, platform.machine()) != ("linux", "x86_64"):
-        raise CannotRunHere(f"the engine requires Linux on x86-64, and this is {sys.platform} on {platform.machine()}")
+    if sys.platform != "linux" or platform.machine() not in ARCHITECTURES:
+        host = f"{sys.platform} on {platform.machine()}"
+        raise CannotRunHere(f"the engine requires Linux on x86-64 or arm64, and this is {host}")
 
 
-def engine_name(flags: Sequence[str] = FLAGS) -> str:
+def engine_name(flags: Sequence[str] = FLAGS, machine: str = "") -> str:
     """Return the name of the engine's file in the cache. The GitHub action uses it as the key of its own cache."""
-    return f"engine-{source_digest()}-{short_digest(' '.join(flags).encode())[:4]}"
+    return f"engine-{machine or platform.machine()}-{source_digest()}-{short_digest(' '.join(flags).encode())[:4]}"
 
 
 def built(flags: Sequence[str] = FLAGS) -> Path:
-    """Return the path of the engine, and compile it with `flags` unless it is cached. Raises CannotRunHere."""
+    """Return the engine's path, and compile it unless the cache or the wheel has it. Raises CannotRunHere."""
     require_platform()
     engine = cache_directory() / "exact" / engine_name(flags)
     if engine.exists():
@@ -69,17 +75,25 @@ def built(flags: Sequence[str] = FLAGS) -> Path:
             tempfile.TemporaryDirectory(dir=engine.parent) as scratch,
         ):
             if not engine.exists():
-                compile_engine(_find_compiler(), Path(scratch), flags).replace(engine)
+                _obtain(Path(scratch), flags).replace(engine)
     except (OSError, subprocess.TimeoutExpired) as error:
         raise CannotRunHere(f"the engine cannot be built in {engine.parent}: {error}") from error
     return engine
 
 
-def _find_compiler() -> str:
-    compiler = shutil.which("cc") or shutil.which("gcc") or shutil.which("clang")
+def find_compiler() -> str | None:
+    return shutil.which("cc") or shutil.which("gcc") or shutil.which("clang")
+
+
+def _obtain(scratch: Path, flags: Sequence[str]) -> Path:
+    if (prebuilt := PREBUILT / engine_name(flags)).exists():
+        engine = Path(shutil.copy(prebuilt, scratch))
+        engine.chmod(0o755)  # Not every installer keeps the mode.
+        return engine
+    compiler = find_compiler()
     if compiler is None:
         raise CannotRunHere("there is no C compiler; install one (cc, gcc or clang)")
-    return compiler
+    return compile_engine(compiler, scratch, flags)
 
 
 def compile_engine(compiler: str, scratch: Path, flags: Sequence[str] = FLAGS) -> Path:
@@ -93,7 +107,7 @@ def compile_engine(compiler: str, scratch: Path, flags: Sequence[str] = FLAGS) -
         return done.stdout
 
     macros = run("-E", "-dM", SOURCES / "engine.h")
-    architecture = "arm64" if "#define __aarch64__ " in macros else "x86_64"
+    architecture = next(files for machine, files in ARCHITECTURES.items() if f"#define __{machine}__ " in macros)
     calls = sorted(set(re.findall(r"#define __NR_(\w+) ", macros)) - NOT_CALLS)
     (scratch / "call_names.inc").write_text("".join(f'[__NR_{name}] = "{name}",\n' for name in calls))
     for name, more in PARTS.items():

@@ -9,9 +9,11 @@ Invariant: a bundle may come from anyone. Unpacking writes only below its target
 
 from __future__ import annotations
 
+import ctypes
 import hashlib
 import json
 import os
+import platform
 import posixpath
 import shutil
 import stat
@@ -40,7 +42,11 @@ LINKS_MAX: Final = 40
 UNPACKED_KEPT: Final = 4
 IN_USE_S: Final = 3600
 # Programs choose their code and their hash functions by these, and most hosts cannot hide them.
-CPU_FEATURES: Final = frozenset({"aes", "avx", "avx2", "bmi1", "bmi2", "fma", "pclmulqdq", "popcnt", "sse4_2"})
+CPU_FEATURES: Final = {
+    "x86_64": frozenset({"aes", "avx", "avx2", "bmi1", "bmi2", "fma", "pclmulqdq", "popcnt", "sse4_2"}),
+    "aarch64": frozenset({"aes", "atomics", "crc32", "pmull", "sha1", "sha2"}),
+}
+PR_GET_TSC: Final = 25
 
 Digest: TypeAlias = Annotated[str, msgspec.Meta(pattern=r"\A([0-9a-f]{64})?\Z")]
 
@@ -74,6 +80,8 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True):
         mounts: For each path that programs see, the path of its entry.
         entries: A directory precedes its entries, and a file its hard links.
         has_template: Whether the command becomes a template, and a copy of it runs.
+        machine: The architecture of the engine and the programs, as `uname -m` prints it.
+        page_size: That of the recording host. It decides the addresses that programs get.
     """
 
     format: Literal[1] = 1
@@ -83,6 +91,8 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True):
     mounts: dict[str, str]
     entries: list[Entry]
     has_template: bool = False
+    machine: str = "x86_64"
+    page_size: int = 4096
 
     def __post_init__(self) -> None:
         kinds = {"/": "directory"}
@@ -113,11 +123,18 @@ def _is_plain(path: str) -> bool:
 
 
 def cpu_features() -> list[str]:
-    return sorted(CPU_FEATURES.intersection(Path("/proc/cpuinfo").read_text().split()))
+    return sorted(CPU_FEATURES[platform.machine()].intersection(Path("/proc/cpuinfo").read_text().split()))
 
 
-def can_trap_cpuid() -> bool:
-    return "cpuid_fault" in Path("/proc/cpuinfo").read_text().split()
+def uncontrolled_instruction() -> str:
+    """Name the instruction that varies between runs and that this host cannot trap or hide, or return "".
+
+    A node's compiled program has breakpoints in its place, but the native code under an interpreter has none.
+    """
+    if platform.machine() == "aarch64":
+        can_trap = ctypes.CDLL(None).prctl(PR_GET_TSC, ctypes.byref(ctypes.c_int()), 0, 0, 0) == 0
+        return "" if can_trap else "the counter cntvct_el0, which only Linux 6.12 and later can trap"
+    return "" if "cpuid_fault" in Path("/proc/cpuinfo").read_text().split() else "rdrand"
 
 
 def digest_of(content: bytes | bytearray) -> str:
@@ -227,6 +244,16 @@ class Bundle:
 
     def require_matching_cpu(self) -> None:
         """Raise CannotRunHere if programs would behave differently on this host's CPU."""
+        if self.manifest.machine != platform.machine():
+            raise CannotRunHere(
+                f"this run was recorded on {self.manifest.machine}, and its programs cannot run on this "
+                f"{platform.machine()} host; --no-bundle runs the same trial with this host's programs"
+            )
+        if self.manifest.page_size != (page_size := os.sysconf("SC_PAGE_SIZE")):
+            raise CannotRunHere(
+                f"this host has pages of {page_size >> 10} KiB and the recording one had "
+                f"{self.manifest.page_size >> 10} KiB, so no replay can agree"
+            )
         if different := sorted(set(self.manifest.cpu_features) ^ set(cpu_features())):
             raise CannotRunHere(
                 f"this CPU and the recording one differ in {', '.join(different)}, so no replay can agree"

@@ -6,6 +6,7 @@ Contents go to one store in the cache, and bundles hold hard links to it. The ru
 from __future__ import annotations
 
 import os
+import platform
 import stat
 import tempfile
 import time
@@ -73,6 +74,8 @@ def pack(
         mounts={path: str(source) for path, source in mounts.items()},
         entries=entries,
         has_template=has_template,
+        machine=platform.machine(),
+        page_size=os.sysconf("SC_PAGE_SIZE"),
     )
     bundle = Bundle.write(run, manifest, packer.store)
     packer.remove_unused()

@@ -24,6 +24,7 @@ from seatrial.text.surrogates import decode_json, encode_json
 
 CHECKPOINT_NS: Final = 100_000_000  # A checkpoint is taken up to this long after its nominal time.
 HIDDEN: Final = ("__pycache__", ".pytest_cache", ".hypothesis")  # The engine omits these from listings.
+UNREPEATABLE: Final = {"x86_64": "the CPU's random numbers (rdrand)", "aarch64": "the CPU's counter (cntvct_el0)"}
 INPUTS_SHOWN: Final = 5
 SETTLED_S: Final = 2  # Timestamps are coarse, so a file that changed more recently can change again and keep them.
 
@@ -113,7 +114,7 @@ class Recording(msgspec.Struct, frozen=True, kw_only=True):
         if not self.inputs:
             cause = "its search ended before it had stored the programs, and one of them has probably changed since"
         elif not changed:
-            cause = "no recorded input differs, so a program may use the CPU's random numbers (rdrand)"
+            cause = f"no recorded input differs, so a program may use {UNREPEATABLE[platform.machine()]}"
         else:
             more = f" and {len(changed) - INPUTS_SHOWN} more" if len(changed) > INPUTS_SHOWN else ""
             cause = f"these inputs differ: {', '.join(changed[:INPUTS_SHOWN])}{more}"
@@ -130,7 +131,8 @@ def fingerprint(
     texts = {f"${name}": os.fsencode(value) for name, value in variables.items()}
     processor = Path("/proc/cpuinfo").read_text().partition("\n\n")[0]
     model, flags = (
-        " ".join(re.findall(rf"^{key}\s*: (.*)", processor, re.MULTILINE)) for key in ("model name", "flags")
+        " ".join(re.findall(rf"^{key}\s*: (.*)", processor, re.MULTILINE))
+        for key in ("(?:model name|CPU part)", "(?:flags|Features)")
     )
     return {
         "the engine": source_digest(),

@@ -10,6 +10,7 @@ from seatrial.cli import launcher
 from seatrial.cli.doctor.host import host_command
 from seatrial.harness.environments.local.linux import disk_faults
 from seatrial.harness.environments.local.netns.unshare import ALLOW, remedy
+from seatrial.text.container_advice import ADVICE, is_in_container
 
 # WSL2 with mirrored networking runs every process below a seccomp filter that has a listener.
 LIKE_WSL = """
@@ -38,7 +39,7 @@ def test_the_setting_that_forbids_user_namespaces_is_named(tmp_path):
     (setting := tmp_path / "kernel/apparmor_restrict_unprivileged_userns").write_text("1\n")
     assert remedy(tmp_path).endswith("`sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0`")
     setting.write_text("0\n")
-    assert remedy(tmp_path) == ALLOW
+    assert remedy(tmp_path) == (ADVICE if is_in_container() else ALLOW)
 
 
 def test_on_macos_no_environment_works(monkeypatch, capsys):

@@ -29,7 +29,8 @@
 #include <sys/timex.h>
 #include <sys/wait.h>
 #include <unistd.h>
-#include <x86intrin.h>
+
+#include "processor.h"
 
 #define CHECK(ok) ((ok) ? (void)0 : (printf("line %d: %s (%m)\n", __LINE__, #ok), exit(1)))
 #define FAILS(call, error) CHECK((call) == -1 && errno == (error))
@@ -353,7 +354,7 @@ static void *release(void *unused) {
 
 static void spins(void) {
     start(release, 0);
-    while (!handled) _mm_pause();
+    while (!handled) pause_cpu();
     for (long began = now(); now() - began < 20 * MS;) continue;
 }
 
@@ -438,7 +439,7 @@ static void chance(void) {
     for (int i = 0; i < 4; i++) pthread_join(all[i], NULL);
     CHECK(getrandom(random, 8, 0) == 8 && read(open("/dev/urandom", O_RDONLY), random + 1, 8) == 8);
     CHECK(!pipe(channel) && !fstat(channel[0], &status) && !sleep(86400));
-    printf("\n%lx %lx %p %d %ld %llu %lu\n", random[0], random[1], malloc(1), getpid(), now(), __rdtsc(), status.st_ino);
+    printf("\n%lx %lx %p %d %ld %llu %lu\n", random[0], random[1], malloc(1), getpid(), now(), read_counter(), status.st_ino);
 }
 
 /* The host's own limit and file system would decide these. */

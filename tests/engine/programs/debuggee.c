@@ -6,7 +6,7 @@
 #include <sys/time.h>
 #include <sys/wait.h>
 #include <unistd.h>
-#include <x86intrin.h>
+#include "processor.h"
 
 enum { WORKERS = 3, ROUNDS = 20 };
 static long total = 1000;
@@ -14,7 +14,7 @@ static volatile int ticks, finished;
 
 static void add(long amount, double weight) {
     total += amount;
-    dprintf(1, "%ld %g %d %llu\n", total, weight, ticks, __rdtsc());
+    dprintf(1, "%ld %g %d %llu\n", total, weight, ticks, read_counter());
 }
 
 static void tick(int number) {

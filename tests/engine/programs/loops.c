@@ -8,6 +8,11 @@
 #include <unistd.h>
 
 #define DESCRIPTORS 100
+#ifdef __x86_64__
+#define SAVED_REGISTER "rbx"
+#else
+#define SAVED_REGISTER "x19"
+#endif
 
 static volatile int is_ready;
 
@@ -21,7 +26,8 @@ static void read_again(int fd, useconds_t pause, time_t until) {
 static void read_through_library(FILE *file, void *(*never_called)(void *)) {
     for (;;) {
         clearerr(file);
-        asm volatile("" : : "b"((char *)never_called + 1));
+        register char *stale asm(SAVED_REGISTER) = (char *)never_called + 1;
+        asm volatile("" : : "r"(stale));
         fgetc(file);
     }
 }

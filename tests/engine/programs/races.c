@@ -9,6 +9,11 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
+#ifdef __x86_64__
+#define PAUSE "pause"
+#else
+#define PAUSE "isb"
+#endif
 #ifndef ROUNDS
 #define ROUNDS 400
 #endif
@@ -45,7 +50,7 @@ static void spin(long who) {
 
 /* The counter makes every round of the loop differ. */
 static void back_off(long who) {
-    for (volatile long rounds = 0; __atomic_exchange_n(&s->spinlock, 1, __ATOMIC_ACQUIRE); rounds++) __asm__("pause");
+    for (volatile long rounds = 0; __atomic_exchange_n(&s->spinlock, 1, __ATOMIC_ACQUIRE); rounds++) __asm__(PAUSE);
     s->count++;
     __atomic_store_n(&s->spinlock, 0, __ATOMIC_RELEASE);
 }

@@ -17,7 +17,7 @@ from seatrial.engine.build import short_digest
 from seatrial.engine.cache_lock import making
 from seatrial.text.preparations import preparations
 
-ANALYSIS_SOURCES: Final = ("elf.py", "golang.py", "functions.py", "decoding.py", "tables.py")
+ANALYSIS_SOURCES: Final = ("elf.py", "golang.py", "functions.py", "decoding.py", "x86_64.py", "arm64.py", "tables.py")
 PACKET_BYTES: Final = 4096
 KEPT_S: Final = 14 * 24 * 3600
 
@@ -64,7 +64,7 @@ def _serve(channel: socket.socket) -> None:
 
 def _write_table(path: Path, descriptor: int) -> None:
     """Analyze the program that is open as `descriptor`, and store its table of blocks atomically."""
-    # Imported here, because the disassembler is installed only on x86-64.
+    # Imported here, because most commands need no analysis.
     from seatrial.engine.blocks.tables import table_of
 
     # pread does not move the file's position, which the node shares.

@@ -1,4 +1,4 @@
-"""Disassembles one function.
+"""Finds the basic blocks of one function. `x86_64` and `arm64` decode its instructions.
 
 Invariant: every address in the result starts an instruction that control can reach from the function's entry. A
 breakpoint anywhere else could be in data, or inside an instruction.
@@ -6,20 +6,10 @@ breakpoint anywhere else could be in data, or inside an instruction.
 
 from __future__ import annotations
 
+from abc import ABC, abstractmethod
 from bisect import bisect_right
 from dataclasses import dataclass, field
-from typing import Final, NamedTuple
-
-from iced_x86 import Decoder, FlowControl, Instruction, Mnemonic, OpKind
-
-BITNESS: Final = 64  # x86-64
-PADDING_BYTES_MAX: Final = 64
-HOST_INSTRUCTIONS: Final = frozenset({Mnemonic.CPUID, Mnemonic.RDRAND, Mnemonic.RDSEED})
-# The engine and the kernel step back to a system call to repeat it. The others are never executed, or trap anyway.
-UNSUITABLE: Final = frozenset({Mnemonic.SYSCALL, Mnemonic.INT3, Mnemonic.UD2, Mnemonic.HLT})
-CALLS: Final = frozenset({FlowControl.CALL, FlowControl.INDIRECT_CALL})
-FALLS_THROUGH: Final = frozenset({FlowControl.CONDITIONAL_BRANCH, *CALLS})
-NOTABLE: Final = frozenset({Mnemonic.XCHG, Mnemonic.HLT, Mnemonic.PAUSE, *HOST_INSTRUCTIONS})
+from typing import NamedTuple
 
 
 class Call(NamedTuple):
@@ -50,24 +40,7 @@ class Decoded:
     instructions: set[int] = field(default_factory=set)
 
 
-def decode(code: bytes, start: int) -> Decoded:
-    """Disassemble the function at address `start`, and return its blocks, calls and atomic instructions.
-
-    The result is empty if the decoding is in doubt, because a misplaced breakpoint would corrupt the program.
-    """
-    return _Sweep(code, start).reachable()
-
-
-def slot_of_stub(code: bytes, start: int) -> int | None:
-    """Return the slot through which a stub of the procedure linkage table jumps."""
-    for instruction in Decoder(BITNESS, code, ip=start):
-        # The first instruction that transfers control is the stub's jump.
-        if instruction.flow_control != FlowControl.NEXT:
-            return instruction.ip_rel_memory_address if instruction.is_ip_rel_memory_operand else None
-    return None
-
-
-class _Sweep:
+class Sweep(ABC):
     """Decodes a function from start to end. It consists of runs, each of which ends in a return or a jump."""
 
     def __init__(self, code: bytes, start: int) -> None:
@@ -80,48 +53,45 @@ class _Sweep:
         self._invalid: list[int] = []  # the addresses of bytes that do not decode
         self._has_switch = False  # whether the function jumps to a computed address
         self._code = code
-        add_instruction = self._found.instructions.add
-        for instruction in Decoder(BITNESS, code, ip=start):
-            add_instruction(instruction.ip)
-            if instruction.flow_control != FlowControl.NEXT:
-                self._note_transfer(instruction)
-            elif instruction.has_lock_prefix or instruction.mnemonic in NOTABLE:
-                self._note_special(instruction)
+        self._decode()
 
-    def _note_special(self, instruction: Instruction) -> None:
-        """Record an instruction that depends on the host's CPU, a pause, a halt, or an atomic access to memory."""
-        if instruction.mnemonic in HOST_INSTRUCTIONS:
-            self._found.host_instructions.add(instruction.ip)
-        elif instruction.mnemonic == Mnemonic.PAUSE:
-            self._found.pauses.add(instruction.ip)
-        elif instruction.mnemonic == Mnemonic.HLT:
-            self._note_transfer(instruction)
-        elif OpKind.MEMORY in (instruction.op0_kind, instruction.op1_kind):
-            self._found.around_atomics |= {instruction.ip, instruction.next_ip}
+    @staticmethod
+    @abstractmethod
+    def may_reveal_host(code: bytes) -> bool:
+        """Return False if the bytes certainly hold no instruction whose result comes from the host's CPU."""
 
-    def _note_transfer(self, instruction: Instruction) -> None:
-        """Record a jump, call or return.
+    @staticmethod
+    @abstractmethod
+    def slot_of_stub(code: bytes, start: int) -> int | None:
+        """Return the slot through which a stub of the procedure linkage table jumps."""
 
-        The next instruction begins a basic block. It also begins a new run (a stretch of code that ends in a jump or a
-        return) unless control can fall through to it.
-        """
-        address, following, flow = instruction.ip, instruction.next_ip, instruction.flow_control
-        target = instruction.near_branch_target
-        if instruction.mnemonic in UNSUITABLE:
-            self._unsuitable.add(address)
-        if instruction.is_invalid:
-            self._invalid.append(address)
-        if target in self._range:  # a direct branch within this function
+    @abstractmethod
+    def _decode(self) -> None:
+        """Record every instruction in order."""
+
+    @abstractmethod
+    def _refers_to_itself(self) -> bool:
+        """Return whether an operand points to data within the function."""
+
+    @abstractmethod
+    def _after_padding(self, start: int) -> int:
+        """Return the first address from `start` on that does not hold a NOP for alignment."""
+
+    def _note_target(self, address: int, following: int, target: int) -> None:
+        """Record a direct branch, which stays within this function or calls another."""
+        if target in self._range:
             self._jumps[-1].append((address, target))
             self._found.blocks.add(target)
-        elif target:  # a direct branch to another function (`target` is 0 if the branch is not direct)
-            self._found.calls.append(Call(address, following, target))
-        elif instruction.is_ip_rel_memory_operand:  # a branch through a slot that holds the address
-            self._found.calls.append(Call(address, following, instruction.ip_rel_memory_address))
-        elif flow == FlowControl.INDIRECT_BRANCH:  # a jump to a computed address
-            self._has_switch = True
+        else:
+            self._note_call(address, following, target)
+
+    def _note_call(self, address: int, following: int, target: int) -> None:
+        self._found.calls.append(Call(address, following, target))
+
+    def _end_block(self, following: int, *, falls_through: bool) -> None:
+        """Begin a basic block after a jump, call or return. It also begins a run, unless control can fall through."""
         self._found.blocks.add(following)
-        if flow not in FALLS_THROUGH:
+        if not falls_through:
             self._run_starts.append(following)
             self._jumps.append([])
 
@@ -141,23 +111,8 @@ class _Sweep:
         may_contain_data = self._invalid or self._refers_to_itself()
         if may_contain_data:
             return [entry_point]
-        return [start for start in map(self._after_padding, self._run_starts) if start in self._range]
-
-    def _refers_to_itself(self) -> bool:
-        for instruction in Decoder(BITNESS, self._code, ip=self._range.start):
-            if instruction.is_ip_rel_memory_operand and instruction.ip_rel_memory_address in self._range[1:]:
-                return True
-        return False
-
-    def _after_padding(self, start: int) -> int:
-        """Return the first address from `start` on that does not hold a NOP for alignment."""
-        if start == self._range.start:
-            return start
-        next_bytes = self._code[start - self._range.start :][:PADDING_BYTES_MAX]  # Longer padding is not skipped.
-        for instruction in Decoder(BITNESS, next_bytes, ip=start):
-            if instruction.mnemonic != Mnemonic.NOP:
-                return instruction.ip
-        return start
+        starts = [entry_point, *map(self._after_padding, self._run_starts[1:])]
+        return [start for start in starts if start in self._range]
 
     def _entries(self, roots: list[int]) -> dict[int, int] | None:
         """Follow the jumps from the `roots`, and return the first reachable address of each run, by the run's index.

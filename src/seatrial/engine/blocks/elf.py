@@ -1,4 +1,4 @@
-"""Reads the parts of an x86-64 ELF file that say where its functions are.
+"""Reads the parts of an ELF file that say where its functions are.
 
 A general library needs tens of seconds for the symbols and unwind tables of a large program.
 """
@@ -16,12 +16,12 @@ SECTION: Final = struct.Struct("<IIQQQQI20x")
 SYMBOL: Final = struct.Struct("<IBxHQQ")
 RELOCATION: Final = struct.Struct("<QIIq")
 DYNAMIC_ENTRY: Final = struct.Struct("<qQ")
-EM_X86_64: Final = 62
+EM_X86_64, EM_AARCH64 = 62, 183
 SHT_RELA, SHT_NOBITS = 4, 8
 SHF_ALLOC, SHF_EXECINSTR = 2, 4
 STT_FUNC: Final = 2
 DT_SONAME, DT_TEXTREL = 14, 22
-SLOT_RELOCATIONS: Final = (6, 7)  # R_X86_64_GLOB_DAT and R_X86_64_JUMP_SLOT
+SLOT_RELOCATIONS: Final = {EM_X86_64: (6, 7), EM_AARCH64: (1025, 1026)}  # GLOB_DAT and JUMP_SLOT of each machine
 SHN_UNDEF: Final = 0  # the section of a symbol that another file defines
 SYMBOL_TYPE_MASK: Final = 0xF
 # The encodings of pointers in .eh_frame. The low half of the byte gives the format.
@@ -62,8 +62,9 @@ class Elf:
 
     def __init__(self, content: bytes) -> None:
         machine, headers_offset, entry_size, count, names_index = HEADER.unpack_from(content)
-        if not content.startswith(IDENTITY) or machine != EM_X86_64:
-            raise ValueError("it is not an ELF file for x86-64")
+        if not content.startswith(IDENTITY) or machine not in SLOT_RELOCATIONS:
+            raise ValueError("it is not an ELF file for x86-64 or arm64")
+        self.machine: int = machine
         self.content = content
         headers = [SECTION.unpack_from(content, headers_offset + index * entry_size) for index in range(count)]
         # A header begins with the position of its name, in a section that holds the names of all sections.
@@ -153,7 +154,7 @@ class Elf:
             if section.type != SHT_RELA or not section.flags & SHF_ALLOC:
                 continue
             for address, kind, symbol, _ in RELOCATION.iter_unpack(self.data_of(section)):
-                if kind in SLOT_RELOCATIONS:
+                if kind in SLOT_RELOCATIONS[self.machine]:
                     slots[address] = self.dynamic_symbols[symbol].name
         return slots
 

@@ -19,7 +19,7 @@ RUNTIME_LIBRARIES: Final = re.compile(
 )
 RUNTIME_NAMES: Final = re.compile(
     r"__([altm]san|ubsan|sanitizer|interceptor|interception)|_(avx|sse[24]|ssse3|evex|erms|fma)"
-    r"|^(_start$|__restore_rt$|Builtins_|JIT_)"
+    r"|^(_start$|__restore_rt$|__aarch64_|Builtins_|JIT_)"
 )
 # The standard libraries of C++ and Rust, as compilers mangle their names. User code may be inlined into these.
 LIBRARY_NAMES: Final = re.compile(

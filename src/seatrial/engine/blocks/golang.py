@@ -11,6 +11,7 @@ from typing import Final, NamedTuple
 from seatrial.engine.blocks.elf import Elf, Function, read_varint
 
 MAGIC_1_16, MAGIC_1_18, MAGIC_1_20 = 0xFFFFFFFA, 0xFFFFFFF0, 0xFFFFFFF1
+UNIT_OF_SIZES_AT: Final = 6  # This byte of the header is the size of the shortest instruction.
 FIRST_ADDRESS_IN_MODULE: Final = 160  # The offset of `minpc` in `runtime.moduledata`.
 # After 8 bytes, a header has the numbers of functions and files, and the offsets of five tables. Since Go 1.18, the
 # base of the functions' addresses precedes these offsets.
@@ -141,7 +142,7 @@ class GoTable:
                 return
             size, at = read_varint(self._data, at)
             value += ~(change >> 1) if change & 1 else change >> 1  # zigzag encoding: the lowest bit is the sign
-            address += size
+            address += size * self._data[UNIT_OF_SIZES_AT]
             yield address, value
 
 

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from seatrial.engine.blocks.decoding import decode
+from seatrial.engine.blocks.disassembly import decode
 from seatrial.engine.blocks.elf import Function
 from seatrial.engine.blocks.functions import Origin, Program
 from seatrial.engine.blocks.sources import Location, Sources
@@ -101,7 +101,7 @@ def _instructions(program: Program, reached: set[int]) -> Iterator[tuple[int, bo
     """Yield each instruction that may be the user's, and whether its block was reached."""
     blocks = sorted(find_blocks(program))
     for function in _functions_with_user_code(program):
-        for address in decode(program.elf.code_of(function), function.start).instructions:
+        for address in decode(program.elf, function).instructions:
             # The instruction's block is the last that starts at or before it, provided that is in the same function.
             index = bisect_right(blocks, address)
             if index and blocks[index - 1] >= function.start:

@@ -7,7 +7,8 @@ import struct
 from collections.abc import Iterator
 from typing import Final
 
-from seatrial.engine.blocks.decoding import Decoded, decode, slot_of_stub
+from seatrial.engine.blocks.decoding import Decoded
+from seatrial.engine.blocks.disassembly import decoder_for
 from seatrial.engine.blocks.elf import MALFORMED, Elf, Function
 from seatrial.engine.blocks.functions import Origin, Program
 from seatrial.engine.blocks.traits import Trait
@@ -19,10 +20,9 @@ WRAPPER_BYTES_MAX: Final = 200  # A function this small that synchronizes counts
 WRAPPER_DEPTH: Final = 3
 SYNCHRONIZING_NAMES: Final = re.compile(
     r"(?i:mutex|rwlock|condvar|atomic)|lock_guard|(unique|scoped|shared)_lock|condition_variable|4mpsc"
+    r"|^__aarch64_(cas|swp|ld)"
     r"|^(pthread_(cond|spin)|sem|mtx|cnd)_|^(internal/)?sync\.|^runtime\.(chansend|chanrecv|closechan|select)"
 )
-# The encodings of cpuid, and of rdrand or rdseed.
-HOST_OPCODES: Final = re.compile(rb"\x0f(\xa2|\xc7[\xf0-\xff])")
 SELF_CHECK: Final = b"FIPS integrity test failed"  # BoringSSL and AWS-LC then compare a hash of their code in memory.
 
 
@@ -56,12 +56,13 @@ def find_blocks(program: Program) -> dict[int, int]:
         return {}
     blocks: dict[int, int] = {}
     decoded: dict[Function, Decoded] = {}
+    decoder = decoder_for(program.elf)
     for function in program.functions:
         code = program.elf.code_of(function)
         is_runtime = program.origin_of(function) is Origin.RUNTIME
-        if is_runtime and not HOST_OPCODES.search(code):  # Without these bytes, it has nothing to emulate.
+        if is_runtime and not decoder.may_reveal_host(code):
             continue
-        disassembly = decode(code, function.start)
+        disassembly = decoder(code, function.start).reachable()
         blocks |= dict.fromkeys(disassembly.host_instructions, Trait.EMULATED.value)
         if not is_runtime:
             disassembly.instructions.clear()  # They are not needed, and would take gigabytes for a large program.
@@ -112,7 +113,7 @@ def _synchronizing_imports(elf: Elf, decoded: dict[Function, Decoded]) -> set[in
         if section is None or not section.name.startswith(".plt"):
             continue
         stub = elf.code_of(Function(address, address + STUB_BYTES))
-        if slot_of_stub(stub, address) in targets:
+        if decoder_for(elf).slot_of_stub(stub, address) in targets:
             targets.add(address)
     return targets
 

@@ -108,9 +108,7 @@ void launch(void) {
     MUST(pid >= 0);
     if (!pid) become_program(gate[0]);
     if (ptrace(PTRACE_SEIZE, pid, 0, TRACED_EVENTS))
-        fail("ptrace is denied: %s; set the sysctl kernel.yama.ptrace_scope to 2 or less, or start the container "
-             "with --privileged",
-             strerror(errno));
+        fail("ptrace is denied: %s; set the sysctl kernel.yama.ptrace_scope to 2 or less", strerror(errno));
     Thread *t = add_thread(pid, NULL, options.directory ? COMMAND_NODE : 0);
     MUST(write(gate[1], "", 1) == 1 && !close(gate[0]) && !close(gate[1]));
     MUST(next_stop(t, false) >> 8 == PTRACE_EVENT_SECCOMP);

@@ -29,8 +29,7 @@ bool peek_string(const Thread *t, u64 address, char *text, size_t size) {
 /* Return the engine's own descriptor for the same open file, or -1 if the thread has no such descriptor. */
 int borrow(const Thread *t, int fd) {
     int own = syscall(SYS_pidfd_getfd, t->process->pidfd, fd, 0);
-    if (own < 0 && errno == EPERM)
-        fail("pidfd_getfd is denied for a descriptor of %s; a container needs --privileged", program_name(t));
+    if (own < 0 && errno == EPERM) fail("pidfd_getfd is denied for a descriptor of %s", program_name(t));
     if (own < 0 && errno != EBADF && errno != ESRCH)
         fail("cannot duplicate a descriptor of %s: %s", program_name(t), strerror(errno));
     return own;

@@ -20,7 +20,10 @@
 __asm__(".pushsection .rodata\nvdso_start: .incbin \"vdso.bin\"\nvdso_end:\n.popsection");
 __asm__(".pushsection .rodata\npreload_start: .incbin \"preload.bin\"\npreload_end:\n.popsection");
 __asm__(".pushsection .rodata\nsubreaper_start: .incbin \"subreaper.bin\"\nsubreaper_end:\n.popsection");
+/* Unless these are hidden, arm64 reaches them through the GOT, in which its linker gives all the same address. */
+#pragma GCC visibility push(hidden)
 extern const char vdso_start[], vdso_end[], preload_start[], preload_end[], subreaper_start[], subreaper_end[];
+#pragma GCC visibility pop
 
 Shared *shared;
 dev_t private_device, proc_device;
@@ -29,11 +32,9 @@ static int work_directory = -1, export_directory = -1;
 
 void require(bool ok, const char *action) {
     if (ok) return;
-    fail(
-        "cannot %s: %s. The exact environment needs Linux 5.12 or later with unprivileged user namespaces: set the "
-        "sysctl kernel.apparmor_restrict_unprivileged_userns=0 (Ubuntu) and user.max_user_namespaces above 0, or start "
-        "the container with --privileged",
-        action, strerror(errno));
+    fail("cannot %s: %s. The exact environment needs Linux 5.12 or later with unprivileged user namespaces: set the "
+         "sysctl kernel.apparmor_restrict_unprivileged_userns=0 (Ubuntu) and user.max_user_namespaces above 0",
+         action, strerror(errno));
 }
 
 static bool write_file(const char *path, const char *text) {

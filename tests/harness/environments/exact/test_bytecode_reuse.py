@@ -43,3 +43,10 @@ def test_an_outdated_or_damaged_file_is_not_used(damage, module):
     else:
         compiled.unlink()
     assert bytecode_reuse.compiled_code(source) is None
+
+
+@pytest.mark.parametrize(("mode", "is_used"), [("UNCHECKED_HASH", True), ("CHECKED_HASH", False)])
+def test_a_file_with_a_hash_is_used_only_if_python_would_not_check_it(mode, is_used, module):
+    source, compiled = module
+    py_compile.compile(source, compiled, invalidation_mode=py_compile.PycInvalidationMode[mode])
+    assert (bytecode_reuse.compiled_code(source) is not None) == is_used

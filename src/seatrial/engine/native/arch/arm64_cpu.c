@@ -30,13 +30,13 @@ u64 visible_cpu_features(u64 of_host) {
 
 /* Unless it is told the features, OpenSSL tries instructions, and uses the counter as a source of entropy. */
 bool hide_cpu(void) {
-    if (prctl(PR_SET_TSC, PR_TSC_SIGSEGV, 0, 0, 0) && errno != EINVAL) return false;
     bool has_cryptography = (getauxval(AT_HWCAP) & CRYPTOGRAPHY) == CRYPTOGRAPHY;
     return !setenv("OPENSSL_armcap", has_cryptography ? OPENSSL_CRYPTOGRAPHY : OPENSSL_VECTORS, 1);
 }
 
-/* Pointer authentication would sign return addresses with random keys, which each exec enables again. */
+/* Each exec enables the counter again, and also pointer authentication, which signs addresses with random keys. */
 void hide_cpu_from_image(Thread *t) {
+    inject(t, SYS_prctl, PR_SET_TSC, PR_TSC_SIGSEGV, 0, 0, 0, 0); /* This fails before Linux 6.12. */
     if (!(getauxval(AT_HWCAP) & HWCAP_PACA)) return;
     long result = inject(t, SYS_prctl, SET_ENABLED_KEYS, ADDRESS_KEYS, 0, 0, 0, 0);
     if (result) fail("cannot turn off pointer authentication, which requires Linux 5.13: %s", strerror(-result));

@@ -8,7 +8,9 @@ from importlib.machinery import SourceFileLoader
 from importlib.util import MAGIC_NUMBER
 from pathlib import Path
 from types import CodeType
-from typing import Any
+from typing import Any, Final
+
+UNCHECKED: Final = MAGIC_NUMBER + (1).to_bytes(4, "little")  # Python never compares such a file with its source.
 
 
 def install() -> None:
@@ -28,7 +30,7 @@ def compiled_code(source: Path) -> CodeType | None:
         content = (source.parent / "__pycache__" / f"{source.stem}.{sys.implementation.cache_tag}.pyc").read_bytes()
         fields = 0, int(status.st_mtime), status.st_size
         header = MAGIC_NUMBER + b"".join((field % 2**32).to_bytes(4, "little") for field in fields)
-        code = marshal.loads(content[len(header) :]) if content.startswith(header) else None
+        code = marshal.loads(content[len(header) :]) if content.startswith((header, UNCHECKED)) else None
     except (OSError, ValueError, EOFError, TypeError):
         return None
     return code if isinstance(code, CodeType) else None

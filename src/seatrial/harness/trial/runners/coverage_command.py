@@ -91,12 +91,8 @@ def _load_source_coverage(
     machine code, and interpreted code.
     """
     coverage = functools.reduce(Coverage.merged, _stored_in(directory))
-    try:
-        from seatrial.engine.blocks.lines import SourceCoverage
-    except ModuleNotFoundError as error:
-        raise BadTrial(
-            f"coverage requires the package {error.name}, which is installed only on Linux on x86-64"
-        ) from None
+    from seatrial.engine.blocks.lines import SourceCoverage
+
     source, skipped = SourceCoverage(), []
     for program in coverage.programs:
         try:
@@ -105,6 +101,11 @@ def _load_source_coverage(
                 source.add_program(program, Path(program.path), code_bytes_max=code_bytes_max)
         except (OSError, *MALFORMED) as error:
             skipped.append(f"{program.path}: {error}")
+        except ModuleNotFoundError as error:
+            raise BadTrial(
+                f"the coverage of {program.path} requires the package {error.name}, which is installed only on Linux "
+                "on that program's architecture"
+            ) from None
     if coverage.interpreters:
         skipped.append(f"the code in {' and '.join(coverage.interpreters)}")
     return source, _summarize(source, skipped)

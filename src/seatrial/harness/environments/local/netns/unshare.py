@@ -11,14 +11,14 @@ from typing import Final
 from seatrial.harness.environments.local.linux.host import call_libc
 from seatrial.harness.environments.local.netns.netlink import Netlink
 from seatrial.harness.environments.local.netns.subordinate_ids import mapped_afterwards
+from seatrial.text.container_advice import ADVICE, is_in_container
 
 _NEW_USER, _NEW_NETWORK, _NEW_MOUNTS = 0x10000000, 0x40000000, 0x20000
 _ONE_WAY = 0x84000  # MS_REC | MS_SLAVE
 
 ALLOW: Final = (
     "ask for root, or allow user namespaces: `sysctl user.max_user_namespaces=10000`, on Ubuntu `sysctl "
-    "kernel.apparmor_restrict_unprivileged_userns=0`, on older Debians `sysctl kernel.unprivileged_userns_clone=1`, in "
-    "a container `docker run --privileged`"
+    "kernel.apparmor_restrict_unprivileged_userns=0`, on older Debians `sysctl kernel.unprivileged_userns_clone=1`"
 )
 # A kernel setting that forbids user namespaces -> its value then, and the value that allows them.
 RESTRICTIONS: Final = {
@@ -34,7 +34,7 @@ def remedy(settings: Path = Path("/proc/sys")) -> str:
         with suppress(OSError):
             if settings.joinpath(*name.split(".")).read_text().strip() == forbidding:
                 return f"{name}={forbidding} forbids user namespaces: `sudo sysctl {name}={allowing}`"
-    return ALLOW
+    return ADVICE if is_in_container() else ALLOW
 
 
 def own_network() -> int:
