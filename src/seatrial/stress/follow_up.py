@@ -72,7 +72,7 @@ def native_timeout_s(suspect: Suspect) -> float:
     if suspect.failure.symptom is Symptom.TIMEOUT:
         return NATIVE_HANG_S
     margin_s = NATIVE_HANG_S if suspect.failure.symptom is Symptom.DEADLOCK else NATIVE_MARGIN_S
-    return margin_s + NATIVE_SLOWNESS * (suspect.run.virtual_s + suspect.run.wall_s)
+    return margin_s + suspect.run.virtual_s + NATIVE_SLOWNESS * suspect.run.wall_s  # Sleeps take no longer natively.
 
 
 def _compare(track: Track, suspect: Suspect) -> None:

@@ -9,6 +9,7 @@ from typing import Final
 
 from seatrial.stress.result import Place, StuckThreads
 
+GO_MAIN: Final = "_testmain.go"  # Go generates this file, whose goroutine only waits for the tests.
 HEADING: Final = re.compile(r"^=== (?:RUN|CONT|NAME) +([^/\s]*).*\n", re.MULTILINE)
 ENTRY: Final = re.compile(r"^ {4,}(?P<file>[^\s:]+\.go):(?P<line>\d+): ?(?P<text>.*(?:\n {8}.*)*)", re.MULTILINE)
 FAILING_CALL: Final = re.compile(r"\b(t|tb|b|f|T\(\))\.(Fatal|Error|Fail)|\b(require|assert|must)\.")
@@ -58,7 +59,7 @@ def _own_frames(trace: str, library: str) -> Iterator[Place]:
     for function, file, line in FRAME.findall(trace):
         # With -trimpath, the standard library's paths begin with a name that has no dot.
         is_standard = file.startswith(library) if library else re.match(r"[a-z0-9]+/", file) is not None
-        if not is_standard and not file.endswith("_testmain.go"):
+        if not is_standard and not file.endswith(GO_MAIN):
             yield Place(file, int(line), function.rpartition("/")[2])
 
 

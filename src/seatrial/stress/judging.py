@@ -33,7 +33,7 @@ def doubt_about(track: Track, suspect: Suspect) -> str:
     if outcome.contacts:
         return f"it failed after it tried to reach {_listed(outcome.contacts)}, which is outside its own network"
     if native is None:
-        return "it failed in each schedule without holds, and the run ended before it was tried without the engine"
+        return "it failed in each schedule without holds, and its native run is missing; raise --time-limit"
     if native.outcome.ending is Ending.TIMEOUT:
         waited = format_ms(round(native_timeout_s(suspect)) * 1000)
         return "" if suspect.failure.symptom.is_hang else f"it failed, but had not ended natively after {waited}"

@@ -27,6 +27,7 @@ from seatrial.errors import CannotRunHere
 from seatrial.frames import Frame
 from seatrial.inputs.files import read_settings
 from seatrial.stress.directories import FINDING, RESULT
+from seatrial.stress.go_output import GO_MAIN
 from seatrial.stress.result import FORMAT, Finding, Place, ShownHold, StressResult, StuckThreads, Symptom
 from seatrial.stress.runs import Rules
 from seatrial.stress.suites.model import Invocation
@@ -129,6 +130,7 @@ def _explain(suspect: Suspect, directory: str) -> None:
     suspect.stuck = tuple(
         StuckThreads(count=one.count, waits_for=one.waits_for or one.call, frames=tuple(map(_place_of, one.frames)))
         for one in explanation.stuck
+        if not any(frame.file.endswith(GO_MAIN) for frame in one.frames[:1])
     )
     if suspect.failure.symptom is Symptom.CRASH and not suspect.failure.place and (frame := explanation.crash):
         suspect.notes.append(f"it crashed at {_place_of(frame).describe()}")

@@ -148,7 +148,8 @@ def _answer(failure: StoredFailure, result: StressResult, needed: int, held: int
     before = failure.finding
     for finding in result.findings:
         if failure.recipe.case in (finding.test, before.test) or finding.test == before.test:
-            return Answer.STILL_FAILS, f"it {describe_rate(finding)}"
+            other = "" if finding.symptom is before.symptom else ", but in another way than before"
+            return Answer.STILL_FAILS, f"it {describe_rate(finding)}{other}"
     if result.findings:
         return Answer.CANNOT_TELL, f"{result.findings[0].test} failed in the same program; select {before.test} alone"
     case = next(iter(result.cases), None)

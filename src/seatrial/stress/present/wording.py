@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from seatrial.inputs.durations import format_ms
-from seatrial.stress.result import Finding, Need, ShownHold, StuckThreads
+from seatrial.stress.result import Finding, Need, Place, ShownHold, StuckThreads
 from seatrial.text.wording import plural
 
 HOLDS_NAMED: Final = 4
@@ -55,7 +55,7 @@ def describe_hold(hold: ShownHold) -> str:
 
 
 def describe_stuck(threads: StuckThreads) -> str:
-    """Return one line, such as "2 threads wait for a lock: put (store.c:12) < main (test.c:30)"."""
+    """Return one line, such as "2 threads [a lock] in put (store.c:12) < main (test.c:30)"."""
     return f"{describe_threads(threads)} in {' < '.join(calls_of(threads)) or 'code without symbols'}"
 
 
@@ -64,9 +64,12 @@ def describe_threads(threads: StuckThreads) -> str:
 
 
 def calls_of(threads: StuckThreads) -> list[str]:
-    return [
-        f"{one.function} ({one.describe()})" if one.line and one.function else one.describe() for one in threads.frames
-    ]
+    return list(map(_describe_call, threads.frames))
+
+
+def _describe_call(frame: Place) -> str:
+    function = frame.function.rpartition("/")[2] if frame.file.endswith(".go") else frame.function
+    return f"{function} ({frame.describe()})" if frame.line and function else frame.describe()
 
 
 def command_for(action: str, finding: Finding) -> str:
