@@ -65,15 +65,14 @@ class Record(msgspec.Struct, frozen=True, kw_only=True):
 
 @dataclass(frozen=True)
 class Stored:
-    """A stored run. `outcome` is set only if this process has just made it."""
+    """A stored run."""
 
     record: Record
     command: Command
     bundle: Bundle
-    outcome: Outcome | None = None
 
     @classmethod
-    def create(cls, directory: Path, command: Command, schedule: Schedule) -> Self:
+    def create(cls, directory: Path, command: Command, schedule: Schedule) -> JustStored:
         """Run the command once more, and store that run in a directory. Raises CannotRunHere, OSError or ValueError."""
         program = command.program()
         if failure := cannot_start(command, program):
@@ -107,7 +106,7 @@ class Stored:
         (directory / RECORD).write_text(json.dumps(msgspec.to_builtins(record), indent=1) + "\n")
         stored = cls.open(directory)
         trust.mark_as_own(stored.bundle, stored.record)
-        return replace(stored, outcome=outcome)
+        return JustStored(stored.record, stored.command, stored.bundle, outcome)
 
     @staticmethod
     def is_at(directory: Path) -> bool:
@@ -205,6 +204,13 @@ class Stored:
 
     def _run(self, settings: Settings, cancel: threading.Event | None) -> Outcome:
         return run_with(self.command, self.schedule, settings, cancel=cancel, engine=self.bundle.file(ENGINE))
+
+
+@dataclass(frozen=True)
+class JustStored(Stored):
+    """A run that this process has stored, with its outcome."""
+
+    outcome: Outcome
 
 
 def _write_privately(path: Path, text: str) -> None:
