@@ -13,7 +13,7 @@ from seatrial.harness.operations.answer_watch import AnswerWatch
 from seatrial.harness.operations.operation_log import OperationLog
 
 POLL_S: Final = 1.0
-IDLE_POLLS_AT_FIRST: Final = 10  # Earlier changes may still be ahead in the queue.
+IDLE_POLLS_AT_FIRST: Final = 25  # Earlier changes may still be ahead in the queue.
 IDLE_POLLS: Final = 3
 WAIT_NS_MAX: Final = 60_000_000_000
 
