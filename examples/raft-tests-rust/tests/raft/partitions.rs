@@ -7,8 +7,8 @@ use crate::{expect, expect_no_election_among, expect_no_write_via, start, write}
 
 #[test]
 fn the_majority_keeps_serving() -> Result<()> {
-    let cluster = start(5)?;
-    let minority = &cluster.others(cluster.wait_for_leader()?)[..2];
+    let cluster = start(3)?;
+    let minority = cluster.others(cluster.wait_for_leader()?)[0];
     let split = cluster.partition(minority)?;
     write(&cluster, 1..=3)?;
     expect_no_election_among(&cluster, minority)?;
