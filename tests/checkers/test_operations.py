@@ -245,3 +245,19 @@ def test_the_conclusions_that_an_earlier_release_stored_still_count():
 def test_the_answers_count_as_checked_only_if_they_were_read_after_a_fault(later, is_checked):
     checker = checker_of([*survey(OLD, OLD, at=20), Faulted(1), *later])
     assert bool(checker.check(Evidence(history=History(), faults=[KILL])).not_checked) != is_checked
+
+
+@pytest.mark.parametrize(
+    ("first", "changes", "is_listed"),
+    [
+        ((OLD, OLD), [Change("put", "n2", is_acknowledged=False)], True),
+        ((OLD, OLD), [Change("put", "n2")], False),
+        ((REFUSED, REFUSED), [Change("put", "n2", is_acknowledged=False)], False),
+    ],
+    ids=["in doubt", "certain", "never read"],
+)
+def test_an_object_that_is_gone_after_a_change_in_doubt_is_listed_as_undecided(first, changes, is_listed):
+    checker = checker_of([*changes, Faulted(1), *survey(None, None)], first=first, has_cohort=True)
+    evidence = Evidence(history=History(), faults=[KILL])
+    subjects = [one.subject for one in checker.account(evidence, checker.check(evidence))]
+    assert ("vanished objects of get" in subjects) == is_listed
