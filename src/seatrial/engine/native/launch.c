@@ -136,10 +136,7 @@ void map_vdso(Thread *t) {
     u64 path = SP(t->regs) - 256, flags = MAP_SHARED | MAP_FIXED_NOREPLACE;
     MUST(poke(t, path, VDSO_FILE, sizeof VDSO_FILE));
     long fd = inject(t, SYS_openat, AT_FDCWD, path, O_RDWR, 0, 0, 0);
-    long mapped = inject(t, SYS_mmap, VDSO_ADDRESS, VDSO_SIZE, PROT_READ | PROT_EXEC, flags, fd, 0);
-    if (mapped == -ENOMEM)
-        fail("cannot map the address %#lx; the engine needs a kernel with 48-bit addresses", VDSO_ADDRESS);
-    MUST(mapped == VDSO_ADDRESS);
+    MUST(inject(t, SYS_mmap, VDSO_ADDRESS, VDSO_SIZE, PROT_READ | PROT_EXEC, flags, fd, 0) == VDSO_ADDRESS);
     MUST(inject(t, SYS_mmap, SHARED_ADDRESS, SHARED_SIZE, PROT_READ | PROT_WRITE, flags, fd, VDSO_SIZE) ==
          SHARED_ADDRESS);
     inject(t, SYS_close, fd, 0, 0, 0, 0, 0);
