@@ -65,6 +65,9 @@ def follow(pages: list[Path]) -> dict[Path, str]:
         nonlocal output
         if block["language"] == "text":
             return f"{block['comment']}```text\n{excerpt(output, block['pattern'] or '.+')}```"
+        if EXACT.unavailable() and "seatrial stress" in block["body"]:
+            print("\nThis host cannot run `seatrial stress`.")
+            return block[0]
         for line in block["body"].splitlines():
             if not line.startswith("uv "):
                 output = run_command(line)

@@ -225,7 +225,7 @@ def run(
     option: Annotated[list[str] | None, Option(help="KEY=VALUE for the system's driver; repeatable.")] = None,
     out: Annotated[Path | None, Option(help="The run directory. Default: a new directory under runs/.")] = None,
     dry_run: Annotated[bool, Option("--dry-run", help="Validate the trial and print its plan; start nothing.")] = False,
-    keep_going: Annotated[bool, Option("--keep-going", help="Continue after the first violation.")] = False,
+    keep_going: Annotated[bool, Option("--keep-going", help="Continue after the first anomaly.")] = False,
     shrink: Annotated[
         bool, Option("--shrink", help="After an INVALID run, search for the smallest set of faults that reproduces it.")
     ] = False,

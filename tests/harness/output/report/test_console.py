@@ -93,7 +93,7 @@ def test_the_summary_gives_the_version_of_a_system_from_a_file():
 def test_the_summary_of_a_large_failure_fits_the_screen():
     lost = {"name": "lost-write", "message": "key 鍵 lost the value " + "值7 " * 900}
     kinds = {f"fault-{number}": 3 for number in range(30)}
-    stopped = "ended after 3.2 s with a violation (use --keep-going to continue): repeated"
+    stopped = "ended after 3.2 s with an anomaly (use --keep-going to continue): repeated"
     text = printed(
         {
             "validity": "INVALID",
@@ -162,7 +162,7 @@ def test_a_check_that_was_not_made_is_not_shown_as_valid():
     ]
     Console(stream).verdict({"validity": "VALID", "checkers": checkers})
     text = " ".join(stream.getvalue().split())
-    assert "1 checker found no violation" in text
+    assert "1 checker found no anomaly" in text
     assert "passed kv skipped raft-invariants" in text
     assert "1,200 operations examined, 2 ignored (unknown: scan)" in text
 

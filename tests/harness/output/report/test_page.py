@@ -100,7 +100,7 @@ def test_the_page_counts_acknowledged_operations_as_the_run_does(synthetic: Synt
             file.write(to_json(op) + "\n")
     counted = run.history.read_text().count('"type":"ok"')
     page = Page(render(run))
-    assert f"found no violation in {counted:,} acknowledged operations" in page.text
+    assert f"found no anomaly in {counted:,} acknowledged operations" in page.text
 
 
 def test_every_anomaly_is_shown_with_its_message_and_each_of_its_operations(synthetic: Synthetic) -> None:

@@ -447,7 +447,7 @@ def one_sentence(summary: RunSummary, *, acknowledged: int | None = None) -> str
         passed = sum(checker.state == "VALID" for checker in summary.checkers)
         of = "" if acknowledged is None else f" in {plural(acknowledged, 'acknowledged operation')}"
         also = f" {plural(skipped, 'checker')} had nothing to check." if skipped else ""
-        return f"{plural(passed, 'checker')} found no violation{of}{under}.{also}"
+        return f"{plural(passed, 'checker')} found no anomaly{of}{under}.{also}"
     return "This run has no verdict: it is still running, or it was interrupted. Its records so far are below."
 
 

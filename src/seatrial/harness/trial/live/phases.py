@@ -401,7 +401,7 @@ async def _end_early(violation: Awaitable[str], collected: Collected) -> None:
     if found and not collected.stop_faults.is_set():
         seconds = collected.recorder.now_ns() / 1e9
         collected.stop(
-            StopKind.VIOLATION, f"ended after {seconds:.1f} s with a violation (use --keep-going to continue): {found}"
+            StopKind.VIOLATION, f"ended after {seconds:.1f} s with an anomaly (use --keep-going to continue): {found}"
         )
 
 
