@@ -55,7 +55,7 @@ MAY_IMPORT = {
     "harness.cluster": "harness.cluster.node harness.proxy",
     "harness.cluster.node": "",
     "harness.drivers": "harness.cluster harness.environments.containers harness.drivers.packages harness.workloads "
-    "harness.operations harness.proxy.messages.format",
+    "harness.operations harness.proxy.messages.format checkers.answers.http_fields",
     "harness.drivers.compose": "harness.output.assertion_files harness.cluster harness.environments.containers "
     "harness.environments.local harness.drivers harness.drivers.packages harness.proxy harness.output.rundir "
     "harness.workloads",
@@ -84,6 +84,7 @@ MAY_IMPORT = {
     "harness.output.assertion_files": "harness.output.rundir",
     "harness.output.explain": "harness.cluster.status harness.faults.base harness.faults.process "
     "harness.output.report.summary harness.output.report.life checkers",
+    "harness.output.log_lines": "harness.cluster harness.output.report harness.output.rundir",
     "harness.output.record_file": "",
     "harness.output.report": "harness.environments.registry harness.output.record_file harness.output.rundir "
     "harness.workloads.kv_api checkers",
@@ -95,8 +96,9 @@ MAY_IMPORT = {
     "harness.scripted": "harness.cluster harness.faults.base harness.workloads checkers sim.case",
     "harness.search": "harness.cluster engine harness.faults harness.output.record_file "
     "harness.drivers.registry harness.output.report harness.output.rundir harness.trial checkers "
-    "harness.environments.registry",
-    "harness.trial": "harness.output.assertion_files harness.cluster engine harness.environments.exact "
+    "harness.environments.registry harness.output.log_lines",
+    "harness.trial": "harness.output.log_lines "
+    "harness.output.assertion_files harness.cluster engine harness.environments.exact "
     "harness.drivers.registry harness.environments.registry harness.output.explain harness.faults "
     "harness.environments.local harness.output.report harness.output.rundir harness.output.record_file "
     "harness.environments.simulated harness.drivers harness.workloads harness.operations checkers sim",

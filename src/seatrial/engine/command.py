@@ -89,7 +89,7 @@ _ENDINGS: Final = {
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Outcome:
-    """What happened in one run.
+    """The result of one run.
 
     Attributes:
         status: The exit status, or the negated signal that ended the command.

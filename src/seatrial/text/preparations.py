@@ -19,7 +19,7 @@ def line_for(activity: str) -> str:
 
 
 class Preparations:
-    """Those of one process. `spent_s` is the time that they have taken so far."""
+    """The preparations of one process. `spent_s` is the time that they have taken so far."""
 
     def __init__(self) -> None:
         self.announce: Callable[[str], None] = _print_on_terminal

@@ -2,7 +2,17 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 
 def plural(count: int, one: str, many: str = "") -> str:
     """Format a count with its noun: "1 fault", "1,200 faults"."""
     return f"{count:,} {one if count == 1 else many or one + 's'}"
+
+
+def node_names(targets: Sequence[int]) -> str:
+    """Format node numbers, as in "node 1", "nodes 1 and 3" or "nodes 1, 2 and 3"."""
+    names = [str(node) for node in targets]
+    if len(names) == 1:
+        return f"node {names[0]}"
+    return f"nodes {', '.join(names[:-1])} and {names[-1]}"

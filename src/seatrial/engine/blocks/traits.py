@@ -1,4 +1,4 @@
-"""What a table says about each block. `native/blocks.h` has the same numbers."""
+"""The traits that a table records for each block. `native/blocks.h` has the same numbers."""
 
 from enum import IntFlag
 

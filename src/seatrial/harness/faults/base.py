@@ -40,6 +40,7 @@ from seatrial.harness.faults.targets import NEED_LEADER, Role, Target, View, cho
 from seatrial.inputs import plugins
 from seatrial.lifetimes import cancellation
 from seatrial.lifetimes.cancellation import run_shielded
+from seatrial.text.wording import node_names
 
 LEADER_TIMEOUT_S = 2.0
 BEGIN_TIMEOUT_S = 300.0  # a fault may start several nodes in turn
@@ -483,11 +484,3 @@ def log_uniform(limits: tuple[float, float], rng: Rng) -> float:
 def storm_delay_ms(failovers: tuple[float, float], failover_ms: float, rng: Rng) -> int:
     """Return a delay of at least 1 ms, drawn log-uniformly from a range of multiples of the failover time."""
     return max(1, round(failover_ms * log_uniform(failovers, rng)))
-
-
-def node_names(targets: Sequence[int]) -> str:
-    """Format node numbers, as in "node 1", "nodes 1 and 3" or "nodes 1, 2 and 3"."""
-    names = [str(node) for node in targets]
-    if len(names) == 1:
-        return f"node {names[0]}"
-    return f"nodes {', '.join(names[:-1])} and {names[-1]}"

@@ -10,9 +10,9 @@ from seatrial.fault_traits import Trait
 from seatrial.harness.cluster.cluster import Cluster, LinkContext
 from seatrial.harness.cluster.connectivity import Link
 from seatrial.harness.cluster.links import CLIENTS
-from seatrial.harness.faults.base import node_names
 from seatrial.harness.faults.network import Cut, Latency
 from seatrial.harness.faults.targets import Target
+from seatrial.text.wording import node_names
 
 
 def _links(targets: tuple[int, ...]) -> list[Link]:

@@ -8,9 +8,10 @@ from typing import ClassVar
 from seatrial.env import Rng
 from seatrial.fault_traits import Trait
 from seatrial.harness.cluster.cluster import Cluster
-from seatrial.harness.faults.base import Effect, Fault, injected, node_names
+from seatrial.harness.faults.base import Effect, Fault, injected
 from seatrial.harness.faults.process import Kill, Pause
 from seatrial.inputs.suggestions import unknown_name_message
+from seatrial.text.wording import node_names
 
 
 class OnCompanion(Fault):

@@ -21,8 +21,9 @@ from seatrial.env import Rng
 from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.driver import FAILPOINT_VARIABLES
 from seatrial.harness.cluster.errors import ClusterError, DeadlineExceeded, NodeExited
-from seatrial.harness.faults.base import GIVE_UP_S, Effect, Fault, NoTarget, node_names, start_again
+from seatrial.harness.faults.base import GIVE_UP_S, Effect, Fault, NoTarget, start_again
 from seatrial.inputs.suggestions import unknown_name_message
+from seatrial.text.wording import node_names
 
 REQUEST_S: Final = 10.0  # in addition to a sleep, during which the Go libraries hold the failpoint's lock
 SURVEY_S: Final = 0.3  # how long hits are counted to find the failpoints that the workload reaches

@@ -27,13 +27,13 @@ from seatrial.harness.faults.base import (
     Effect,
     Fault,
     Period,
-    node_names,
     start_again,
     storm_delay_ms,
 )
 from seatrial.harness.faults.targets import Target
 from seatrial.inputs.durations import format_ms
 from seatrial.lifetimes.cancellation import finish_all
+from seatrial.text.wording import node_names
 
 STORM_SYNC_DELAY = (0.005, 0.06)  # in failover times
 

@@ -17,8 +17,9 @@ from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.driver import Driver, message_format_of
 from seatrial.harness.cluster.link_filters import ACTIONS, rules_of
 from seatrial.harness.cluster.message_filters import FilterFault
-from seatrial.harness.faults.base import Delay, Effect, Fault, node_names
+from seatrial.harness.faults.base import Delay, Effect, Fault
 from seatrial.history import FaultEvent
+from seatrial.text.wording import node_names
 
 UNMATCHED_TYPES: Final = "unmatched_types"
 SIDES: Final = {"out": ("send",), "in": ("receive",), "both": ("send", "receive")}

@@ -20,9 +20,10 @@ from seatrial.fault_traits import Trait
 from seatrial.harness.cluster.cluster import Cluster, CutMode, LinkContext
 from seatrial.harness.cluster.connectivity import Link
 from seatrial.harness.cluster.links import RESUME, LinkFault
-from seatrial.harness.faults.base import CENTURY_MS, Effect, Fault, log_uniform, node_names, storm_delay_ms
+from seatrial.harness.faults.base import CENTURY_MS, Effect, Fault, log_uniform, storm_delay_ms
 from seatrial.harness.faults.roles import unknown_service
 from seatrial.harness.faults.targets import Target
+from seatrial.text.wording import node_names
 
 SIDES = (Target.LEADER, Target.HALF, Target.MINORITY)
 # The ranges of a storm's settings. The times are in failover times.

@@ -18,11 +18,12 @@ from seatrial.fault_traits import Trait
 from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.driver import NoAnswer
 from seatrial.harness.cluster.errors import ClusterError, DeadlineExceeded, NodeExited
-from seatrial.harness.faults.base import LEADER_TIMEOUT_S, Effect, Fault, Period, choose_group, node_names, start_again
+from seatrial.harness.faults.base import LEADER_TIMEOUT_S, Effect, Fault, Period, choose_group, start_again
 from seatrial.harness.faults.targets import Target
 from seatrial.inputs.suggestions import unknown_name_message
 from seatrial.inputs.system_names import shown_name
 from seatrial.lifetimes.cancellation import cancel_and_wait
+from seatrial.text.wording import node_names
 
 OPERATION_S = 10.0
 # The timeout of a membership change. A system may reject one until it has been healthy for a while.

@@ -24,9 +24,10 @@ from seatrial.harness.cluster.errors import ClusterError, DeadlineExceeded
 from seatrial.harness.cluster.graceful_stops import ENDLESS_S, PROMPT_S, prompt_stops
 from seatrial.harness.cluster.node_group import ExitReport
 from seatrial.harness.cluster.status import majority_of
-from seatrial.harness.faults.base import Effect, Fault, Period, node_names, start_again
+from seatrial.harness.faults.base import Effect, Fault, Period, start_again
 from seatrial.harness.faults.targets import Target
 from seatrial.lifetimes.cancellation import finish_all
+from seatrial.text.wording import node_names
 
 FIRST_LEADER_S = 10.0
 ALONE_MS = (1_000, 3_000)

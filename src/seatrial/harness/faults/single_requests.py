@@ -15,11 +15,11 @@ import msgspec
 from seatrial.env import Rng
 from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.database_proxies import commit_toxic
-from seatrial.harness.faults.base import Delay, Effect, Fault, node_names
+from seatrial.harness.faults.base import Delay, Effect, Fault
 from seatrial.harness.faults.targets import Target
 from seatrial.harness.proxy import database_session as toxics
 from seatrial.inputs.suggestions import unknown_name_message
-from seatrial.text.wording import plural
+from seatrial.text.wording import node_names, plural
 
 # The ids of the harness's own clients in an application test. They must not use up a fault that is meant for the
 # application.

@@ -24,10 +24,10 @@ from seatrial.harness.cluster.log_tail import LogTail
 from seatrial.harness.cluster.machine_faults import SITE_KINDS, FileCall, HeldThread
 from seatrial.harness.cluster.snapshots import SnapshotWatch
 from seatrial.harness.cluster.status import of_group
-from seatrial.harness.faults.base import CENTURY_MS, node_names
+from seatrial.harness.faults.base import CENTURY_MS
 from seatrial.harness.faults.targets import Target
 from seatrial.inputs.structs import parse_struct
-from seatrial.text.wording import plural
+from seatrial.text.wording import node_names, plural
 
 LOG_POLL_S = 0.005
 CALL_POLL_S = 0.02  # A matching syscall stays blocked, so the polling interval does not make the trigger less exact.

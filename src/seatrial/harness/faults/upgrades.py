@@ -8,10 +8,11 @@ from typing import ClassVar
 from seatrial.env import Rng
 from seatrial.fault_traits import Trait
 from seatrial.harness.cluster.cluster import Cluster
-from seatrial.harness.faults.base import Effect, Fault, node_names, start_again
+from seatrial.harness.faults.base import Effect, Fault, start_again
 from seatrial.harness.faults.process import Terminate
 from seatrial.harness.faults.targets import Target
 from seatrial.inputs.system_names import shown_name
+from seatrial.text.wording import node_names
 
 
 class Upgrade(Fault):

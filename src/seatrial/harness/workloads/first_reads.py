@@ -9,9 +9,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from seatrial.checkers.problems import READ_NEEDS_WRITE, Problem, Signature
-from seatrial.harness.faults.base import node_names
 from seatrial.harness.workloads.base import Client, Completion, Request, SetupFailed
 from seatrial.history import OpType
+from seatrial.text.wording import node_names
 
 
 async def read_after_a_write(

@@ -12,7 +12,6 @@ from typing import Final
 
 from seatrial.checkers.base import Evidence, Verdict
 from seatrial.checkers.problems import LOSSES
-from seatrial.harness.faults.base import node_names
 from seatrial.harness.output.explain.affected import Affected, AffectedOperations, Fate, affected_groups
 from seatrial.harness.output.explain.patterns import ENCLOSED_SHARE, OPERATIONS_MIN, pattern_of
 from seatrial.harness.output.explain.roles import DEPOSED, Roles
@@ -20,7 +19,7 @@ from seatrial.harness.output.explain.stale_reads import common_node
 from seatrial.harness.output.explain.timing import RECORDING_NS, FaultSpan, FaultTiming, spans_of
 from seatrial.harness.output.report.summary import Explanation
 from seatrial.history import StatusSample
-from seatrial.text.wording import plural
+from seatrial.text.wording import node_names, plural
 
 OPERATIONS_LISTED: Final = 20
 ENDING_NS: Final = 100_000_000  # A response this soon after a heal came as the fault ended.

@@ -16,7 +16,6 @@ from seatrial.checkers.answers.drawn import describe
 from seatrial.checkers.answers.log import PREFIX
 from seatrial.checkers.base import Anomaly, Evidence, Verdict
 from seatrial.checkers.problems import NO_RECOVERY, Problem
-from seatrial.harness.faults.base import node_names
 from seatrial.harness.output.explain.affected import Affected, Fate, affected_groups, cited_operations
 from seatrial.harness.output.explain.divergence import REPLICA_DIVERGENCE, divergence_of
 from seatrial.harness.output.explain.elections import Election, Elections
@@ -24,6 +23,7 @@ from seatrial.harness.output.explain.hangs import first_hung_request
 from seatrial.harness.output.explain.timing import FaultSpan, spans_of
 from seatrial.harness.output.report.summary import Step, Story
 from seatrial.history import History, Op, OpType, StatusSample
+from seatrial.text.wording import node_names
 
 FAULTS_MAX: Final = 12
 CHANGES_MAX: Final = 16

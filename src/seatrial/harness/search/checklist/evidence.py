@@ -22,7 +22,6 @@ from seatrial.checkers.problems import OmissionKind
 from seatrial.checkers.weak_registers import LINEARIZABLE, REGISTER_LEVELS
 from seatrial.harness.cluster.snapshots import reports_receiving
 from seatrial.harness.cluster.survival import NOT_TESTED
-from seatrial.harness.faults.base import node_names
 from seatrial.harness.faults.generators.plain import WITNESS, is_auxiliary
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.faults.targets import Target
@@ -40,6 +39,7 @@ from seatrial.harness.trial.judge.replica_counts import has_states
 from seatrial.harness.trial.judge.stored_writes import holds_all
 from seatrial.harness.trial.judge.timeline import Span, Timeline
 from seatrial.harness.trial.settings.model import Trial
+from seatrial.text.wording import node_names
 
 FAILOVER_ITEMS: Final = (ItemName.LEADER_KILLED, ItemName.LEADER_PARTITIONED)
 

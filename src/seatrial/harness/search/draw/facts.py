@@ -13,12 +13,11 @@ from typing import Final, Literal
 
 from seatrial.checkers.recovery_audit import ACKNOWLEDGED_BY, AUDIT
 from seatrial.checkers.stops import StopKind
-from seatrial.harness.faults.base import node_names
 from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.trial.runners.finished import Finished
 from seatrial.harness.trial.settings.facts import Fact, Source, Topic
 from seatrial.harness.trial.settings.model import Trial
-from seatrial.text.wording import plural
+from seatrial.text.wording import node_names, plural
 
 SLOW_FACTOR: Final = 2  # An observed failover includes the clients' retries, so a small excess means nothing.
 USUAL_FAILOVER_S: Final = 1.0

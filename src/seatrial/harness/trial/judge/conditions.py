@@ -21,7 +21,6 @@ from seatrial.checkers.recovery_audit import READ_ONLY_NODES, AuditRecord, verdi
 from seatrial.checkers.replays import commonest_error
 from seatrial.checkers.stops import Stop
 from seatrial.harness.cluster.links import NO_TRAFFIC
-from seatrial.harness.faults.base import node_names
 from seatrial.harness.trial.judge.cross_check import assisted_recovery
 from seatrial.harness.trial.judge.failover import untested_failover
 from seatrial.harness.trial.judge.fault_effects import (
@@ -36,7 +35,7 @@ from seatrial.harness.trial.judge.participation import Participation
 from seatrial.harness.trial.judge.recovery import LONGER_WAIT, Recovery
 from seatrial.harness.workloads.unreadable import unparsable_reads
 from seatrial.history import FaultEvent, Json, Op, OpType, ProbePause, Standstill, StatusSample
-from seatrial.text.wording import plural
+from seatrial.text.wording import node_names, plural
 
 ASSUMPTIONS: Final = "assumptions"
 NOTHING_ACKNOWLEDGED: Final = "nothing-acknowledged"

@@ -17,8 +17,8 @@ from typing import Final
 from seatrial.assumptions import Check, Edition, given_by
 from seatrial.checkers.counts import Count, CountKind
 from seatrial.checkers.problems import Omission, OmissionKind
-from seatrial.harness.faults.base import node_names
 from seatrial.harness.trial.judge.stored_writes import Storage
+from seatrial.text.wording import node_names
 
 HOW_TO_JOIN: Final = (
     "check how the nodes join, such as {peers} in their command, or test one node with --nodes 1; "

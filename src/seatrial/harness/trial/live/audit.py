@@ -16,13 +16,13 @@ from typing import Final
 
 from seatrial.checkers.recovery_audit import AuditRecord, StaleRead
 from seatrial.env import Rng
-from seatrial.harness.faults.base import node_names
 from seatrial.harness.trial.live.retries import RetryCheck
 from seatrial.harness.workloads.base import Client, Completion, Endpoint, Request, Workload
 from seatrial.harness.workloads.kv_register import KvWorkload
 from seatrial.harness.workloads.recorder import Recorder
 from seatrial.history import Json, OpType
 from seatrial.lifetimes.cancellation import gather_or_cancel
+from seatrial.text.wording import node_names
 
 KEYS_MIN: Final = 24
 KEYS_MAX: Final = 512

@@ -22,7 +22,6 @@ from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.cluster.links import NO_TRAFFIC
 from seatrial.harness.cluster.node import through_client_proxies
 from seatrial.harness.environments.exact.event_loop import EngineLoop, doze
-from seatrial.harness.faults.base import node_names
 from seatrial.harness.faults.nemesis import run_plan
 from seatrial.harness.faults.plan import FaultPlan, parse_kinds, spare_faults
 from seatrial.harness.faults.registry import by_name
@@ -47,6 +46,7 @@ from seatrial.harness.workloads.recorder import Recorder
 from seatrial.history import FaultEvent, MessageSeen, Op, OpType, Standstill, StatusSample
 from seatrial.inputs.plugins import BadExtension
 from seatrial.lifetimes.cancellation import cancel_and_wait
+from seatrial.text.wording import node_names
 
 if TYPE_CHECKING:
     from seatrial.harness.output.report.console import Progress

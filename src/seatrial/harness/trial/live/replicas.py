@@ -14,11 +14,11 @@ from typing import Final
 from seatrial.checkers.stops import StopKind
 from seatrial.harness.cluster.errors import DeadlineExceeded
 from seatrial.harness.cluster.status import StatusByNode
-from seatrial.harness.faults.base import node_names
 from seatrial.harness.trial.live.audit import auditable
 from seatrial.harness.trial.live.context import AFTER_FAILURE_S, RunContext
 from seatrial.harness.trial.live.convergence import Difference, converged, have_unequal_indexes, newest_states
 from seatrial.harness.trial.live.serving import require_writes
+from seatrial.text.wording import node_names
 
 BUSY_WAIT_S: Final = 3.0  # for replicas that other clients keep writing to
 OVERDUE_NODE_S: Final = 8.0  # The extra time that a node gets after it has already exceeded its start timeout.

@@ -14,7 +14,6 @@ from typing import Final, NamedTuple
 from seatrial.checkers.problems import LOSSES
 from seatrial.checkers.recovery_audit import INVISIBLE_WRITE, AuditRecord
 from seatrial.fault_traits import Trait
-from seatrial.harness.faults.base import node_names
 from seatrial.harness.output.explain.divergence import REPLICA_DIVERGENCE
 from seatrial.harness.output.explain.life import terms
 from seatrial.harness.output.explain.life.copies import Copy, Disks
@@ -29,6 +28,7 @@ from seatrial.harness.output.explain.timing import FaultSpan
 from seatrial.harness.output.report.life import Fact, Life, Mark, Rule, Stage
 from seatrial.harness.output.report.summary import Story
 from seatrial.history import History, StatusSample
+from seatrial.text.wording import node_names
 
 EARLIER_WRITES: Final = 100  # The trace also has this many writes before the followed one, which show the layouts.
 FIRST_WRITES: Final = 20  # If there are fewer before the problem, it continues until it has this many.

@@ -13,7 +13,6 @@ from functools import cached_property
 from itertools import pairwise
 
 from seatrial.fault_traits import Trait
-from seatrial.harness.faults.base import node_names
 from seatrial.harness.output.explain.life.copies import Copy
 from seatrial.harness.output.explain.life.events import Event, Kind, Observation
 from seatrial.harness.output.explain.life.refusals import is_refusal
@@ -22,6 +21,7 @@ from seatrial.harness.output.explain.life.terms import answers_to, campaign_ns, 
 from seatrial.harness.output.explain.life.timeline import TIME, Election, Timeline
 from seatrial.harness.output.explain.life.traffic import Exchange
 from seatrial.harness.output.report.life import Rule
+from seatrial.text.wording import node_names
 
 
 @dataclass(frozen=True, kw_only=True)
