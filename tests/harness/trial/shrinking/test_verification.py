@@ -199,7 +199,13 @@ def loses_under_one_seed(trial, kinds):
     return loses_at_any_crash(trial, kinds) * (trial.seed == VARIED_SEEDS + FOR_LOOSE_FAULTS.drawn_period - 1)
 
 
-@pytest.mark.parametrize("rule", [loses_at_any_crash, crashes_before_the_loss_shows, loses_under_one_seed])
+def loses_too_rarely_for_the_controls(trial, kinds):
+    return loses_under_one_seed(trial, kinds) * ("power-failure" in kinds)
+
+
+@pytest.mark.parametrize(
+    "rule", [loses_at_any_crash, crashes_before_the_loss_shows, loses_under_one_seed, loses_too_rarely_for_the_controls]
+)
 @pytest.mark.parametrize("kinds", [["power-failure"], ["pause", "power-failure"]])
 @pytest.mark.parametrize("form", [planned, storming])
 def test_a_loss_stands_against_the_fix_unless_it_is_shown_to_need_the_power_failure(form, kinds, rule):

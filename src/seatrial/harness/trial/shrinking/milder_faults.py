@@ -25,11 +25,16 @@ def with_seeds(trial: Trial) -> list[Trial]:
     return [structs.replace(trial, seed=trial.seed + step) for step in range(TRIES)]
 
 
+def repetitions(script: Script) -> list[Trial]:
+    """Return the trials that repeat a run's script with its own faults."""
+    return with_seeds(script.part(script.removable, Fidelity()))
+
+
 def milder_trials(
     failed: Trial, script: Script, milder: Mapping[str, str], instead_of_all: Target = Target.ALL
 ) -> Iterator[Trial]:
     """Yield a run's own trial and then its script, with a milder fault in place of each kind that `milder` maps."""
-    for trial in (failed, *with_seeds(script.part(script.removable, Fidelity()))):
+    for trial in (failed, *repetitions(script)):
         faults = [_milder_fault(fault, milder, instead_of_all) for fault in FaultPlan.from_data(trial.plan).faults]
         yield with_plan(trial, FaultPlan(tuple(faults)))
 

@@ -35,7 +35,7 @@ from seatrial.harness.trial.shrinking.baseline import (
     shortfalls_of_all,
     shortfalls_of_run,
 )
-from seatrial.harness.trial.shrinking.milder_faults import milder_trials
+from seatrial.harness.trial.shrinking.milder_faults import milder_trials, repetitions
 from seatrial.harness.trial.shrinking.reproduction import Reproduction, in_one_run, portable, repeats_of, with_new_seeds
 from seatrial.harness.trial.shrinking.script import Script, making_room, with_steps_changed
 from seatrial.text.wording import plural
@@ -311,7 +311,8 @@ def _is_another_bug(drawn: Attempt, script: Trial, limits: Limits, recurs: Calla
     """Return whether a drawn trial failed in another way than the script did, or only through a loss of unsynced data.
 
     Most faults can stand in for each other. But only that loss shows a missing sync, so a script without it had
-    another cause.
+    another cause. The passes with kills show that only if the same scripts fail with power failures, because a rare
+    failure would have been absent from them by chance.
     """
     if not recurs(drawn):
         return True
@@ -320,12 +321,19 @@ def _is_another_bug(drawn: Attempt, script: Trial, limits: Limits, recurs: Calla
         return False
     injected = Script.of(drawn.trial, drawn.events)
     controls = list(milder_trials(drawn.trial, injected, dict.fromkeys(power_failures, Kill.name)))
-    passes = 0
-    for batch in limits.batches(controls):
-        if not all(map(_is_clean, (yield batch))):
+    if not (yield from _do_all(controls, _is_clean, limits)):
+        return False
+    return (yield from _do_all(repetitions(injected), recurs, limits))
+
+
+def _do_all(trials: Sequence[Trial], holds: Callable[[Attempt], bool], limits: Limits) -> Steps[bool]:
+    """Return whether there is time to run all of these trials, and a condition holds for each run."""
+    runs = 0
+    for batch in limits.batches(trials):
+        if not all(map(holds, (yield batch))):
             return False
-        passes += len(batch)
-    return passes == len(controls)
+        runs += len(batch)
+    return runs == len(trials)
 
 
 def _is_clean(run: Attempt) -> bool:
