@@ -10,6 +10,7 @@ import argparse
 import time
 from collections.abc import Callable
 from dataclasses import replace
+from functools import partial
 
 from seatrial.checkers.base import Evidence
 from seatrial.harness.trial.judge.checking import Checks, judge
@@ -28,10 +29,10 @@ def record_of(operations: int) -> RunRecord:
     for number in range(operations):
         f, value, key = ("write", "read")[number % 2], number // 2, f"kv.{number // 2 % KEYS}"
         time_ns = number * DURATION_NS // operations
-        fields = {"client": number % 5, "f": f, "key": key, "node": 1 + number % 3}
+        op = partial(Op, client=number % 5, f=f, key=key, node=1 + number % 3)
         sent = value if f == "write" else None
-        history.append(Op(index=len(history), time_ns=time_ns, type=OpType.INVOKE, value=sent, **fields))
-        history.append(Op(index=len(history), time_ns=time_ns + 1000, type=OpType.OK, value=value, **fields))
+        history.append(op(index=len(history), time_ns=time_ns, type=OpType.INVOKE, value=sent))
+        history.append(op(index=len(history), time_ns=time_ns + 1000, type=OpType.OK, value=value))
     faults = []
     for node in (1, 2):
         time_ns = node * DURATION_NS // 3
@@ -48,13 +49,17 @@ def cpu_s(work: Callable[[], object]) -> float:
     return time.process_time() - began
 
 
+def pair_events(record: RunRecord) -> None:
+    list(record.evidence.history.pairs())
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--operations", type=int, default=100_000)
     operations = parser.parse_args().operations
     records = [record_of(operations) for _ in range(3)]
-    judge_s = min(cpu_s(lambda record=record: judge(record, Checks())) for record in records)
-    pass_s = min(cpu_s(lambda record=record: list(record.evidence.history.pairs())) for record in records)
+    judge_s = min(cpu_s(partial(judge, record, Checks())) for record in records)
+    pass_s = min(cpu_s(partial(pair_events, record)) for record in records)
     print(f"{operations:,} operations: {judge_s:.2f} CPU s, or {judge_s / pass_s:.1f} passes that pair their events")
 
 

@@ -21,20 +21,21 @@ ROOT = Path(__file__).resolve().parents[1]
 PROGRAMS = [ROOT / "examples/flaky/commit_test.c", *sorted((ROOT / "benchmarks/racy").glob("*.c"))]
 JOBS = 2
 HANG_S = 2
+Attempt = tuple[float | None, int]
 
 
-def children_cpu_s():
+def children_cpu_s() -> float:
     return sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])
 
 
-def fails(program):
+def fails(program: Path) -> bool:
     try:
         return subprocess.run([program], stderr=subprocess.DEVNULL, timeout=HANG_S, check=False).returncode != 0
     except subprocess.TimeoutExpired:
         return True
 
 
-def native_attempt(program, cpu_s, wall_s):
+def native_attempt(program: Path, cpu_s: float, wall_s: float) -> Attempt:
     """Return the CPU time until the first failure, or None, and the number of runs."""
     began_s, end_s, runs = children_cpu_s(), time.monotonic() + wall_s, 0
     with ThreadPoolExecutor(JOBS) as pool:
@@ -45,24 +46,24 @@ def native_attempt(program, cpu_s, wall_s):
     return None, runs
 
 
-def stress_attempt(program, seed, cpu_s):
+def stress_attempt(program: Path, seed: int, cpu_s: float) -> Attempt:
     """Return the CPU time until the failure was stored, or None, and the number of drawn schedules."""
     options = ["-x", "--json", f"--seed={seed}", f"--jobs={JOBS}", f"--time-limit={cpu_s}s"]
     began_s = children_cpu_s()
-    command = [sys.executable, "-m", "seatrial", "stress", *options, "--", program]
+    command = [sys.executable, "-m", "seatrial", "stress", *options, "--", str(program)]
     done = subprocess.run(command, cwd=program.parent, capture_output=True, timeout=cpu_s + 120, check=False)
     spent_s, result = children_cpu_s() - began_s, json.loads(done.stdout)
     is_found = result["validity"] == "INVALID" and spent_s <= cpu_s
     return spent_s if is_found else None, sum(case["schedules"] for case in result["cases"])
 
 
-def describe(attempts):
+def describe(attempts: list[Attempt]) -> str:
     found = [cpu_s for cpu_s, _ in attempts if cpu_s is not None]
     median = f", {statistics.median(found):.2f} CPU s" if found else ""
     return f"{len(found)} of {len(attempts)}{median}, {statistics.median(runs for _, runs in attempts):,.0f} runs"
 
 
-def main():
+def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--seeds", type=int, default=3)
     parser.add_argument("--cpu", type=float, default=4)

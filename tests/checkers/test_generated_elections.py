@@ -98,5 +98,5 @@ def test_a_system_with_elections_fails_exactly_if_a_majority_had_no_leader_for_t
     stalled = {seed for seed, cluster in clusters.items() if cluster.leaderless_s >= LIMIT_S}
     assert bool(stalled) == (design == "stops winning")
     for seed, cluster in clusters.items():
-        expected = ["warns", "fails", "fails"] if seed in stalled else ["passes"] * 3
+        expected = ["warns", "fails", "fails", "fails"] if seed in stalled else ["passes"] * 4
         assert [*map(cluster.judged, Edition)] == expected, seed

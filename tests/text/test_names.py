@@ -135,7 +135,7 @@ def test_the_keys_that_an_anomaly_recommends_exist():
         ("majority-stalls", ["majority_serves = false", "edition 0.7"]),
         ("sync-before-acknowledging", ["before a majority had synced it"]),
         ("leaderless", ["has no leader", "**Default:** `false`."]),
-        ("majority_serves", ["**Default:** `true` under edition 0.7"]),
+        ("majority_serves", ["**Default:** `true` under edition 0.9"]),
         ("digest", ["`status.digest`"]),
         ("[status]", ["# `status`, a key"]),
         ("operations.describe.ignore", ["not compared"]),

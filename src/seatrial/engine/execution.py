@@ -16,6 +16,7 @@ from seatrial.engine.coverage import Block, Coverage
 from seatrial.engine.departures import Departures
 from seatrial.engine.loops import Loop
 from seatrial.engine.stacks import Stack
+from seatrial.lifetimes.processes import open_pidfd
 
 WORK_DIRECTORY: Final = Path("/seatrial/run")
 ORDER: Final = "order.json"  # These two files are given to a harness in the work directory.
@@ -234,7 +235,7 @@ def execute_until(
 
 def _await_exit(process: subprocess.Popen[bytes], must_stop: Callable[[], bool]) -> bool:
     """Return whether the process has exited. `Popen.wait` with a timeout would notice that late."""
-    descriptor = os.pidfd_open(process.pid)
+    descriptor = open_pidfd(process.pid)
     try:
         poller = select.poll()
         poller.register(descriptor, select.POLLIN)
