@@ -35,8 +35,8 @@ typedef uint32_t Opcode;
 /* The kernel and the CPU decide the number of bits in an address. The engine's own stack is in the highest half. */
 #define ADDRESS_BITS (64 - __builtin_clzl((u64)__builtin_frame_address(0)))
 #define MAPPING_BASE ((1ul << ADDRESS_BITS) - (128ul << 20))
-#define VDSO_ADDRESS 0x1f0000000ul /* Every size of address space has this, and the sanitizers leave it to programs.   \
-                                    */
+/* Every size of address space has this address, and the sanitizers leave it to programs. */
+#define VDSO_ADDRESS 0x1f0000000ul
 #define VDSO_SIZE 0x10000ul
 #define VDSO_NAME(name) __kernel_##name
 #define KERNEL_VDSO_ADDRESS (VDSO_ADDRESS + 2 * VDSO_SIZE) /* A signal handler returns through it. */
