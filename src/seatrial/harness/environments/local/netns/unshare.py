@@ -20,11 +20,12 @@ ALLOW: Final = (
     "ask for root, or allow user namespaces: `sysctl user.max_user_namespaces=10000`, on Ubuntu `sysctl "
     "kernel.apparmor_restrict_unprivileged_userns=0`, on older Debians `sysctl kernel.unprivileged_userns_clone=1`"
 )
-# A kernel setting that forbids user namespaces -> its value then, and the value that allows them.
+# A kernel setting that forbids user or network namespaces -> its value then, and the value that allows them.
 RESTRICTIONS: Final = {
     "kernel.apparmor_restrict_unprivileged_userns": ("1", "0"),  # Ubuntu 24.04 and later
     "kernel.unprivileged_userns_clone": ("0", "1"),
     "user.max_user_namespaces": ("0", "10000"),
+    "user.max_net_namespaces": ("0", "10000"),
 }
 
 
@@ -33,7 +34,7 @@ def remedy(settings: Path = Path("/proc/sys")) -> str:
     for name, (forbidding, allowing) in RESTRICTIONS.items():
         with suppress(OSError):
             if settings.joinpath(*name.split(".")).read_text().strip() == forbidding:
-                return f"{name}={forbidding} forbids user namespaces: `sudo sysctl {name}={allowing}`"
+                return f"{name}={forbidding} forbids new namespaces: `sudo sysctl {name}={allowing}`"
     return ADVICE if is_in_container() else ALLOW
 
 
