@@ -13,6 +13,7 @@ from seatrial.history import Json, Op
 AUDIT: Final = "recovery-audit"
 INVISIBLE_WRITE: Final = "invisible-write"
 READ_ONLY_NODES: Final = "read_only_nodes"  # a key of the verdict's statistics
+UNCHECKED_WRITES: Final = "unchecked_writes"  # another one
 ACKNOWLEDGED_BY: Final = "acknowledged_by"  # another one, if every node was sent writes and all keys were written
 
 
@@ -52,6 +53,7 @@ class AuditRecord:
     """The observations of an audit.
 
     Attributes:
+        unchecked_writes: The failed writes whose keys were not checked for a lock, because of a limit or a quota.
         refusals: A sentence for each step at which requests failed until the timeout.
         acknowledged_by: The nodes that acknowledged a write themselves, instead of refusing or redirecting it.
         retries: The late retries, or None if the system has no sessions.
@@ -61,6 +63,7 @@ class AuditRecord:
 
     keys: int = 0
     requests: int = 0
+    unchecked_writes: int = 0
     stale_reads: Sequence[StaleRead] = ()
     refusals: Sequence[str] = ()
     read_only_nodes: Sequence[int] = ()
@@ -74,6 +77,8 @@ def verdict_of_audit(record: AuditRecord) -> Verdict:
     """Return UNKNOWN for a refusal, and INVALID for a value that stayed invisible or was applied twice."""
     found = Findings(AUDIT, [_invisible_write(read, record.advice) for read in record.stale_reads])
     stats: dict[str, Json] = {"keys": record.keys, "requests": record.requests}
+    if record.unchecked_writes:
+        stats[UNCHECKED_WRITES] = record.unchecked_writes
     if record.read_only_nodes:
         stats[READ_ONLY_NODES] = list(record.read_only_nodes)
     if record.acknowledged_by and not record.refusals:

@@ -6,6 +6,7 @@ import asyncio
 from dataclasses import replace
 from typing import Any
 
+import httpx
 import pytest
 from starlette.responses import JSONResponse, Response
 
@@ -13,6 +14,8 @@ from seatrial.checkers.base import Evidence, Validity, run_checkers
 from seatrial.env import RealClock, Rng
 from seatrial.harness.workloads.base import Completion, Endpoint, Request, SetupFailed, Unsupported
 from seatrial.harness.workloads.detect_protocol import Dialect, find_dialect
+from seatrial.harness.workloads.generators import RegisterGenerator
+from seatrial.harness.workloads.http_outcomes import after_exception
 from seatrial.harness.workloads.kv_client import NO_VERSION, KvClient
 from seatrial.harness.workloads.kv_register import KvWorkload
 from seatrial.harness.workloads.node_choice import NodeChoice
@@ -44,6 +47,20 @@ def test_a_value_that_was_written_is_read_back_and_the_node_is_named(store: Any,
     assert absent == Completion(type=OpType.OK, value=None, node=1)
     assert written == Completion(type=OpType.OK, value=5, node=1)
     assert read == Completion(type=OpType.OK, value=5, node=1)
+
+
+@pytest.mark.parametrize(("status", "failed"), [(503, [("kv.1", 1)]), (403, [("kv.1", 1)]), (429, [])])
+def test_the_audit_learns_at_which_node_a_write_failed(store: Any, serve: Any, status: int, failed: Any) -> None:
+    store.refuse = lambda node: Response(status_code=status)
+    generator = RegisterGenerator(Rng(1), prefix="kv.")
+    generator.completed(WRITE, *perform(store, serve, WRITE))
+    assert generator.failed_writes() == failed
+
+
+def test_the_audit_learns_at_which_node_a_write_timed_out() -> None:
+    generator = RegisterGenerator(Rng(1), prefix="kv.")
+    generator.completed(WRITE, after_exception("write", httpx.ReadTimeout(""), node=3))
+    assert generator.failed_writes() == [("kv.1", 3)]
 
 
 def test_a_compare_and_set_swaps_only_from_the_expected_value(store: Any, serve: Any) -> None:

@@ -43,6 +43,7 @@ class Completion:
         is_refusal: Whether the node responded with an error, as a follower may. It is not recorded either.
         is_declined: Whether the node said that it does not serve the request, as a standby does. It is not recorded.
         timed_out: Whether a client class sent the request, and got no response in time. It is not recorded either.
+        failed_at: The node at which a request failed, if `node` does not name it. It is not recorded either.
     """
 
     type: OpType
@@ -54,6 +55,7 @@ class Completion:
     is_refusal: bool = False
     is_declined: bool = False
     timed_out: bool = False
+    failed_at: int | None = None
 
 
 class Client(Protocol):

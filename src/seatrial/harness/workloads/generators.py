@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections import deque
 from dataclasses import KW_ONLY, dataclass
+from http import HTTPStatus
 from itertools import pairwise
 
 from seatrial.env import Rng
@@ -112,13 +113,12 @@ class RegisterGenerator:
         others = rng.sample(self.keys, min(count, len(self._keys)))
         return list(dict.fromkeys([*latest, *others]))[:count]
 
-    def failed_writes(self, count: int) -> list[tuple[str, int | None]]:
-        """Return up to `count` pairs of a key and a node at which its last write failed. The node may have locked it.
+    def failed_writes(self) -> list[tuple[str, int | None]]:
+        """Return the pairs of a key and a node at which its last write failed. The node may have locked it.
 
-        If there are more, writes with an unknown outcome are preferred to refused ones, and later to earlier ones.
+        The most likely ones come last: those with an unknown outcome after refused ones, and later after earlier ones.
         """
-        pairs = sorted(self._failed_writes, key=lambda pair: self._failed_writes[pair] is OpType.INFO)
-        return pairs[-count:]
+        return sorted(self._failed_writes, key=lambda pair: self._failed_writes[pair] is OpType.INFO)
 
     def spare_key(self) -> str:
         """Return a new key that no request of this generator will use."""
@@ -234,12 +234,7 @@ class RegisterGenerator:
     def _note_write(self, key: _Key, request: Request, completion: Completion) -> None:
         if completion.type is OpType.INFO:
             key.uncertain += (request.value[1] if request.f == "cas" else request.value,)
-        if completion.type is OpType.OK:
-            self._failed_writes.pop((key.name, completion.node), None)
-        elif completion.type is OpType.INFO:
-            self._failed_writes[key.name, completion.node] = OpType.INFO
-        elif completion.is_refusal and completion.error != "mismatch":  # Any other request did not reach the node.
-            self._failed_writes.setdefault((key.name, completion.node), OpType.FAIL)
+        self._note_possible_lock(key, completion)
         if request.f != "write":  # A compare-and-set can fail on a healthy node.
             return
         key.is_refused = completion.type is not OpType.OK
@@ -251,6 +246,17 @@ class RegisterGenerator:
             self._streak.append(completion.node)
             changes = sum(one != other for one, other in pairwise(self._streak))
             self.has_several_writers = len(self._streak) == STREAK and changes >= STREAK // 4
+
+    def _note_possible_lock(self, key: _Key, completion: Completion) -> None:
+        place = key.name, completion.failed_at if completion.node is None else completion.node
+        if completion.http_status == HTTPStatus.TOO_MANY_REQUESTS:  # The node has not begun the write.
+            return
+        if completion.type is OpType.OK:
+            self._failed_writes.pop(place, None)
+        elif completion.type is OpType.INFO:
+            self._failed_writes[place] = OpType.INFO
+        elif completion.is_refusal and completion.error != "mismatch":  # Any other request did not reach the node.
+            self._failed_writes.setdefault(place, OpType.FAIL)
 
     def _pick(self, place: int | None = None) -> _Key:
         if place is None:

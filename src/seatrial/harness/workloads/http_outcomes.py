@@ -51,7 +51,8 @@ def after_exception(f: str, error: httpx.HTTPError, *, node: int) -> Completion:
     """Return the completion of an operation whose exchange with `node` raised an error."""
     never_sent = isinstance(error, NEVER_SENT)
     text = f"node {node}: {type(error).__name__}: {error}".rstrip(": ")
-    return replace(error_completion(f, definite=never_sent, error=text), disconnected=isinstance(error, DISCONNECTED))
+    completion = error_completion(f, definite=never_sent, error=text)
+    return replace(completion, disconnected=isinstance(error, DISCONNECTED), failed_at=node)
 
 
 def error_completion(f: str, *, definite: bool, error: str) -> Completion:

@@ -159,7 +159,7 @@ class KvClient:
         text, definite = kv_api.read_error(response)
         definite |= response.status_code in REFUSALS
         completion = error_completion(request.f, definite=definite, error=f"node {node}: {text}")
-        return replace(completion, http_status=response.status_code, is_refusal=True), ""
+        return replace(completion, http_status=response.status_code, is_refusal=True, failed_at=node), ""
 
     def _new_session(self) -> None:
         self._session_id = f"seatrial-{self._rng.bytes(8).hex()}"

@@ -33,6 +33,14 @@ def test_stored_observations_give_the_result_of_the_run(observed, validity, tmp_
     assert stored == live and live.validity is validity
 
 
+@pytest.mark.parametrize("count", [0, 7])
+def test_failed_writes_that_the_audit_could_not_check_are_listed(count):
+    observed = Observations(claims=Claims(audit_record=AuditRecord(unchecked_writes=count)))
+    result = judge(RunRecord(Evidence(history=history(*load()), faults=BOTH), [], observed), Checks())
+    assert result.validity is Validity.VALID
+    assert ("whether 7 failed writes left a key locked" in str(result)) is bool(count)
+
+
 def test_a_detail_that_is_not_json_does_not_lose_the_record(tmp_path):
     anomaly = Anomaly(name="mine", message="odd", detail={"value": range(3)})
     audit = Verdict(checker="audit", validity=Validity.INVALID, anomalies=(anomaly,))

@@ -148,6 +148,28 @@ def test_every_failed_write_is_repeated_although_many_others_have_failed_since(f
     assert reason or verdict.stats["requests"] < 400 + 24 * 9
 
 
+def audit_after_failures(workloads):
+    async def act(workload):
+        for _ in range(400):
+            workload.registers.completed(workload.registers.single_write(None), Completion(type=OpType.INFO, node=2))
+        how = {"rng": Rng(1), "timeout": TIMEOUT, "advice": "wait", "shards": 1}
+        return verdict_of_audit(await audit_recovery([workload] * workloads, NODES, **how))
+
+    return act
+
+
+@pytest.mark.parametrize("workloads", [1, 2])
+@pytest.mark.parametrize("writers", [(1, 2, 3), (3,)])
+@pytest.mark.parametrize("per_node", [False, True])
+def test_a_quota_that_only_the_repeated_writes_fill_is_no_lock(writers, workloads, per_node):
+    def accepts(node, key):
+        return node in writers and sum(at == node or not per_node for at, _ in store.written) < 24 * 3 * 2
+
+    store = Store(accepts=lambda node, key: node in writers)
+    verdict = audited(store, act=audit_after_failures(workloads), accepts=accepts)
+    assert verdict.validity is Validity.VALID and verdict.stats["unchecked_writes"] > 0
+
+
 def test_a_node_may_refuse_until_the_timeout():
     store = Store()
     verdict = audited(store, accepts=lambda node, key: node != 2 or now() > store.healed_at + TIMEOUT - 0.1)

@@ -17,7 +17,7 @@ from seatrial.checkers.linear.mutex import LOCK_OPERATIONS
 from seatrial.checkers.majority import MajorityRecord
 from seatrial.checkers.operations import OperationsRecord
 from seatrial.checkers.problems import Doubt, DoubtKind, Omission, OmissionKind
-from seatrial.checkers.recovery_audit import READ_ONLY_NODES, AuditRecord, verdict_of_audit
+from seatrial.checkers.recovery_audit import READ_ONLY_NODES, UNCHECKED_WRITES, AuditRecord, verdict_of_audit
 from seatrial.checkers.replays import commonest_error
 from seatrial.checkers.stops import Stop
 from seatrial.harness.cluster.links import NO_TRAFFIC
@@ -342,6 +342,9 @@ def _omissions(claims: Claims, evidence: Evidence) -> Iterator[Omission]:
     if audit and (read_only := audit.stats.get(READ_ONLY_NODES)):
         text = f"not tested: writes through {node_names(read_only)}, which accepted none before the faults"
         yield Omission(text, OmissionKind.CHECK, "read-only-nodes")
+    if audit and (count := audit.stats.get(UNCHECKED_WRITES)):
+        text = f"not tested: whether {plural(count, 'failed write')} left a key locked (too many, or the store is full)"
+        yield Omission(text, OmissionKind.CHECK, "locked-keys")
     if claims.omitted:
         text = f"not tested: {', '.join(claims.omitted)} (omit --duration, or use a longer one)"
         yield Omission(text, OmissionKind.FAULT, "obligations")

@@ -27,6 +27,7 @@ from seatrial.text.wording import node_names
 KEYS_MIN: Final = 24
 KEYS_MAX: Final = 512
 KEYS_PER_SHARD: Final = 8  # The owner of a key is unknown. A sample this large misses a shard with a chance of 0.03 %.
+FAILED_WRITES_MAX: Final = 512
 SPARE_KEYS: Final = 3
 CLIENTS_PER_NODE: Final = 2
 PAUSE_S_MIN: Final = 0.05
@@ -57,7 +58,7 @@ async def audit_recovery(
     retries: RetryCheck | None = None,
     recorder: Recorder | None = None,
 ) -> AuditRecord:
-    """Audit a sample of the keys in use, after the final reads. Raises BadExtension.
+    """Audit a sample of the keys in use, and then the failed writes, after the final reads. Raises BadExtension.
 
     Args:
         timeout: The seconds for which requests are repeated while none of them succeeds.
@@ -72,11 +73,15 @@ async def audit_recovery(
         await audit.check_keys_in_use(size)
         if audit.stale_reads or audit.refusals:
             break
+    for audit in audits:
+        if not any(one.stale_reads or one.refusals for one in audits):
+            await audit.check_failed_writes()
     read_only = {node for audit in audits for node in audit.read_only if node is not None}
     stale_reads = [read for audit in audits for read in audit.stale_reads]
     return AuditRecord(
         keys=sum(audit.keys for audit in audits),
         requests=sum(audit.requests for audit in audits),
+        unchecked_writes=sum(audit.unchecked_writes for audit in audits),
         stale_reads=stale_reads,
         refusals=[text for audit in audits for text in audit.refusals],
         read_only_nodes=sorted(read_only),
@@ -105,6 +110,7 @@ class Audit:
         self.acknowledged_by: set[int | None] = set()  # after any redirects
         self.keys = 0
         self.requests = 0
+        self.unchecked_writes = 0
         self._workload = workload
         self._registers = workload.registers
         self._endpoints = endpoints
@@ -120,10 +126,7 @@ class Audit:
         self._clients: dict[tuple[int | None, int], Client] = {}
 
     async def check_keys_in_use(self, count: int) -> None:
-        """Write up to `count` keys, each first through another node, and read them. Then write through the rest.
-
-        Finally, repeat the writes that failed during the run, because a sample would miss a key that stays locked.
-        """
+        """Write up to `count` keys, each first through another node, and read them. Then write through the rest."""
         keys = self._registers.sample(count, self._rng)
         keys += self._spare_keys(len(self._nodes) - len(keys))
         self.keys = len(keys)
@@ -133,10 +136,24 @@ class Audit:
                 await self._read_everywhere(keys)
             if not (self.refusals or self.stale_reads):
                 await self._write_everywhere(self._keys_for_every_node(keys))
-            if not (self.refusals or self.stale_reads):
-                await self._repeat_failed_writes(self._registers.failed_writes(KEYS_MAX))
         finally:
             await self._close()
+
+    async def check_failed_writes(self) -> None:
+        """Repeat the writes that failed during the run, because a sample would miss a key that stays locked.
+
+        The sample has shown that the system accepts writes. If it now refuses a new key too, then these further writes
+        have filled a quota, and their refusals show no lock.
+        """
+        failed = self._registers.failed_writes()
+        self.unchecked_writes = max(0, len(failed) - FAILED_WRITES_MAX)
+        try:
+            refused = await self._repeat_failed_writes(failed[self.unchecked_writes :])
+            locked = await self._among_locked_keys(refused) if refused else {}
+        finally:
+            await self._close()
+        self.unchecked_writes += len(refused) - len(locked)
+        self._report_writes(locked)
 
     async def check_spare_keys(self) -> None:
         """Only write, to a few keys that the workload does not use. This may be done in the middle of a run."""
@@ -169,7 +186,10 @@ class Audit:
     def _spare_keys(self, count: int) -> list[str]:
         return [self._registers.spare_key() for _ in range(count)]
 
-    async def _write_once(self, keys: Sequence[str], *, starts_at_writer: bool = False) -> None:
+    async def _write_once(self, keys: Sequence[str]) -> None:
+        self._report_writes(await self._write_anywhere(keys))
+
+    async def _write_anywhere(self, keys: Sequence[str], *, starts_at_writer: bool = False) -> Outcomes:
         """Try one node after another for each key, until one accepts it. By default, each key starts at another."""
         starts = [self._nodes.index(self._last_writer) if starts_at_writer else place for place in range(len(keys))]
 
@@ -180,7 +200,7 @@ class Audit:
                 if not self._accepted[key]
             ]
 
-        self._report_writes(await self._repeat(next_writes))
+        return await self._repeat(next_writes)
 
     async def _write_everywhere(self, keys: Sequence[str]) -> None:
         def next_writes(outcomes: Outcomes) -> list[Request]:
@@ -200,14 +220,24 @@ class Audit:
     def _has_several_writers(self, keys: Iterable[str | None]) -> bool:
         return self._registers.has_several_writers or any(len(self._accepted[key]) > 1 for key in keys)
 
-    async def _repeat_failed_writes(self, failed: Sequence[tuple[str, int | None]]) -> None:
+    async def _repeat_failed_writes(self, failed: Sequence[tuple[str, int | None]]) -> Outcomes:
         """Write each key through the node at which it failed, or through any node if only one need accept it."""
         writers = self._registers.writers if self._has_several_writers(list(self._accepted)) else set()
         writes = [Request("write", key, node=node) for key, node in failed if node in writers and node in self._nodes]
         refused = await self._repeat(lambda _: [one for one in writes if one.node not in self._accepted[one.key]])
-        await self._write_once(list(dict.fromkeys(key for key, _ in failed)), starts_at_writer=True)
-        if not self.refusals:
-            self._report_writes(refused)
+        keys = list(dict.fromkeys(key for key, _ in failed))
+        return refused | await self._write_anywhere(keys, starts_at_writer=True)
+
+    async def _among_locked_keys(self, refused: Outcomes) -> Outcomes:
+        """Return the refused writes that a new key would not share: it is accepted at their node, or at any node."""
+        key = self._registers.spare_key()
+        await self._send_all([Request("write", key, node=node) for node in self._nodes])
+        takers = self._accepted[key]
+        return {
+            write: outcome
+            for write, outcome in refused.items()
+            if write.node in takers or (takers and not self._accepted[write.key])
+        }
 
     async def _read_everywhere(self, keys: Sequence[str], *, may_rewrite: bool = True) -> None:
         everywhere = self._keys_for_every_node(keys)
@@ -321,6 +351,7 @@ class Audit:
 
     async def _close(self) -> None:
         await asyncio.gather(*(client.close() for client in self._clients.values()))
+        self._clients.clear()
 
     def _report_writes(self, refused: Outcomes) -> None:
         nowhere = {write: outcome for write, outcome in refused.items() if not self._accepted[write.key]}
