@@ -33,11 +33,14 @@ OLD, NEW = {"size": 1}, {"size": 2}
 REFUSED, DISCONNECTED = Failure.REFUSED, Failure.DISCONNECTED
 KILL = FaultEvent(time_ns=50, type="inject", id=0, fault="kill", description="")
 BROKEN = object()  # an error that no standby gives, such as the status 500
+UNEXPLAINED = object()  # an exception of a client that says nothing about its cause
 
 
 def reply(node, value):
     if value is BROKEN:
-        return Reply((node,), failure=REFUSED, error="HTTP 500", is_broken=True)
+        return Reply((node,), failure=REFUSED, error="HTTP 500", is_broken=True, is_server_error=True)
+    if value is UNEXPLAINED:
+        return Reply((node,), failure=REFUSED, error="AssertionError", is_broken=True)
     return Reply((node,), failure=value, error="no") if isinstance(value, Failure) else Reply((node,), value)
 
 
@@ -219,6 +222,13 @@ def test_without_an_edition_an_object_is_unreadable_only_if_no_node_shows_it(log
 @pytest.mark.parametrize("unused", [(None, None), (None, BROKEN)])
 def test_a_lasting_error_of_one_replica_fails_in_every_edition(has_edition, unused):
     assert judged(survey(OLD, BROKEN, unused=unused), has_edition=has_edition)[0] == ["unreadable-object"]
+
+
+@pytest.mark.parametrize("has_edition", [False, True])
+def test_an_unexplained_error_counts_only_if_the_node_still_answers_for_a_missing_key(has_edition):
+    assert judged(survey(OLD, UNEXPLAINED), has_edition=has_edition)[0] == ["unreadable-object"]
+    anomalies, omissions = judged(survey(OLD, UNEXPLAINED, unused=(None, UNEXPLAINED)), has_edition=has_edition)
+    assert not anomalies and "get where node 2 gave no answer" in omissions
 
 
 def test_the_node_that_serves_an_object_may_change():

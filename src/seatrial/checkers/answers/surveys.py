@@ -39,7 +39,7 @@ class ErrorOfNode(Difference):
             answer counts, because the node may have crashed.
         is_connected: Whether the node has responded at all.
         do_others_answer: Whether another node has answered the same question.
-        is_broken: Whether the node has failed in a way that no standby does.
+        is_broken: Whether the node says that it has failed, as with the status 500. No standby does that.
     """
 
     has_served: bool
@@ -259,7 +259,7 @@ class OpenSurvey:
             has_served=self.served_ns.get(node, -1) >= (0 if is_connected else mismatch.replies.time_ns),
             is_connected=is_connected,
             do_others_answer=bool(mismatch.replies.answers),
-            is_broken=reply.is_broken and rules.is_broken(mismatch, self._pairs.habits[read]),
+            is_broken=reply.is_server_error and rules.is_broken(mismatch, self._pairs.habits[read]),
         )
         return self._is_excused(error)
 
@@ -267,7 +267,8 @@ class OpenSurvey:
         """Return a mismatch under its final name. A node that declines one read for every key may be a standby."""
         read = mismatch.question.read
         habits, serving = self._pairs.habits[read], self._served_reads.get(read, set())
-        may_be_standby = bool(serving) and serving.isdisjoint(mismatch.errors) and not rules.is_broken(mismatch, habits)
+        is_broken = rules.is_broken(mismatch, habits) and any(one.is_server_error for one in mismatch.errors.values())
+        may_be_standby = bool(serving) and serving.isdisjoint(mismatch.errors) and not is_broken
         if mismatch.signature.anomaly != UNREADABLE or not may_be_standby:
             return mismatch
         if habits.excuses_refusal(mismatch.observed):
