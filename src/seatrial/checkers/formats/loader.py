@@ -46,8 +46,9 @@ The result of a write may be a word such as `failed` or `pending`. It names the 
 or reads it as a value of that key. An `error` of `{}` counts as one if another such operation has null there.
 
 **Unknown fields.** An operation may have an unknown field, and no known field for its result. The field matters only if
-its values could be that result. An address, a name such as `n1`, a counter or a duration cannot be an outcome. The
-verdict is UNKNOWN in these cases, and the message names the field:
+its values could be that result. An address, a name such as `n1`, a counter or a duration cannot be an outcome. Nor
+is a value a failure if a successful read has it too, except zero and false. The verdict is UNKNOWN in these cases, and
+the message names the field:
 
 - A violation depends on the result that the field may hold.
 - The field belongs to a `cas`, and is a flag, an error code, a word such as `conflict`, or a previous value that

@@ -21,7 +21,7 @@ from seatrial.checkers.formats.decoding import DEPTH_MAX, TOO_DEEP, TOO_LONG, St
 from seatrial.checkers.formats.extra_fields import Extras, extras_of
 from seatrial.checkers.formats.spellings import Doubt, Guess
 from seatrial.checkers.formats.transaction_values import TransactionValues, is_transaction
-from seatrial.checkers.formats.unknown_values import counters_in
+from seatrial.checkers.formats.unknown_values import counters_in, marks_of_success
 from seatrial.history import Json, OpType
 from seatrial.text.wording import plural
 
@@ -85,6 +85,7 @@ class StoredRecords:
     _results: set[tuple[Json, str]] = field(default_factory=set)  # the results of writes that were read as failures
     _with_null_error: set[str] = field(default_factory=set)  # the operations that write null for no error
     _counters: set[str] = field(default_factory=set)  # the unknown fields whose numbers are no outcomes
+    _of_successes: set[tuple[str, str]] = field(default_factory=set)  # see `marks_of_success`
     _names: dict[str, str] = field(default_factory=dict)
     _keys: dict[str, str] = field(default_factory=dict)
     _transactions: TransactionValues = field(default_factory=TransactionValues)
@@ -116,6 +117,8 @@ class StoredRecords:
         ops = [_event(one, line) for one in interval.events]
         self.ignored |= dict.fromkeys(interval.ignored)
         self._counters.update(counters_in(interval.ignored))
+        if ops[-1].type is OpType.OK and ops[-1].f in spellings.READS and ops[-1].value:
+            self._of_successes.update(marks_of_success(interval.ignored))
         self.guesses += [(ops[0 if one.doubt is Doubt.VALUE else -1], one) for one in interval.guesses]
         self._results.update((key_text(ops[0].key), repr(result)) for result in interval.results)
         if interval.has_null_error:
@@ -164,9 +167,14 @@ class StoredRecords:
                 raise UnreadableHistory(guess.describe(), op.line)
             if guess.doubt is Doubt.EMPTY_ERROR and op.f in self._with_null_error:
                 op.type, op.error = OpType.INFO, "error"
-            elif not (guess.may_be_counter and self._counters.issuperset(guess.fields)):
+            elif not self._is_no_failure(guess):
                 remaining.append((op, guess))
         self.guesses = [(op, guess) for op, guess in remaining if op.type is not OpType.INFO]
+
+    def _is_no_failure(self, guess: Guess) -> bool:
+        if guess.may_be_counter and self._counters.issuperset(guess.fields):
+            return True
+        return guess.value is not None and (guess.fields[0], guess.value) in self._of_successes
 
     def drop_repeats(self) -> None:
         """Remove duplicated records, which occur if exports overlap or a log is shipped twice.

@@ -51,6 +51,7 @@ class Guess(NamedTuple):
 
     A guess matters only to a violation, unless it `is_decisive`: then it also rules out a VALID verdict. If it
     `may_be_counter`, it is about one field with a number, which the field's other values may show to be no outcome.
+    `value` is the `repr` of that one field's value, if a successful read with the same value would settle the guess.
     """
 
     f: str
@@ -58,6 +59,7 @@ class Guess(NamedTuple):
     doubt: Doubt = Doubt.RESULT
     is_decisive: bool = False
     may_be_counter: bool = False
+    value: str | None = None
 
     def describe(self) -> str:
         if self.doubt is Doubt.VALUE:

@@ -24,8 +24,14 @@ _IDENTIFIER: Final = re.compile(r"\S*[\d.:/@]\S*")  # such as n1, 10.0.0.1:2379 
 _WORD: Final = re.compile(r"[A-Z]?[a-z]+|[A-Z]+(?![a-z])")
 _ERROR_WORD: Final = re.compile(r"err|fail")
 _FAILURE_WORD: Final = re.compile(
-    r"abort|conflict|deni|err|fail|lost|mismatch|no$|nop|not|precond|refus|reject|stale|time|unchanged|unknown|unsucc"
+    r"abort|bad$|conflict|deni|err|fail|lost|mismatch|no$|nop|not|precond|refus|reject|stale|time|unchanged|unknown"
+    r"|unsucc|wrong"
 )
+# A name that ends with one of these words is that of a position, an amount or a sender, as in `raft_term`.
+_LAST_WORDS: Final = spellings.METADATA | {
+    *("ns", "us", "ms", "seconds", "bytes", "size", "offset", "epoch", "generation", "round", "ttl", "lease"),
+    *("node", "member", "peer", "worker", "thread", "connection"),
+}
 
 
 class Hint(IntEnum):
@@ -49,6 +55,7 @@ def guesses_about(f: str, unknown: Mapping[str, Json], arguments: Json) -> list[
             (name,),
             is_decisive=f == "cas" and hints[name] is Hint.LIKELY,
             may_be_counter=not _explains_numbers(name, expected) and _number(unknown[name]) is not None,
+            value=None if _PREVIOUS_NAME.fullmatch(spellings.plain(name)) else repr(unknown[name]),
         )
         for name in hints
     ]
@@ -58,6 +65,24 @@ def counters_in(unknown: Mapping[str, Json]) -> list[str]:
     """Return the fields with a number that is neither a flag nor a status. A 0 or a 1 in them is no flag either."""
     numbers = {name: number for name, value in unknown.items() if (number := _number(value)) is not None}
     return [name for name, number in numbers.items() if not _hint_of_number(number)]
+
+
+def marks_of_success(unknown: Mapping[str, Json]) -> list[tuple[str, str]]:
+    """Return the doubtful fields of a read that has returned a value, each with the `repr` of its own value.
+
+    None of these values means a failure. Zero and false are omitted, because they may only say that a field is unused.
+    """
+    used = {name: value for name, value in unknown.items() if not _is_zero(value)}
+    return [(name, repr(value)) for name, value in used.items() if _hint(name, value, None, DEPTH_MAX)]
+
+
+def _is_zero(value: Json) -> bool:
+    return not value or type(value) in (dict, list) or spellings.as_flag(value) is False or _number(value) == 0
+
+
+def _names_no_outcome(field: str) -> bool:
+    *others, last = [word.lower() for word in _WORD.findall(field)] or [""]
+    return spellings.is_metadata(field) or (last in _LAST_WORDS and not any(map(_FAILURE_WORD.match, others)))
 
 
 def _explains_numbers(name: str, expected: Collection[Json] | None) -> bool:
@@ -70,7 +95,7 @@ def _hint(field: str, value: Json, expected: Collection[Json] | None, depth: int
     name = spellings.plain(field)
     if spellings.as_flag(value) is not None:
         return Hint.LIKELY
-    if value is None or value == "" or spellings.is_metadata(field):
+    if value is None or value == "" or _names_no_outcome(field):
         return Hint.NONE
     if type(value) in (dict, list):
         parts = value.items() if type(value) is dict else [(field, one) for one in value]
