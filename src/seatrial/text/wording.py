@@ -16,3 +16,18 @@ def node_names(targets: Sequence[int]) -> str:
     if len(names) == 1:
         return f"node {names[0]}"
     return f"nodes {', '.join(names[:-1])} and {names[-1]}"
+
+
+def shared_length(one: str, other: str) -> int:
+    """Return the length of the beginning that two texts have in common."""
+    pairs = enumerate(zip(one, other, strict=False))
+    return next((at for at, (ours, theirs) in pairs if ours != theirs), min(len(one), len(other)))
+
+
+def excerpts(one: str, other: str, width: int) -> tuple[str, str]:
+    """Return up to `width` characters of each text. They begin late enough to show the first difference."""
+    shared = shared_length(one, other)
+    if one == other or shared < width * 3 // 4 or max(len(one), len(other)) <= width:
+        return one[:width], other[:width]
+    start = shared - width // 4
+    return f"…{one[start:]}"[:width], f"…{other[start:]}"[:width]

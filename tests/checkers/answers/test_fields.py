@@ -98,3 +98,13 @@ def test_rounding_hides_neither_the_order_of_floats_nor_their_rows(numbers):
 
 def test_floats_that_differ_only_by_rounding_may_trade_places():
     assert not paths([0.3, 0.1 + 0.2, 0.7], [0.1 + 0.2, 0.3, 0.7000000000000001])
+
+
+@pytest.mark.parametrize("shared", [0, 59, 79, 150, 5000])
+@pytest.mark.parametrize("endings", [("left" + "z" * 300, "right" + "z" * 300), ("", "right")])
+def test_the_texts_of_two_long_bodies_show_where_they_differ(shared, endings):
+    one, other = (Answer({"body": "a" * shared + ending}, "n2") for ending in endings)
+    texts = differences(one, other, lambda path: False)["body"].split(" and "), one.texts_with(other)
+    for before, after in texts:
+        assert endings[0][:4] in before and "right" in after
+        assert max(len(before), len(after)) <= 200

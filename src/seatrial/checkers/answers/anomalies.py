@@ -197,26 +197,27 @@ def _circumstances(finding: Finding) -> str:
     """Return the clause that says which answers were compared, and why they should have been equal."""
     mismatch = finding.mismatch
     name, expected, actual = mismatch.signature.anomaly, mismatch.expected, mismatch.actual
+    expected_text, actual_text = expected.texts_with(actual) if actual else (expected.text, "")
     if mismatch.twins and actual:
         twins, uncertain = mismatch.twins
-        text = f"{twins} new objects with the same changes and no fault answered {expected.text}"
-        text += f", but this one answered {actual.text}"
+        text = f"{twins} new objects with the same changes and no fault answered {expected_text}"
+        text += f", but this one answered {actual_text}"
         return f"{text}, which no outcome of its failed or deferred changes explains" if uncertain else text
     quiet = f"after {finding.lasted_ns / 1e9:.3g} s without changes or faults, " if finding.lasted_ns else ""
-    answered = f"{quiet}{speakers([expected.node])} answered {expected.text}"
+    answered = f"{quiet}{speakers([expected.node])} answered {expected_text}"
     if actual is None and name == UNREPLICATED_CHANGE:
         return f"{answered}, so the other node may have become a standby"
     if mismatch.is_beyond_expiry:
-        later = f"it was {actual.text}" if actual else "the read failed"
-        return f"the answer was {expected.text}, and later {later}, which a twin of the same age does not explain"
+        later = f"it was {actual_text}" if actual else "the read failed"
+        return f"the answer was {expected_text}, and later {later}, which a twin of the same age does not explain"
     if actual is None:
-        return f"{quiet}the read still failed, although its last answer had been {expected.text}"
+        return f"{quiet}the read still failed, although its last answer had been {expected_text}"
     if name == ANSWER_CHANGED or not mismatch.may_be_lag:
         although = "no change that resets it was sent" if mismatch.is_counter else "no change was sent in between"
         if mismatch.question.key == UNUSED_KEY:
             although = "no change that could explain this was sent in between"
-        return f"the answer was {expected.text}, and later {actual.text}, although {although}"
-    both = f"{answered} and {speakers([actual.node])} {actual.text}"
+        return f"the answer was {expected_text}, and later {actual_text}, although {although}"
+    both = f"{answered} and {speakers([actual.node])} {actual_text}"
     if name == UNSTABLE_ANSWER:
         return f"{both}; this field keeps changing, although it is constant in a new object with the same changes"
     return f"{both}; the nodes also disagreed before any fault" if name == UNREPLICATED_CHANGE else both

@@ -17,6 +17,7 @@ from itertools import pairwise
 from typing import Final, TypeAlias
 
 from seatrial.history import Json
+from seatrial.text.wording import excerpts, shared_length
 
 Fields: TypeAlias = Mapping[str, list[str]]  # path -> the JSON text of each value, in the order of the answer
 WHOLE: Final = "."
@@ -26,6 +27,8 @@ BLANK: Final = frozenset({"null", '""', "[]", "{}", "0", '"0"', '"[]"'})
 FLOAT_TOLERANCE: Final = 1e-12
 SHOWN_FIELDS_MAX: Final = 4
 SHARED_CHARACTERS_MAX: Final = 30
+VALUES_WIDTH: Final = 80
+ANSWER_WIDTH: Final = 200
 _JSON_NUMBER: Final = re.compile(r"-?\d{1,300}(\.\d+)?(e[+-]?\d+)?")
 _NUMBER: Final = re.compile(r'"?-?[\d.]+"?')
 _NUMBERED_STEP: Final = re.compile(r"(?<![^.])[^.\d]*\d[^.]*")
@@ -49,7 +52,11 @@ class Answer:
 
     @property
     def text(self) -> str:
-        return f"{json.dumps(self.value):.200}"
+        return json.dumps(self.value)[:ANSWER_WIDTH]
+
+    def texts_with(self, other: Answer) -> tuple[str, str]:
+        """Return the part of each answer in which they begin to differ."""
+        return excerpts(json.dumps(self.value), json.dumps(other.value), ANSWER_WIDTH)
 
     def of_node(self, node: int | None) -> Answer:
         """Return the same answer from another node. The two share their fields."""
@@ -264,15 +271,14 @@ def _differences(one: Fields, other: Fields, is_ignored: Callable[[str], bool]) 
             ours, theirs = list(Counter(ours) - Counter(theirs)), list(Counter(theirs) - Counter(ours))
         if path.endswith(ORDER):
             ours, theirs = _from_first_difference(ours, theirs)
-        found[path] = f"{_shown(ours):.80} and {_shown(theirs):.80}"
+        found[path] = " and ".join(excerpts(_shown(ours), _shown(theirs), VALUES_WIDTH))
     return found
 
 
 def _from_first_difference(ours: Sequence[str], theirs: Sequence[str]) -> tuple[list[str], list[str]]:
     """Return two orders of a list, without a long beginning that they share."""
     one, other = (min(Counter(some) - Counter(rest), default="") for some, rest in ((ours, theirs), (theirs, ours)))
-    length = next((at for at, pair in enumerate(zip(one, other, strict=False)) if len(set(pair)) > 1), 0)
-    shared = one[:length]
+    shared = one[: shared_length(one, other)]
     if len(shared) < SHARED_CHARACTERS_MAX:
         return [one], [other]
     start = shared.rfind(", {" if "{" in shared else ", ")
