@@ -14,8 +14,6 @@ from seatrial.checkers.counts import Count, CountKind
 from seatrial.checkers.problems import Omission, OmissionKind
 from seatrial.text.wording import plural
 
-# A fault can explain the refusal of a step on one or two objects, but hardly on more if no other has accepted it.
-REFUSED_OBJECTS_MIN: Final = 3
 _NUMBERED_WORD: Final = re.compile(r"(?<!HTTP )\b[^\W\d]*+\d\w*")
 
 
@@ -24,7 +22,7 @@ class ReplayedStep(Struct, frozen=True, omit_defaults=True):
 
     Attributes:
         line: The first line of the recording with this request.
-        refused_in_order: The objects that refused it after exactly the changes that preceded it in the recording.
+        refused_in_order: The objects that refused it without a fault, after exactly its changes in the recording.
         error: Its commonest error.
     """
 

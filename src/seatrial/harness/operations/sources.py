@@ -111,6 +111,10 @@ class Source(ABC):
         """Return the outcomes so far of the steps of its recording."""
 
     @abstractmethod
+    def note_health(self, *, is_healthy: bool) -> None:
+        """Note that a fault has begun, or that the cluster has recovered."""
+
+    @abstractmethod
     def changes(self) -> list[str]:
         """Return the names of the changes that it can draw, after `load` and `connect`."""
 

@@ -28,7 +28,7 @@ class Notes:
         judge = Responses("", Edition.V0_8)
         self.source = HttpSource({}, Path("missing"), Rules(("/v1/notes/{key}",)), {"Authorization": "secret"}, judge)
         http = httpx.AsyncClient(transport=httpx.MockTransport(self.respond))
-        self.client = SimpleNamespace(http=http, node=SimpleNamespace(http="http://node"))
+        self.client = SimpleNamespace(http=http, node=SimpleNamespace(id=1, http="http://node"))
 
     def respond(self, request):
         self.requests.append(request)

@@ -19,8 +19,8 @@ def tally(recording):
     return StepTally(http_slices_of(path, Rules(("/{key}",))).library)
 
 
-def send(tally, key, call, error=None):
-    with suppress(Failed, TimeoutError), tally.changing(key, call):
+def send(tally, key, call, error=None, node=1):
+    with suppress(Failed, TimeoutError), tally.changing(key, call, node):
         if error:
             raise error
 
@@ -45,6 +45,30 @@ def test_a_refusal_after_other_changes_than_the_recorded_ones_is_not_in_order(ta
     for call, error in (*before, (UPDATE, Failed("HTTP 409"))):
         send(tally, "n2", call, error)
     assert tally.steps()[-1] == ReplayedStep("PUT /{key}", 4, refused=1, error="HTTP 409")
+
+
+def test_a_refusal_is_in_order_although_the_replay_has_accepted_a_step_that_the_recording_rejected(tally):
+    for call, error in ((CREATE, None), (REJECTED, None), (UPDATE, Failed("HTTP 412"))):
+        send(tally, "n2", call, error)
+    assert tally.steps()[-1].refused_in_order == 1
+
+
+def test_a_refusal_by_a_node_that_accepts_no_changes_is_not_in_order(tally):
+    send(tally, "n2", CREATE)
+    send(tally, "n2", UPDATE, Failed("HTTP 503"), node=2)
+    assert tally.steps()[-1] == ReplayedStep("PUT /{key}", 4, refused=1, error="HTTP 503")
+
+
+def test_a_refusal_is_in_order_only_for_an_object_that_has_met_no_fault(tally):
+    send(tally, "before", CREATE)
+    tally.note_health(is_healthy=False)
+    send(tally, "during", CREATE)
+    send(tally, "during", UPDATE, Failed("HTTP 503"))
+    tally.note_health(is_healthy=True)
+    send(tally, "after", CREATE)
+    for key in ("before", "during", "after"):
+        send(tally, key, UPDATE, Failed("HTTP 404"))
+    assert tally.steps()[-1] == ReplayedStep("PUT /{key}", 4, refused=4, refused_in_order=1, error="HTTP 404")
 
 
 def test_a_step_that_reached_no_node_is_not_refused(tally):

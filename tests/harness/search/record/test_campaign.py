@@ -214,7 +214,7 @@ def test_an_operation_that_another_trial_has_tested_is_no_omission():
     assert campaign.result().not_tested == ["in 1 of 2 trials, do:drop was not sent"]
 
 
-def test_a_search_is_unknown_if_a_recorded_step_is_refused_on_several_objects_and_never_accepted():
+def test_a_search_is_unknown_if_a_recorded_step_is_refused_in_order_and_never_accepted():
     def run(edition=Edition.V0_9, **outcomes):
         account = list(account_of_steps([ReplayedStep("PUT /{key}", 3, **outcomes)], edition))
         counts = [one for one in account if isinstance(one, Count) and one.count]
@@ -222,10 +222,10 @@ def test_a_search_is_unknown_if_a_recorded_step_is_refused_on_several_objects_an
         omissions = tuple(one for one in account if isinstance(one, Omission))
         return replace(trial, summary=structs.replace(trial.summary, not_tested=omissions))
 
-    refused = {"refused": 9, "refused_in_order": 2, "error": "HTTP 412"}
-    reason = searched(run(**refused), run(**refused)).shortcoming()
+    refused = {"refused": 9, "refused_in_order": 1, "error": "HTTP 412"}
+    reason = searched(run(**refused)).shortcoming()
     assert "PUT /{key} in line 3" in reason and "HTTP 412" in reason
-    for sound in (searched(run(**refused)), searched(*[run(Edition.V0_8, **refused)] * 2)):
+    for sound in (searched(run(refused=9, error="HTTP 412")), searched(run(Edition.V0_8, **refused))):
         assert (sound.shortcoming(), "HTTP 412" in str(sound.result().not_tested)) == ("", True)
     accepted_later = searched(run(**refused), run(**refused), run(accepted=1))
     assert (accepted_later.shortcoming(), accepted_later.result().not_tested) == ("", [])

@@ -118,6 +118,9 @@ class HttpSource(Source):
     def replayed(self) -> list[ReplayedStep]:
         return self._tally.steps()
 
+    def note_health(self, *, is_healthy: bool) -> None:
+        self._tally.note_health(is_healthy=is_healthy)
+
     def changes(self) -> list[str]:
         return [*self._understanding.library.kinds, *self._understanding.deletions]
 
@@ -145,13 +148,13 @@ class HttpSource(Source):
             try:
                 request = self._request_of(call, arguments, key)
             except Failed as error:
-                self._tally.note(key, call, str(error))
+                self._tally.note(key, call, client.node.id, str(error))
                 raise
             self._answer_of(response := await self._send_read(client, key, request, call, arguments.login))
             memory.reads[request] = call, arguments.login
             answer: Json = {}
         else:
-            with self._tally.changing(key, call):
+            with self._tally.changing(key, call, client.node.id):
                 response, answer = await self._send_change(client, key, call, arguments)
         if response.status_code < 300:
             ids = {name: returned_at(place, response) for name, place in arguments.returns.items()}
@@ -177,7 +180,7 @@ class HttpSource(Source):
     async def _send_read(self, client: Client, key: str, request: Request, call: Call, login: Login | None) -> Any:
         response = await self._exchange(client, request, login, reads=True)
         error = f"HTTP {' '.join(text_of(response).split()):.200}" if response.status_code >= 400 else ""
-        self._tally.note(key, call, error)
+        self._tally.note(key, call, client.node.id, error)
         return response
 
     async def read(self, client: Client, key: str) -> Json:

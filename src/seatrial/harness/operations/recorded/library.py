@@ -64,6 +64,7 @@ class Library:
         lines: The first line of each step that was accepted when it was recorded, by the identity of its call.
         transitions: The state after such a step, for each state in which it was accepted. A state is a number for the
             changes that an object has accepted.
+        rejections: The states and steps that have only been rejected. If a replay accepts one, it is still in order.
     """
 
     def __init__(self, slices: Iterable[Slice]) -> None:
@@ -75,13 +76,18 @@ class Library:
         self._changes = [kind for kind, ((one, position), *_) in self.kinds.items() if not one[position].reads]
         self.lines: dict[bytes, int] = {}
         self.transitions: dict[tuple[int, bytes], int] = {}
+        self.rejections: set[tuple[int, bytes]] = set()
         for one in self.slices:
             self._add_transitions(one)
+        self.rejections -= self.transitions.keys()
 
     def _add_transitions(self, steps: Slice) -> None:
         state = NEW_OBJECT
-        for step in (step for step in steps if step.was_accepted):
+        for step in steps:
             identity = step.call.identity
+            if not step.was_accepted:
+                self.rejections.add((state, identity))
+                continue
             self.lines[identity] = min(step.line, self.lines.get(identity, step.line))
             state = self.transitions.setdefault((state, identity), state if step.reads else len(self.transitions) + 1)
 

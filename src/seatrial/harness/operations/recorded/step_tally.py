@@ -1,7 +1,8 @@
 """Counts how often the replay of each recorded step was accepted. One that never was has not been tested.
 
-A step may rightly be refused after the changes of another slice. Only a refusal *in order* speaks against the replay:
-the object has then accepted exactly the changes that preceded the step in the recording.
+A step may rightly be refused after the changes of another slice, after a fault, or by a follower. Only a refusal *in
+order* speaks against the replay: the object has had exactly the changes that preceded the step in the recording, and no
+fault, and the node has accepted another change since the cluster was last healed.
 """
 
 from __future__ import annotations
@@ -34,26 +35,39 @@ class StepTally:
     def __init__(self, library: Library) -> None:
         self._library = library
         self._states: dict[str, int] = {}  # of each object, as the library numbers them
+        self._is_healthy = True
+        self._serving: set[int] = set()  # the nodes that have accepted a change since the cluster was healed
         self._outcomes: defaultdict[tuple[str, int], _Outcomes] = defaultdict(_Outcomes)  # by operation and line
 
+    def note_health(self, *, is_healthy: bool) -> None:
+        self._is_healthy = is_healthy
+        if not is_healthy:
+            self._serving.clear()
+            self._states = dict.fromkeys(self._states, UNRECORDED)
+
     @contextmanager
-    def changing(self, key: str, call: Call) -> Iterator[None]:
+    def changing(self, key: str, call: Call, node: int) -> Iterator[None]:
         """Count a change that the block sends. It is accepted unless the block raises an exception."""
         try:
             yield
         except Failed as error:
             if not error.reconnect:
-                self.note(key, call, str(error))
+                self.note(key, call, node, str(error))
             raise
         except BaseException as error:  # The change may have taken effect.
             if isinstance(error, PlainError):
-                self.note(key, call, str(error))
+                self.note(key, call, node, str(error))
             self._states[key] = UNRECORDED
             raise
-        self.note(key, call)
-        self._states[key] = self._library.transitions.get(self._transition(key, call), UNRECORDED)
+        self.note(key, call, node)
+        if not self._is_healthy:
+            self._states[key] = UNRECORDED
+            return
+        self._serving.add(node)
+        if (transition := self._transition(key, call)) not in self._library.rejections:
+            self._states[key] = self._library.transitions.get(transition, UNRECORDED)
 
-    def note(self, key: str, call: Call, error: str = "") -> None:
+    def note(self, key: str, call: Call, node: int, error: str = "") -> None:
         """Count a response to a step, such as a read."""
         transition = self._transition(key, call)
         if (line := self._library.lines.get(transition[1])) is None:
@@ -62,7 +76,7 @@ class StepTally:
         outcomes.accepted += not error
         if error and not outcomes.accepted:
             outcomes.errors[error] += 1
-            if transition in self._library.transitions:
+            if node in self._serving and transition in self._library.transitions:
                 outcomes.refused_in_order.add(key)
 
     def _transition(self, key: str, call: Call) -> tuple[int, bytes]:

@@ -93,6 +93,9 @@ class RespSource(Source):
     def replayed(self) -> list[ReplayedStep]:
         return self._tally.steps()
 
+    def note_health(self, *, is_healthy: bool) -> None:
+        self._tally.note_health(is_healthy=is_healthy)
+
     def changes(self) -> list[str]:
         return list(dict.fromkeys([*self._library.kinds, *self._grammar.changes]))
 
@@ -118,7 +121,7 @@ class RespSource(Source):
             await self._recorded_reads(client, key, {call: read})
             self._reads[key][call] = read
             return {}
-        with self._tally.changing(key, call):
+        with self._tally.changing(key, call, client.node.id):
             if command is None or not command.is_change:
                 raise Failed("not sent, because the server does not list it as a safe change or a steady read of keys")
             return await self._send_change(client, key, command, call)
@@ -175,7 +178,7 @@ class RespSource(Source):
     async def _recorded_reads(self, client: RespClient, key: str, reads: _Reads) -> list[Result]:
         results = await results_of(client.send_reads, list(reads.values()))
         for call, (_, reply) in zip(reads, results, strict=True):
-            self._tally.note(key, call, f"{reply!s:.200}" if is_error(reply) else "")
+            self._tally.note(key, call, client.node.id, f"{reply!s:.200}" if is_error(reply) else "")
         return results
 
 

@@ -19,7 +19,6 @@ from msgspec import structs
 
 from seatrial.checkers.counts import CountKind
 from seatrial.checkers.problems import UNDECLARED_HABIT, Doubt, Omission, OmissionKind, Signature
-from seatrial.checkers.replays import REFUSED_OBJECTS_MIN
 from seatrial.checkers.stops import StopKind
 from seatrial.env import Rng
 from seatrial.harness.faults.generators.chains import STEP_WEIGHTS
@@ -491,8 +490,8 @@ class Campaign:
             yield f"{plural(len(missed), 'item')} of the checklist had no time: {remedy}"
 
     def _refused_steps(self) -> list[Omission]:
-        """Return the recorded steps that no trial has had accepted, although several objects were ready for them."""
-        refused = (step for step, objects in self._refusals.most_common() if objects >= REFUSED_OBJECTS_MIN)
+        """Return the recorded steps that no trial has had accepted, although an object was ready for them."""
+        refused = (step for step, objects in self._refusals.most_common() if objects)
         untested = (step for step in refused if (CountKind.STEPS_ACCEPTED, step) not in self._established)
         return [self.omissions[OmissionKind.STEP, step][0] for step in untested]
 

@@ -100,6 +100,7 @@ class CohortCheck:
         if event.type != "inject":
             return
         self._is_unread = True
+        self._note_health(is_healthy=False)
         if event.fault == UPGRADE.kind:
             self._upgrades.add(self._episodes)
         self._log.add(
@@ -129,6 +130,7 @@ class CohortCheck:
         elif self._is_unread:
             await self._check([*self.cohort.keys, *self._expiring_keys()])
         self._is_unread = False
+        self._note_health(is_healthy=True)
         self._retire()
         if is_final:
             await self._perform(self._experiments.begin_ageing())
@@ -137,6 +139,10 @@ class CohortCheck:
             await self._perform(self._experiments.end_ageing())
             if not self.cohort.is_small:
                 await self._perform(self._experiments.await_late_data())
+
+    def _note_health(self, *, is_healthy: bool) -> None:
+        if source := self._requests.source:
+            source.note_health(is_healthy=is_healthy)
 
     async def episodes_to_repeat(self) -> list[int]:
         """Return the indexes of the episodes that must be repeated on fresh twins to confirm a finding.
