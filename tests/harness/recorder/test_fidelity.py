@@ -211,3 +211,11 @@ def test_redis_executes_the_same_changes_in_a_replay(tmp_path, redis):
 def test_keys_are_found_by_position_and_not_by_their_text(tmp_path, redis, line, keys):
     record(path := tmp_path / "requests.jsonl", redis, sender_of(f"{line}\r\nQUIT\r\n".encode()), key_finder(redis))
     assert next(rows_of(path, RespExchange))[1].keys == keys
+
+
+@needs_redis
+@pytest.mark.external
+def test_the_summary_counts_a_blocking_command_because_its_replay_is_in_a_transaction(tmp_path, redis):
+    session = sender_of(b"RPUSH a 1 2\r\nLPOP a\r\nBLPOP a 1\r\nQUIT\r\n")
+    record(path := tmp_path / "requests.jsonl", redis, session, key_finder(redis))
+    assert resp_slices_of(path).altered == {Alteration.BLOCKING: 1}

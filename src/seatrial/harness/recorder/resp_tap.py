@@ -11,7 +11,7 @@ from typing import Any, Final, NamedTuple
 
 from seatrial.harness.cluster.node import Address
 from seatrial.harness.operations.recorded.file import MESSAGE_BYTES_MAX, Alteration, RespExchange
-from seatrial.harness.operations.resp.commands import NAME, Description
+from seatrial.harness.operations.resp.commands import BLOCKING, NAME, Description
 from seatrial.harness.operations.resp.connection import Connection, Login
 from seatrial.harness.operations.resp.framing import Command, Conversation, ErrorReply, Parser, is_error
 from seatrial.harness.operations.resp.words import line_of
@@ -100,7 +100,7 @@ class KeyFinder:
             reads=command.is_read,
             is_rejected=is_error(reply),
             reply=reply.decode() if is_id else "",
-            altered=altered,
+            altered=(*altered, Alteration.BLOCKING) if command.has(BLOCKING) else altered,
         )
 
     async def _key_positions(self, command: Description, words: Command) -> Sequence[int]:

@@ -49,6 +49,7 @@ class Alteration(StrEnum):
     REDACTED = "redacted"
     PLACEHOLDER = "placeholder"
     TRANSACTION = "transaction"
+    BLOCKING = "blocking"
     DATABASE = "database"
     SHARED_KEY = "shared-key"
 

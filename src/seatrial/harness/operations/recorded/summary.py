@@ -25,6 +25,7 @@ ALTERATIONS: Final = {  # Each continues a sentence such as "12 that ...".
     Alteration.REDACTED: "have REDACTED in place of a value that may be a credential",
     Alteration.PLACEHOLDER: "contain {key} or {@NAME}, which the replay replaces",
     Alteration.TRANSACTION: "are sent without their transaction",
+    Alteration.BLOCKING: "are sent inside a transaction, where they cannot block",
     Alteration.DATABASE: "are sent to database 0 in place of another",
     Alteration.SHARED_KEY: "share a key with others, because an object has only three",
 }
