@@ -67,13 +67,14 @@ def omitted_in(system: SystemFile) -> frozenset[str]:
 
 
 def rules_of(system: SystemFile) -> Rules:
-    entries = system.sourced_operations
+    entries, is_new = system.sourced_operations, Edition.parse(system.edition).includes(Edition.V0_9)
     return Rules(
         objects=(system.recording or RecordingTable("")).objects,
         omitted=omitted_in(system),
         reads=frozenset(name for name, entry in entries.items() if entry.reads),
         changes=frozenset(name for name, entry in entries.items() if entry.reads is False),
-        replays_logins=Edition.parse(system.edition).includes(Edition.V0_9),
+        replays_logins=is_new,
+        replays_deletions=is_new,
     )
 
 

@@ -101,6 +101,17 @@ def test_the_id_of_a_deleted_object_is_not_used_again_unless_the_deletion_was_re
     assert notes.read() is None
 
 
+def test_an_object_whose_changes_were_all_refused_is_not_deleted():
+    (notes := Notes()).status = 400
+    with pytest.raises(Failed, match="HTTP 400"):
+        notes.send(Call("PUT /v1/notes/{key}", {}))
+    notes.status = 204
+    with pytest.raises(Failed, match="was not created"):
+        notes.send(deletion := Call("DELETE /v1/notes/{key}", {}))
+    notes.send(Call("PUT /v1/notes/{key}", {}), deletion)
+    assert [one.method for one in notes.requests] == ["PUT", "PUT", "DELETE"]
+
+
 @pytest.mark.parametrize("arguments", [3, {"path": "http://host/"}, {"headers": {"a": "b\n"}}, {"jason": "{}"}])
 def test_invalid_arguments_of_a_script_are_rejected(arguments):
     with pytest.raises(ValueError, match=r"Expected|unknown field"):

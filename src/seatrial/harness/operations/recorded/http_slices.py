@@ -29,7 +29,6 @@ from seatrial.harness.operations.recorded.library import (
     KEPT_STEPS,
     NO_OBJECT,
     STEPS_MAX,
-    SURPLUS,
     TOO_LARGE,
     Recorded,
     Slice,
@@ -46,9 +45,12 @@ LITERALS_MAX: Final = 30  # If more words share a place in the paths, those of a
 PREREQUISITES_MAX: Final = 4  # of one object
 NOT_ABOUT_STATE: Final = frozenset({101, 401, 403, 408, 429, *range(300, 400), *range(500, 1000)})
 OTHER_HOST: Final = "name a host"
+ODD_METHOD: Final = "have a method that is not a word in upper case"
 SLOW: Final = f"took over {SLOW_MS // 1000} s"
 WAITING: Final = "wait for a change"
 TOO_EARLY: Final = "read an object before its first replayed change"
+NAMED_BY_SERVER: Final = "delete an object whose id the server may give to another"
+DELETING: Final = 'delete an object, which needs edition = "0.9"'
 FAILED: Final = "failed, or were redirected or not authorized"
 _HOST: Final = re.compile(r"[a-z]:\\?/\\?/|(?:localhost|\d\.\d{1,3}\.\d{1,3}\.\d{1,3}|\.[a-z]{2,}|\]):\d{2,5}\b", re.I)
 _WAITS: Final = re.compile(r"\b(?:wait|watch|long-?poll)\b", re.IGNORECASE)  # in the query of a read
@@ -67,6 +69,7 @@ class Rules:
         objects: The paths of objects, each of which ends in {key}.
         reads, changes: The kinds of request that are not what their method suggests.
         replays_logins: Whether a step repeats the login that issued its credentials.
+        replays_deletions: Whether a slice ends with the deletion of its object, if the client has named that.
     """
 
     objects: tuple[str, ...]
@@ -74,6 +77,7 @@ class Rules:
     reads: frozenset[str] = frozenset()
     changes: frozenset[str] = frozenset()
     replays_logins: bool = False
+    replays_deletions: bool = False
 
     def is_read(self, kind: str) -> bool:
         return kind in self.reads or (kind.partition(" ")[0] in READ_METHODS and kind not in self.changes)
@@ -158,7 +162,7 @@ def _slices_of(path: Path, rules: Rules, _modified: int) -> Understanding:
         for line, row in rows_of(path, HttpExchange):
             understanding.requests += 1
             reason = objection_to(row)
-            if row.status < 400 and reason in (None, SLOW, FAILED) and METHOD.fullmatch(row.method):
+            if row.status < 400 and reason in (None, SLOW, FAILED):
                 logins.add(row)  # A login may well redirect, or take its time.
             if reason:
                 understanding.omitted[reason] += 1
@@ -220,6 +224,8 @@ def objection_to(row: HttpExchange) -> str | None:
     """Return why a request must not be replayed. With an address in it, the server might connect to that host."""
     if row.is_cut:
         return TOO_LARGE
+    if not METHOD.fullmatch(row.method):
+        return ODD_METHOD
     text = " ".join([*_texts_of(unquote(row.path), row.headers, row.body), row.binary.decode(errors="replace")])
     if not row.path.startswith("/") or _HOST.search(unquote(text) if "%" in text else text):
         return OTHER_HOST
@@ -227,7 +233,7 @@ def objection_to(row: HttpExchange) -> str | None:
         return SLOW
     if row.method in READ_METHODS and _WAITS.search(row.path.partition("?")[2]):  # It blocks in another state.
         return WAITING
-    return FAILED if row.status in NOT_ABOUT_STATE or not METHOD.fullmatch(row.method) else None
+    return FAILED if row.status in NOT_ABOUT_STATE else None
 
 
 def is_accepted_change(row: HttpExchange) -> bool:
@@ -427,7 +433,7 @@ def _merge_rare_words(lives: Sequence[Sequence[_Step]]) -> None:
 
 
 def _replayed(steps: Sequence[_Step], rules: Rules, found: Understanding, logins: RecordedLogins) -> Iterator[Recorded]:
-    """Yield an object's steps without its deletion, and count them. A repeated read is yielded once."""
+    """Yield an object's steps, and count them. A repeated read is yielded once."""
     reads: set[bytes] = set()
     has_change = False
     for step in steps:
@@ -446,15 +452,27 @@ def _replayed(steps: Sequence[_Step], rules: Rules, found: Understanding, logins
             arguments["login"] = login
         found.altered.update(_alterations(row, has_login="login" in arguments))
         call = Call(kind, arguments)
-        if row.method == "DELETE" and step.fixed[-1:] == (KEY,) and not step.shape:
-            found.omitted.update([] if found.deletions.setdefault(kind, arguments) == arguments else [SURPLUS])
+        deletes = row.method == "DELETE" and step.fixed[-1:] == (KEY,) and not step.shape
+        if deletes:
+            found.deletions.setdefault(kind, arguments)
+        if deletes and (reason := _objection_to_deletion(step, rules, has_change=has_change)):
+            found.omitted[reason] += 1
         elif is_read and not has_change:
             found.omitted[TOO_EARLY] += 1
         elif step.returns or not is_read or call.identity not in reads:
             has_change = True
             reads.update([call.identity] if is_read else [])
             needs = _ids_in(*_texts_of(step.path, step.headers, step.body))
-            yield Recorded(call, is_read, needs, frozenset(step.returns), step.line, row.status < 300, _variant_of(row))
+            returns, accepted = frozenset(step.returns), row.status < 300
+            yield Recorded(call, is_read, needs, returns, deletes and accepted, step.line, accepted, _variant_of(row))
+
+
+def _objection_to_deletion(step: _Step, rules: Rules, *, has_change: bool) -> str | None:
+    if KEY not in step.path.partition("?")[0]:
+        return NAMED_BY_SERVER
+    if not rules.replays_deletions:
+        return DELETING
+    return None if has_change else NO_OBJECT
 
 
 def _texts_of(path: str, headers: Headers, body: str) -> list[str]:

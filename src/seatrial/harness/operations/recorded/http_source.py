@@ -53,8 +53,10 @@ class _Arguments(Template, frozen=True):
 
 @dataclass(slots=True)
 class _Memory:
-    """The ids of one object, and each read that it has been sent."""
+    """The ids of one object, each read that it has been sent, and the numbers of its sent and refused changes."""
 
+    sent: int = 0
+    refused: int = 0
     ids: dict[str, str] = field(default_factory=dict)
     reads: dict[Request, tuple[Call, Login | None]] = field(default_factory=dict)
 
@@ -122,7 +124,7 @@ class HttpSource(Source):
         self._tally.note_health(is_healthy=is_healthy)
 
     def changes(self) -> list[str]:
-        return [*self._understanding.library.kinds, *self._understanding.deletions]
+        return list(dict.fromkeys([*self._understanding.library.kinds, *self._understanding.deletions]))
 
     def supply(self, rng: Rng) -> Supply:
         return self._understanding.library.supply(rng)
@@ -167,6 +169,9 @@ class HttpSource(Source):
     async def _send_change(self, client: Client, key: str, call: Call, arguments: _Arguments) -> tuple[Any, Json]:
         """Return the response and its answer."""
         memory, request = self._memories[key], self._request_of(call, arguments, key)
+        if self._deletes(call.operation) and 0 < memory.sent == memory.refused:  # Many servers would accept it.
+            raise Failed("not sent, because the object was not created")
+        memory.sent += 1
         # The server may give the id of a deleted object to another one, even before it responds.
         if self._deletes(call.operation) and f"{{@{OWN_ID}}}" in (arguments.path or ""):
             del self._memories[key]
@@ -175,6 +180,7 @@ class HttpSource(Source):
             return response, self._judge.answer_in(response, reads=False)
         except Failed:
             self._memories[key] = memory
+            memory.refused += 1
             raise
 
     async def _send_read(self, client: Client, key: str, request: Request, call: Call, login: Login | None) -> Any:

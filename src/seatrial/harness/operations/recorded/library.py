@@ -36,6 +36,7 @@ class Recorded:
     Attributes:
         reads: Whether it only reads. Once it has been sent to an object, it is a part of each read of that object.
         needs, returns: The ids that it takes from earlier responses, and those that later requests take from it.
+        deletes: Whether it deletes the object. That hides all other damage, so it is sent only if its kind was chosen.
         line: Its line in the recording, or 0 for a read that was added.
         was_accepted: Whether the server accepted it in the recording.
         variant: What distinguishes it from other requests of its kind, apart from its data.
@@ -45,6 +46,7 @@ class Recorded:
     reads: bool = False
     needs: frozenset[str] = frozenset()
     returns: frozenset[str] = frozenset()
+    deletes: bool = False
     line: int = field(default=0, compare=False)
     was_accepted: bool = field(default=False, compare=False)
     variant: str = field(default="", compare=False)
@@ -97,14 +99,15 @@ class Library:
 
     def supply(self, rng: Rng) -> Supply:
         host, position = rng.choice(self.kinds[rng.choice(self._changes)])
-        cut = len(host) if rng.chance(WHOLE_CHANCE) else position + 1
+        end = next((at for at in range(position + 1, len(host)) if host[at].deletes), len(host))
+        cut = end if rng.chance(WHOLE_CHANCE) else position + 1
         steps, reads = _acting(host[:cut]), _reads_among(host, READS_MAX, rng)
         for _ in range(rng.choice(SPLICES)):
             at = len(steps) if rng.chance(AT_END_CHANCE) else rng.integer(1, len(steps))
             steps[at:at], borrowed = self._borrow(host, rng)
             reads += borrowed
         first = list(_with_reads(steps, _reads_among(reads, READS_MAX, rng)))
-        later = chain(_acting(host[cut:]), chain.from_iterable(iter(lambda: self._borrow(host, rng)[0], None)))
+        later = chain(_acting(host[cut:end]), chain.from_iterable(iter(lambda: self._borrow(host, rng)[0], None)))
         return Supply(len(first), (step.call for step in chain(first, later)))
 
     def _borrow(self, host: Slice, rng: Rng) -> tuple[list[Recorded], list[Recorded]]:
@@ -112,7 +115,7 @@ class Library:
         donor, _ = rng.choice(self.kinds[rng.choice(host).kind])
         by_kind: defaultdict[str, list[int]] = defaultdict(list)
         for position, step in enumerate(donor):
-            if not step.reads:
+            if not (step.reads or step.deletes):
                 by_kind[step.kind].append(position)
         if len(by_kind) > 1 and len(by_kind[donor[0].kind]) == 1:  # It only creates the object.
             del by_kind[donor[0].kind]
@@ -163,7 +166,7 @@ class Understanding:
         omitted: The number of requests that are not replayed, by the end of a sentence such as "12 that name a host".
         altered: The number of requests that are replayed with each kind of difference.
         logins: The names of the secrets that each kind of login needs.
-        deletions: The arguments of each kind of request that deletes an object, and so is in no slice.
+        deletions: The arguments of each kind of request that deletes an object.
     """
 
     library: Library = field(default_factory=lambda: Library([]))

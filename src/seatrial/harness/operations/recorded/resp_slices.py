@@ -154,5 +154,5 @@ def _slice_of(life: Sequence[_Command], sharing: set[int]) -> Slice:
             if _ID.fullmatch(row.reply) and row.reply.encode() not in sent:
                 returns = [ids.setdefault(row.reply.encode(), f"{{{row.command}:{replies[row.command]}}}")]
         call = Call(row.command, line_of(placed))
-        steps.append(Recorded(call, row.reads, needs, frozenset(returns), line, was_accepted=not row.is_rejected))
+        steps.append(Recorded(call, row.reads, needs, frozenset(returns), line=line, was_accepted=not row.is_rejected))
     return steps
