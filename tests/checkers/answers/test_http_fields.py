@@ -75,18 +75,41 @@ def test_only_the_body_of_its_own_request_explains_an_etag():
     assert describe_same_content("GET b.header:content-type.*", one, other)
 
 
-@pytest.mark.parametrize(("field", "words"), [("http_status", set()), ("title", set()), ("hits", {"ignore"})])
-def test_no_line_ignores_a_status_or_a_field_that_a_recorded_request_wrote(field, words):
+def mismatch_after(arguments, field):
+    """Return a comparison of one object with a recorded change, and a mismatch in one field of its answer."""
+
     def reading(**changed):
         fields = {"http_status": 200, "title": "Dune", "hits": 1} | changed
         value = {f"GET {{key}}.{name}": [one] for name, one in fields.items()}
         return Reading(Question("object", "n2"), 1, (Reply((1,), value),))
 
     declared = {"PUT": Declaration(name="PUT"), "object": Declaration(name="object", reads=True)}
-    log = [Change("PUT", "n2", {"json": '{"title": "Dune"}'}), Survey(SurveyKind.BASELINE, 0), reading(), Surveyed()]
+    log = [Change("PUT", "n2", arguments), Survey(SurveyKind.BASELINE, 0), reading(), Surveyed()]
     comparison = Comparison(RunSettings(declared=declared, criteria=COMPARES_HEADERS), log)
+    (mismatch,) = over_time(Replies(reading(**{field: 404}), 0), Replies(reading(), 0), comparison.habits["object"])
+    return comparison, mismatch
+
+
+@pytest.mark.parametrize("field", ["title", "hits"])
+@pytest.mark.parametrize(
+    "arguments",
+    [
+        {"headers": {"x-name": "Dune"}},
+        {"headers": {"x-name": ["Emma", "Ulysses, Dune"]}},
+        {"path": "/{key}?hits=1&name=Dune"},
+        {"body": "name=%44une"},
+        {"json": '["Dune", 1]'},
+    ],
+)
+def test_no_finding_advises_to_ignore_a_string_from_any_part_of_a_request(arguments, field):
+    comparison, mismatch = mismatch_after(arguments, field)
+    assert bool(proposals.for_mismatch(mismatch, comparison)) == (field == "hits")
+
+
+@pytest.mark.parametrize(("field", "words"), [("http_status", set()), ("title", set()), ("hits", {"ignore"})])
+def test_no_line_ignores_a_status_or_a_field_that_a_recorded_request_wrote(field, words):
+    comparison, mismatch = mismatch_after({"json": '{"title": "Dune"}'}, field)
     habits = comparison.habits["object"]
-    (mismatch,) = over_time(Replies(reading(**{field: 404}), 0), Replies(reading(), 0), habits)
     assert {one.word for one in proposals.for_mismatch(mismatch, comparison)} == words
     habits.learn(Reason.DRIFTS, mismatch.differences, "without a fault")
     assert {one.word for one in proposals.for_habits(comparison)} == (words or {"settles_within"})

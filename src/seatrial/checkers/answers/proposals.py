@@ -19,6 +19,7 @@ from seatrial.checkers.answers.http_fields import header_at, is_status
 from seatrial.checkers.answers.log import Declaration
 from seatrial.checkers.answers.recurrences import is_excusable
 from seatrial.checkers.answers.rules import Mismatch
+from seatrial.checkers.answers.written import strings_sent_by
 
 _BARE_KEY: Final = re.compile(r"[\w-]+", re.ASCII)
 _INCOMPARABLE: Final = (
@@ -135,5 +136,8 @@ def for_mismatch(mismatch: Mismatch, comparison: Comparison) -> list[Proposal]:
     """Return the exceptions that would excuse a finding. There are none if data seems to be lost or wrong."""
     operation, paths = mismatch.question.read, mismatch.differences
     if not is_excusable(mismatch, comparison.habits.get(operation)):
+        return []
+    earlier = {text for path in paths for text in mismatch.expected.fields.get(path, ())}
+    if any(earlier & strings_sent_by(change) for change in comparison.objects.changes(mismatch.question.key)):
         return []
     return [_for_path(operation, path, describe_differences({path: text})) for path, text in paths.items()]

@@ -13,8 +13,9 @@ from collections.abc import Collection, Iterable, Iterator
 from contextlib import suppress
 from itertools import chain
 from typing import Final, NamedTuple, TypeAlias
+from urllib.parse import parse_qsl
 
-from seatrial.checkers.answers.fields import Answer, Fields, for_any_id
+from seatrial.checkers.answers.fields import BLANK, Answer, Fields, for_any_id
 from seatrial.checkers.answers.log import TEXT_PREFIX, Change, Declaration, Question
 from seatrial.history import Json
 
@@ -151,6 +152,16 @@ def marks_of(change: Change, declared: Declaration) -> set[tuple[str, str]]:
 def constants_in(body: Json) -> tuple[tuple[str, str], ...]:
     """Return the path and the text of each value in a request's body, if that is JSON text."""
     return tuple((path, text) for path, texts in _fields_of(body).items() for text in dict.fromkeys(texts))
+
+
+def strings_sent_by(change: Change) -> set[str]:
+    """Return the JSON text of each string in a change, also inside a body, a query, a form or a header's list."""
+    fields = Answer(change.value, change.key).fields
+    strings = [json.loads(text) for text in chain(*fields.values()) if text.startswith('"')]
+    parameters = [value for string in strings for _, value in parse_qsl(string.rpartition("?")[2])]
+    elements = [element.strip() for string in strings for element in string.split(",")]
+    in_bodies = (text for string in strings for _, text in constants_in(string) if text.startswith('"'))
+    return {*map(json.dumps, (*strings, *parameters, *elements)), *in_bodies} - BLANK
 
 
 def _has_any(written: Collection[str], values: Iterable[str]) -> bool:
