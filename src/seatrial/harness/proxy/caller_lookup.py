@@ -27,6 +27,7 @@ SOCK_DIAG_BY_FAMILY = 20
 NLM_F_REQUEST = 1
 NO_COOKIE = 0xFFFFFFFF
 RECENT_MAX = 64
+NEARBY_STEPS = sorted(range(-16, 17), key=lambda step: abs(step - 1))
 HEADER = struct.Struct("=IHHII")
 # The offset of idiag_inode: the header, then family, state, timer, retrans (4 × u8), sockid (48), expires, rqueue,
 # wqueue and uid.
@@ -39,7 +40,7 @@ class Callers:
     def __init__(self) -> None:
         self._pids: dict[str, tuple[int, ...]] = {}
         self._recent: deque[tuple[str, str | None]] = deque(maxlen=RECENT_MAX)  # /proc/PID/fd/N, and its owner
-        self._last_position: dict[int, int] = {}  # by process, in its list of descriptors
+        self._last_descriptor: dict[int, int] = {}  # by process
         self._netlink: socket.socket | None = None
         self._sequence = 0
 
@@ -59,7 +60,7 @@ class Callers:
                 raise ApiError(f"cannot identify callers, because sock_diag is unavailable ({error})", 501) from None
         self._pids = {name: tuple(those) for name, those in pids.items()}
         self._recent.clear()
-        self._last_position.clear()
+        self._last_descriptor.clear()
 
     def identify(
         self, client: Address, local: Address, holders: Mapping[str, str] | None = None, *, likely: str | None = None
@@ -90,16 +91,20 @@ class Callers:
     def _holds(self, pid: int, file: str) -> bool:
         """Return whether a process has a file open.
 
-        A node that is cut off may open hundreds of connections each second, usually with consecutive descriptors. The
-        search therefore begins where the last one ended.
+        A node that is cut off may open hundreds of connections each second, usually with consecutive descriptors. Those
+        near the last one are therefore tried first, because listing them all is slow.
         """
-        descriptors = _descriptors(pid)
-        first = self._last_position.get(pid, 0)
-        for step in range(len(descriptors)):
-            position = (first + step) % len(descriptors)
-            if _file_of(descriptors[position]) == file:
-                self._last_position[pid] = position
-                return True
+
+        def candidates() -> Iterator[int]:
+            if (last := self._last_descriptor.get(pid)) is not None:
+                yield from (last + step for step in NEARBY_STEPS)
+            yield from list_proc(f"{pid}/fd")
+
+        with suppress(OSError):  # The process is inaccessible.
+            for number in candidates():
+                if _file_of(f"/proc/{pid}/fd/{number}") == file:
+                    self._last_descriptor[pid] = number
+                    return True
         return False
 
     def is_listening(self, address: tuple[str, int]) -> bool:

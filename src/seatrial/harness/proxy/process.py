@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import argparse
 import asyncio
+import gc
 import json
 import os
 import resource
@@ -152,6 +153,7 @@ async def serve(options: argparse.Namespace) -> int:
         registry.close()
         raise StartError(str(error), EXIT_CANNOT_LISTEN) from None
     ready = {"event": "ready", "listen": str(address), "seed": seed, "pid": os.getpid()}
+    gc.freeze()  # A collection stops all traffic, and would otherwise visit every imported module.
     print(json.dumps(ready), flush=True)
     await stopped.wait()
     server.close()

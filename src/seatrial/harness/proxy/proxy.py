@@ -302,9 +302,12 @@ class Proxy:
                 self._accept_pause = loop.call_later(ACCEPT_PAUSE_SECONDS, self._accept_on)
                 return
             accepted.setblocking(False)
-            self._open(accepted, peer[:2])
+            # A node that is cut off may reconnect without pause. Those connections can wait in the kernel's queue,
+            # whereas a delay of the healthy links would be a fault that nobody has injected.
+            if self._open(accepted, peer[:2]).is_held:
+                return
 
-    def _open(self, accepted: socket.socket, peer: tuple[str, int]) -> None:
+    def _open(self, accepted: socket.socket, peer: tuple[str, int]) -> Connection:
         addresses = numeric(peer), numeric(accepted.getsockname()[:2])
         caller = None
         if self._needs_callers:
@@ -313,10 +316,11 @@ class Proxy:
             self.counters.callers_unknown += caller is None
         owner = self._owner_for(caller)
         owner.counters.connections_adopted += owner is not self
-        owner._serve(accepted, addresses, caller)
+        return owner._serve(accepted, addresses, caller)
 
-    def _serve(self, accepted: socket.socket, addresses: tuple[Address, Address], caller: str | None) -> None:
+    def _serve(self, accepted: socket.socket, addresses: tuple[Address, Address], caller: str | None) -> Connection:
         self._accepted += 1
         connection = Connection(self, number=self._accepted, addresses=addresses, caller=caller)
         self._connections[connection.number] = connection
         connection.start(accepted, self.toxics)
+        return connection
