@@ -1,9 +1,9 @@
-// Run with `go test`. With OPTIMISTIC_WRITES=true in the environment, the last test fails.
+// Run with `go test`. With SEATRIAL_OPTIONS=optimistic-writes=true in the environment, the last test fails.
 package scenario
 
 import (
-	"cmp"
 	"os"
+	"strings"
 	"testing"
 	"time"
 
@@ -15,8 +15,12 @@ var load = seatrial.Load{Workloads: []string{"set"}, Rate: 200}
 func start(t *testing.T) *seatrial.Cluster {
 	t.Helper()
 	t.Parallel()
-	bug := seatrial.Option("optimistic-writes", cmp.Or(os.Getenv("OPTIMISTIC_WRITES"), "false"))
-	return seatrial.Start(t, "hashicorp-raft", bug, seatrial.Timeout(time.Minute))
+	options := []seatrial.StartOption{seatrial.Timeout(time.Minute)}
+	for _, option := range strings.Fields(os.Getenv("SEATRIAL_OPTIONS")) {
+		name, value, _ := strings.Cut(option, "=")
+		options = append(options, seatrial.Option(name, value))
+	}
+	return seatrial.Start(t, "hashicorp-raft", options...)
 }
 
 // drop drops the messages of some types that a node sends or receives.

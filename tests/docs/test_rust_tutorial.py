@@ -36,7 +36,7 @@ def test_a_scenario_runs_in_go_test(tmp_path):
     run("seatrial examples", tmp_path)
     directory = tmp_path / "examples/scenario-go"
     assert "PASS" in run("go test", directory)
-    assert "lost-write" in run("OPTIMISTIC_WRITES=true go test -run Uncommitted", directory, status=1)
+    assert "lost-write" in run("SEATRIAL_OPTIONS=optimistic-writes=true go test -run Uncommitted", directory, status=1)
 
 
 @pytest.mark.slow
@@ -68,5 +68,5 @@ def test_the_tutorial_works_from_the_build_to_the_debugger(tmp_path):
             assert '$1 = "kv.' in run(f"{command} -- -batch {shlex.join(steps)}", directory)
         else:
             run(command, directory)
-    planted = "OPTIMISTIC_WRITES=true cargo test --test raft uncommitted"
+    planted = "SEATRIAL_OPTIONS=optimistic_writes=true cargo test --test raft uncommitted"
     assert "lost-write" in run(planted, directory, status=101)

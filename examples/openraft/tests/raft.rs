@@ -1,4 +1,4 @@
-//! Run with `cargo test`. With `OPTIMISTIC_WRITES=true` in the environment, the last test fails.
+//! Run with `cargo test`. With `SEATRIAL_OPTIONS=optimistic_writes=true` in the environment, the last test fails.
 
 use std::time::Duration;
 
@@ -6,10 +6,13 @@ use seatrial::Direction::{Incoming, Outgoing};
 use seatrial::{json, Cluster, Filter, Load, Result};
 
 fn start() -> Result<Cluster> {
-    let bug = std::env::var("OPTIMISTIC_WRITES").unwrap_or_else(|_| "false".into());
     // `cargo test` has already built the store.
-    let builder = Cluster::builder("store.toml").no_install();
-    builder.option("optimistic_writes", bug).timeout(Duration::from_secs(60)).start()
+    let mut builder = Cluster::builder("store.toml").no_install().timeout(Duration::from_secs(60));
+    for option in std::env::var("SEATRIAL_OPTIONS").unwrap_or_default().split_whitespace() {
+        let (name, value) = option.split_once('=').expect("write SEATRIAL_OPTIONS as NAME=VALUE");
+        builder = builder.option(name, value);
+    }
+    builder.start()
 }
 
 fn load() -> Load {

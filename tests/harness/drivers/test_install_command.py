@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from seatrial.harness.cluster.errors import CannotRunHere
-from seatrial.harness.drivers.install_command import install_once
+from seatrial.harness.drivers.install_command import install_once, is_needless
 from seatrial.harness.drivers.toml_driver import TomlDriver
 
 
@@ -29,19 +29,24 @@ def test_every_cluster_gets_the_output_of_a_failure(tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("command", "is_run"),
+    ("command", "install", "is_run"),
     [
-        (["{here}/built"], True),
-        (["./built"], True),
-        (["{here}/missing"], True),
-        (["no-such-program-here"], True),
-        (["sh", "{here}/missing"], True),
-        (["sh", "{here}/built", "./output"], False),
-        (["/bin/sh"], False),
+        (["{here}/built"], "echo build", True),
+        (["sh", "-e", "{here}/built"], "echo build", True),  # as in `java -jar`, whose jar may be out of date
+        (["sh"], "cd . && echo build", True),
+        (["sh"], "LEVEL=1 ./build", True),
+        (["sh"], "apt-get --version; echo build", True),
+        (["{here}/built"], "no-such-compiler", True),
+        (["no-such-program-here"], "put it on the PATH", True),
+        (["sh", "{here}/built"], "put it on the PATH", False),
+        (["sh", "{here}/built"], "install a shell (any will do)", False),
+        (["/bin/sh"], "apt-get install dash", False),
     ],
 )
-def test_advice_for_a_program_that_the_host_has_is_not_run(tmp_path, command, is_run):
+def test_only_advice_for_a_program_that_the_host_has_is_not_run(tmp_path, command, install, is_run):
     (tmp_path / "built").touch(0o755)
     file = tmp_path / "store.toml"
-    file.write_text(f'name = "s"\ncommand = {json.dumps(command)}\ninstall = "make"\nports.peer = 7000')
-    assert TomlDriver(file).build_command() == (("make", tmp_path) if is_run else None)
+    file.write_text(f'name = "s"\ncommand = {json.dumps(command)}\ninstall = "{install}"\nports.peer = 7000')
+    driver = TomlDriver(file)
+    assert driver.build_command() == (install, tmp_path)
+    assert is_needless(install, driver) != is_run

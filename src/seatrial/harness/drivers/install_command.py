@@ -8,6 +8,7 @@ from __future__ import annotations
 import fcntl
 import hashlib
 import json
+import re
 import subprocess
 import time
 from pathlib import Path
@@ -16,11 +17,23 @@ from typing import IO, Final
 from seatrial.cache import cache_directory
 from seatrial.harness.cluster.errors import CannotRunHere
 from seatrial.harness.drivers.packages.package_managers import announce, pause, run_to_end
+from seatrial.harness.drivers.toml_driver import TomlDriver
 
 TIMEOUT_S: Final = 1800.0
 LOCK_POLL_S: Final = 0.05
 OUTPUT_LINES: Final = 30
 RUNS_KEPT: Final = 32
+# `install` begins sentences such as "install Node.js".
+HOST_INSTALLERS: Final = {"apk", "apt", "apt-get", "brew", "dnf", "install", "pacman", "sudo", "yum", "zypper"}
+
+
+def is_needless(command: str, driver: TomlDriver) -> bool:
+    """Return whether the host has the system's program, and `install` is only a sentence or installs a package."""
+    first = next(iter(command.split()), "")
+    if not driver.has_program_of_host or not first.replace("-", "").isalpha() or re.search(r"[;&\n]", command.strip()):
+        return False
+    is_command = subprocess.run(["sh", "-c", f"command -v {first}"], capture_output=True).returncode == 0
+    return first in HOST_INSTALLERS or not is_command
 
 
 def install_once(command: str, directory: Path, run_id: str) -> None:
@@ -70,4 +83,5 @@ def _run(command: str, directory: Path) -> str:
     except subprocess.TimeoutExpired:
         return f"{what} did not finish within {TIMEOUT_S:g} s"
     output = "".join(f"\n  | {line}" for line in (done.stdout + done.stderr).splitlines()[-OUTPUT_LINES:])
-    return f"{what} exited with status {done.returncode}:{output}" if done.returncode else ""
+    hint = "To omit it, use NoInstall in Go or no_install in Rust, or leave out --install."
+    return f"{what} exited with status {done.returncode}:{output}\n{hint}" if done.returncode else ""

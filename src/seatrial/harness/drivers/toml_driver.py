@@ -221,21 +221,18 @@ class TomlDriver(Driver):
         return f"there is no program {self.program!r} here: {self._system.install or 'install it, or correct command'}"
 
     def build_command(self) -> tuple[str, Path] | None:
-        """Return `install` and the directory in which to run it, or None if it is only advice that is not needed.
-
-        It is needed if the program is the project's own, because that may be out of date, or if it or its
-        script is missing.
-        """
+        """Return `install` and the directory in which to run it, or None if the system has nothing to build."""
         system = self._system
         if not system.install or self.container or system.packages:
             return None
-        is_of_host = system.command[0].startswith("/") or ("/" not in self.program and shutil.which(self.program))
-        script = next((word for word in system.command[1:] if not word.startswith("-")), "")
-        is_own_script = script.startswith(("{here}/", "./", "../")) and "{" not in script[1:]
-        lacks_script = is_own_script and not (self._here / script.removeprefix("{here}/")).exists()
-        if is_of_host and self.unavailable() is None and not lacks_script:
-            return None
         return system.install.replace("{here}", shlex.quote(str(self._here))), self._here
+
+    @property
+    def has_program_of_host(self) -> bool:
+        """Whether the program is present, and is named by an absolute path or found on the PATH."""
+        first = self._system.command[0]
+        is_of_host = first.startswith("/") or ("/" not in self.program and shutil.which(self.program) is not None)
+        return is_of_host and self.unavailable() is None
 
     def preview_commands(self) -> list[tuple[str, ...]]:
         """Return the commands that can start a node, with the node's placeholders left in them."""

@@ -33,7 +33,7 @@ from seatrial.harness.cluster.node import KafkaLogin
 from seatrial.harness.cluster.spec import ENVIRONMENTS
 from seatrial.harness.drivers import registry as drivers
 from seatrial.harness.drivers.etcd import EtcdDriver
-from seatrial.harness.drivers.install_command import install_once
+from seatrial.harness.drivers.install_command import install_once, is_needless
 from seatrial.harness.drivers.packages import installer
 from seatrial.harness.drivers.toml_driver import TomlDriver
 from seatrial.harness.environments.exact.lean_transport import LeanClient, LeanTransport
@@ -245,13 +245,18 @@ async def _live(options: UpOptions, ending: Ending) -> int:
 
 
 async def _install(options: UpOptions) -> None:
-    """Run the `install` command of the system's file, if it needs that. Raises CannotRunHere."""
+    """Run the `install` command of the system's file, unless it is needless. Raises CannotRunHere."""
     if plugins.suffix_of(options.system) != ".toml":
         return
     driver = drivers.by_name(options.system, options.version, _options(options))
-    if isinstance(driver, TomlDriver) and (build := driver.build_command()):
-        suite = os.environ.get(SUITE_VARIABLE) or secrets.token_hex(8)
-        await installer.interruptibly(partial(install_once, *build, suite))
+    if not (isinstance(driver, TomlDriver) and (build := driver.build_command())):
+        return
+    if is_needless(build[0], driver):
+        note = f"note: `{build[0]}` was not run, because it cannot build anything here and {driver.program} is present"
+        print(printable(note), file=sys.stderr, flush=True)
+        return
+    suite = os.environ.get(SUITE_VARIABLE) or secrets.token_hex(8)
+    await installer.interruptibly(partial(install_once, *build, suite))
 
 
 async def _prepare(options: UpOptions, cluster: ScenarioCluster) -> None:
@@ -394,6 +399,8 @@ async def _start_command(options: UpOptions, cluster: ScenarioCluster, listening
     lines = [] if options.json else [f"{name}={value}" for name, value in cluster.variables.items()][:1]
     print(*lines, f"control={control}  (open it in a browser)", sep="\n", file=sys.stderr, flush=True)
     values = {**cluster.variables, "SEATRIAL_CONTROL": control, "SEATRIAL_CONTROL_TOKEN": options.token}
+    if options.options:  # Tests that start clusters of their own can give those the same options.
+        values["SEATRIAL_OPTIONS"] = " ".join(f"{name}={value}" for name, value in options.options.items())
     # `go test` caches a result by the variables that the test has read, and by GODEBUG, whose unknown keys Go ignores.
     # The addresses may be the same as in an earlier run, although the system has changed.
     values["GODEBUG"] = ",".join(filter(None, [os.environ.get("GODEBUG"), f"seatrialrun={secrets.token_hex(8)}"]))
