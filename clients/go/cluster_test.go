@@ -25,9 +25,11 @@ func TestKeysNodesAndErrors(t *testing.T) {
 	c.Put("x", "1")
 	split := c.Partition(old)
 	c.WaitForLeader(seatrial.Not(old))
-	var failure *seatrial.Error
+	c.WaitUntil("the old leader redirects no client", func(s map[seatrial.Node]seatrial.Status) bool {
+		return s[old].Error == "" && (s[old].Leader == old || s[old].Leader == 0)
+	})
 	err := c.TryPut(context.Background(), "y", "1", seatrial.Via(old), seatrial.Within(300*time.Millisecond))
-	if !errors.Is(err, seatrial.ErrUnavailable) || !errors.As(err, &failure) || failure.Definite {
+	if !errors.Is(err, seatrial.ErrUnavailable) {
 		t.Errorf("a write to an isolated leader returned %#v", err)
 	}
 	_, err = c.TryWaitForLeader(context.Background(), seatrial.Among(old), seatrial.Within(100*time.Millisecond))
@@ -53,6 +55,16 @@ func TestKeysNodesAndErrors(t *testing.T) {
 	c.Pause(3)
 	if status := c.Statuses()[3]; !strings.Contains(status.Error, "paused") {
 		t.Errorf("a paused node has the status %+v", status)
+	}
+	var failure *seatrial.Error
+	err = c.TryPut(context.Background(), "z", "1", seatrial.Via(3), seatrial.Within(300*time.Millisecond))
+	if !errors.As(err, &failure) || failure.Code != "unavailable" {
+		t.Errorf("a write to a paused node returned %#v", err)
+	}
+	c.Kill(3)
+	err = c.TryPut(context.Background(), "z", "2", seatrial.Via(3), seatrial.Once())
+	if !errors.As(err, &failure) || !failure.Definite {
+		t.Errorf("a write to a node that is down returned %#v", err)
 	}
 }
 

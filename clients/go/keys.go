@@ -7,7 +7,8 @@ import (
 	"unicode/utf8"
 )
 
-// Put writes a key through the client that the system's file describes.
+// Put writes a key through the client that the system's file describes. It repeats the write until that is
+// acknowledged. An attempt with an unknown outcome stays in the history, and may still take effect later.
 //
 // From its first Put or Delete, all operations on a key must be linearizable, and the key is read again at the end of
 // the test. If you also change the key with your own client, call [Cluster.Unchecked].

@@ -103,12 +103,13 @@ type keyOption func(object)
 
 func (o keyOption) applyToKey(body object) { o(body) }
 
-// Via sends a request to this node, which may redirect or forward it. By default, the running nodes are tried in turn.
+// Via sends a request to this node, which may redirect or forward it. By default, a write goes to the leader if
+// that is known, and otherwise the running nodes are tried in turn.
 func Via(node Node) KeyOption {
 	return keyOption(func(body object) { body["via"] = node })
 }
 
-// Once makes a single attempt. By default, a request that had no effect is repeated until its time limit.
+// Once makes a single attempt. By default, a request is repeated until it succeeds or reaches its time limit.
 func Once() KeyOption {
 	return keyOption(func(body object) { body["retries"] = false })
 }

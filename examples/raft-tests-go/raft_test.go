@@ -30,26 +30,11 @@ func start(t *testing.T, nodes int) *seatrial.Cluster {
 	return seatrial.Start(t, cmp.Or(os.Getenv("SEATRIAL_SYSTEM"), "../raft/raftkv.toml"), options...)
 }
 
-// put repeats a write until it is acknowledged. Around an election, a correct store may leave its outcome unknown.
-func put(t *testing.T, c *seatrial.Cluster, key string, value int) {
-	t.Helper()
-	for deadline := time.Now().Add(seatrial.DefaultTimeout); ; {
-		leader := c.WaitForLeader()
-		err := c.TryPut(context.Background(), key, strconv.Itoa(value), seatrial.Via(leader), seatrial.Within(3*time.Second))
-		if err == nil {
-			return
-		}
-		if !errors.Is(err, seatrial.ErrUnavailable) || time.Now().After(deadline) {
-			t.Fatal(err)
-		}
-	}
-}
-
 // write gives the keys from first to last their own numbers as values.
 func write(t *testing.T, c *seatrial.Cluster, first, last int) {
 	t.Helper()
 	for n := first; n <= last; n++ {
-		put(t, c, fmt.Sprint("key", n), n)
+		c.Put(fmt.Sprint("key", n), strconv.Itoa(n))
 	}
 }
 

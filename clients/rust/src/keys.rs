@@ -6,7 +6,7 @@ use crate::{Handle, Node, Result};
 impl Handle {
     /// Returns a handle that sends its requests for keys to this node, which may redirect or forward them.
     ///
-    /// By default, the running nodes are tried in turn.
+    /// By default, a write goes to the leader if that is known, and otherwise the running nodes are tried in turn.
     #[must_use]
     pub fn via(&self, node: Node) -> Self {
         Self { via: Some(node), ..self.clone() }
@@ -14,13 +14,14 @@ impl Handle {
 
     /// Returns a handle that makes a single attempt at each request for a key.
     ///
-    /// By default, a request that had no effect is repeated until its time limit.
+    /// By default, a request is repeated until it succeeds or reaches its time limit.
     #[must_use]
     pub fn once(&self) -> Self {
         Self { retries: false, ..self.clone() }
     }
 
-    /// Writes a key through the client that the system's file describes.
+    /// Writes a key through the client that the system's file describes. It repeats the write until that is
+    /// acknowledged. An attempt with an unknown outcome stays in the history, and may still take effect later.
     ///
     /// From its first `put` or `delete`, all operations on a key must be linearizable, and the key is read again when
     /// the run is checked. If you also change the key with your own client, call [`unchecked`](Self::unchecked).

@@ -326,7 +326,8 @@ class KeyValue:
                 return await attempt(client.http, node, seconds)
             except NotDone as error:
                 self._failed_node = node
-                raise type(error)(f"node {node}: {error}", definite=error.definite or is_read) from error
+                reason = str(error).removeprefix(f"node {node}: ")
+                raise type(error)(f"node {node}: {reason}", definite=error.definite or is_read) from error
             except Refused as error:
                 raise Refused(f"node {node}: {error}", code=error.code) from error
 

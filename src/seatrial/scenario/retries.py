@@ -52,7 +52,7 @@ async def until_done(
     """
     loop = asyncio.get_running_loop()
     deadline = loop.time() + timeout
-    attempts, unknown = 0, False
+    attempts, unknown, reason = 0, False, ""
     while True:
         begun = loop.time()
         seconds = max(0.001, min(attempt_s, deadline - begun) if retries and again else deadline - begun)
@@ -70,8 +70,10 @@ async def until_done(
             if loop.time() >= begun + seconds:
                 attempt_s *= 2
             unknown = unknown or not error.definite
+            if seconds >= PAUSE_S or not reason:  # An attempt without time would hide the real cause.
+                reason = str(error)
             left = deadline - loop.time()
             if not retries or left <= 0 or (unknown and not again):
                 tried = "" if attempts == 1 else f" ({attempts} attempts in {timeout:g} s)"
-                raise Unavailable(f"{what}: {error}{tried}", definite=not unknown) from error
+                raise Unavailable(f"{what}: {reason}{tried}", definite=not unknown) from error
         await asyncio.sleep(min(PAUSE_S * attempts, PAUSE_S_MAX, left))

@@ -36,6 +36,34 @@ class Handler(BaseHTTPRequestHandler):
         self.respond(200)
 ThreadingHTTPServer((sys.argv[1], 7000), Handler).serve_forever()
 """
+# The nodes share a directory. A node sees another's write only at its third read of the key, or never.
+LAGGING_STORE = """
+import collections, pathlib, sys
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+host, lag = sys.argv[1], float(sys.argv[2])
+reads = collections.Counter()
+class Handler(BaseHTTPRequestHandler):
+    def respond(self, status, body=b""):
+        self.send_response(status)
+        self.send_header("Content-Length", str(len(body)))
+        self.end_headers()
+        self.wfile.write(body)
+    @property
+    def file(self):
+        return pathlib.Path(__file__).with_name("key-" + self.path.split("?")[0].split("/")[-1])
+    def do_GET(self):
+        reads[self.file] += self.file.exists()
+        self.respond(200, self.file.read_bytes()) if reads[self.file] > lag else self.respond(404)
+    def do_PUT(self):
+        self.file.write_bytes(self.rfile.read(int(self.headers["Content-Length"])))
+        reads[self.file] = float("inf")
+        self.respond(200)
+ThreadingHTTPServer((host, 7000), Handler).serve_forever()
+"""
+# It applies the first write of each key, but drops the connection instead of responding.
+HANGING_UP_STORE = REFUSING_STORE.replace(
+    "values[self.path] = value", "if values.setdefault(self.path, value) is value:\n            return"
+)
 
 
 @pytest.fixture(scope="module")
@@ -58,6 +86,14 @@ def up(system, directory, *options):
         process.stop()
 
 
+def python_store(directory, source, *arguments, more=""):
+    (directory / "node.py").write_text(source)
+    command = json.dumps([sys.executable, "./node.py", "{peer_host}", *arguments])
+    text = f'name = "s"\ncommand = {command}\nports.peer = 7000\nendpoints.http = "http://{{peer_address}}"\n{more}'
+    (directory / "s.toml").write_text(text)
+    return "s.toml"
+
+
 def post(control, path, **body):
     response = control.post(path, json=body)
     assert response.is_success, response.text
@@ -77,8 +113,10 @@ def test_a_sound_run_passes_after_faults_that_were_not_healed_and_leaves_no_file
         post(control, "/faults", fault="partition", groups=[[old]])
         new = post(control, "/leader", other_than=old)["node"]
         assert post(control, "/kv/get", key="x", via=new) == {"value": "1"}
+        while control.get("/status").json()[old - 1]["leader"] not in (old, None):  # It may have lost an election.
+            time.sleep(0.05)
         lost = control.post("/kv/put", json={"key": "x", "value": "2", "via": old, "timeout_s": 0.3}).json()
-        assert (lost["code"], lost["definite"]) == ("unavailable", False)
+        assert lost["code"] == "unavailable"
         post(control, "/nodes/kill", nodes=[new])
         late = control.post("/leader", json={"timeout_s": 0.2}).json()
         assert late["code"] == "timeout" and f"node {new}: down" in late["error"]
@@ -169,18 +207,45 @@ def test_text_is_stored_unchanged(tmp_path):
 
 
 def test_a_write_that_is_answered_like_a_failed_comparison_is_not_a_success(tmp_path):
-    (tmp_path / "node.py").write_text(REFUSING_STORE)
-    command = json.dumps([sys.executable, "./node.py", "{peer_host}"])
-    text = f'name = "s"\ncommand = {command}\nports.peer = 7000\nendpoints.http = "http://{{peer_address}}"'
-    (tmp_path / "s.toml").write_text(text)
-    with up("s.toml", tmp_path, "--nodes", "1") as control:
+    with up(python_store(tmp_path, REFUSING_STORE), tmp_path, "--nodes", "1") as control:
         assert control.post("/kv/put", json={"key": "refused", "value": "1"}).json()["code"] == "refused"
         assert post(control, "/verify")["validity"] == "VALID"
 
 
+def test_a_write_with_an_unknown_outcome_is_repeated_unless_the_test_forbids_that(tmp_path):
+    with up(python_store(tmp_path, HANGING_UP_STORE), tmp_path, "--nodes", "1") as control:
+        post(control, "/kv/put", key="repeated", value="100")
+        once = control.post("/kv/put", json={"key": "once", "value": "100", "retries": False}).json()
+        assert (once["code"], once["definite"]) == ("unavailable", False)
+        assert post(control, "/verify")["validity"] == "VALID"
+
+
+def test_a_write_finds_the_majority_whichever_node_is_cut_off(raft, tmp_path):
+    with up(raft, tmp_path) as control:
+        for node in (1, 2, 3):
+            post(control, "/faults", fault="partition", groups=[[node]])
+            post(control, "/kv/put", key=f"key{node}", value="1")
+            control.delete("/faults").raise_for_status()
+        assert post(control, "/verify")["validity"] == "VALID"
+
+
+@pytest.mark.parametrize(
+    ("level", "lag", "anomaly"),
+    [("eventual", "2", ""), ("eventual", "1e9", "diverged"), ("linearizable", "2", "nonlinearizable")],
+)
+def test_keys_are_checked_at_the_level_that_the_system_declares(tmp_path, level, lag, anomaly):
+    system = python_store(tmp_path, LAGGING_STORE, lag, more=f'client.consistency = "{level}"')
+    with up(system, tmp_path, "--nodes", "2") as control:
+        post(control, "/kv/put", key="x", value="1", via=1)
+        assert post(control, "/kv/get", key="x", via=2) == {"value": None}
+        verdict = post(control, "/verify", timeout_s=5 if anomaly else 60)
+        assert verdict["validity"] == ("INVALID" if anomaly else "VALID") and anomaly in verdict["summary"], verdict
+
+
 def test_a_failed_command_keeps_the_logs_and_a_report(raft, tmp_path):
     words = [*warm.SEATRIAL, "up", "--control", "127.0.0.1:0", "--system", raft, "--"]
-    assert warm.run([*words, "true"], cwd=tmp_path).returncode == 0 and not list(tmp_path.iterdir())
+    passing = [*words[:-1], "--option=batch=4", "--", "sh", "-c", 'test "$SEATRIAL_OPTIONS" = batch=4']
+    assert warm.run(passing, cwd=tmp_path).returncode == 0 and not list(tmp_path.iterdir())
     done = warm.run([*words, "false"], cwd=tmp_path)
     (run,) = (tmp_path / "runs").iterdir()
     assert done.returncode == 1 and f"report: {run}/report.html" in done.stderr

@@ -18,8 +18,9 @@ fn a_crashed_leader_is_replaced() -> Result<()> {
     let old = cluster.wait_for_leader()?;
     let old_term = cluster.statuses()?[&old].term;
     cluster.kill(old)?;
-    let new = cluster.wait_for_leader_other_than(old)?;
-    assert!(old_term.is_none() || cluster.statuses()?[&new].term > old_term);
+    cluster.wait_until("another node leads in a later term", |statuses| {
+        statuses.values().any(|status| status.leads() && (old_term.is_none() || status.term > old_term))
+    })?;
     write(&cluster, 1..=1)?;
     cluster.verify()
 }

@@ -13,7 +13,7 @@ mod replication;
 
 use std::env;
 use std::ops::RangeInclusive;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use seatrial::{Cluster, Error, Node, Nodes, Result};
 
@@ -31,20 +31,8 @@ fn start(nodes: usize) -> Result<Cluster> {
 }
 
 /// Gives these keys their own numbers as values.
-///
-/// Each write is repeated until it is acknowledged. Around an election, a correct store may leave its outcome unknown.
-fn write(cluster: &Cluster, keys: RangeInclusive<u32>) -> Result<()> {
-    for n in keys {
-        let deadline = Instant::now() + Duration::from_secs(30);
-        loop {
-            let leader = cluster.wait_for_leader()?;
-            match cluster.via(leader).within(Duration::from_secs(3)).put(&format!("key{n}"), &n.to_string()) {
-                Err(Error::Unavailable { .. }) if Instant::now() < deadline => {}
-                outcome => break outcome?,
-            }
-        }
-    }
-    Ok(())
+fn write(cluster: &Cluster, mut keys: RangeInclusive<u32>) -> Result<()> {
+    keys.try_for_each(|n| cluster.put(&format!("key{n}"), &n.to_string()))
 }
 
 fn expect(cluster: &Cluster, keys: RangeInclusive<u32>) -> Result<()> {

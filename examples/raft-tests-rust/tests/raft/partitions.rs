@@ -24,6 +24,10 @@ fn a_leader_in_the_minority_commits_nothing() -> Result<()> {
     let old = cluster.wait_for_leader()?;
     let minority = [old, cluster.others(old)[0]];
     let split = cluster.partition(minority)?;
+    // If the leader changed just before the partition, `old` would redirect a client to the majority.
+    cluster.wait_until("the old leader follows no node of the majority", |statuses| {
+        statuses[&old].error.is_none() && statuses[&old].leader.is_none_or(|leader| minority.contains(&leader))
+    })?;
     expect_no_write_via(&cluster, old);
     cluster.wait_for_leader_other_than(minority)?;
     write(&cluster, 1..=3)?;

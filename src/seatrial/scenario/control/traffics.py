@@ -17,7 +17,7 @@ from seatrial.checkers.base import Validity, Verdict
 from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.scripted.errors import CheckFailed
-from seatrial.harness.trial.settings.resolver import default_workloads
+from seatrial.harness.trial.settings.resolver import default_workloads, register_level_of
 from seatrial.harness.workloads import registry
 from seatrial.harness.workloads.base import SetupFailed
 from seatrial.history import Json
@@ -56,6 +56,8 @@ class Traffics:
             if name not in known:
                 raise ValueError(unknown_name_message("workload", name, sorted(known)))
         names = dict.fromkeys(workloads or default_workloads(self._cluster.system, driver))
+        if consistency is None and not {"kv", "set"}.isdisjoint(names):
+            consistency = register_level_of(driver)
         block = AsyncExitStack()
 
         async def enter() -> Traffic:

@@ -153,6 +153,11 @@ def _declared_register_level(driver: Driver, trial: Trial) -> str | None:
         return None
     if not {"kv", "set", "operations"}.issuperset(declared_workloads(trial, driver)):
         return None  # A search omits the workloads to which its level does not apply.
+    return register_level_of(driver)
+
+
+def register_level_of(driver: Driver) -> str | None:
+    """Return the consistency level that the system's own client declares for registers. Raises BadTrial."""
     if isinstance(driver, TomlDriver) and (level := driver.default_client.consistency):
         if level not in REGISTER_LEVELS:
             raise BadTrial(f"[client] consistency: {unknown_name_message('level', level, REGISTER_LEVELS)}")
