@@ -203,8 +203,19 @@ def loses_too_rarely_for_the_controls(trial, kinds):
     return loses_under_one_seed(trial, kinds) * ("power-failure" in kinds)
 
 
+def loses_in_only_some_repetitions(trial, kinds):
+    return [LOST] * ("power-failure" in kinds and trial.seed % 2 == (FOR_LOOSE_FAULTS.drawn_period - 1) % 2)
+
+
 @pytest.mark.parametrize(
-    "rule", [loses_at_any_crash, crashes_before_the_loss_shows, loses_under_one_seed, loses_too_rarely_for_the_controls]
+    "rule",
+    [
+        loses_at_any_crash,
+        crashes_before_the_loss_shows,
+        loses_under_one_seed,
+        loses_too_rarely_for_the_controls,
+        loses_in_only_some_repetitions,
+    ],
 )
 @pytest.mark.parametrize("kinds", [["power-failure"], ["pause", "power-failure"]])
 @pytest.mark.parametrize("form", [planned, storming])
