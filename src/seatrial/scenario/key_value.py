@@ -284,7 +284,7 @@ class KeyValue:
     async def _write_until_accepted(self, request: Request, value: Json, timeout: float, retries: bool) -> None:
         now = asyncio.get_running_loop().time
         deadline = now() + timeout
-        was_rejected = False
+        rejection = ""
         while True:
             try:
                 await self._change(request, value, max(deadline - now(), PAUSE_S), retries)
@@ -292,12 +292,12 @@ class KeyValue:
             except (Unavailable, Refused) as error:
                 is_rejection = isinstance(error.__cause__, Rejected)
                 if not (is_rejection and retries and now() + PAUSE_S < deadline):
-                    if was_rejected:
-                        raise Unavailable(
-                            f"{error}; an earlier attempt may have taken effect", definite=False
-                        ) from error
-                    raise
-            was_rejected = True
+                    if not rejection:
+                        raise
+                    cause = "" if is_rejection else f" ({rejection})"  # The last attempt may only have lacked time.
+                    text = f"{error}; an earlier attempt may have taken effect{cause}"
+                    raise Unavailable(text, definite=False) from error
+                rejection = str(error.__cause__)
             await asyncio.sleep(PAUSE_S)
 
     async def _change(self, request: Request, value: Json, timeout: float, retries: bool) -> bool:

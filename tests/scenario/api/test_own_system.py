@@ -63,6 +63,26 @@ def test_a_rejected_write_stays_in_the_history_as_unknown(on_processes, tmp_path
     on_processes(scenario, system=raft_without_status(tmp_path, redirects=False))
 
 
+def test_a_last_attempt_without_time_does_not_hide_why_a_write_was_rejected(on_processes, tmp_path):
+    (driver := tmp_path / "driver.py").write_text(
+        f"import asyncio, runpy\nnotebook = runpy.run_path({str(NOTEBOOK)!r})\n"
+        "errors = [ValueError('only numbers')]\n"
+        "class Picky(notebook['Notes']):\n"
+        "    async def write(self, key, value):\n"
+        "        if key == 'x' and errors:\n"
+        "            raise errors.pop()\n"
+        "        await asyncio.sleep(60)\n"
+        "class Store(notebook['Careful']):\n"
+        "    clients = {'kv': Picky}\n"
+    )
+
+    async def scenario(cluster):
+        with pytest.raises(Unavailable, match="only numbers"):
+            await cluster.kv.put("x", "text", timeout=1)
+
+    on_processes(scenario, system=f"{driver}:Store", nodes=1)
+
+
 def test_compare_and_set_uses_the_default_interface(on_processes, tmp_path):
     async def scenario(cluster):
         await cluster.wait_for_leader(30)
