@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 import zipfile
 from pathlib import Path
 
@@ -93,7 +94,7 @@ def test_only_the_named_examples_are_written(tmp_path: Path, capsys: pytest.Capt
     assert run_arguments(["examples", str(tmp_path), "--only", "raft", "--only", "payments"]) == 0
     written = {Path(line).relative_to(tmp_path).as_posix() for line in capsys.readouterr().out.splitlines()}
     assert written - {"raft/raftkv"} == {"raft/raftkv.c", "raft/raftkv.toml", "payments.py"}
-    assert run_arguments(["examples", str(tmp_path / "other"), "--only", "rafd"]) == 2
+    assert run_arguments(["examples", str(tmp_path / "other"), "--only", "rafd"]) == 64
     assert "raft" in capsys.readouterr().err and not (tmp_path / "other").exists()
 
 
@@ -104,3 +105,41 @@ def test_every_term_of_the_glossary_is_explained(capsys: pytest.CaptureFixture[s
     entries = {term: explanations_of(term) for term in (*terms, "Cohorts", "broken-rule")}
     assert [term for term, found in entries.items() if "a term of the glossary" not in "".join(found)] == []
     assert docs_command("cohort") == 0 and "](" not in capsys.readouterr().out
+
+
+@pytest.mark.parametrize(
+    ("word", "heading"),
+    [
+        ("histories", "`history`, a term"),
+        ("searches", "`search`, a term"),
+        ("final read", "`final reads`, a term"),
+        ("lost write", "`lost-write`, an anomaly"),
+        ("Valid", "`VALID`, a word"),
+        ("not ready", "`READY`, a word"),
+        ("builtin", "`builtin`, a named system"),
+        ("clients", "`clients`, a key"),
+    ],
+)
+def test_a_name_is_explained_in_any_case_and_number(word: str, heading: str) -> None:
+    assert heading in explanations_of(word)[0]
+
+
+@pytest.mark.parametrize(
+    ("arguments", "rows_max", "word"),
+    [([], 23, "stress"), (["docs"], 23, "tutorial"), (["examples"], 23, "raft/"), (["list", "workloads"], 999, "kv")],
+)
+def test_a_first_screen_fits_a_terminal_of_80_by_24(
+    arguments: list[str],
+    rows_max: int,
+    word: str,
+    tmp_path: Path,
+    capsys: pytest.CaptureFixture[str],
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("COLUMNS", "80")
+    monkeypatch.setattr(sys.stdout, "isatty", lambda: True)
+    run_arguments(arguments)
+    screen = capsys.readouterr().out
+    assert word in screen and len(screen.splitlines()) <= rows_max
+    assert [line for line in screen.splitlines() if len(line) > 80] == []

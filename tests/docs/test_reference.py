@@ -101,8 +101,8 @@ VERDICT_KEYS = {
     "problems": "The first occurrence of each [signature](glossary.md), even if it does not affect `validity`.",
     "deletions": "The trial's `deletions`, which a search finds out once.",
     "doubts": "The reasons why the run is not a pass, such as a fault that had no effect. `caused_by` is the "
-    "signature of the problem from which a doubt follows, if there is one.",
-    "edition_warnings": "What would be problems if the system declared a later edition.",
+    "signature of the anomaly from which a doubt follows, if there is one.",
+    "edition_warnings": "What would be anomalies if the system declared a later edition.",
     "not_tested": "The things that the run omitted, each with a `kind`, a `subject` and a `text`.",
     "established": "[How much the run checked](../concepts/how-a-run-works.md#what-a-pass-established), as a `count` "
     "for each `kind` and `subject`.",
@@ -446,7 +446,7 @@ def histories() -> Iterator[str]:
     )
     yield (
         f"Seatrial checks `{isolation.PARTLY_CHECKED[0]}` and the levels after it in the table only in part. At these "
-        "levels, every reported violation is real, but the checker can miss violations. The output therefore marks a "
+        "levels, every reported anomaly is real, but the checker can miss anomalies. The output therefore marks a "
         'VALID verdict as "not a proof", unless the history also satisfies a stronger level.'
     )
     yield "The next table lists the weakest levels that forbid each anomaly. All stronger levels forbid it too."

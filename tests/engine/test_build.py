@@ -25,4 +25,4 @@ def test_a_terminal_is_told_of_the_compilation_and_its_error_is_shown(is_termina
     monkeypatch.setattr(sys.stderr, "isatty", lambda: is_terminal)
     with pytest.raises(CannotRunHere, match=r"cc failed: no stdio\.h"):
         build.built()
-    assert ("compiling the exact engine" in capsys.readouterr().err) == is_terminal
+    assert ("compiling the engine" in capsys.readouterr().err) == is_terminal

@@ -63,7 +63,7 @@ _LOG_FAMILY: Final = frozenset({"append", "put", "consume", "transform"})
 _OBSERVING: Final = (Linearizability, MultiRegister, StringKv, Sessions, WeakRegisters)  # these need a read
 _STALE_READ: Final = "stale-read"  # A stale read has no guarantee, so it is ignored.
 _ONLY_SUSPECTS: Final = (
-    "only the transactions around these violations were analyzed; to test a weaker level, name it with --consistency"
+    "only the transactions around these anomalies were analyzed; to test a weaker level, name it with --consistency"
 )
 
 
@@ -227,7 +227,7 @@ def _with_durability(verdict: Verdict, checker: Durability, history: History, *,
     with paused_gc():
         (durable,) = run_checkers([checker], Evidence(history=history))
     if not is_required:
-        notes = [f"{one.message}. --durability reports this as a violation" for one in durable.anomalies]
+        notes = [f"{one.message}. --durability reports this as an anomaly" for one in durable.anomalies]
         return replace(verdict, stats={**verdict.stats, "notes": notes}) if notes else verdict
     if durable.validity is Validity.UNKNOWN and verdict.validity is Validity.VALID:
         return replace(verdict, validity=Validity.UNKNOWN, reason=f"durability: {durable.reason}")

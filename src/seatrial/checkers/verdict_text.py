@@ -30,7 +30,7 @@ def remarks(stats: Mapping[str, Json]) -> list[str]:
     """Return the isolation levels that hold and fail, and the checker's notes."""
     notes, counts = [*stats.get("notes", ())], stats.get("anomalies")
     if "holds" in stats and isinstance(counts, dict) and counts.get("lost-write"):
-        notes.append("isolation levels do not cover durability, and a lost write is a violation at every level")
+        notes.append("isolation levels do not cover durability, and a lost write is an anomaly at every level")
     lines = levels.describe(stats)
     if "holds" in stats and counts and not anomaly_count(stats, 0):
         allowed = (

@@ -250,7 +250,7 @@ def _describe(path: Path, events: int, verdict: Verdict) -> str:
         lines.append(f"  Operations examined: {verdict.examined or 0:,}. Ignored: {verdict.ignored:,} ({names}).")
     lines += [f"  {line}" for line in verdict_text.remarks(verdict.stats)]
     if (count := verdict_text.anomaly_count(verdict.stats, len(verdict.anomalies))) > len(verdict.anomalies):
-        lines.append(f"  {count:,} violations in all")
+        lines.append(f"  {count:,} anomalies in all")
     for anomaly in verdict.anomalies:
         where = "".join(f", {name} {value}" for name, value in (("key", anomaly.key), ("node", anomaly.node)) if value)
         message = "" if "because" in anomaly.detail else f" {anomaly.message}"

@@ -12,6 +12,8 @@ from seatrial.cli.former_pages import FORMER_PAGES
 from seatrial.exit_status import print_error
 from seatrial.inputs.files import PACKAGE, shipped
 from seatrial.inputs.suggestions import SHOWN_MAX, nearest
+from seatrial.text.ending import Step, next_steps, row
+from seatrial.text.screen import as_text
 
 # Generated lists that are kept beside the tests that they describe.
 TEST_LISTS: Final = {"mutants": "tests/simtest/mutants/README.md", "scenarios": "tests/server/scenarios/README.md"}
@@ -57,9 +59,22 @@ def _unknown_name_message(name: str, pages: Collection[str]) -> str:
     return f"there is no page or name {name[:SHOWN_MAX]!r}{suggestion} {lists}"
 
 
+def _contents(pages: Collection[str]) -> str:
+    """Return the names of the pages on one screen, by the part of the manual."""
+    parts: dict[str, list[str]] = {}
+    for full in pages:
+        part, _, name = full.rpartition("/")
+        parts.setdefault(part or ("start" if name == "index" else "project"), []).append(name)
+    steps = [Step("seatrial docs tutorial", "print a page"), Step("seatrial docs lost-write", "explain a name")]
+    return as_text([*(row(part, " ".join(names)) for part, names in parts.items()), *next_steps(steps)])
+
+
 def docs_command(page: str | None, *, json: bool = False) -> int:
     """Print a page, the entries of a name, or the list of pages, and return the exit status."""
     pages = _pages()
+    if page is None and sys.stdout.isatty() and not json:
+        print(_contents(pages))
+        return 0
     if page is None:
         titles = {name: path.read_text().partition("\n")[0].removeprefix("# ") for name, path in pages.items()}
         width = max(map(len, pages))

@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Sequence
 from json import dumps
 from pathlib import Path
 
 from seatrial.cli.library_command import LANGUAGES, library_files
 from seatrial.exit_status import print_error
+from seatrial.harness.trial.settings.table import BadTrial
 from seatrial.inputs.files import PACKAGE, shipped
 from seatrial.inputs.suggestions import unknown_name_message
+from seatrial.text.ending import ROWS_MAX, Step, next_steps
+from seatrial.text.screen import Paragraph, as_text
 
 
 def _sources() -> dict[Path, Path]:
@@ -30,13 +34,13 @@ def _names_of(path: Path) -> set[str]:
 def examples_command(directory: Path, *, only: Sequence[str] = (), json: bool = False) -> int:
     """Copy the examples and the named systems' drivers, and print their paths. Returns the exit status.
 
-    `only` names the directories and files to copy, with or without their extensions.
+    `only` names the directories and files to copy, with or without their extensions. An unknown name raises BadTrial.
     """
     sources = _sources()
     wanted = {name.rstrip("/") for name in only}
     if unknown := wanted.difference(*map(_names_of, sources)):
         names = sorted({path.parts[0] for path in sources})
-        return print_error(unknown_name_message("example", min(unknown), names))
+        raise BadTrial(unknown_name_message("example", min(unknown), names))
     chosen = [path for path in sources if not wanted or wanted & _names_of(path)]
     files = {directory / path: sources[path].read_bytes() for path in chosen}
     for manifest in [path for path in files if path.name in ("go.mod", "Cargo.toml")]:
@@ -54,5 +58,18 @@ def examples_command(directory: Path, *, only: Sequence[str] = (), json: bool = 
             path.parent.mkdir(parents=True, exist_ok=True)
             path.write_bytes(content)
     names = list(map(str, files))
-    print(dumps({"files": names}) if json else "\n".join(names))
+    if json:
+        print(dumps({"files": names}))
+    elif sys.stdout.isatty() and len(names) > ROWS_MAX:
+        print(_summary(directory, list(files)))
+    else:
+        print("\n".join(names))
     return 0
+
+
+def _summary(directory: Path, files: Sequence[Path]) -> str:
+    """Describe more files than fit the screen."""
+    folders = sorted({f"{path.relative_to(directory).parts[0]}/" for path in files if path.parent != directory})
+    readme = directory / "README.md"
+    copied = Paragraph("", f"Copied {len(files)} files to {directory}, including {', '.join(folders)}")
+    return as_text([copied, *next_steps([Step(str(readme), "what each example shows")] if readme in files else [])])

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json as json_library
+import sys
 from collections.abc import Callable, Mapping
 
 from seatrial import checkers
@@ -17,6 +18,7 @@ from seatrial.harness.workloads import registry as workloads
 from seatrial.inputs.suggestions import unknown_name_message
 from seatrial.inputs.system_names import shown_name
 from seatrial.text.names.registry import anomalies, by_name, first_sentence
+from seatrial.text.screen import Paragraph, as_text
 
 
 def _systems() -> dict[str, str]:
@@ -64,6 +66,7 @@ def catalogue_command(what: str, *, json: bool) -> int:
         return 0
     entries = {shown_name(name): line for name, line in entries.items()} if what == "systems" else entries
     width = max(map(len, entries))
-    for name, line in entries.items():
-        print(f"{name:<{width}}  {line}")
+    is_piped = not sys.stdout.isatty()  # An entry then stays on one line, for grep.
+    rows = [Paragraph(name, line, verbatim=is_piped, label_columns=width + 2) for name, line in entries.items()]
+    print(as_text(rows))
     return 0

@@ -8,11 +8,13 @@ from typing import Final
 
 from seatrial import checkers
 from seatrial.cli.schema_command import described_keys, keys_of_other_files
+from seatrial.harness.drivers import registry as systems
 from seatrial.harness.environments.registry import ENVIRONMENTS
 from seatrial.harness.faults import registry as faults
 from seatrial.harness.search.checklist.table import CHECKLIST
 from seatrial.harness.workloads import registry as workloads
 from seatrial.inputs.files import shipped
+from seatrial.inputs.system_names import shown_name
 from seatrial.text.names import registry
 from seatrial.text.names.registry import Entry, LabelEntry
 
@@ -28,6 +30,7 @@ def _entries() -> Iterator[tuple[str, Entry]]:
     yield from (("a key of a system file", entry) for entry in described_keys())
     yield from (("a word of a summary", entry) for entry in registry.labels())
     lists = {
+        "a named system": {shown_name(name): line for name, line in systems.summaries().items()},
         "a fault": {entry.name: entry.summary for entry in faults.entries()},
         "a workload": workloads.names(),
         "a checker": checkers.names(),
@@ -50,17 +53,20 @@ def all_names() -> list[str]:
     return list(dict.fromkeys(name.rpartition(".")[2] for _, entry in _entries() for name in entry.names))
 
 
-def _as_term(word: str) -> str:
-    """Return the glossary's spelling of a word such as "Cohorts" or "broken-rule"."""
-    term = word.lower().replace("-", " ").replace("_", " ")
-    return term if term in _glossary() else term.removesuffix("s")
+def _spellings(word: str) -> list[str]:
+    """Return the names that a word such as "Cohorts", "broken-rule" or "lost write" may stand for, closest first."""
+    lower = word.lower()
+    numbers = [lower, lower.removesuffix("s"), lower.removesuffix("es"), re.sub("ies$", "y", lower), f"{lower}s"]
+    forms = [form for one in numbers for form in (one, re.sub("[-_]", " ", one), one.replace(" ", "-"))]
+    return [word, *forms, word.upper()]
 
 
 def explanations_of(name: str) -> list[str]:
     """Return a section of Markdown for each thing that has this name."""
-    found = [(kind, entry) for kind, entry in _entries() if entry.is_called(name)]
-    found = found or [(kind, entry) for kind, entry in _entries() if entry.is_called(_as_term(name))]
-    found = found or [(f"a key of a {file} file", entry) for file, entry in keys_of_other_files(name)]
+    entries = list(_entries())
+    matches = ([(kind, entry) for kind, entry in entries if entry.is_called(form)] for form in _spellings(name))
+    found = next(matches) or [(f"a key of a {file} file", entry) for file, entry in keys_of_other_files(name)]
+    found = found or next(filter(None, matches), [])
     return [
         f"# `{name if name in entry.aliases else entry.name}`, {kind}\n\n{registry.as_markdown(entry)}\n"
         for kind, entry in found

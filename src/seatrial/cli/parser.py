@@ -16,6 +16,7 @@ from typing import Annotated, Any, NoReturn
 import click
 
 from seatrial import __version__
+from seatrial.cli.command_group import COMMAND_SECTIONS, CommandGroup
 from seatrial.cli.options.info import catalogue, docs, examples, library, schema
 from seatrial.cli.options.records import AllowBundle, AllowCode, Verbose, check, debug, report, view
 from seatrial.cli.options.search import merge, search
@@ -29,12 +30,6 @@ from seatrial.inputs.click_commands import Argument, Json, Option, SystemBinary,
 from seatrial.inputs.system_names import BUILTIN, shown_name, system_name
 from seatrial.stress.directories import is_of_stress
 
-# The headings of `seatrial --help`.
-COMMAND_SECTIONS = {
-    "Find bugs": "doctor run search stress merge debug verify explore check",
-    "Tools": "up proxy view report list zoo docs examples library schema",
-    "The built-in server": "serve members sim",
-}
 # The headings of `run --help` and `search --help`. The options that are not listed come last.
 RUN_SECTIONS = {
     "The test": "system nodes workload faults duration seed env",
@@ -68,7 +63,7 @@ def main() -> NoReturn:
 def run_arguments(arguments: list[str]) -> int:
     """Run one command line and return its exit status. Raises KeyboardInterrupt."""
     if not arguments:
-        run_arguments(["--help"])
+        print(command_line().first_screen())
         return USAGE_ERROR
     try:
         command = command_line()
@@ -89,17 +84,8 @@ def run_arguments(arguments: list[str]) -> int:
     return result if isinstance(result, int) else 0
 
 
-class CommandGroup(click.Group):
-    """A group whose help lists its commands under headings, in order of use."""
-
-    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        for heading, names in COMMAND_SECTIONS.items():
-            with formatter.section(heading):
-                formatter.write_dl([(name, self.commands[name].get_short_help_str(100)) for name in names.split()])
-
-
 @cache
-def command_line() -> click.Group:
+def command_line() -> CommandGroup:
     """Return the group of all commands, for `main` and for the generated reference."""
     # The launcher handles `serve` and `proxy` before this module is imported, so they are here only for `--help`.
     plain = (doctor, merge, debug, verify, explore, check, up, proxy, view, report, zoo, docs, examples, schema)

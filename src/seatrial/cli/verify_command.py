@@ -216,7 +216,7 @@ def _signatures_of(run: RunDirectory) -> list[Signature]:
     if not signatures:  # The verdicts of release 0.5 and earlier have no signatures.
         signatures = [Signature(one.name) for _, one in summary.anomalies]
     if not signatures:
-        raise BadTrial(f"the run in {run.root} had no problem, so there is no fix to verify")
+        raise BadTrial(f"the run in {run.root} had no anomaly, so there is no fix to verify")
     return sorted(signatures, key=lambda signature: signature.rank)
 
 
@@ -365,13 +365,13 @@ def _format(answer: Answer, outcomes: Sequence[_Outcome], new: Sequence[_NewProb
     for outcome in outcomes:
         parts += [row(outcome.answer, outcome.title), row("", outcome.evidence)]
     for problem in new:
-        parts += [row("new problem", problem.title), row("", problem.message)]
+        parts += [row("new finding", problem.title), row("", problem.message)]
     parts += [GAP, *(row("note", text) for text in dict.fromkeys(one.fallback for one in outcomes) if text)]
     parts.append(row("tested", build.describe()))
     failures: list[_Outcome | _NewProblem] = [*outcomes, *new]
     steps = [step for one in failures for step in (Step(one.replay, "run it again"), Step(one.report))]
     fixed = sum(outcome.answer is Answer.FIXED for outcome in outcomes)
     tally = f"{fixed} of {plural(len(outcomes), 'finding')} fixed" + (
-        f", {plural(len(new), 'new problem')}" * bool(new)
+        f", {plural(len(new), 'new finding')}" * bool(new)
     )
     return as_text([*parts, *next_steps(steps), row(answer.upper(), tally)])

@@ -70,7 +70,7 @@ def built(flags: Sequence[str] = FLAGS) -> Path:
     try:
         engine.parent.mkdir(parents=True, exist_ok=True)
         with (
-            preparations.of("compiling the exact engine"),
+            preparations.of("compiling the engine"),
             making(engine),
             tempfile.TemporaryDirectory(dir=engine.parent) as scratch,
         ):

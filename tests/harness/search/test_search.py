@@ -116,4 +116,4 @@ def test_a_store_that_never_serves_again_is_a_finding_that_can_be_accepted(ledge
     (tmp_path / "known.toml").write_text(stored.replace('accepted = ""', 'accepted = "a fix is planned"'))
     result = result_of("search", *options, "--findings", "known.toml")
     assert (result["validity"], [one["accepted"] for one in result["accepted"]]) == ("UNKNOWN", ["a fix is planned"])
-    assert "an accepted problem ended every trial with a fault early" in result["reason"]
+    assert "an accepted finding ended every trial with a fault early" in result["reason"]

@@ -50,20 +50,20 @@ its values could be that result. An address, a name such as `n1`, a counter or a
 is a value a failure if a successful read has it too, except zero and false. The verdict is UNKNOWN in these cases, and
 the message names the field:
 
-- A violation depends on the result that the field may hold.
+- An anomaly depends on the result that the field may hold.
 - The field belongs to a `cas`, and is a flag, an error code, a word such as `conflict`, or a previous value that
   the `cas` did not expect.
 - The fields of a `cas` contradict each other, or an unknown flag such as `didSwap` is false although the `cas` is ok.
-- A violation depends on any other unknown flag of a `cas` that is only marked as ok, or on an unclear `error` of `{}`.
-- A write has an unknown field and no value, and there is a violation or no write has a value.
+- An anomaly depends on any other unknown flag of a `cas` that is only marked as ok, or on an unclear `error` of `{}`.
+- A write has an unknown field and no value, and there is an anomaly or no write has a value.
 
 Other unknown fields only cause a warning. An event with a `type` may also use the names above for its value, or to say
 that a `cas` did not swap.
 
 **Pairing.** A response belongs to its client's request. If a client has several requests in flight, `f`, `key` and
 `value` identify the right one. If these fields are ambiguous, the verdict is UNKNOWN and names the line. The verdict is
-also UNKNOWN for a response that has no request or contradicts it, and for an operation that the model does not have. A
-violation on another key still makes the verdict INVALID.
+also UNKNOWN for a response that has no request or contradicts it, and for an operation that the model does not have. An
+anomaly on another key still makes the verdict INVALID.
 
 **Abandoned requests.** If a client sends a new request and never gets a response to its previous one, the previous
 request may take effect at any time, or never. Seatrial does not treat requests as abandoned if any client received
@@ -103,18 +103,18 @@ default. Completions are also enough for the models
 **Kafka histories.** The model `log` also reads the Kafka workload of Jepsen and Maelstrom (`send`, `poll`, `txn`,
 `assign`, `subscribe`). A consumer keeps its position on the keys that it retains in an `assign`. After a `subscribe`,
 the order across polls is not checked, because a rebalance may move the position.
-Transactions that read each other's records are a violation (G1c). Interleaved writes (G0) are not, because Kafka does
+Transactions that read each other's records are an anomaly (G1c). Interleaved writes (G0) are not, because Kafka does
 not isolate writes.
 
 **Lost writes.** An isolation level without real time allows a last read that misses acknowledged writes. The check
-mentions such writes, and `--durability` makes them a violation.
-`seatrial run` always treats them as a violation.
+mentions such writes, and `--durability` makes them an anomaly.
+`seatrial run` always treats them as an anomaly.
 
 **Initial values.** `--initial` gives the value that registers and counters start with, as JSON. For `bank` it is the
 total or the opening balances; without it, every read must have the most common total.
 
 **Limits.** `--time-limit` and `--memory-limit` apply to the whole check. Anything undecided by then is UNKNOWN, and
-violations that were found are reported. By default the search for an order stops after 60 s, and the check may use
+anomalies that were found are reported. By default the search for an order stops after 60 s, and the check may use
 three quarters of the memory available to the process. A line may be 256 MiB long, an integer may have 4,300 digits,
 and values may be nested 200 levels deep.
 A compressed file may unpack to 256 MiB or 500 times its size, whichever is more, and to at most 16 GiB.

@@ -39,7 +39,8 @@ def docs(
 ) -> int:
     """Print a page of the documentation, or explain a name.
 
-    A name can be an anomaly, a broken rule, a label of a summary, a key of a system file, or a fault.
+    A name can be a term of the glossary, an anomaly, a broken rule, a label of a summary, a key of a system file, or
+    anything that `seatrial list` prints.
 
     Example:
 

@@ -135,7 +135,7 @@ def check(
     verbose: Verbose = False,
     json: Json = False,
 ) -> int:
-    """Check a recorded history for consistency violations.
+    """Check a recorded history for anomalies.
 
     Examples:
 

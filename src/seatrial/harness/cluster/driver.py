@@ -189,8 +189,8 @@ class Driver:
     # The crashes that the system promises to survive on all nodes at once: "kill", "power-failure", both or neither.
     survives_on_all_nodes: Sequence[str] = TOTAL_CRASHES
     survives_disk_loss: bool = False  # True if one node may return with an empty disk; a search then injects `wipe`
-    # Whether the other nodes must accept writes while a minority is away. None means yes under edition 0.7, if the
-    # statuses have a term and a commit index.
+    # Whether the other nodes must accept writes while a minority is away. None means yes under edition 0.9. Under 0.7
+    # and 0.8, it means yes if the statuses have a term and a commit index, or show an election.
     majority_serves: bool | None = None
     # Whether a declared or maintenance operation of a healthy cluster may outlast the convergence timeout.
     allows_slow_operations: bool = False

@@ -335,8 +335,14 @@ def systems() -> tuple[SystemEntry, ...]:
     return (*entries, maelstrom, SystemEntry("FILE.toml", _summary(TomlDriver), None), compose, own)
 
 
+def summaries() -> dict[str, str]:
+    """Return the description of each named system, without loading its driver."""
+    of_harness = {name: _summary(driver) for name, driver in DRIVERS.items()}
+    return of_harness | {name: system.summary for name, system in BUILT_IN.items()}
+
+
 def _entry(name: str) -> SystemEntry:
-    summary = _summary(DRIVERS[name]) if name in DRIVERS else BUILT_IN[name].summary
+    summary = summaries()[name]
     try:
         if name in BUILT_IN:
             _built_in(name, fetch=False)  # Listing the systems must not download anything.

@@ -95,7 +95,7 @@ class Namespaces(Local):
 
 class Exact(Local):
     name = "exact"
-    summary = "unmodified programs in virtual time, with exact replay (requires user namespaces)"
+    summary = "unmodified programs under the engine, which replays a run exactly (requires user namespaces)"
     is_deterministic = True
     has_engine = True
 

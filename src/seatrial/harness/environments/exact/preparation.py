@@ -17,7 +17,7 @@ def prepare(driver: Driver) -> str:
     """Prepare the host, and return the attributes that this gave to the drivers. Raises CannotRunHere or ValueError."""
     drivers = _drivers_of(driver)
     if any(each.container for each in drivers):
-        raise ValueError("the exact environment cannot run images or Compose projects, which need their own namespaces")
+        raise ValueError("--env exact cannot run images or Compose projects, which need their own namespaces")
     before = [{key: _snapshot(value) for key, value in vars(each).items()} for each in drivers]
     registry.prepare(driver)
     changes = [

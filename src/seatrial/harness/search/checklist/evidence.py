@@ -191,7 +191,7 @@ def _of_other_fault(records: Records, examination: Examination) -> ItemOutcome |
             seen_ns = [failure.problem.seen_ns or math.inf for failure in examination.failures]
             if seen_ns and min(seen_ns) > event.time_ns:
                 reason = (
-                    f"its trial found a problem, but only after a {event.fault} of {node_names(event.targets)}, "
+                    f"its trial found an anomaly, but only after a {event.fault} of {node_names(event.targets)}, "
                     f"which may have been the leader; {needs.ADD_POSITION}"
                 )
                 return ItemOutcome(ItemState.NOT_TESTED, reason, lack=Lack.OWN_FAULT)

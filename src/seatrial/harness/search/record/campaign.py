@@ -460,7 +460,7 @@ class Campaign:
         unfinished = [kind for kind in required if kind not in self.effective_until_end]
         if self.cut_short and (unfinished or not (self.passed and self.effective_until_end)):
             trials = f"every trial with {' or '.join(unfinished)}" if unfinished else "every trial with a fault"
-            return f"an accepted problem ended {trials} early, which can hide others: fix it, or choose other --faults"
+            return f"an accepted finding ended {trials} early, which can hide others: fix it, or choose other --faults"
         if self.documented and not self.passed:
             return "every trial had anomalies that the system documents, which can hide others: choose other --faults"
         if self.facts.large_values_refused and not self.passed:
@@ -510,7 +510,7 @@ class Campaign:
                 continue
             yield omission.text if trials == self.trials else f"in {trials} of {self.trials} trials, {omission.text}"
         if self.cut_short and not self.findings.reported():
-            yield f"the rest of {plural(self.cut_short, 'trial')} that an accepted problem ended early"
+            yield f"the rest of {plural(self.cut_short, 'trial')} that an accepted finding ended early"
             if only_there := [kind for kind in self.kinds if kind in self.effective.keys() - self.effective_until_end]:
                 yield f"{', '.join(only_there)} took effect only in such trials"
         if self.has_failed_fast:

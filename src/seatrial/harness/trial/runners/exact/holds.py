@@ -311,7 +311,7 @@ def _explain(anomaly: str, pattern: Pattern, total: int) -> Explanation:
     """Describe where threads were held during the violations of a pattern, out of `total` violations of the anomaly."""
     ranked = [place.text for place in pattern.places]
     where = " or ".join(ranked) if len(ranked) <= PLACES_NAMED else f"{', '.join(ranked[:PLACES_NAMED])} or nearby"
-    when = f"{len(pattern.violations)} of {total} violations"
+    when = f"{len(pattern.violations)} of {total} anomalies"
     ops = [window.op for windows in pattern.violations for window in windows if window.op is not None]
     return Explanation(
         anomaly=anomaly,
