@@ -182,7 +182,7 @@ class Comparison:
             SurveyKind.UNFAULTED: self._learn_from_unfaulted,
         }[survey.entry.purpose]
         for replies in survey.latest.values():
-            self.expiries.add_replies(replies)
+            self.expiries.add_replies(replies, survey.latest)
             self.recurrences.add_replies(replies)
             conclude(replies, self.habits[replies.question.read])
             if self.settings.logs_responses:

@@ -109,7 +109,7 @@ def _has_appeared_late(change: ChangedAnswer) -> bool:
 def _has_expired(aged: ObjectAtSameAge) -> bool:
     """Excuse any difference if a twin has ended by the same age. If the original has appeared, a twin must exist."""
     if not aged.twins or not all(twin.first.answers and twin.last.answers for twin in aged.twins):
-        return True  # The twins have ended sooner, or the read fails for a missing object.
+        return True  # The twins have ended sooner, or the read fails for an object that has.
     existed = aged.habits.exists(aged.mismatch.expected)
     return any(aged.habits.exists(twin.last.answers[0]) != existed for twin in aged.twins)
 

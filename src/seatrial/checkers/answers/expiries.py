@@ -11,7 +11,8 @@ Invariant: the mark excuses only what a twin of the object has lost too, without
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Callable, Iterator
+from collections import Counter
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from itertools import chain, pairwise, product, takewhile
 from typing import Final, NamedTuple
@@ -28,7 +29,7 @@ from seatrial.checkers.answers.fields import (
     is_of_whole_list,
 )
 from seatrial.checkers.answers.habits import EXISTENCE, Habits
-from seatrial.checkers.answers.log import Change, Question, RunSettings
+from seatrial.checkers.answers.log import UNUSED_KEY, Change, Failure, Question, RunSettings
 from seatrial.checkers.answers.pairs import Pairs
 from seatrial.checkers.answers.rules import Finding, Mismatch, Replies
 from seatrial.checkers.answers.timelines import general_error
@@ -38,6 +39,7 @@ LATENESS_NS: Final = 2_000_000_000  # A running system may remove what has expir
 SENDING_NS_MAX: Final = 1_000_000_000  # If a twin gets all changes at once, a later one may meet other deadlines.
 ROUNDING_NS: Final = 1_000_000_000  # A system may round a deadline to whole seconds.
 AGE_NS_MAX: Final = 120_000_000_000
+OUTAGES_MAX: Final = 3  # surveys in a row, after which a twin is given up
 
 
 @dataclass(slots=True)
@@ -185,6 +187,7 @@ class Expiries:
         self._twins: dict[str, list[str]] = {}  # by the key of their original
         self._twin_keys: set[str] = set()
         self._aged: dict[Question, AgedTwin] = {}
+        self._outages: Counter[Question] = Counter()  # the surveys in a row that have shown nothing of a twin
         self._ageing: set[tuple[str, str]] = set()  # each read and field that age has changed in any twin
         self._latest: dict[Question, Replies] = {}  # of the originals
         self.undecided: set[Question] = set()
@@ -279,15 +282,11 @@ class Expiries:
     def is_twin(self, key: str) -> bool:
         return key in self._twin_keys
 
-    def add_replies(self, replies: Replies) -> None:
+    def add_replies(self, replies: Replies, survey: Mapping[Question, Replies]) -> None:
         """Note the last replies of any survey, if they concern a twin or its original."""
         question = replies.question
         if question.key in self._twin_keys:
-            earlier = self._aged.setdefault(question, AgedTwin([])).replies
-            for before, after in earlier[-1].by_node_with(replies) if earlier and self._at_same_age else ():
-                paths = self._habits[question.read].varying(before, after)
-                self._ageing.update((question.read, field_of(path)) for path in paths)
-            earlier.append(replies)
+            self._add_replies_of_twin(replies, survey)
         elif question in self._suspicions:
             self._latest[question] = replies
             for suspicion in self._suspicions[question]:
@@ -296,6 +295,18 @@ class Expiries:
             if not self._suspicions[question]:
                 del self._suspicions[question]
                 self.undecided.discard(question)
+
+    def _add_replies_of_twin(self, replies: Replies, survey: Mapping[Question, Replies]) -> None:
+        """Add the replies to a twin's series, in place of any from an outage, and note what age has changed."""
+        question, habits = replies.question, self._habits[replies.question.read]
+        earlier = self._aged.setdefault(question, AgedTwin([])).replies
+        if self._outages[question]:
+            earlier.pop()
+        self._outages[question] = self._outages[question] + 1 if _is_outage(replies, habits, survey) else 0
+        if earlier and self._at_same_age:
+            for before, after in earlier[-1].by_node_with(replies):
+                self._ageing.update((question.read, field_of(path)) for path in habits.varying(before, after))
+        earlier.append(replies)
 
     def _review(self, suspicion: _Suspicion, replies: Replies) -> None:
         """Drop the differences that have disappeared again, because the object may merely have been loading.
@@ -343,7 +354,7 @@ class Expiries:
 
     def too_young(self) -> list[str]:
         """Return the twins that have not lost what their original has, and have not been read at its age."""
-        keys = []
+        keys = [question.key for question, count in self._outages.items() if 0 < count < OUTAGES_MAX]
         for suspicion in chain.from_iterable(self._suspicions.values()):
             twins = self._faithful_twins(suspicion)
             if twins and self._unexcused(suspicion, twins):
@@ -382,7 +393,7 @@ class Expiries:
     def _decide(self, suspicion: _Suspicion, conclusion: Conclusion) -> bool:
         """Add the result of one suspicion to the conclusion. Return false if it has none."""
         twins, question = self._faithful_twins(suspicion), suspicion.before.question
-        if not twins:
+        if not twins or any(self._outages[twin.last.question] >= OUTAGES_MAX for twin in twins):
             return False
         if findings := self._unexcused(suspicion, twins):
             are_old_enough = all(self._is_old_enough(one, suspicion) for one in twins)
@@ -462,6 +473,17 @@ class Expiries:
     def _time_at(self, age_ns: int, twin: AgedTwin) -> int:
         """Return the time at which a twin has this age."""
         return self._objects.changed_ns(twin.first.question.key) + age_ns
+
+
+def _is_outage(replies: Replies, habits: Habits, survey: Mapping[Question, Replies]) -> bool:
+    """Return whether a read has failed in a way that does not show whether its object still exists."""
+    if replies.answers:
+        return False
+    if habits.missing is None:  # This read fails for every missing object, perhaps by closing the connection.
+        return not replies.errors
+    unused = survey.get(Question(replies.question.read, UNUSED_KEY))
+    is_refused = any(reply.failure is Failure.REFUSED for reply in replies.errors.values())
+    return not is_refused or (unused is not None and not unused.answers)
 
 
 def _are_alike(one: Mismatch, other: Mismatch) -> bool:

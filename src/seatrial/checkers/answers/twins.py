@@ -143,7 +143,10 @@ class Twins:
         credible = [one for one in suspects if self.is_credible(one) and not self._lacks_further_twins(one)]
         for original in credible:
             self._note_excuses(original)
-            self.compared.add((original.key, original.state.episodes))
+            if self._lacks_answer(original):
+                self._was_cut_short = True
+            else:
+                self.compared.add((original.key, original.state.episodes))
             if len(original.twins) >= TWINS_MIN:
                 self.established.update(one.signature for one in suspects[original])
         found = []
@@ -208,6 +211,11 @@ class Twins:
         if not self.differences(original):
             return False
         return bool(self.missing_partial_twins(original)) or self.lacks_retry(original)
+
+    def _lacks_answer(self, original: Original) -> bool:
+        """Return whether the last read of an object or of one of its twins got no response, and so hides any damage."""
+        states = original.state, *(twin.last_state for twin in original.twins)
+        return any(state.answer(habits) is None for state in states for habits in self.reads.values())
 
     def differences_before_fault(self, original: Original) -> Iterator[TwinDifference]:
         for twin in original.twins:

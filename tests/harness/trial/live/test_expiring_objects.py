@@ -292,3 +292,39 @@ def test_doctor_notices_that_a_row_which_may_expire_shows_late():
     record = record_of(Late(case_of(objects=6, watch_s=2)))
     lines = all_lines(Operations(record.observed.claims.operations).comparison)
     assert [line.word for line in lines] == ["settles_within"]
+
+
+OUTAGES = ("stalls", "disconnects", "refuses")
+
+
+@pytest.mark.slow
+@pytest.mark.full
+@pytest.mark.parametrize(
+    ("outage", "damage", "outage_s", "result"),
+    [
+        *((outage, "forgets", 3, "INVALID") for outage in OUTAGES),
+        *((outage, "", 3, "VALID") for outage in OUTAGES),
+        ("stalls", "forgets", 1000, "UNKNOWN"),
+        ("disconnects", "forgets", 1000, "UNKNOWN"),
+    ],
+)
+def test_an_outage_while_twins_grow_older_is_not_their_expiry(outage, damage, outage_s, result):
+    class Interrupted(Tables):
+        """The outage begins at the third read of a twin."""
+
+        episode = reads = outage_ends = 0
+
+        def restart(self, episode):
+            super().restart(episode)
+            self.older, self.episode = set(self.tables), episode
+
+        async def describe(self, client, key):
+            if self.episode and key in self.tables.keys() - self.older:
+                self.reads += 1
+                self.outage_ends = now() + outage_s if self.reads == 3 else self.outage_ends
+            if now() < self.outage_ends:
+                await asyncio.sleep(100 if outage == "stalls" else 0.01)
+                raise Failed("too many requests") if outage == "refuses" else ConnectionResetError
+            return await super().describe(client, key)
+
+    assert verdict_of(judge(record_of(Interrupted(case_of(damage, objects=6))), Checks())) == result

@@ -217,3 +217,19 @@ def test_a_sound_cohort_gets_few_twins_and_any_other_trial_none(objects, counts)
     store = JournalStore()
     store.run(trial("kill", "terminate", objects=objects))
     assert sum(isinstance(entry, Twinned) for entry in store.record.log) in counts
+
+
+@pytest.mark.parametrize(("stall_s", "is_compared"), [(0, True), (100, False)])
+def test_a_twin_whose_read_gets_no_response_is_not_taken_to_equal_its_original(stall_s, is_compared):
+    class Stalling(Journals):
+        @operation(reads=True)
+        async def describe(self, key):
+            is_twin = key in self.store.journals and self.store.journals[key]["origin"]["terms"] > 1
+            await asyncio.sleep(stall_s if is_twin else 0)
+            return await super().describe(key)
+
+    store = JournalStore("change-wipes", "terms")
+    store.client_class = lambda: Stalling
+    result = store.run(trial("kill", sequences=SEQUENCES[:1]))
+    is_undecided = any("a comparison with twins ran out of time" in getattr(one, "text", "") for one in store.account)
+    assert (bool(result.problems), is_undecided) == (is_compared, not is_compared)
