@@ -286,7 +286,7 @@ class Assessment:
 
 def assess(claims: Claims, evidence: Evidence, stops: Sequence[Stop] = ()) -> Assessment:
     """Apply the `RULES` to a run. `stops` holds the reasons why it is incomplete, if it is."""
-    acknowledged = sum(op.type is OpType.OK for op in evidence.history)
+    acknowledged = [op.type for op in evidence.history].count(OpType.OK)
     broken = {rule: _doubts_of(rule, claims, evidence) for rule in RULES}
     doubts = [doubt_of_stop(stop) for stop in stops]
     refusal = _lack_of_writes(evidence)

@@ -9,6 +9,7 @@ from typing import Final, NamedTuple
 from seatrial.history import Op, OpType
 
 IDLE_NS_MIN: Final = 1_500_000_000  # At the lowest rate, a shorter time without a request is the usual pause.
+_INVOKE: Final = OpType.INVOKE  # Looking up a member of an enum would dominate the loop.
 
 
 class _Period(NamedTuple):
@@ -30,7 +31,10 @@ class Idleness:
         """Process the next event of the history. If it ends a long time without requests, record that period."""
         if not self._in_flight and op.time_ns - self._last_ns > IDLE_NS_MIN:
             self._periods.append(_Period(self._last_ns, op.time_ns))
-        self._in_flight = max(0, self._in_flight + (1 if op.type is OpType.INVOKE else -1))
+        if op.type is _INVOKE:
+            self._in_flight += 1
+        elif self._in_flight:
+            self._in_flight -= 1
         self._last_ns = op.time_ns
 
     def covers_most_of(self, begin_ns: int, end_ns: int) -> bool:

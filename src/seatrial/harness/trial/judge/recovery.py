@@ -19,6 +19,7 @@ from seatrial.checkers.access import Access, access_of
 from seatrial.history import Op, OpType
 
 LONGER_WAIT: Final = "raise --convergence-timeout if the system is only slow"
+_INVOKE, _OK = OpType.INVOKE, OpType.OK  # Looking up a member of an enum would dominate the loop.
 _PARTITION: Final = re.compile(r".+/\d+")
 _WORKLOAD_END: Final = re.compile(r"[./]")
 
@@ -56,7 +57,7 @@ class Recovery:
 
     def add(self, op: Op) -> None:
         """Take the next event of the history."""
-        if op.type is OpType.INVOKE:
+        if op.type is _INVOKE:
             if (access := access_of(op)) is not None:
                 part = _part_of(op.f, op.key, access)
                 self._open[op.client] = part, op
@@ -68,14 +69,14 @@ class Recovery:
         part, request = self._open.pop(op.client)
         self._complete(part, request, op)
         if part.access == "write" and "/" not in part.service and op.error != "mismatch":
-            for node in {request.node, op.node} - {None}:
-                self._complete(at_node := Part(part.service, part.access, node), request, op)
+            for at_node in _at_nodes(part, request.node, op.node):
+                self._complete(at_node, request, op)
                 if self.first_fault_ns is None or op.time_ns < self.first_fault_ns:
-                    self._accepted_all[at_node] = self._accepted_all.get(at_node, True) and op.type is OpType.OK
+                    self._accepted_all[at_node] = self._accepted_all.get(at_node, True) and op.type is _OK
 
     def _complete(self, part: Part, request: Op, response: Op) -> None:
         progress = self.parts[part]
-        if response.type is OpType.OK:
+        if response.type is _OK:
             progress.acknowledged_ns = max(progress.acknowledged_ns, request.time_ns)
             return
         # The error of an operation that the end of the run cut off says less than an earlier one.
@@ -109,6 +110,11 @@ class Recovery:
             return " ".join(progress.error.split())[:120]
         is_waiting = any(waiting == part for waiting, _ in self._open.values())
         return "no response" if is_waiting else None
+
+
+@lru_cache(maxsize=4096)
+def _at_nodes(part: Part, *nodes: int | None) -> tuple[Part, ...]:
+    return tuple(part._replace(node=node) for node in set(nodes) - {None})
 
 
 @lru_cache(maxsize=4096)
