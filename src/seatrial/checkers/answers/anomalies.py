@@ -64,20 +64,21 @@ def anomalies_of(comparison: Comparison, origin_ns: int, script: str = "") -> It
 
 def _advice(mismatch: Mismatch, comparison: Comparison) -> str:
     """Return the clause with the lines that would excuse a finding, or "". Other anomalies have their own advice."""
-    if not _can_add_lines(comparison) or mismatch.signature.anomaly not in (ANSWER_CHANGED, DIFFERENT_ANSWERS):
+    if mismatch.signature.anomaly not in (ANSWER_CHANGED, DIFFERENT_ANSWERS) or not _can_edit_declarations(comparison):
         return ""
     lines = proposals.lines_of(proposals.for_mismatch(mismatch, comparison), comparison.settings.declared)
     return f"; if this is intended, add {' and '.join(map(str, lines))}" if lines else ""
 
 
-def _can_add_lines(comparison: Comparison) -> bool:
+def _can_edit_declarations(comparison: Comparison) -> bool:
+    """Return false for a named system, whose operations are declared in Seatrial's own source."""
     return comparison.settings.criteria.habit_cost is not HabitCost.WARNING_WITHOUT_ADVICE
 
 
 def describe_habits(comparison: Comparison) -> Iterator[tuple[proposals.Line, str]]:
     """Yield each line that the run's undeclared habits call for, and a sentence with its evidence."""
+    advice = "if this is intended, add" if _can_edit_declarations(comparison) else "the named system does not declare"
     for line in proposals.lines_of(proposals.for_habits(comparison), comparison.settings.declared):
-        advice = "if this is intended, add" if _can_add_lines(comparison) else "the named system does not declare"
         yield line, f"in {line.operation}, {line.evidence[0]}; {advice} {line}"
 
 
@@ -91,10 +92,9 @@ def describe_damage(comparison: Comparison) -> Iterator[str]:
 
 def warnings_of(comparison: Comparison, origin_ns: int) -> Iterator[Anomaly]:
     """Yield the habits, unless they make the run UNKNOWN, and the findings that need a later edition."""
-    for line, text in (
-        describe_habits(comparison) if comparison.settings.criteria.habit_cost is not HabitCost.UNKNOWN else ()
-    ):
-        yield Anomaly(name=UNDECLARED_HABIT, message=text, detail={"error": f"{line.operation}: {line.word}"})
+    if comparison.settings.criteria.habit_cost is not HabitCost.UNKNOWN:
+        for line, text in describe_habits(comparison):
+            yield Anomaly(name=UNDECLARED_HABIT, message=text, detail={"error": f"{line.operation}: {line.word}"})
     for finding in comparison.decisions.tolerated.values():
         anomaly = _anomaly(finding, origin_ns)
         edition = Edition.V0_9 if any(map(header_at, finding.mismatch.differences)) else Edition.V0_8
@@ -167,9 +167,8 @@ def _anomaly(finding: Finding, origin_ns: int) -> Anomaly:
         "nodes": [expected.node, actual.node if actual else failing_node],
         "paths": list(mismatch.differences),
     }
-    if (
-        name in (ANSWER_CHANGED, UNREADABLE) or not mismatch.may_be_lag
-    ):  # Any fault since the earlier answer may have caused it.
+    # Any fault since the earlier answer may have caused such a mismatch.
+    if name in (ANSWER_CHANGED, UNREADABLE) or not mismatch.may_be_lag:
         detail |= {"first_ns": max(0, origin_ns + expected.time_ns), "last_ns": time_ns}
     if mismatch.former_error not in ("", mismatch.signature.error):
         detail["former_signature"] = {"error": mismatch.former_error}

@@ -210,7 +210,7 @@ class Comparison:
 
     def _learn_from_untouched(self, replies: Replies, habits: Habits) -> None:
         if replies.answers and not habits.declared.has_key:
-            self.pairs.keyless[replies.question] = replies
+            self.pairs.working_keyless[replies.question] = replies
         learning.from_untouched(replies, habits)
 
     def _learn_from_calibration(self, replies: Replies, habits: Habits) -> None:
@@ -219,7 +219,7 @@ class Comparison:
         if mismatches := self.survey.mismatches(replies):  # A check has more patience, and so decides.
             self.decisions.unconfirmed[replies.question] = mismatches
         if not replies.answers:
-            self.pairs.keyless.pop(replies.question, None)
+            self.pairs.working_keyless.pop(replies.question, None)
         self.pairs.keep(replies)
 
     def _take_baseline(self, replies: Replies, habits: Habits) -> None:

@@ -8,7 +8,7 @@ keep its name and its place while it exists. One of which only some fields are v
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Mapping
+from collections.abc import Mapping
 from dataclasses import replace
 from functools import partial
 
@@ -49,10 +49,11 @@ class Listings:
         return has_expiring_habit or not self._queued.is_done(key, earlier)
 
     def _partly_volatile(self, earlier: Replies) -> dict[str, frozenset[str]]:
-        """Return the volatile fields of each object that is otherwise steady."""
+        """Return the fields that a restart may discard, for each object that cannot have changed in any other way."""
         objects = self._objects
-        kept = (key for key in objects.keys if objects.volatile(key) and objects.is_kept_since(key, earlier.position))
-        return {key: objects.volatile(key) for key in kept if not self._may_change_by_itself(key, earlier)}
+        volatile = filter(objects.volatile, objects.keys)
+        unchanged = (key for key in volatile if objects.is_kept_since(key, earlier.position))
+        return {key: objects.volatile(key) for key in unchanged if not self._may_change_by_itself(key, earlier)}
 
     def is_whole(self, earlier: Replies) -> bool:
         """Return whether the whole answer must be as it was."""
@@ -73,12 +74,8 @@ class Listings:
         volatile = self._partly_volatile(earlier) if habits.criteria.compares.list_entries else {}
         names_in = partial(self._names_in, habits=habits)
         found = list(rules.of_named_objects(replies, earlier, names_in, steady, volatile, self.ids.name_of))
-        if (
-            not found
-            and habits.criteria.compares.list_entries
-            and replies.answers
-            and self._objects.last_at < earlier.position
-        ):
+        is_unchanged = self._objects.last_at < earlier.position
+        if habits.criteria.compares.list_entries and is_unchanged and replies.answers and not found:
             return self._of_entries(replies, earlier, {key for key, is_so in steady.items() if is_so}, unexpired)
         moved = self._named_by_one(replies, earlier) if found else ()
         return [replace(one, named=tuple(key for key in moved if key in unexpired)) for one in found]
@@ -123,20 +120,17 @@ class Listings:
         return objects.is_expiring(key) and is_kept and not objects.may_be_undone_since(key, earlier.position)
 
     def no_longer_named(self, replies: Replies, earlier: Replies) -> list[str]:
-        if not replies.answers:
+        if not (replies.answers and earlier.answers):
             return []
-        before, after = (self._named_by(one, self._objects.keys) for one in (earlier, replies))
-        return sorted(before - after)
+        return sorted(self._named_by(earlier) - self._named_by(replies))
 
     def _named_by_one(self, replies: Replies, earlier: Replies) -> list[str]:
         """Return the objects that only one of two answers names."""
-        if not replies.answers:
-            return []
-        before, after = (self._named_by(one, self._objects.keys) for one in (earlier, replies))
-        return [*sorted(before - after), *sorted(after - before)]
+        return [*self.no_longer_named(replies, earlier), *self.no_longer_named(earlier, replies)]
 
-    def _named_by(self, replies: Replies, keys: Collection[str]) -> set[str]:
-        return {key for key in self._keys_in(replies.answers[0], self._habits[replies.question.read]) if key in keys}
+    def _named_by(self, replies: Replies) -> set[str]:
+        named = self._keys_in(replies.answers[0], self._habits[replies.question.read])
+        return named.intersection(self._objects.keys)
 
     def _keys_in(self, answer: Answer, habits: Habits) -> set[str]:
         return {key for _, key in self._names_in(answer, habits)}
@@ -159,7 +153,7 @@ class Listings:
 
     def note_check(self, earlier: Replies) -> None:
         if self._objects.has_fault_followed(earlier.position) and not self._is_comparable.get(earlier.question.read):
-            names_objects = bool(self._named_by(earlier, self._objects.keys))
+            names_objects = bool(self._named_by(earlier))
             self._is_comparable[earlier.question.read] = names_objects or self.is_whole(earlier)
 
     def incomparable(self) -> list[str]:
@@ -172,4 +166,4 @@ class Listings:
             return True
         steady = self._steady(earlier)
         compared = {key for key, is_steady in steady.items() if is_steady} | self._unexpired(earlier, survey)
-        return bool(self._named_by(earlier, compared))
+        return bool(self._named_by(earlier) & compared)

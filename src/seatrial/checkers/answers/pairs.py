@@ -42,7 +42,7 @@ class Pairs:
 
     Attributes:
         replies: The replies that were last kept for each question, however outdated they are.
-        keyless: The same for each read without a key that has worked from the start, and so must keep working.
+        working_keyless: The same for each read without a key that has worked from the start, and so must keep working.
     """
 
     def __init__(
@@ -56,7 +56,7 @@ class Pairs:
         self.queued = QueuedChanges(settings.declared, habits, objects)
         self.listings = Listings(habits, objects, self.queued, ServerIds(habits, settings.declared))
         self.replies: dict[Question, Replies] = {}
-        self.keyless: dict[Question, Replies] = {}
+        self.working_keyless: dict[Question, Replies] = {}
 
     # -- the mismatches
 
@@ -68,7 +68,7 @@ class Pairs:
         found = list(rules.between_nodes(replies, habits))
         if is_check:
             earlier, has_key = self.earlier(question), habits.declared.has_key
-            found += rules.failed_reads(replies, earlier if has_key else self.keyless.get(question), habits)
+            found += rules.failed_reads(replies, earlier if has_key else self.working_keyless.get(question), habits)
             found += rules.fallen_counters(replies, self.floors(question))
             if earlier and over_time and (has_key or habits.criteria.compares.keyless_reads):
                 found += self.over_time(replies, earlier, survey)
@@ -122,14 +122,15 @@ class Pairs:
         return self.habits[question.read].may_expire(self.objects.operations(question.key))
 
     def keep(self, replies: Replies) -> None:
-        """Make these replies the ones with which the next are compared."""
+        """Make these replies the ones with which the next are compared, unless no node has answered."""
         question = replies.question
         if not replies.answers:
             return
+        # Another workload may change the answer to a read without a key. That read must then only keep working.
         if self._declared[question.read].has_key or self._settings.is_alone:
             self.replies[question] = replies
-        if question in self.keyless:
-            self.keyless[question] = replies
+        if question in self.working_keyless:
+            self.working_keyless[question] = replies
 
     def earlier(self, question: Question) -> Replies | None:
         """Return the replies that the next ones must equal, if there are any."""

@@ -273,16 +273,15 @@ def changed_headers(replies: Replies, earlier: Replies, habits: Habits, volatile
         headers = differences(before, after, lambda path: is_among(path, declared))
         headers = {path: text for path, text in headers.items() if header_at(path)}
         paths = {path: text for path, text in headers.items() if not habits.excuses_header(path, text, before, after)}
-        whole = Mismatch(
-            signature=_signature(ANSWER_CHANGED, replies),
-            replies=replies,
-            expected=before,
-            actual=after,
-            differences=paths,
-            may_be_lag=False,
-        )
-        found += _by_field(whole)
+        found += changed_fields(replies, before, after, paths)
     return found
+
+
+def changed_fields(replies: Replies, before: Answer, after: Answer, paths: Mapping[str, str]) -> list[Mismatch]:
+    """Return a mismatch for each field in which one of these replies differs from an earlier answer."""
+    signature = _signature(ANSWER_CHANGED, replies)
+    whole = Mismatch(signature=signature, replies=replies, expected=before, actual=after, may_be_lag=False)
+    return _by_field(replace(whole, differences=paths))
 
 
 def of_named_objects(
@@ -300,7 +299,6 @@ def of_named_objects(
     """
     if not replies.answers:
         return
-    expected, actual = earlier.answers[0], replies.answers[0]
     names = _within_lists([names_in(answer) for answer in (*earlier.answers, *replies.answers)])
     before, after = names[: len(earlier.answers)], names[len(earlier.answers) :]
     if any(one != some[0] for some in (before, after) for one in some):  # The nodes disagree.
@@ -320,17 +318,8 @@ def of_named_objects(
     for path in dict.fromkeys(path for path, _ in (*lost_names, *gained_names)):
         sides = ([name_of(key) for at, key in some if at == path] for some in (lost_names, gained_names))
         found[path] = " and ".join(listed(side) or "absent" for side in sides)
-    whole = Mismatch(
-        signature=_signature(ANSWER_CHANGED, replies),
-        replies=replies,
-        expected=expected,
-        actual=actual,
-        differences=found,
-        may_be_lag=False,
-        may_be_expiry=True,
-        since=earlier.position,
-    )
-    yield from _by_field(whole)
+    for mismatch in changed_fields(replies, earlier.answers[0], replies.answers[0], found):
+        yield replace(mismatch, may_be_expiry=True, since=earlier.position)
 
 
 def _within_lists(names: Sequence[Names]) -> list[Names]:
@@ -341,7 +330,10 @@ def _within_lists(names: Sequence[Names]) -> list[Names]:
 
 
 def keys_in(answer: Answer, habits: Habits, keys: Collection[str]) -> Names:
-    """Count the keys at each path. A key within a path is counted at the path with `*` in its place."""
+    """Count how often an answer names each of the objects with these keys, and at which paths.
+
+    Both {"tables": ["n2"]} and {"tables": {"n2": 7}} name the object n2 at the path `tables.*`.
+    """
     names: Names = Counter()
     for path, values in answer.fields.items():
         if not habits.is_ignored_over_time(path):

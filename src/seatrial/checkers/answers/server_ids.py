@@ -86,8 +86,10 @@ class ServerIds:
         return next(iter(self._ids.get(key, ())), key)
 
     def names_in(self, answer: Answer, read: str) -> Iterator[tuple[str, str]]:
-        """Yield the path and the key of each listed object. One whose key is unknown keeps its id."""
-        for path, id in _possible_ids(answer.value, "") if self._lists else ():
+        """Yield the path and the object's key for each id in a known list of objects. An unknown id is its own key."""
+        if not self._lists:
+            return
+        for path, id in _possible_ids(answer.value, ""):
             if (read, path) in self._lists:
                 yield path, self._keys.get(id, id)
 

@@ -29,7 +29,7 @@ from seatrial.checkers.answers.originals import Original, original_of
 from seatrial.checkers.answers.rules import ANSWER_CHANGED, FIELDS_MAX, Mismatch, Replies, TwinEvidence
 from seatrial.checkers.answers.sequences import Timing
 from seatrial.checkers.answers.timelines import MISSING, UNREADABLE, State, Timeline, without_key
-from seatrial.checkers.answers.twin_rules import ACCEPTANCE, FieldOfTwin, IsIgnored, TwinDifference
+from seatrial.checkers.answers.twin_rules import ACCEPTANCE, FieldOfTwin, IsIgnored, RetriedRefusal, TwinDifference
 from seatrial.checkers.problems import Omission, OmissionKind, Signature
 
 TWINS_MIN: Final = 12  # for a new signature. With fewer, a change with a random result could look like damage.
@@ -74,22 +74,22 @@ class Twins:
         """Return an object that has been read before the last fault and since, if a twin can imitate it."""
         timeline, objects = self.timeline(key), self._objects
         baseline, state = timeline.state_before(objects.episodes), timeline.current_state(objects.episodes)
-        if baseline is None or state is None:
-            return None
-        is_lost = any(EXISTENCE in self._disputed.get(Question(read, key), ()) for read in self.reads)
-        if is_lost or objects.keyless_changes(key) or not timeline.is_complete:
-            return None
-        if any(one.is_queued for one in objects.changes(key)) and not self._has_waited_for_queue(timeline):
+        is_reported_as_lost = any(EXISTENCE in self._disputed.get(Question(read, key), ()) for read in self.reads)
+        if baseline is None or state is None or is_reported_as_lost or not self._can_repeat_changes(timeline):
             return None
         original = original_of(timeline, baseline, state, self._declared, has_crashed=objects.has_met_crash(key))
         if original and objects.are_links_merely_slow:
             original.was_delayed = [one.step.timing for one in original.later_responses] == [Timing.DURING]
         return original
 
-    def _has_waited_for_queue(self, timeline: Timeline) -> bool:
-        """Return whether an object's changes were done before each fault and each reading, as its twin's will be."""
-        are_declared = all(read.declared.settles_within for read in self.reads.values())
-        return are_declared and all(one.step.timing is Timing.BEFORE for one in timeline.responses)
+    def _can_repeat_changes(self, timeline: Timeline) -> bool:
+        """Return whether an object has got only its own logged changes, and no fault has met one in a queue."""
+        if self._objects.keyless_changes(timeline.key) or not timeline.is_complete:
+            return False
+        if not any(one.is_queued for one in self._objects.changes(timeline.key)):
+            return True
+        waits_for_queue = all(read.declared.settles_within for read in self.reads.values())
+        return waits_for_queue and all(one.step.timing is Timing.BEFORE for one in timeline.responses)
 
     def as_reference(self, key: str) -> Original | None:
         """Return an object of an earlier episode as it was when it was first read, before it met any fault."""
@@ -120,9 +120,7 @@ class Twins:
         if (retried := original.timeline.retried) is None:
             return False
         observed = {ACCEPTANCE: f"{ChangeOutcome.ACCEPTED} and {refused.outcome}"}
-        return self._is_excused(
-            twin_rules.RetriedRefusal(refused.step.operation, observed, refused.error, retried.error)
-        )
+        return self._is_excused(RetriedRefusal(refused.step.operation, observed, refused.error, retried.error))
 
     def learn(self) -> None:
         """Note the fields that differ although no fault lies between the objects' changes."""

@@ -2,16 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 
 from seatrial.checkers.answers import learning
-from seatrial.checkers.answers.fields import field_of
 from seatrial.checkers.answers.habits import EXISTENCE, Habits, Reason
 from seatrial.checkers.answers.learning import Ageing, Learner
 from seatrial.checkers.answers.log import UNUSED_KEY, Question
 from seatrial.checkers.answers.pairs import Pairs
-from seatrial.checkers.answers.rules import ANSWER_CHANGED, Mismatch, Replies
-from seatrial.checkers.problems import Signature
+from seatrial.checkers.answers.rules import Mismatch, Replies, changed_fields
 
 
 class Unfaulted:
@@ -30,14 +28,7 @@ class Unfaulted:
         habits = self._habits[replies.question.read]
         for before, after in earlier.by_node_with(replies) if habits.declared.has_key else ():
             for path, text in habits.garbled(before, after).items():
-                mismatch = Mismatch(
-                    signature=Signature(ANSWER_CHANGED, f"{habits.declared.name}: {field_of(path)}"),
-                    replies=replies,
-                    expected=before,
-                    actual=after,
-                    differences={path: text},
-                    may_be_lag=False,
-                )
+                (mismatch,) = changed_fields(replies, before, after, {path: text})
                 self._garbled.setdefault((habits.declared.name, path), mismatch)
 
     def take_garbled(self) -> list[Mismatch]:
@@ -54,10 +45,8 @@ class Unfaulted:
             return
         if not (habits.declared.has_key or self._listings.is_whole(earlier)):
             return
-        for before, after in earlier.by_node_with(replies):
-            ageing = Ageing(before, after, habits.varying(before, after), self._age_s(replies, earlier))
-            if not self._is_work_of_queue(ageing, earlier):
-                self._learner.from_repetition(ageing, habits)
+        for ageing in self._on_each_node(replies, earlier, habits):
+            self._learner.from_repetition(ageing, habits)
         if is_expiring and question in self._learner.moved:  # A further repetition is compared with this one.
             self._pairs.keep(replies)
 
@@ -65,10 +54,15 @@ class Unfaulted:
         """Learn from a watched object that may expire."""
         earlier = self._pairs.since_last_change(replies.question)
         if earlier and not self._objects.has_fault_followed(earlier.position):
-            for before, after in earlier.by_node_with(replies):
-                ageing = Ageing(before, after, habits.varying(before, after), self._age_s(replies, earlier))
-                if not self._is_work_of_queue(ageing, earlier):
-                    self._learner.from_expiring(ageing, habits)
+            for ageing in self._on_each_node(replies, earlier, habits):
+                self._learner.from_expiring(ageing, habits)
+
+    def _on_each_node(self, replies: Replies, earlier: Replies, habits: Habits) -> Iterator[Ageing]:
+        """Yield each node's two answers, unless a queued change may have caused their difference."""
+        for before, after in earlier.by_node_with(replies):
+            ageing = Ageing(before, after, habits.varying(before, after), self._age_s(replies, earlier))
+            if not self._is_work_of_queue(ageing, earlier):
+                yield ageing
 
     def learn_from_ageing(
         self, replies: Replies, survey: Mapping[Question, Replies], suspects: Callable[[], list[Mismatch]]

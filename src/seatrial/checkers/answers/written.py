@@ -66,9 +66,7 @@ class Written:
         self._texts.update(texts := [f'"{text}' for text in change.texts])
         self._last_values[change.key] = {*texts, *_arguments_of(change).values()}
         self._values[change.key] |= self._last_values[change.key]
-        arguments = change.value.values() if isinstance(change.value, dict) else ()
-        sent = chain(self._constants.get(change.operation, ()), *map(constants_in, arguments))
-        self._named[change.key].update((last_name(path), text) for path, text in sent)
+        self._named[change.key] |= _body_fields(change, self._constants.get(change.operation, ()))
 
     def add_answer(self, question: Question, answer: Answer) -> None:
         """Count an answer about an object that has met no fault since its last change. It replaces earlier ones."""
@@ -122,12 +120,14 @@ class Written:
                 yield +values
 
     def differ_in_fixed_float(self, path: str, one: Answer, other: Answer) -> bool:
-        """Return whether only one answer has a float that a request always writes to a field of this name.
+        """Return whether two answers differ in a float that is a constant of some request's body.
 
-        A constant often equals a sum or a mean, so the value alone does not show that the client wrote it.
+        With the body {"price": 0.3}, `items.*.price` must keep exactly 0.3. The names must match, because a computed
+        `total` may be 0.3 by chance, and may then be rounded differently.
         """
+        constants = self._fixed.get(last_name(path), ())
         ours, theirs = one.numbers(path), other.numbers(path)
-        return any(ours.count(number) != theirs.count(number) for number in self._fixed.get(last_name(path), ()))
+        return any(ours.count(constant) != theirs.count(constant) for constant in constants)
 
     def has_any(self, key: str, values: Iterable[str]) -> bool:
         """Return whether the client wrote one of these values to an object."""
@@ -143,10 +143,15 @@ class Written:
 
 def marks_of(change: Change, declared: Declaration) -> set[tuple[str, str]]:
     """Return the values by which an answer could show a change, each with the name of the field that would have it."""
-    arguments = change.value.values() if isinstance(change.value, dict) else ()
-    named = {(last_name(path), text) for path, text in chain(declared.constants, *map(constants_in, arguments))}
     texts = {(TEXT, f'"{text}') for text in change.texts}
-    return named | texts | {(ARGUMENT, text) for text in _arguments_of(change).values()}
+    arguments = {(ARGUMENT, text) for text in _arguments_of(change).values()}
+    return _body_fields(change, declared.constants) | texts | arguments
+
+
+def _body_fields(change: Change, constants: Iterable[tuple[str, str]]) -> set[tuple[str, str]]:
+    """Return the name and the text of each constant of a change's body, and of each field of its JSON arguments."""
+    arguments = change.value.values() if isinstance(change.value, dict) else ()
+    return {(last_name(path), text) for path, text in chain(constants, *map(constants_in, arguments))}
 
 
 def constants_in(body: Json) -> tuple[tuple[str, str], ...]:

@@ -120,14 +120,18 @@ class Resolver:
                     self._take_ids(one, memory)
         return completion
 
-    def _take_ids(self, id: Field, memory: _Memory) -> None:
-        """An object that may have expired stops using an id that the server has now given to this one."""
-        for value in map(str, memory.values[id]):
-            former = self._owners.get((id, value), memory)
-            self._owners[id, value] = memory
-            has_id = value in map(str, former.values[id])
-            if former is not memory and has_id and any(former.sent[name] for name in self._expiring):
-                del former.values[id]
+    def _take_ids(self, field: Field, owner: _Memory) -> None:
+        """Make an object the owner of the ids that the server has just returned for it in this field.
+
+        A server may reuse the id of an expired object, whose reads would then return the new one. So that forgets it.
+        """
+        for id in map(str, owner.values[field]):
+            former = self._owners.get((field, id), owner)
+            self._owners[field, id] = owner
+            still_uses_id = former is not owner and id in map(str, former.values[field])
+            may_have_expired = any(former.sent[name] for name in self._expiring)
+            if still_uses_id and may_have_expired:
+                del former.values[field]
 
     async def _resolved(self, operation: Operation, request: Request, send: Perform) -> Request:
         if operation.arguments is None:

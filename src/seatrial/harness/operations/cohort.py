@@ -90,7 +90,7 @@ class Cohort:
         self._rng = rng
         self._must_decide_expiries = must_decide_expiries
         self._objects = FEW_OBJECTS if self.is_small else objects or 0
-        # The objects that may get a stand-in, with the ends of their lives. The first are those of the calibration.
+        # The objects that may be replaced, with the episode at which each retires. The calibration's come first.
         self._replaceable = dict.fromkeys(requests.keys[len(sequences) :] if objects else (), math.inf)
 
     @staticmethod
@@ -240,7 +240,7 @@ class Cohort:
         self.episode = max([self.episode, *last])
 
     def retire(self, failed: Collection[str]) -> None:
-        """Drop the objects that have failed, and those whose life is over."""
+        """Drop the objects that have failed, and those that have had all of their episodes."""
         self._replaceable = {key: episodes for key, episodes in self._replaceable.items() if key not in failed}
         sound = (member for member in self.members if member.key not in failed)
         self.members = [member for member in sound if member.script or member.episodes > self.episode]
