@@ -33,8 +33,10 @@ class Entries:
         if isinstance(value, list):
             entries = (rewritten(element, self._keys_at(steps, [element])) for element in value)
             return [entry for entry in entries if entry is not None] or None
+        if not isinstance(value, dict):
+            return None
         parts = {}
-        for name, inner in value.items() if isinstance(value, dict) else ():
+        for name, inner in value.items():
             keys = self._keys_at(steps, {name: None})
             parts[name] = rewritten(inner, keys) if keys else self.rewrite(inner, replacement, [*steps, name])
         return {name: part for name, part in parts.items() if part is not None} or None

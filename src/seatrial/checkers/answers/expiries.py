@@ -366,8 +366,10 @@ class Expiries:
 
     def resting(self, now_ns: int) -> set[str]:
         """Return a twin of each lost object that was not read at this age, because a read may renew a deadline."""
+        if not self._at_same_age:
+            return set()
         resting, needed = set(), set()
-        for suspicion in chain.from_iterable(self._suspicions.values() if self._at_same_age else ()):
+        for suspicion in chain.from_iterable(self._suspicions.values()):
             twins = self._faithful_twins(suspicion)
             if not (twins and self._unexcused(suspicion, twins)):
                 continue

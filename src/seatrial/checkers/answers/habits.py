@@ -303,8 +303,9 @@ class Habits:
         """Find the paths at which each node has a value of its own, which is the same for several objects."""
         seen: defaultdict[str, list[dict[int | None, str]]] = defaultdict(list)
         for answers in objects:
-            unknown = answers[0].fields.keys() - self._shared - self.learned[Reason.VARIES].keys() if answers else ()
-            for path in unknown if len(answers) > 1 else ():
+            if len(answers) < 2:
+                continue
+            for path in answers[0].fields.keys() - self._shared - self.learned[Reason.VARIES].keys():
                 by_node = {one.node: str(sorted(set(one.without_key(path)))) for one in answers if path in one.fields}
                 if len(set(by_node.values())) < len(by_node):
                     self._shared.add(path)

@@ -90,6 +90,15 @@ def from_missing_object(replies: Replies, earlier: Replies, habits: Habits) -> N
             habits.learn(Reason.DRIFTS, mismatch.differences, "across a fault, even for an object that does not exist")
 
 
+def from_fluctuation(replies: Replies, earlier: Replies, habits: Habits) -> None:
+    """Learn the fields that kept changing in a check after a fault, if they do so in a watched object too."""
+    if not habits.fluctuating:
+        return
+    for before, after in earlier.by_node_with(replies):
+        found = {path: text for path, text in habits.varying(before, after).items() if path in habits.fluctuating}
+        habits.learn(Reason.VARIES, found, "between two requests")
+
+
 def from_retry(older: Replies, newer: Replies, habits: Habits) -> None:
     """Learn the errors of a busy system, from two attempts at one question."""
     if newer.answers:

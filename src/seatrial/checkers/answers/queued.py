@@ -80,8 +80,9 @@ class QueuedChanges:
         if not (replies.answers and self._declared[question.read].has_key):
             return
         first = replies.answers[0]
-        for path, values in first.fields.items() if self._last else ():
-            self._defaults.update((last_name(path), value) for value in values if value not in self._sent[key])
+        if self.has_any:
+            for path, values in first.fields.items():
+                self._defaults.update((last_name(path), value) for value in values if value not in self._sent[key])
         if self.is_awaited(key) and all(self._shows_change(question, answer) for answer in replies.answers):
             self._shown_ns[key] = replies.ended_ns
         if self.is_done(key, replies):

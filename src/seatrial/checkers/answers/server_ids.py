@@ -100,8 +100,9 @@ def _possible_ids(value: Json, prefix: str) -> Iterator[tuple[str, str]]:
         for name, inner in value.items():
             yield f"{prefix}*", name
             yield from _possible_ids(inner, f"{prefix}{name}.")
-    for element in value if isinstance(value, list) else ():
-        yield from _values_in(element, f"{prefix}*")
+    elif isinstance(value, list):
+        for element in value:
+            yield from _values_in(element, f"{prefix}*")
 
 
 def _values_in(value: Json, path: str) -> Iterator[tuple[str, str]]:

@@ -167,8 +167,9 @@ class OpenSurvey:
             since_ns[mismatch.signature] = now_ns if is_catching_up else before.get(mismatch.signature, now_ns)
             if mismatch.signature in self._cleared_ns.get(question, ()):
                 self.relapses.setdefault(mismatch.signature, mismatch)
-        for signature in before.keys() - since_ns.keys() if self.is_check else ():
-            self._cleared_ns.setdefault(question, {}).setdefault(signature, now_ns)
+        if self.is_check:
+            for signature in before.keys() - since_ns.keys():
+                self._cleared_ns.setdefault(question, {}).setdefault(signature, now_ns)
 
     # -- disputes that an expiry may have ended
 

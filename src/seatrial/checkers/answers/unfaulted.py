@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping
 
 from seatrial.checkers.answers import learning
-from seatrial.checkers.answers.habits import EXISTENCE, Habits, Reason
+from seatrial.checkers.answers.habits import EXISTENCE, Habits
 from seatrial.checkers.answers.learning import Ageing, Learner
 from seatrial.checkers.answers.log import UNUSED_KEY, Question
 from seatrial.checkers.answers.pairs import Pairs
@@ -26,7 +26,9 @@ class Unfaulted:
     def note_garbling(self, replies: Replies, earlier: Replies) -> None:
         """Note the fields in which a value of the client has given way to another. No late arrival explains that."""
         habits = self._habits[replies.question.read]
-        for before, after in earlier.by_node_with(replies) if habits.declared.has_key else ():
+        if not habits.declared.has_key:
+            return
+        for before, after in earlier.by_node_with(replies):
             for path, text in habits.garbled(before, after).items():
                 (mismatch,) = changed_fields(replies, before, after, {path: text})
                 self._garbled.setdefault((habits.declared.name, path), mismatch)
@@ -94,11 +96,7 @@ class Unfaulted:
         else:
             self._learner.from_ageing(ageing, habits)
         drifts = [one for one in drifts if all(map(habits.is_ignored_over_time, one.differences))]
-        for before, after in earlier.by_node_with(replies) if habits.fluctuating else ():
-            fluctuating = {
-                path: text for path, text in habits.varying(before, after).items() if path in habits.fluctuating
-            }
-            habits.learn(Reason.VARIES, fluctuating, "between two requests")
+        learning.from_fluctuation(replies, earlier, habits)
         of_read = [one for one in suspects() if one.question.read == question.read]
         learning.from_suspects(replies, of_read, habits, self._objects)
         return drifts if self._objects.is_settled(question.key) else []
