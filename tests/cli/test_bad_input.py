@@ -8,7 +8,8 @@ from pathlib import Path
 import click
 import pytest
 
-from seatrial.cli.parser import COMMAND_SECTIONS, command_line, run_arguments
+from seatrial.cli.command_group import COMMAND_SECTIONS
+from seatrial.cli.parser import command_line, run_arguments
 from seatrial.harness.output.rundir import client_log_of
 from seatrial.harness.proxy.process import parser as proxy_parser
 from seatrial.harness.trial.settings.output_directory import claimed, run_output

@@ -113,6 +113,7 @@ def test_every_term_of_the_glossary_is_explained(capsys: pytest.CaptureFixture[s
         ("histories", "`history`, a term"),
         ("searches", "`search`, a term"),
         ("final read", "`final reads`, a term"),
+        ("real process", "`real processes`, a term"),
         ("lost write", "`lost-write`, an anomaly"),
         ("Valid", "`VALID`, a word"),
         ("not ready", "`READY`, a word"),

@@ -56,7 +56,8 @@ def all_names() -> list[str]:
 def _spellings(word: str) -> list[str]:
     """Return the names that a word such as "Cohorts", "broken-rule" or "lost write" may stand for, closest first."""
     lower = word.lower()
-    numbers = [lower, lower.removesuffix("s"), lower.removesuffix("es"), re.sub("ies$", "y", lower), f"{lower}s"]
+    singulars = [lower.removesuffix("s"), lower.removesuffix("es"), re.sub("ies$", "y", lower)]
+    numbers = [lower, *singulars, f"{lower}s", f"{lower}es"]
     forms = [form for one in numbers for form in (one, re.sub("[-_]", " ", one), one.replace(" ", "-"))]
     return [word, *forms, word.upper()]
 
