@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+import threading
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -19,21 +20,40 @@ def line_for(activity: str) -> str:
 
 
 class Preparations:
-    """The preparations of one process. `spent_s` is the time that they have taken so far."""
+    """The preparations of one process, in any of its threads."""
 
     def __init__(self) -> None:
         self.announce: Callable[[str], None] = _print_on_terminal
-        self.spent_s = 0.0
+        self._lock = threading.Lock()
+        self._running = 0
+        self._began_s = self._spent_s = 0.0
+
+    @property
+    def spent_s(self) -> float:
+        """The time so far during which at least one was running."""
+        with self._lock:
+            return self._spent_s + (time.monotonic() - self._began_s if self._running else 0)
+
+    def clock_s(self) -> float:
+        """Read a monotonic clock that stands still during preparations."""
+        return time.monotonic() - self.spent_s
+
+    def _count(self, change: int) -> None:
+        with self._lock:
+            now_s = time.monotonic()
+            self._spent_s += now_s - self._began_s if self._running else 0
+            self._began_s = now_s
+            self._running += change
 
     @contextmanager
     def of(self, activity: str) -> Iterator[None]:
         """Run the block as a preparation. `activity` is a phrase such as "disassembling etcd"."""
         self.announce(activity)
-        began_s = time.monotonic()
+        self._count(1)
         try:
             yield
         finally:
-            self.spent_s += time.monotonic() - began_s
+            self._count(-1)
 
     @contextmanager
     def noted_by(self, note: Callable[[str], None]) -> Iterator[None]:
