@@ -6,6 +6,7 @@ import subprocess
 import sys
 import threading
 import time
+from pathlib import Path
 
 import pytest
 
@@ -151,6 +152,20 @@ print(peer.recv(2, socket.MSG_DONTWAIT).decode())
     assert either(script(code)).output == b"ok\n"
 
 
+def test_a_command_can_use_a_private_address(either, script):
+    code = """
+import fcntl, socket
+if "eth0" in dict(socket.if_nameindex()).values():
+    answer = fcntl.ioctl(socket.socket(), 0x8915, b"eth0".ljust(40, b"\\0"))
+    server = socket.create_server((socket.inet_ntoa(answer[20:24]), 0))
+    print(socket.create_connection(server.getsockname()).getsockname()[0], end="")
+"""
+    outcome = either(script(code))
+    if not outcome.output and not Path("/sys/module/veth").exists():
+        pytest.skip("the kernel has no veth devices")
+    assert (outcome.output, outcome.contacts) == (b"10.213.0.2", ())
+
+
 def test_a_run_is_cancelled_from_another_thread(either, script):
     cancel = threading.Event()
     threading.Timer(0.2, cancel.set).start()
@@ -160,6 +175,12 @@ def test_a_run_is_cancelled_from_another_thread(either, script):
 
 def test_a_native_run_has_a_timeout_in_real_time(script):
     assert run_natively(script("import time; time.sleep(600)"), timeout_s=0.2).ending is Ending.TIMEOUT
+
+
+def test_only_a_wait_without_a_timeout_is_a_native_deadlock(script):
+    for timeout, ending in ((None, Ending.DEADLOCK), (1.5, Ending.EXITED)):
+        command = script(f"import threading; threading.Event().wait({timeout})")
+        assert run_natively(command, timeout_s=300, ends_at_deadlock=True).ending is ending
 
 
 def test_the_limits_of_the_engine_are_data(script):

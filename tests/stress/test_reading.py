@@ -186,6 +186,11 @@ def test_the_users_pattern_fails_a_run_with_its_line():
     [
         ("testing: warning: no tests to run\nPASS\n", 0, 0),
         ("============ no tests ran in 0.01s ============\n", 5, 0),
+        ("ERROR: file or directory not found: a.py\n\nno tests ran in 0.01s\n", 4, 0),
+        ("Test project /b\nNo tests were found!!!\n", 0, 0),
+        ("[doctest] test cases: 0 | 0 passed | 0 failed | 3 skipped\n", 0, 0),
+        ("[         0 tests successful      ]\n[         0 tests failed          ]\n", 0, 0),
+        ("# tests 2\n# pass 0\n# fail 0\n# cancelled 0\n# skipped 2\n", 0, 2),
         ("2 deselected in 0.01s\n", 5, 0),
         ("ss\n2 skipped in 0.01s\n", 0, 2),
         ("Ran 1 test in 0.000s\n\nOK (skipped=1)\n", 0, 1),

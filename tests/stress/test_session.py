@@ -32,6 +32,25 @@ int main(void) {
     assert(is_done);
 }
 """
+HEARTBEAT = """#include <pthread.h>
+#include <unistd.h>
+static pthread_mutex_t locks[2];
+static void *beat(void *unused) { for (;;) usleep(100000); }
+static void *work(void *first) {
+    pthread_mutex_t *second = locks + (first == locks);
+    pthread_mutex_lock(first);
+    pthread_mutex_lock(second);
+    pthread_mutex_unlock(first), pthread_mutex_unlock(second);
+    return NULL;
+}
+int main(void) {
+    pthread_t thread;
+    pthread_create(&thread, NULL, beat, NULL);
+    pthread_create(&thread, NULL, work, locks);
+    work(locks + 1);
+    pthread_join(thread, NULL);
+}
+"""
 
 
 def find(project, **variables):
@@ -89,6 +108,43 @@ def test_a_deadlock_has_each_threads_stack(project):
     finding = find(project)
     assert finding["symptom"] == "deadlock"
     assert {threads["frames"][0]["line"] for threads in finding["stuck"]} == {8, 18}
+
+
+@pytest.mark.full
+def test_a_deadlock_beside_a_heartbeat_is_a_finding_with_stacks(project):
+    project.compile(HEARTBEAT)
+    finding = find(project)
+    assert (finding["symptom"], finding["needs"], finding["is_shrunk"]) == ("timeout", "holds", True)
+    assert {threads["frames"][0]["line"] for threads in finding["stuck"] if threads["waits_for"] == "a lock"} == {8}
+    assert project.result("run", "found/1")["is_exact"]
+
+
+@pytest.mark.full
+def test_a_native_run_ends_at_its_own_deadlock(project):
+    project.compile("#include <semaphore.h>\nint main(void) { static sem_t never; sem_wait(&never); }")
+    (finding,) = project.stress("./test", runs=1)["findings"]
+    assert (finding["symptom"], finding["notes"]) == ("deadlock", ["it also fails without the engine"])
+
+
+def test_a_test_may_write_outside_its_project(project):
+    journal = ROOT / "tests" / "written-by-a-test"
+    assert project.stress("env", f"HOME={project.root}", "touch", str(journal))["validity"] == "VALID"
+    assert not journal.exists()
+
+
+@pytest.mark.full
+def test_a_failure_that_the_sandbox_causes_is_unknown(project):
+    project.compile('#include <stdio.h>\nint main(void) { return rename("old", "new"); }')
+    project.write("old/data", "")
+    assert "across mounts, which its sandbox does not allow" in project.stress("./test", runs=1)["reason"]
+    if Path("/sys/kernel").exists():
+        assert "passes without the engine" in project.stress("ls", "/sys/kernel", runs=1)["reason"]
+
+
+def test_a_failure_that_cannot_be_stored_is_still_reported(project):
+    project.write("runs", "")
+    (finding,) = project.stress("false", runs=1)["findings"]
+    assert (finding["directory"], "choose a directory with --out" in finding["notes"][-1]) == ("", True)
 
 
 @pytest.mark.full

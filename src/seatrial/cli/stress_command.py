@@ -30,7 +30,7 @@ from seatrial.stress.present.screen import format_summary
 from seatrial.stress.result import StressResult
 from seatrial.stress.runs import list_natively, run_for_coverage
 from seatrial.stress.session import Session, Settings
-from seatrial.stress.storing import Recipe, Store
+from seatrial.stress.storing import Recipe, Store, unstored
 from seatrial.stress.suites import discovery, go_tests
 from seatrial.stress.suites.model import CannotStress, Invocation
 from seatrial.stress.tracks import Track
@@ -76,9 +76,12 @@ def stress_command(arguments: Sequence[str], settings: Settings, outputs: Output
         settings = replace(settings, keeps_output=outputs.runner)
         result, tracks = _stress(command, settings, store, scratch, Progress(None if outputs.runner else sys.stderr))
         if root or result.findings:
-            root = root or stack.enter_context(new_output(None, default_directory(command, outputs.out)))
-            result = store.publish(result, root.absolute() if outputs.runner else root)
-            _write_page(result)
+            try:
+                root = root or stack.enter_context(new_output(None, default_directory(command, outputs.out)))
+                result = store.publish(result, root.absolute() if outputs.runner else root)
+                _write_page(result)
+            except OSError as error:
+                result = unstored(result, f"{explain(error)}; choose a directory with --out")
     return _print(command, result, tracks, outputs)
 
 

@@ -10,7 +10,7 @@ import tempfile
 import threading
 import time
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from functools import cache
@@ -22,11 +22,14 @@ import msgspec
 
 from seatrial.engine import contacts, layers
 from seatrial.engine.blocks.cache import disassembling, table_directory
+from seatrial.engine.blocks.marks import has_any_mark
+from seatrial.engine.denials import Denials, denials_of
 from seatrial.engine.execution import Execution, Settings, execute_until, host_mounts, mounts_in_order
 from seatrial.engine.schedules import Hold, Schedule
 
 NOT_FOUND: Final = 127
 NOT_EXECUTABLE: Final = 126
+LEAK_REPORT: Final = b"detected memory leaks"
 WILDCARD: Final = re.compile(r"[*?[]")
 
 
@@ -105,6 +108,7 @@ class Outcome:
     stderr: bytes = b""
     holds: tuple[Hold, ...] = ()
     contacts: tuple[str, ...] = ()
+    denials: Denials = field(default_factory=Denials)
     execution: Execution = field(default_factory=Execution, repr=False)
 
     @classmethod
@@ -118,6 +122,7 @@ class Outcome:
             stderr=b"".join(pieces[1::2]),
             holds=tuple(schedule.holds[held.number] for held in execution.held),
             contacts=contacts.services(execution.contacts),
+            denials=denials_of(execution.denied),
             execution=execution,
         )
 
@@ -129,7 +134,7 @@ class Outcome:
     @property
     def refused(self) -> list[str]:
         """The calls that Linux would have carried out. The command is not to blame for a failure after one."""
-        return self.execution.departures.refused
+        return [*self.execution.departures.refused, *self.denials.calls]
 
     @property
     def absent(self) -> list[str]:
@@ -143,6 +148,18 @@ class Outcome:
     @property
     def digest(self) -> str:
         return self.execution.digest
+
+
+def omits_leak_check(outcome: Outcome) -> bool:
+    """Return whether a program of the run has LeakSanitizer, which cannot work under ptrace."""
+    return any(_has_leak_check(program.path) for program in outcome.execution.coverage.programs)
+
+
+@cache
+def _has_leak_check(path: str) -> bool:
+    with suppress(OSError, ValueError):  # The run may have created the program.
+        return has_any_mark(Path(path), [LEAK_REPORT])
+    return False
 
 
 def settings_of(command: Command, schedule: Schedule, program: str) -> Settings:
@@ -220,12 +237,15 @@ def run_with(
     return Outcome.of(execution, schedule, output)
 
 
-def run_natively(command: Command, *, timeout_s: float, cancel: threading.Event | None = None) -> Outcome:
-    """Run a command in the same sandbox, but with Linux's own scheduler and clocks. Raises CannotRunHere."""
+def run_natively(
+    command: Command, *, timeout_s: float, ends_at_deadlock: bool = False, cancel: threading.Event | None = None
+) -> Outcome:
+    """Run a command in the same sandbox, but with Linux's own scheduler, clocks and /sys. Raises CannotRunHere."""
     program = command.program()
     if failure := cannot_start(command, program):
         return failure
     deadline = time.monotonic() + timeout_s
+    kernel = {"/sys": Path("/sys")} if Path("/sys").is_dir() else {}
 
     def is_cancelled() -> bool:
         return cancel is not None and cancel.is_set()
@@ -233,7 +253,7 @@ def run_natively(command: Command, *, timeout_s: float, cancel: threading.Event 
     with on_this_host(command, settings_of(command, Schedule(0), str(program))) as settings:
         execution, stdout, stderr = execute_until(
             command.arguments,
-            replace(settings, is_unscheduled=True),
+            replace(settings, is_unscheduled=True, ends_at_deadlock=ends_at_deadlock, more_mounts=kernel),
             lambda: is_cancelled() or time.monotonic() > deadline,
         )
     if execution.ending == "interrupted" and not is_cancelled():

@@ -13,6 +13,7 @@ from typing import Final
 from seatrial.engine.execution import Contact
 
 BOUND_STATES: Final = {"tcp": "0A", "udp": "07"}  # as in /proc/net
+OWN_ADDRESS: Final = "10.213.0.2"  # as in native/command.h
 # The C library asks these caches for users and hosts, and reads the files itself if they are missing.
 OPTIONAL_SOCKETS: Final = ("/var/run/nscd/", "/run/nscd/", "/run/systemd/userdb/")
 
@@ -31,7 +32,7 @@ def _is_service(contact: Contact) -> bool:
     address = ipaddress.ip_address(
         contact.address.removeprefix("::ffff:") if "." in contact.address else contact.address
     )
-    if not address.is_loopback and not address.is_unspecified:
+    if not (address.is_loopback or address.is_unspecified or str(address) == OWN_ADDRESS):
         return contact.port != 0  # The C library connects to port 0 to sort the addresses of a name.
     return contact.port in _open_ports(contact.protocol)
 

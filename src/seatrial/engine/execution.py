@@ -63,6 +63,7 @@ class Settings:
         surveys: Whether the visits to all blocks are counted.
         stop_at_hold: The number of holds after which the `inspector` takes over.
         is_unscheduled: Whether the command only gets the sandbox, and runs natively in it.
+        ends_at_deadlock: Whether such a run ends when every thread has waited for some time without a timeout.
         omits_paths: Whether to save the cost of `Execution.paths`, which only a bundle needs.
     """
 
@@ -103,6 +104,7 @@ class Settings:
     surveys: bool = False
     stop_at_hold: int | None = None
     is_unscheduled: bool = False
+    ends_at_deadlock: bool = False
     omits_paths: bool = False
 
 
@@ -164,6 +166,7 @@ class Execution:
         stream_changes: The positions in the output at which stderr takes over from stdout, or stdout from stderr.
         waiting: The system call of each thread at a deadlock or at `until_ns`.
         read_only: The layers that could not be mounted, each with the reason.
+        denied: The error and the path of each file operation that only the sandbox's mounts may have prevented.
     """
 
     ending: str = "failed"
@@ -191,6 +194,7 @@ class Execution:
     stream_changes: list[int] = field(default_factory=list)
     waiting: dict[int, str] = field(default_factory=dict)
     read_only: dict[str, str] = field(default_factory=dict)
+    denied: list[tuple[int, str]] = field(default_factory=list)
 
 
 def execute(
@@ -372,5 +376,7 @@ def _parse_of_command(execution: Execution, kind: str, rest: str) -> None:
         execution.contacts.append(Contact(first, int(port), address))
     elif kind == "read_only":
         execution.read_only[second] = os.strerror(int(first))
+    elif kind == "denied":
+        execution.denied.append((int(first), second))
     elif kind == "killed":
         execution.signal = int(rest)

@@ -5,15 +5,18 @@ Invariant: the suspect is valid after each run, because the time can end at any 
 
 from __future__ import annotations
 
+import math
 from typing import Final
 
 from seatrial.engine.schedules import Schedule
 from seatrial.stress.result import Rate, Symptom
 from seatrial.stress.runs import Run
 from seatrial.stress.shrinking import shrink
+from seatrial.stress.timeouts import run_in_time
 from seatrial.stress.tracks import Suspect, Track
 
 CONTROL_SCHEDULES: Final = 10
+CHEAP_CONTROLS_S: Final = 5
 COMPARED_SEEDS: Final = 6
 SEED_STEP: Final = 1000  # Shrinking uses the seeds just after that of the failure.
 NATIVE_HANG_S: Final = 10
@@ -32,25 +35,31 @@ def follow_up(track: Track, suspect: Suspect) -> None:
         _compare(track, suspect)
 
 
+def _run(track: Track, suspect: Suspect, schedule: Schedule) -> Run:
+    """Stop a hang early. The stored run has the first one's limit again."""
+    quick_s = track.durations.quick_s if suspect.failure.is_unnamed_timeout else math.inf
+    return track.runner.run(schedule, min(quick_s, suspect.first.limit_s))
+
+
 def _attempt(track: Track, suspect: Suspect, schedule: Schedule) -> Schedule | None:
-    run = track.runner.run(schedule)
-    return run.schedule if _adopt(suspect, run) else None
-
-
-def _adopt(suspect: Suspect, run: Run) -> bool:
-    """Make a run the suspect's own, if it has failed alike."""
-    if failure := run.failure_like(suspect.failure):
-        suspect.failure, suspect.run = failure, run
-    return failure is not None
+    run = _run(track, suspect, schedule)
+    return run.schedule if suspect.adopt(run) else None
 
 
 def _control(track: Track, suspect: Suspect) -> None:
     """Look for a schedule without holds in which the test passes. If there is none, run it natively.
 
-    The tests of one case share these runs.
+    A failure of the native run suffices, so that run is first if it is much cheaper. The tests of one case share all
+    these runs.
     """
+    native_s = native_timeout_s(suspect) if suspect.failure.symptom is Symptom.TIMEOUT else suspect.run.virtual_s
+    if (CONTROL_SCHEDULES - len(track.unheld)) * suspect.run.wall_s > CHEAP_CONTROLS_S + native_s:
+        _run_natively(track, suspect)
+        if suspect.fails_natively or is_conclusive(suspect):
+            return
     while len(track.unheld) < CONTROL_SCHEDULES and not track.passes_without_holds(suspect):
-        run = track.runner.run(Schedule(seed=suspect.run.schedule.seed + SEED_STEP * len(track.unheld) + 1))
+        schedule = Schedule(seed=suspect.run.schedule.seed + SEED_STEP * len(track.unheld) + 1)
+        run = run_in_time(track.runner, schedule, track.durations)
         if run.met_limit and not run.reading.failures:
             track.limit = track.limit or run.outcome.limit
             return
@@ -58,8 +67,21 @@ def _control(track: Track, suspect: Suspect) -> None:
     if track.passes_without_holds(suspect):
         return
     suspect.fails_always = True
-    if not is_conclusive(suspect) and not suspect.run.outcome.contacts:
-        track.native = suspect.native = track.native or track.runner.run_natively(native_timeout_s(suspect))
+    _run_natively(track, suspect)
+
+
+def _needs_native_run(suspect: Suspect) -> bool:
+    """The native run has the same sandbox, so it cannot show whether that is the cause."""
+    return not (is_conclusive(suspect) or suspect.run.outcome.contacts or suspect.run.outcome.denials.calls)
+
+
+def _run_natively(track: Track, suspect: Suspect) -> None:
+    if _needs_native_run(suspect):
+        is_deadlock = suspect.failure.symptom is Symptom.DEADLOCK
+        track.native = track.native or track.runner.run_natively(
+            native_timeout_s(suspect), ends_at_deadlock=is_deadlock
+        )
+        suspect.native = track.native
 
 
 def is_conclusive(suspect: Suspect) -> bool:
@@ -84,13 +106,13 @@ def _compare(track: Track, suspect: Suspect) -> None:
     schedule, unheld_failure = suspect.run.schedule, None
     for number in range(1, COMPARED_SEEDS + 1):
         seed = schedule.seed + SEED_STEP * number
-        held = track.runner.run(Schedule(seed=seed, holds=schedule.holds))
-        unheld = track.runner.run(Schedule(seed=seed))
+        held = _run(track, suspect, Schedule(seed=seed, holds=schedule.holds))
+        unheld = _run(track, suspect, Schedule(seed=seed))
         suspect.with_holds = _counting(suspect.with_holds, suspect, held)
         suspect.without_holds = _counting(suspect.without_holds, suspect, unheld)
         unheld_failure = unheld if unheld.failure_like(suspect.failure) else unheld_failure
     if unheld_failure and 2 * suspect.without_holds.failed > suspect.with_holds.failed:
-        _adopt(suspect, unheld_failure)
+        suspect.adopt(unheld_failure)
 
 
 def _counting(rate: Rate, suspect: Suspect, run: Run) -> Rate:

@@ -5,6 +5,7 @@ Invariant: a failure that the engine may have caused is UNKNOWN, and so is a cas
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator, Sequence
 from typing import Final
 
@@ -32,15 +33,17 @@ def doubt_about(track: Track, suspect: Suspect) -> str:
         return f"it failed after a call that the engine refuses: {_listed(refused)}" if refused else ""
     if outcome.contacts:
         return f"it failed after it tried to reach {_listed(outcome.contacts)}, which is outside its own network"
-    if native is None:
-        return "it failed in each schedule without holds, and its native run is missing; raise --time-limit"
+    if outcome.denials.calls:
+        return f"it failed after {_listed(outcome.denials.calls)}, which its sandbox does not allow"
+    if suspect.fails_natively:
+        return ""
+    if native is None or not suspect.fails_always:
+        return "it failed without holds, and the time ended before the engine was ruled out; raise --time-limit"
     if native.outcome.ending is Ending.TIMEOUT:
         waited = format_ms(round(native_timeout_s(suspect)) * 1000)
-        return "" if suspect.failure.symptom.is_hang else f"it failed, but had not ended natively after {waited}"
+        return f"it failed, but had not ended natively after {waited}"
     if native.met_limit:
         return f"it failed, and could not be run without the engine: {native.outcome.limit}"
-    if native.failed_tests & {suspect.failure.test, ""} or (native.failed_tests and not suspect.failure.test):
-        return ""
     lacking = f"; the engine lacks {_listed(lacks)}" if (lacks := [*outcome.refused, *outcome.absent]) else ""
     return f"it passes without the engine, and failed in all {CONTROL_SCHEDULES} schedules without holds{lacking}"
 
@@ -105,12 +108,12 @@ def _doubts(track: Track, why_unscheduled: str) -> Iterator[str]:
             message = clipped(" ".join(f"{suspect.failure.test} {suspect.failure.message}".split()), QUOTED_COLUMNS)
             yield f"{doubt} ({message})"
     if not track.schedules:
-        yield why_unscheduled if not track.started else f"{why_unscheduled}, or lower --timeout if it hangs"
+        hint = f", or set --timeout if it should end within {_duration(track.cut_s)} of virtual time"
+        yield why_unscheduled + (hint if track.cut_s >= 1 else "")
     if track.may_hang and not track.suspects:
-        cut, longest = (format_ms(round(time_s * 1000)) for time_s in (track.cut_s, track.longest_s))
         yield (
-            f"it may hang: one schedule was cut after {cut} of virtual time, and the others took at most {longest}; "
-            "set --timeout between these"
+            f"it may hang: one schedule was cut after {_duration(track.cut_s)} of virtual time, and the others took "
+            f"at most {_duration(track.durations.longest_s)}; set --timeout between these"
         )
 
 
@@ -134,19 +137,26 @@ def _finding_of(number: int, track: Track, suspect: Suspect) -> Finding:
         with_holds=suspect.with_holds if holds else Rate(),
         without_holds=suspect.without_holds if holds else Rate(),
         stuck=suspect.failure.stuck or suspect.stuck,
-        notes=(*_notes(suspect), *suspect.notes),
+        notes=(*_notes(track, suspect), *suspect.notes),
         output=plain(suspect.run.outcome.output[-OUTPUT_BYTES:].decode(errors="replace")),
         directory=str(suspect.stored or ""),
     )
 
 
-def _notes(suspect: Suspect) -> Iterator[str]:
+def _notes(track: Track, suspect: Suspect) -> Iterator[str]:
+    if suspect.first.outcome.ending is Ending.TIMEOUT and suspect.first.limit_s < track.runner.command.limit_s:
+        usual = _duration(track.durations.longest_s)
+        yield f"the schedules that ended took at most {usual}; if it can need so much longer, set --timeout"
     if contacts := suspect.run.outcome.contacts:
         yield f"it tried to reach {_listed(contacts)}, which is outside its own network"
     if suspect.native and suspect.native.outcome.ending is Ending.TIMEOUT:
         yield f"without the engine, it had not ended after {format_ms(round(native_timeout_s(suspect)) * 1000)}"
     elif suspect.native:
         yield "it also fails without the engine"
+
+
+def _duration(time_s: float) -> str:
+    return format_ms(math.ceil(time_s * 1000))
 
 
 def _listed(texts: Sequence[str]) -> str:

@@ -20,7 +20,7 @@ from seatrial.text.terminal import without_colors
 
 MESSAGE_CHARACTERS_MAX: Final = 1000
 LAST_LINES: Final = 2
-PYTEST_FOUND_NO_TESTS: Final = 5
+FOUND_NO_TESTS: Final = (4, 5)  # the statuses of pytest for a missing file, and for an empty selection
 
 
 def _lines(pattern: str) -> re.Pattern[str]:
@@ -66,6 +66,10 @@ TALLIES: Final = (
     _lines(r"^\[=+\] (?P<all>\d+) tests? from .* ran\..*\n.*\n(?:\[  SKIPPED \] (?P<skipped>\d+) test)?"),
     _lines(r"^(?:\[\w+\] )?Tests run: (?P<all>\d+), Failures: \d+, Errors: \d+, Skipped: (?P<skipped>\d+)$"),
     _lines(r"^OK \((?P<ran>\d+) tests?\)$"),
+    _lines(r"^\[ +(?P<ran>\d+) tests successful +\]\n\[ +(?P<failed>\d+) tests failed"),  # JUnit 5
+    _lines(r"^\[doctest\] test cases: +(?P<ran>\d+) "),
+    _lines(r"^[#ℹ] pass (?P<ran>\d+)\n. fail (?P<failed>\d+)\n.*\n. skipped (?P<skipped>\d+)"),  # Node.js
+    _lines(r"^\d+% tests passed(?:, \d+ tests failed)? out of (?P<ran>\d+)$|^No tests were found!!!$"),  # CTest
 )
 
 
@@ -78,6 +82,11 @@ class Failure:
     message: str
     place: str = ""
     stuck: tuple[StuckThreads, ...] = ()
+
+    @property
+    def is_unnamed_timeout(self) -> bool:
+        """Whether a run that the engine stops early fails alike."""
+        return self.symptom is Symptom.TIMEOUT and not self.test
 
     def is_like(self, other: Failure) -> bool:
         """Return whether this is the same failure. Messages often differ in their numbers, so they do not count."""
@@ -97,7 +106,7 @@ def read(output: str, status: int, directory: str, pattern: re.Pattern[str] | No
     """Read a run that has ended by itself. A negative `status` is a signal, and `pattern` matches a failure."""
     output = plain(output)
     ran, skipped = _tally(output)
-    has_no_tests = status == PYTEST_FOUND_NO_TESTS and ran == 0
+    has_no_tests = status in FOUND_NO_TESTS and ran == 0
     named = list(_failed_tests(output, directory)) if status else []
     if report := _sanitizer_report(output):
         failures = [replace(report, test=named[0].test if len(named) == 1 else "")]

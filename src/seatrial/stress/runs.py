@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import re
 import threading
 import time
@@ -9,12 +10,15 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import Final
 
+from msgspec import structs
+
 from seatrial.engine.command import Command, Ending, Outcome, run, run_natively
 from seatrial.engine.schedules import Schedule
 from seatrial.inputs.durations import format_ms
 from seatrial.stress.reading import Failure, Reading, read
 from seatrial.stress.result import Symptom
 from seatrial.stress.suites.model import CannotStress, Case, Invocation
+from seatrial.text.preparations import preparations
 
 TEST_TIMEOUT_S: Final = 600  # as in `go test`
 PROGRAM_TIMEOUT_S: Final = 3600
@@ -40,12 +44,13 @@ class Rules:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Run:
-    """A finished run. Its schedule has only the holds that took place."""
+    """A finished run. Its schedule has only the holds that took place, and `limit_s` is in virtual time."""
 
     schedule: Schedule
     outcome: Outcome
     reading: Reading
     wall_s: float = 0
+    limit_s: float = math.inf
 
     @property
     def virtual_s(self) -> float:
@@ -56,6 +61,11 @@ class Run:
         return self.outcome.ending is Ending.LIMIT
 
     @property
+    def has_timed_out(self) -> bool:
+        """Whether the engine or the test's own framework has ended it for its duration."""
+        return any(failure.symptom is Symptom.TIMEOUT for failure in self.reading.failures)
+
+    @property
     def failed_tests(self) -> frozenset[str]:
         return frozenset(failure.test for failure in self.reading.failures)
 
@@ -64,24 +74,38 @@ class Run:
 
 
 class Runner:
-    """Runs one case. Its methods may be called from several threads, and raise Cancelled once `cancel` is set."""
+    """Runs one case. Its methods may be called from several threads, and raise Cancelled once `cancel` is set.
+
+    Attributes:
+        has_users_timeout: Whether the user has chosen the command's limit, so that no shorter one may decide.
+    """
 
     def __init__(self, case: Case, rules: Rules, cancel: threading.Event) -> None:
         own_s = case.own_timeout_s and case.own_timeout_s + OWN_TIMEOUT_MARGIN_S
         limit_s = rules.timeout_s or own_s or (TEST_TIMEOUT_S if case.is_one_test else PROGRAM_TIMEOUT_S)
         self.command = command_of(case.invocation, limit_s=limit_s)
+        self.has_users_timeout = rules.timeout_s is not None
         self._reader = Reader(self.command, rules.fail_on, is_one_test=case.is_one_test)
         self._cancel = cancel
 
-    def run(self, schedule: Schedule, keep: Sequence[str] = ()) -> Run:
+    def command_until(self, limit_s: float) -> Command:
+        return structs.replace(self.command, limit_s=min(limit_s, self.command.limit_s))
+
+    def allow_writes(self, directories: Sequence[str]) -> None:
+        self.command = structs.replace(self.command, writable=(*self.command.writable, *directories))
+
+    def run(self, schedule: Schedule, limit_s: float = math.inf, keep: Sequence[str] = ()) -> Run:
         if self._cancel.is_set():
             raise Cancelled
-        began_s = time.monotonic()
-        outcome = run(self.command, schedule, keep=keep, cancel=self._cancel)
-        return replace(self.read(schedule, outcome), wall_s=time.monotonic() - began_s)
+        command, began_s = self.command_until(limit_s), preparations.clock_s()
+        outcome = run(command, schedule, keep=keep, cancel=self._cancel)
+        return replace(self.read(schedule, outcome), wall_s=preparations.clock_s() - began_s, limit_s=command.limit_s)
 
-    def run_natively(self, timeout_s: float) -> Run:
-        return self.read(Schedule(seed=0), run_natively(self.command, timeout_s=timeout_s, cancel=self._cancel))
+    def run_natively(self, timeout_s: float, *, ends_at_deadlock: bool) -> Run:
+        outcome = run_natively(
+            self.command, timeout_s=timeout_s, ends_at_deadlock=ends_at_deadlock, cancel=self._cancel
+        )
+        return self.read(Schedule(seed=0), outcome)
 
     def read(self, schedule: Schedule, outcome: Outcome) -> Run:
         if outcome.ending is Ending.CANCELLED:
@@ -105,7 +129,7 @@ class Reader:
         if outcome.ending is Ending.DEADLOCK:
             failures += (Failure(symptom=Symptom.DEADLOCK, message="deadlock: every thread waits without a timeout"),)
         elif outcome.ending is Ending.TIMEOUT:
-            message = f"it had not ended after {format_ms(self._command.limit_s * 1000)} of virtual time"
+            message = f"it had not ended after {format_ms(round(outcome.elapsed_ns / 1e6))} of virtual time"
             failures += (Failure(symptom=Symptom.TIMEOUT, message=message),)
         if self._is_one_test:
             failures = tuple(replace(failure, test="") for failure in failures[:1])

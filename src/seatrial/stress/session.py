@@ -8,7 +8,6 @@ from __future__ import annotations
 import math
 import resource
 import threading
-import time
 from collections.abc import Callable, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
 from dataclasses import dataclass, field
@@ -26,12 +25,15 @@ from seatrial.stress.result import StressResult
 from seatrial.stress.runs import Cancelled, Rules, Run, Runner
 from seatrial.stress.storing import Store
 from seatrial.stress.suites.model import Case, Suite
+from seatrial.stress.timeouts import begin_first, finish_first, run_in_time
 from seatrial.stress.tracks import Source, Suspect, Track
+from seatrial.text.preparations import preparations
 from seatrial.text.wording import plural
 
 POLL_S: Final = 0.1
 DRAWING_SHARE: Final = 0.9  # The rest of the time limit is left for the last failures' follow-up.
 RUNS_IN_FLIGHT_PER_WORKER: Final = 4  # If there are few cases, this many may overtake a slow run.
+WRITABLE_MAX: Final = 16
 COVERAGE_FILES: Final = ("*.gcda", "*.profraw", "*/.coverage", "*/.coverage.*", "*/coverage.xml", "*/jacoco.exec")
 
 
@@ -70,7 +72,7 @@ class Session:
         self.tracks = [self._track_of(case, source_for) for case in suite.cases]
         self._agenda = Agenda(self.tracks, runs=settings.runs, fails_fast=settings.fails_fast)
         self._running: dict[Future[Run | None], Task] = {}
-        self._began_s = time.monotonic()
+        self._began_s = preparations.clock_s()
 
     def _track_of(self, case: Case, source_for: Callable[[Planner], Source]) -> Track:
         settings = self._settings
@@ -83,7 +85,7 @@ class Session:
     def run(self, command: Sequence[str]) -> StressResult:
         """Return the result, also after Ctrl-C. The findings' directories are those of the store."""
         cpu_s, problem = _cpu_s(), ""
-        with ThreadPoolExecutor(self._settings.jobs) as pool:
+        with preparations.noted_by(self._progress.note), ThreadPoolExecutor(self._settings.jobs) as pool:
             try:
                 self._work(pool)
             except KeyboardInterrupt:
@@ -97,6 +99,7 @@ class Session:
         self._progress.close()
         cases, findings = judge(self.tracks, self._why_unscheduled(problem))
         validity, reason = verdict_on(cases, problem)
+        self._suite.leave_out("leak check", sum(track.omits_leak_check for track in self.tracks))
         return StressResult(
             validity=validity,
             reason=reason,
@@ -114,7 +117,7 @@ class Session:
 
     @property
     def _spent_s(self) -> float:
-        return time.monotonic() - self._began_s
+        return preparations.clock_s() - self._began_s
 
     def _work(self, pool: ThreadPoolExecutor) -> None:
         limit_s = self._settings.time_limit_s
@@ -132,11 +135,32 @@ class Session:
 
     def _perform(self, task: Task) -> Run | None:
         if isinstance(task, Drawn):
-            keeps = task.number == 0 and not task.track.case.group and self._settings.keeps_coverage
-            return task.track.runner.run(task.schedule, COVERAGE_FILES if keeps else ())
+            return self._run_drawn(task)
         follow_up(task.track, task.suspect)
         self._keep(task.track, task.suspect)
         return None
+
+    def _run_drawn(self, task: Drawn) -> Run:
+        track, began_s = task.track, self._spent_s
+        try:
+            return run_in_time(track.runner, task.schedule, task.durations) if task.number else self._run_first(task)
+        except Cancelled as cut:
+            track.cut_s = max(track.cut_s, cut.virtual_s)
+            track.cut_wall_s = max(track.cut_wall_s, self._spent_s - began_s)
+            raise
+
+    def _run_first(self, task: Drawn) -> Run:
+        """If the test has tried to write to further directories, allow that and start again."""
+        runner = task.track.runner
+        keep = COVERAGE_FILES if not task.track.case.group and self._settings.keeps_coverage else ()
+        if task.begun is not None:
+            return finish_first(runner, task.schedule, task.begun, keep)
+        while True:
+            run = begin_first(runner, task.schedule, keep)
+            wanted = [path for path in run.outcome.denials.directories if path not in runner.command.writable]
+            if not wanted or len(runner.command.writable) >= WRITABLE_MAX:
+                return run
+            runner.allow_writes(wanted)
 
     def _keep(self, track: Track, suspect: Suspect) -> None:
         if not doubt_about(track, suspect):
@@ -147,9 +171,7 @@ class Session:
             task = self._running.pop(future)
             try:
                 run = future.result()
-            except Cancelled as cut:
-                if isinstance(task, Drawn):
-                    task.track.cut_s = max(task.track.cut_s, cut.virtual_s)
+            except Cancelled:
                 continue
             except CannotRunHere:
                 if self._cancel.is_set():  # Another worker has already ended the session with it.

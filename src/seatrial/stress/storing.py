@@ -28,7 +28,7 @@ from seatrial.frames import Frame
 from seatrial.inputs.files import read_settings
 from seatrial.stress.directories import FINDING, RESULT
 from seatrial.stress.go_output import GO_MAIN
-from seatrial.stress.result import FORMAT, Finding, Place, ShownHold, StressResult, StuckThreads, Symptom
+from seatrial.stress.result import FORMAT, Finding, Place, Rate, ShownHold, StressResult, StuckThreads, Symptom
 from seatrial.stress.runs import Rules
 from seatrial.stress.suites.model import Invocation
 from seatrial.stress.tracks import Suspect, Track
@@ -75,19 +75,21 @@ class Store:
         self._recipes: dict[str, Recipe] = {}
 
     def keep(self, track: Track, suspect: Suspect) -> None:
-        """Name the places of a failure, and store its run. This may be called from several threads."""
+        """Store a failure's run, and name its places. This may be called from several threads."""
+        self._store(track, suspect)
         _explain(suspect, track.case.invocation.directory)
+
+    def _store(self, track: Track, suspect: Suspect) -> None:
         number = next(self._numbers)
         if number > STORED_MAX:
             suspect.notes.append(f"only {STORED_MAX} failures are stored; to replay this one, select it with a filter")
             return
         directory = self._scratch / f"failure-{number}"
         try:
-            stored = Stored.create(directory, track.runner.command, suspect.run.schedule)
-            if track.runner.read(stored.schedule, stored.outcome).failure_like(suspect.failure) is None:
+            if not _fails_again(directory, track, suspect):
                 suspect.notes.append("it did not fail again when it was stored; a file that it reads may have changed")
                 return
-            (directory / OUTPUT).write_bytes(stored.outcome.output)
+            (directory / OUTPUT).write_bytes(suspect.run.outcome.output)
             _write_privately(directory / BUILD_ENVIRONMENT, encode_json(dict(self._environment)))
         except (OSError, ValueError, CannotRunHere) as error:
             suspect.notes.append(f"it could not be stored: {error}")
@@ -117,6 +119,24 @@ class Store:
         content = FindingFile(finding=moved, recipe=self._recipes[finding.directory])
         (directory / FINDING).write_bytes(encode_json(content) + b"\n")
         return moved
+
+
+def unstored(result: StressResult, reason: str) -> StressResult:
+    """Return a result whose failures could not be published. Its verdict stands."""
+    note = f"it could not be stored: {reason}"
+    findings = tuple(structs.replace(one, directory="", notes=(*one.notes, note)) for one in result.findings)
+    return structs.replace(result, findings=findings, directory="")
+
+
+def _fails_again(directory: Path, track: Track, suspect: Suspect) -> bool:
+    """Store the suspect's run. Shrinking stops a hang early, so if its result was only slow, store the first run."""
+    first = suspect.first
+    for run in [suspect.run, *([first] if suspect.run.limit_s < first.limit_s else [])]:
+        stored = Stored.create(directory, track.runner.command_until(first.limit_s), run.schedule)
+        if suspect.adopt(track.runner.read(stored.schedule, stored.outcome)):
+            return True
+        suspect.is_shrunk, suspect.with_holds, suspect.without_holds = False, Rate(), Rate()
+    return False
 
 
 def _write_privately(path: Path, content: bytes) -> None:

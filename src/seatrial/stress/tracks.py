@@ -9,16 +9,16 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final, Protocol
 
-from seatrial.engine.command import Outcome
+from seatrial.engine.command import Ending, Outcome, omits_leak_check
 from seatrial.engine.schedules import Schedule
 from seatrial.stress.reading import Failure, Reading, last_lines
 from seatrial.stress.result import Rate, ShownHold, StuckThreads
 from seatrial.stress.runs import Run, Runner
 from seatrial.stress.suites.model import Case
+from seatrial.stress.timeouts import HANG_FACTOR, Durations
 
-# A schedule that was cut is suspected of hanging if it had lasted this much longer than any that has ended.
-HANG_FACTOR: Final = 10
-HANG_MARGIN_S: Final = 10
+# A schedule that was cut is suspected of hanging if it had lasted far longer than any that has ended.
+CUT_MARGIN_S: Final = 10
 
 
 class Source(Protocol):
@@ -34,6 +34,7 @@ class Suspect:
     """A test that has failed, with its simplest failing run so far.
 
     Attributes:
+        first: The drawn schedule in which it has failed first. Its limit applies to the stored run too.
         failed: The number of drawn schedules in which it has failed.
         fails_always: Whether it has failed in all of the control's schedules, which have no holds.
         native: The control's run without the engine.
@@ -42,6 +43,7 @@ class Suspect:
 
     failure: Failure
     run: Run
+    first: Run
     failed: int = 0
     is_shrunk: bool = False
     with_holds: Rate = field(default_factory=Rate)
@@ -54,6 +56,21 @@ class Suspect:
     stored: Path | None = None
     notes: list[str] = field(default_factory=list)
 
+    def adopt(self, run: Run) -> bool:
+        """Make a run its own, if that has failed alike."""
+        if failure := run.failure_like(self.failure):
+            self.failure, self.run = failure, run
+        return failure is not None
+
+    @property
+    def fails_natively(self) -> bool:
+        if self.native is None or self.native.met_limit:
+            return False
+        if self.native.outcome.ending is Ending.TIMEOUT:
+            return self.failure.symptom.is_hang
+        failed = self.native.failed_tests
+        return bool(failed & {self.failure.test, ""} if self.failure.test else failed)
+
 
 class Track:
     """The state of one case.
@@ -62,7 +79,8 @@ class Track:
         unheld: For each schedule without holds, the tests that failed in it.
         harmless: The refused calls of the runs that have passed.
         sample: The first run, if it was asked to be kept.
-        cut_s: The longest virtual time of a schedule that did not end.
+        durations: Those of all runs so far. A drawn schedule gets only those that its source has learned.
+        cut_s: The longest virtual time of a schedule that did not end. `cut_wall_s` is the longest real time.
     """
 
     def __init__(self, case: Case, runner: Runner, source: Source, *, window: int, keeps_sample: bool) -> None:
@@ -71,12 +89,14 @@ class Track:
         self.source = source
         self._window = window
         self._keeps_sample = keeps_sample
-        self._unlearned: dict[int, Outcome] = {}
+        self._unlearned: dict[int, Run] = {}
         self._learned = 0
+        self._learned_durations = self.durations = Durations()
         self.started = 0
         self.schedules = 0
-        self.wall_s = self.virtual_s = self.longest_s = self.cut_s = 0.0
+        self.wall_s = self.virtual_s = self.longest_wall_s = self.cut_s = self.cut_wall_s = 0.0
         self.first = Reading()
+        self.omits_leak_check = False
         self.last_line = ""
         self.limit = ""
         self.suspects: dict[str, Suspect] = {}
@@ -109,22 +129,27 @@ class Track:
 
     @property
     def may_hang(self) -> bool:
-        return self.schedules > 0 and self.cut_s > HANG_FACTOR * self.longest_s + HANG_MARGIN_S
+        """A thread that loops can keep virtual time almost still, so real time counts too."""
+        times = ((self.cut_s, self.durations.longest_s), (self.cut_wall_s, self.longest_wall_s))
+        return self.schedules > 0 and any(cut_s > HANG_FACTOR * longest_s + CUT_MARGIN_S for cut_s, longest_s in times)
 
-    def begin(self) -> tuple[int, Schedule]:
-        """Return the number and the schedule of the next run. The track must be ready."""
+    def begin(self) -> tuple[int, Schedule, Durations]:
+        """Return the number and the schedule of the next run, and what decides its limit. The track must be ready."""
         while self._learned < self._needed:
-            self.source.learn(self._unlearned.pop(self._learned))
+            run = self._unlearned.pop(self._learned)
+            self.source.learn(run.outcome)
+            self._learned_durations = self._learned_durations.after(run)
             self._learned += 1
         self.started += 1
-        return self.started - 1, self.source.next()
+        return self.started - 1, self.source.next(), self._learned_durations
 
     def add(self, number: int, run: Run) -> list[Suspect]:
         """Count a drawn schedule, and return the tests that have failed for the first time."""
-        self._unlearned[number] = run.outcome
+        self._unlearned[number] = run
         self.wall_s += run.wall_s
         if number == 0:
             self.first = run.reading
+            self.omits_leak_check = omits_leak_check(run.outcome)
             self.sample = run if self._keeps_sample else None
         if run.met_limit:
             self.limit = self.limit or run.outcome.limit
@@ -132,11 +157,12 @@ class Track:
                 return []
         self.schedules += 1
         self.virtual_s += run.virtual_s
-        self.longest_s = max(self.longest_s, run.virtual_s)
+        self.longest_wall_s = max(self.longest_wall_s, run.wall_s)
         self.observe(run)
         if not run.reading.failures and not self.last_line and not self.case.group:
             self.last_line = "".join(last_lines(run.outcome.output.decode(errors="replace"), 1))
-        new = {one.test: Suspect(failure=one, run=run) for one in run.reading.failures if one.test not in self.suspects}
+        failures = [one for one in run.reading.failures if one.test not in self.suspects]
+        new = {one.test: Suspect(failure=one, run=run, first=run) for one in failures}
         self.suspects = self.suspects | new  # A follow-up may be reading the old one.
         for test in run.failed_tests:
             self.suspects[test].failed += 1
@@ -144,10 +170,12 @@ class Track:
 
     def observe(self, run: Run) -> None:
         """Record the evidence of a drawn schedule or of a control."""
+        self.durations = self.durations.after(run)
         if not run.schedule.holds:
             self.unheld.append(run.failed_tests)
         if not run.reading.failures:
             self.harmless.update(run.outcome.refused)
 
     def passes_without_holds(self, suspect: Suspect) -> bool:
-        return any(suspect.failure.test not in failed for failed in self.unheld)
+        """A failure without a name, such as a crash, may have come before the test."""
+        return any(failed.isdisjoint((suspect.failure.test, "")) for failed in self.unheld)

@@ -35,7 +35,7 @@ def stress(
         str | None,
         Option(
             help="The virtual time after which a schedule fails as a hang. Default: Go's -timeout, 10m for a Rust "
-            "test, and 1h for a whole program."
+            "test, and 1h for a whole program, or less for a busy schedule that far outlasts the passing ones."
         ),
     ] = None,
     fail_on: Annotated[

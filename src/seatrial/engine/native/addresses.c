@@ -56,8 +56,12 @@ bool is_same_address(Address first, Address second) {
     return first.ip == second.ip && first.port == second.port && first.is_ipv6 == second.is_ipv6;
 }
 
+static bool is_of_ethernet(Address address) {
+    return options.directory && address.ip == ETHERNET_ADDRESS;
+}
+
 bool is_local(Address address) {
-    return address.ip == INADDR_ANY || address.ip >> 24 == IN_LOOPBACKNET;
+    return address.ip == INADDR_ANY || address.ip >> 24 == IN_LOOPBACKNET || is_of_ethernet(address);
 }
 
 /* Return the abstract name that the Unix socket has while it is bound. */
@@ -116,7 +120,7 @@ Address source_address(const Socket *socket, Address target) {
 }
 
 Address default_source(const Socket *socket, Address target) {
-    Address source = {INADDR_LOOPBACK, socket->own.port, target.is_ipv6};
+    Address source = {is_of_ethernet(target) ? ETHERNET_ADDRESS : INADDR_LOOPBACK, socket->own.port, target.is_ipv6};
     if (separate_hosts && socket->node && !means_own_host(target)) source.ip = (target.ip & ~HOST_MASK) | socket->node;
     return source;
 }

@@ -1,10 +1,9 @@
-/* What a command sees in place of a trial's fixed surroundings, and its run without the scheduler. */
+/* What a command sees in place of a trial's fixed surroundings. */
 #include "command.h"
 #include "portable.h"
 #include "stacks.h"
 
-#define STOP_POLL_NS (50 * MILLISECOND)
-#define CANNOT_EXECUTE 126
+#define DENIALS_MAX 1000
 
 static ino_t errors_inode;
 
@@ -60,6 +59,7 @@ void enter_namespaces_as_user(int namespaces) {
 /* Called in the finished sandbox. */
 void prepare_command(void) {
     struct stat status;
+    add_ethernet_device();
     MUST(!mknod(ERRORS_FILE, S_IFREG | 0644, 0) && !stat(ERRORS_FILE, &status));
     errors_inode = status.st_ino;
     if (chdir(options.directory)) fail("cannot enter %s: %s", options.directory, strerror(errno));
@@ -85,40 +85,23 @@ void note_output(size_t size, bool is_error) {
     position += size;
 }
 
+/* Report the paths of a call that may have failed only because of the sandbox's mounts (denials.py). */
+void note_denial(const Thread *t, long result) {
+    static int count;
+    if (!options.directory || (result != -EROFS && result != -EXDEV) || t->dead || ++count > DENIALS_MAX) return;
+    const char *signature = signature_of(&t->call);
+    char path[PATH_BYTES];
+    for (int i = 0, directory = AT_FDCWD; signature[i]; i++) {
+        if (signature[i] == 'd') directory = t->call.args[i];
+        if (signature[i] == 'p' && resolve_path(t, directory, t->call.args[i], path))
+            report("denied %ld %.*s", -result, (int)strcspn(path, "\n"), path);
+    }
+}
+
 /* Called when a run ends while its threads are still there. */
 void report_waiting_threads(void) {
     report_stacks("end");
     EACH_THREAD(t) {
         if (!t->dead && !t->retired && t->in_call) report("waiting %d %s", t->tid, call_name(t->call.number));
     }
-}
-
-static _Noreturn void become_unscheduled(void) {
-    sigset_t none;
-    sigemptyset(&none);
-    for (int number = 1; number < NSIG; number++) signal(number, SIG_DFL);
-    if (!sigprocmask(SIG_SETMASK, &none, NULL) && !setpgid(0, 0) && !syscall(SYS_close_range, 3, ~0u, 0))
-        execv(options.program, options.command);
-    dprintf(2, "cannot execute %s: %s\n", options.program, strerror(errno));
-    _exit(CANNOT_EXECUTE);
-}
-
-/* Run the command in the sandbox with Linux's own scheduler, clocks and network. */
-_Noreturn void run_unscheduled(void) {
-    sigset_t exits;
-    sigemptyset(&exits);
-    sigaddset(&exits, SIGCHLD);
-    MUST(!sigprocmask(SIG_BLOCK, &exits, NULL));
-    if (!mkdir("/dev/pts", 0755) && !syscall(SYS_mount, "devpts", "/dev/pts", "devpts", 0, "ptmxmode=666"))
-        MUST(!symlink("pts/ptmx", "/dev/ptmx"));
-    pid_t command = fork();
-    MUST(command >= 0);
-    if (!command) become_unscheduled();
-    while (!stop_requested) {
-        int status;
-        pid_t ended = waitpid(-1, &status, WNOHANG);
-        if (ended == command) finish_with(status);
-        if (ended <= 0) sigtimedwait(&exits, NULL, &(struct timespec){0, STOP_POLL_NS});
-    }
-    finish("interrupted", 0);
 }

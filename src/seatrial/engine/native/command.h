@@ -8,6 +8,8 @@
 
 #define COMMAND_NODE 1
 #define COMMAND_CPUS 4 /* Go runs this many goroutines at once, so three of them can be held. */
+#define ETHERNET_INDEX 100 /* Some modules add devices to each namespace, which take the first numbers. */
+#define ETHERNET_ADDRESS 0x0ad50002 /* 10.213.0.2 */
 #define CHANGES_DIRECTORY "/seatrial/changes"
 #define ERRORS_FILE "/seatrial/errors"
 
@@ -20,13 +22,16 @@ void prepare_command(void);
 bool become_command(void);
 bool is_error_output(const struct stat *status);
 void note_output(size_t size, bool is_error);
+void note_denial(const Thread *t, long result);
 void report_waiting_threads(void);
-_Noreturn void run_unscheduled(void);
 
 /* contacts.c */
 void note_bound_port(int type, uint16_t port);
 void note_contact(const Thread *t, int type, u64 address, socklen_t size);
 void report_contacts(void);
+
+/* ethernet.c */
+void add_ethernet_device(void);
 
 /* layers.c */
 bool mount_layer(int lower, const char *path, size_t number);
@@ -41,3 +46,6 @@ bool hold_at_call(Thread *t, bool has_returned);
 bool advance_without_waiting(void);
 void stop_at_chosen_hold(void);
 void report_visits(void);
+
+/* unscheduled.c */
+_Noreturn void run_unscheduled(void);

@@ -26,7 +26,7 @@ static bool is_runs_own(const Contact *contact) {
 }
 
 static bool is_local_ipv4(uint32_t ip) {
-    return ip == INADDR_ANY || ntohl(ip) >> 24 == IN_LOOPBACKNET;
+    return ip == INADDR_ANY || ntohl(ip) >> 24 == IN_LOOPBACKNET || ntohl(ip) == ETHERNET_ADDRESS;
 }
 
 static bool is_local_ipv6(const struct in6_addr *ip) {

@@ -179,7 +179,7 @@ typedef struct {
     u64 template;                         /* The engine that keeps the template of the harness, or 0. */
     const char *report, *trace, *capture, *flow, *import, *export;
     const char *directory, *program, *tables; /* These and the next line are for a command (command.h). */
-    u64 date, user, group, surveys, stop_at_hold, is_unscheduled, omits_paths;
+    u64 date, user, group, surveys, stop_at_hold, is_unscheduled, ends_at_deadlock, omits_paths;
     char **shares, **sources, **command;
     bool *is_layer; /* For each share. */
     size_t share_count;

@@ -82,6 +82,7 @@ static void parse(int argc, char **argv) {
         {"surveys", 1, NULL, 'v'},
         {"stop_at_hold", 1, NULL, 'k'},
         {"is_unscheduled", 1, NULL, 'n'},
+        {"ends_at_deadlock", 1, NULL, 'K'},
         {"omits_paths", 1, NULL, 'm'},
         {"hold", 1, NULL, 'o'},
         {"layer", 1, NULL, 'l'},
@@ -128,6 +129,7 @@ static void parse(int argc, char **argv) {
         case 'v': options.surveys = number(optarg); break;
         case 'k': options.stop_at_hold = number(optarg); break;
         case 'n': options.is_unscheduled = number(optarg); break;
+        case 'K': options.ends_at_deadlock = number(optarg); break;
         case 'm': options.omits_paths = number(optarg); break;
         case 'o': add_hold(optarg); break;
         case 'l': add_layer(optarg); break;

@@ -1,5 +1,6 @@
 /* The kernel's answers about interfaces, addresses and routes. Each version adds attributes, and divides an answer
- * into datagrams in its own way. Programs get one datagram, with only the basic attributes of the loopback device. */
+ * into datagrams in its own way. Programs get one datagram, with only the basic attributes of the run's devices. */
+#include "command.h"
 #include "portable.h"
 
 #include <linux/rtnetlink.h>
@@ -46,7 +47,8 @@ static void append_message(Answer *answer, struct nlmsghdr *message) {
     const struct ifinfomsg *link = NLMSG_DATA(message);
     switch (message->nlmsg_type) {
     case RTM_NEWLINK:
-        if (link->ifi_index == LOOPBACK_INDEX) append_filtered(answer, message, sizeof *link, LINK_ATTRIBUTES);
+        if (link->ifi_index == LOOPBACK_INDEX || link->ifi_index == ETHERNET_INDEX)
+            append_filtered(answer, message, sizeof *link, LINK_ATTRIBUTES);
         break;
     case RTM_NEWADDR: append_filtered(answer, message, sizeof(struct ifaddrmsg), ADDRESS_ATTRIBUTES); break;
     case RTM_NEWROUTE: append_filtered(answer, message, sizeof(struct rtmsg), ROUTE_ATTRIBUTES); break;

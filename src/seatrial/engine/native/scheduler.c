@@ -91,6 +91,7 @@ static bool finish_call(Thread *t) {
     unwatch(t);
     NOW += CALL_NS;
     record_call(t, &t->call, result);
+    note_denial(t, result);
     if (t->call.number != SYS_sched_yield) t->yields = 0;
     if (is_work(t->call.number)) t->naps = 0;
     slow_down_polling(t, result);

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import json
-import mmap
-import os
 import re
 import subprocess
 from collections.abc import Sequence
@@ -12,6 +10,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
+from seatrial.engine.blocks.marks import has_any_mark
 from seatrial.stress.suites import building
 from seatrial.stress.suites.model import CannotStress, Case, Invocation, Lister, Suite
 
@@ -98,7 +97,7 @@ def whole(program: Invocation) -> Case:
 def add_tests(program: Case, suite: Suite, list_with: Lister) -> None:
     """Add a case for each test that the program's arguments select. Raises CannotStress."""
     invocation = program.invocation
-    if not _has_harness(Path(invocation.directory, invocation.arguments[0])):
+    if not _contains(invocation, HARNESS_MARKS):
         suite.cases.append(program)
         return
     arguments = [words for words in _grouped(invocation.arguments[1:]) if _flag_in(words) not in FORMAT_FLAGS]
@@ -119,6 +118,9 @@ def _flag_in(words: Sequence[str]) -> str:
     return words[0].partition("=")[0] if words[0].startswith("-") else ""
 
 
-def _has_harness(program: os.PathLike[str]) -> bool:
-    with Path(program).open("rb") as file, mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as content:
-        return any(content.find(mark) >= 0 for mark in HARNESS_MARKS)
+def measures_coverage(program: Invocation) -> bool:
+    return _contains(program, [b"LLVM_PROFILE_FILE"])
+
+
+def _contains(program: Invocation, marks: Sequence[bytes]) -> bool:
+    return has_any_mark(Path(program.directory, program.arguments[0]), marks)

@@ -19,7 +19,6 @@ from seatrial.stress.suites import cargo_tests, go_tests
 from seatrial.stress.suites.capture import original_environment
 from seatrial.stress.suites.model import CannotStress, Case, Invocation, Lister, Suite
 
-PROFILE_VARIABLE: Final = "LLVM_PROFILE_FILE"
 RUNNER_VARIABLES: Final = ("NEXTEST", "CTEST_INTERACTIVE_DEBUG_MODE", "MESON_TEST_ITERATION")
 # With these flags, a program of Rust, Go, GoogleTest, Catch2 or doctest only lists its tests.
 LISTING_FLAGS: Final = frozenset({"--list", "-test.list", "--gtest_list_tests", "--list-tests", "--list-test-cases"})
@@ -114,7 +113,11 @@ def suite_of(
     for program in filter(wants, _with_distinct_groups(programs)):
         if kind is not Kind.OTHER and only_lists(program.invocation):
             raise CannotStress("the command only lists its tests; remove the flag that asks for the list")
-        if cover and kind in (Kind.CARGO_TEST, Kind.CARGO_PROGRAM) and PROFILE_VARIABLE in command.environment:
+        if (
+            cover
+            and kind in (Kind.CARGO_TEST, Kind.CARGO_PROGRAM)
+            and cargo_tests.measures_coverage(program.invocation)
+        ):
             cover(program, ["*.profraw"])
         if together or kind is Kind.OTHER:
             suite.cases.append(program)
@@ -130,6 +133,10 @@ def _case_of(command: Invocation, kind: Kind) -> Case:
         return go_tests.whole(command, ".")
     if kind is Kind.CARGO_PROGRAM:
         return cargo_tests.whole(command)
+    if "NEXTEST" in command.environment and "--exact" in command.arguments[:-1]:
+        return Case(
+            name=command.arguments[command.arguments.index("--exact") + 1], invocation=command, is_one_test=True
+        )
     return Case(name=shlex.join([Path(command.arguments[0]).name, *command.arguments[1:]]), invocation=command)
 
 
