@@ -1,6 +1,9 @@
 """A running cluster that fails the first reads of a workload."""
 
+import asyncio
+
 import pytest
+from starlette.responses import JSONResponse
 from tests.harness.trial.live.in_memory import in_virtual_time
 
 from seatrial.api import Client, Failed
@@ -8,7 +11,7 @@ from seatrial.harness.workloads.base import Endpoint, SetupFailed
 from seatrial.harness.workloads.kv_register import KvWorkload
 
 
-async def set_up(*, needs_write=False, reads=True, writes=True, is_up=True):
+async def set_up(*, needs_write=False, reads=True, writes=True, is_up=True, reads_absent=True, has_schema=True):
     """Set up `kv` on three nodes, of which only node 2 serves. Return the workload and the keys that were written."""
     values = {}
 
@@ -16,6 +19,10 @@ async def set_up(*, needs_write=False, reads=True, writes=True, is_up=True):
         async def open(self):
             if not is_up:
                 raise ConnectionRefusedError("refused")
+
+        async def create_schema(self):
+            if not has_schema:
+                raise Failed("too few replicas for the table")
 
         def refuse_unless(self, condition, error):
             if self.node.node != 2:
@@ -25,6 +32,7 @@ async def set_up(*, needs_write=False, reads=True, writes=True, is_up=True):
 
         async def read(self, key):
             self.refuse_unless(reads and (values or not needs_write), "no read index")
+            self.refuse_unless(reads_absent or key in values, "no such key")
             return values.get(key)
 
         async def write(self, key, value):
@@ -58,6 +66,8 @@ async def test_a_leader_that_needs_a_write_gets_one_and_is_quoted():
             {"reads": False, "writes": False},
             "node 2 failed `read kv.first` with no read index, and a write with no quo",
         ),
+        ({"reads_absent": False}, "node 2 serves the read of a key that was written, so the client may take an absent"),
+        ({"has_schema": False, "needs_write": True}, "could not be prepared within 30 s; .*too few replicas"),
         ({"is_up": False}, "could not be prepared within 30 s; last error: ConnectionRefusedError"),
     ],
 )
@@ -65,3 +75,18 @@ async def test_a_leader_that_needs_a_write_gets_one_and_is_quoted():
 async def test_a_store_that_serves_no_read_is_reported_with_the_answers_of_its_leader(store, message):
     with pytest.raises(SetupFailed, match=message):
         await set_up(**store)
+
+
+def test_a_store_with_the_default_interface_and_no_health_route_gets_its_write_too(store, serve):
+    def refuse_reads_until_a_write(node):
+        is_read = store.requests[-1][1] == "GET"
+        return JSONResponse({"error": "no read index"}, 503) if is_read and not store.applied else None
+
+    async def scenario():
+        async with serve(store, 1) as endpoints:
+            await workload.setup(endpoints, timeout=0.05)
+
+    store.ready_path, store.refuse, workload = "/health", refuse_reads_until_a_write, KvWorkload()
+    asyncio.run(scenario())
+    (warning,) = workload.warnings
+    assert "still failed `read kv.first` with node 1: " in warning.message and "no read index" in warning.message

@@ -128,5 +128,9 @@ class SetupFailed(TimeoutError):
     """A workload could not be set up before its deadline, so no operation was attempted."""
 
 
+class SchemaFailed(SetupFailed):
+    """The client's `create_schema` has never succeeded, so the store is not in the state that the client needs."""
+
+
 class Unsupported(ValueError):
     """The system does not support the workload's protocol, so retrying cannot help."""

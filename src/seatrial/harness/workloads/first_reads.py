@@ -32,8 +32,9 @@ async def read_after_a_write(
                 raise failure
             write = await client.perform(Request("write", key, 0, node))
             if write.type is OpType.OK:
-                after = await client.perform(read)
-                return _warning(read, before, after, timeout)
+                warning = _warning(read, before, await client.perform(read), timeout)
+                await _require_absent_key(client, Request("read", f"{key}-absent", node=node), failure)
+                return warning
             has_answer |= before.is_refusal
             nodes_by_answer.setdefault(_describe_failures(key, before, write), []).append(node)
     finally:
@@ -42,6 +43,15 @@ async def read_after_a_write(
         raise failure
     answered = "; ".join(f"{_named(some)} failed {answers}" for answers, some in nodes_by_answer.items())
     raise SetupFailed(f"the cluster served no request within {timeout:g} s: {answered}") from failure
+
+
+async def _require_absent_key(client: Client, read: Request, failure: SetupFailed) -> None:
+    """Raise SetupFailed if reads fail only because their keys are absent. That is a mistake in the client."""
+    if (await client.perform(read)).type is not OpType.OK:
+        raise SetupFailed(
+            f"{failure}; {_named([read.node])} serves the read of a key that was written, so the client may take an "
+            "absent key for an error"
+        ) from failure
 
 
 def _describe_failures(key: str, read: Completion, write: Completion) -> str:

@@ -21,7 +21,16 @@ from seatrial.checkers.problems import Problem
 from seatrial.checkers.weak_registers import LINEARIZABLE, register_checkers
 from seatrial.env import Rng
 from seatrial.harness.workloads.bad_answers import TolerantClient
-from seatrial.harness.workloads.base import AGREEMENT_S, Client, Completion, Endpoint, Generator, Request, SetupFailed
+from seatrial.harness.workloads.base import (
+    AGREEMENT_S,
+    Client,
+    Completion,
+    Endpoint,
+    Generator,
+    Request,
+    SchemaFailed,
+    SetupFailed,
+)
 from seatrial.harness.workloads.deletion_probe import deletes_keys
 from seatrial.harness.workloads.described_client import DescribedClient
 from seatrial.harness.workloads.detect_protocol import Dialect, compares_versions, find_dialect, with_http
@@ -123,11 +132,10 @@ class KvWorkload:
         self._nodes = [endpoint.node for endpoint in usable]
         try:
             await self.connect(usable, timeout=timeout)
+        except SchemaFailed:  # A write might create a table with other settings than the client has asked for.
+            raise
         except SetupFailed as failure:
-            if self.kind is None:  # Without a client class, not even the request that writes is known.
-                raise
-            client, nodes = self._session(self.kind, usable, Rng(0)), self.addressed_nodes(usable)
-            self.warnings = [await read_after_a_write(client, f"{self.prefix}first", nodes, failure, timeout)]
+            await self._connect_by_writing(usable, failure, timeout)
         client_class = self.kind  # It is None if the nodes' HTTP API is used directly.
         client_chooses_node = client_class is not None and client_class.any_node
         client_keeps_session = client_class is not None and client_class.sessions_span_nodes
@@ -139,6 +147,15 @@ class KvWorkload:
         self.deletes = self.deletes and await self._can_delete(usable)
         if self.must_delete and not self.deletes:
             raise ValueError('the system does not delete a key on request, although the trial has deletions = "always"')
+
+    async def _connect_by_writing(self, endpoints: Sequence[Endpoint], failure: SetupFailed, timeout: float) -> None:
+        """Try a write, because all reads have failed. Without a client class, the default HTTP interface is tried."""
+        if self.kind is None:
+            self.dialect = Dialect.SEATRIAL
+        client, nodes = self._plain_client(endpoints, 1, Rng(0)), self.addressed_nodes(endpoints)
+        self.warnings = [await read_after_a_write(client, f"{self.prefix}first", nodes, failure, timeout)]
+        if self.kind is None:
+            self._compares = await compares_versions(endpoints, f"{self.prefix}compares", timeout=timeout)
 
     def why_no_deletions(self) -> str:
         """Return why this workload cannot test deletions on any system, or "" if it can."""

@@ -19,7 +19,7 @@ from seatrial.checkers.txn.checker import Transactional
 from seatrial.checkers.txn.levels import canonical
 from seatrial.env import Rng
 from seatrial.harness.workloads import base
-from seatrial.harness.workloads.base import Completion, Endpoint, Request, SetupFailed, Unsupported
+from seatrial.harness.workloads.base import Completion, Endpoint, Request, SchemaFailed, SetupFailed, Unsupported
 from seatrial.harness.workloads.http_outcomes import open_client
 from seatrial.harness.workloads.key_scope import ScopedChecker
 from seatrial.harness.workloads.leader_only import LeaderSeekingClient
@@ -312,7 +312,8 @@ async def prepared(
             except Exception as error:
                 last = plugins.where(error) if str(error) or not isinstance(error, TimeoutError) else last
             if loop.time() + SETUP_PAUSE_S >= deadline:
-                raise SetupFailed(f"workload {workload} could not be prepared within {timeout:g} s; last error: {last}")
+                failed = SchemaFailed if schema else SetupFailed
+                raise failed(f"workload {workload} could not be prepared within {timeout:g} s; last error: {last}")
             await session.reconnect()
             await asyncio.sleep(SETUP_PAUSE_S)
     finally:
