@@ -134,7 +134,7 @@ class Coordinator:
         if ended.has_failed_fast or checklist.accepts_no_write or not unfinished:
             return structs.replace(ended, excluded_items=excluded)
         cut_s = [now_s - task.began_s for task in self._state.running if isinstance(task.purpose, Item)]
-        limit_s = sufficient_limit_s(now_s, [*self._items_s, *cut_s], len(unfinished), len(self._state.running))
+        limit_s = sufficient_limit_s(now_s, self._items_s, cut_s, len(unfinished), len(self._state.running))
         return structs.replace(ended, excluded_items=excluded, sufficient_limit_s=limit_s)
 
     def conclude(self, ended: Ended) -> SearchResult:

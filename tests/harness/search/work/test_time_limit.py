@@ -5,7 +5,7 @@ import time
 import pytest
 from tests.harness.search.simulated import SimulatedPool, accepted_loss, loses_after_kill, search_in
 
-from seatrial.harness.search.work.time_limit import OutOfTime, TimeLimit
+from seatrial.harness.search.work.time_limit import OutOfTime, TimeLimit, reporting_s, sufficient_limit_s
 
 
 @pytest.mark.parametrize(
@@ -46,3 +46,17 @@ def test_an_interrupt_leaves_only_a_moment():
     clock.now_s = 3
     with pytest.raises(OutOfTime), limit.enforced():
         pytest.fail("the step has begun")
+
+
+@pytest.mark.parametrize(
+    "items_s",
+    [18 * [8], [4, 6, 100, *15 * [8]], [2, 4, 5, 4, 60, *13 * [7]], 18 * [75]],
+    ids=["even", "slow-snapshot", "one-stall", "slow-start"],
+)
+def test_the_printed_limit_suffices_and_one_slow_item_does_not_inflate_it(items_s):
+    needed_s = sum(items_s) + 2 * items_s[-1]
+    for finished in range(1, len(items_s)):
+        cut_s = 0.9 * items_s[finished]
+        spent_s = sum(items_s[:finished]) + cut_s
+        limit_s = sufficient_limit_s(spent_s, items_s[:finished], [cut_s], len(items_s) - finished, 1)
+        assert needed_s <= limit_s - reporting_s(limit_s) <= 3 * needed_s, finished

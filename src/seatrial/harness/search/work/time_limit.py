@@ -6,6 +6,7 @@ import math
 import signal
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
+from statistics import median_low
 from typing import Final
 
 from seatrial.env import Clock
@@ -15,10 +16,11 @@ REPORTING_SHARE: Final = 0.1
 REPORTING_S_MAX: Final = 60.0
 AFTER_INTERRUPT_S: Final = 2.0  # for those reports and bundles. The summary follows them.
 # These estimate a sufficient limit.
-ITEM_S_MIN: Final = 10.0
-FEW_ITEMS: Final = 4  # The first items are cheap, so with fewer than these, the longest says little about the others.
+FEW_ITEMS: Final = 4
+ITEM_S_MIN: Final = 10.0  # until so many have finished
+LATER_ITEM_FACTOR: Final = 2  # The first items have the fewest faults.
 ITEMS_FOR_FIRST_TRIALS: Final = 6  # The first cohort and the first random trial take about as long as so many items.
-MARGIN: Final = 1.25
+MARGIN: Final = 1.25  # The work that was done may take longer the next time.
 
 
 class OutOfTime(KeyboardInterrupt):
@@ -29,14 +31,20 @@ def reporting_s(seconds: float) -> float:
     return min(REPORTING_SHARE * seconds, REPORTING_S_MAX)
 
 
-def sufficient_limit_s(spent_s: float, items_s: Sequence[float], unfinished: int, width: int) -> int:
+def sufficient_limit_s(
+    spent_s: float, items_s: Sequence[float], cut_s: Sequence[float], unfinished: int, width: int
+) -> int:
     """Return a limit in which the unfinished items, and the trials that the verdict needs, would end too.
 
-    `items_s` has the durations of the items so far. The result errs on the long side, and is a number of minutes.
+    `items_s` has the durations of the finished items, and `cut_s` those of the ones that the limit has ended. The
+    longest is often a snapshot or a stall, which the others will not repeat, so the median stands for them. The result
+    errs on the long side, and is a number of minutes.
     """
-    longest_s = max(items_s, default=0)
-    item_s = longest_s if len(items_s) >= FEW_ITEMS else max(ITEM_S_MIN, 2 * longest_s)
-    runs_s = MARGIN * (spent_s + item_s * (math.ceil(unfinished / max(1, width)) + ITEMS_FOR_FIRST_TRIALS))
+    item_s = LATER_ITEM_FACTOR * median_low(items_s or cut_s or [0])
+    if len(items_s) < FEW_ITEMS:
+        item_s = max(item_s, ITEM_S_MIN)
+    items = math.ceil(unfinished / max(1, width)) + ITEMS_FOR_FIRST_TRIALS
+    runs_s = MARGIN * spent_s + max([0, *items_s, *cut_s]) + items * item_s
     return 60 * math.ceil(runs_s / (1 - REPORTING_SHARE) / 60)
 
 
