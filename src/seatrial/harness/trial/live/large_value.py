@@ -19,7 +19,7 @@ from seatrial.harness.workloads.base import Client, Completion, Request
 from seatrial.harness.workloads.generators import LARGE_KEY, LARGE_TIMEOUT_S
 from seatrial.harness.workloads.kv_register import KvWorkload
 from seatrial.harness.workloads.load import PaddingClient
-from seatrial.harness.workloads.runner import attempt, run_one
+from seatrial.harness.workloads.runner import attempt
 from seatrial.history import OpType
 
 SHOWN_CHARACTERS: Final = 20
@@ -65,14 +65,17 @@ async def await_other_writes(run: RunContext, workload: KvWorkload) -> None:
 
 async def _require_write(run: RunContext, workload: KvWorkload) -> None:
     """Offer a small value to one node after another, and end the run unless one accepts it in time."""
-    now = asyncio.get_running_loop().time
+    now, recorder = asyncio.get_running_loop().time, run.collected.recorder
     deadline = now() + run.timeout
     while not broken(run):
         is_last_attempt = now() >= deadline
         for node in workload.addressed_nodes(run.endpoints):
             write = workload.registers.single_write(node)
-            rng = run.rng.child(f"after large value {write.key}")
-            completion = await run_one(workload, run.endpoints, write, record=run.collected.recorder, rng=rng)
+            client = _client_without_retries(run, workload)
+            try:
+                completion = await attempt(client, write, recorder, recorder.new_client())
+            finally:
+                await client.close()
             workload.registers.completed(write, completion)
             if completion.type is OpType.OK:
                 return
@@ -93,9 +96,7 @@ async def _perform(
     run: RunContext, workload: KvWorkload, request: Request, *, aligns_right: bool = False
 ) -> Completion:
     recorder = run.collected.recorder
-    large = workload.with_timeout(LARGE_TIMEOUT_S).returning_text()
-    number = 2 * workload.clients + 1  # A client with an odd number does not retry.
-    plain = large.client(run.endpoints, number, run.rng.child(f"large value {recorder.events}"))
+    plain = _client_without_retries(run, workload.with_timeout(LARGE_TIMEOUT_S).returning_text())
     client = _Measuring(PaddingClient(plain, LARGE_VALUE_BYTES, aligns_right=aligns_right))
     try:
         reader = recorder.new_client()
@@ -105,6 +106,11 @@ async def _perform(
         return completion
     finally:
         await client.close()
+
+
+def _client_without_retries(run: RunContext, workload: KvWorkload) -> Client:
+    number = 2 * workload.clients + 1  # A client with an odd number does not retry.
+    return workload.client(run.endpoints, number, run.rng.child(f"large value {run.collected.recorder.events}"))
 
 
 class _Measuring:

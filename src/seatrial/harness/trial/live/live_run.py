@@ -62,6 +62,7 @@ class LiveRun(Observer):
         self._warm_at = self._now()
         self._has_large_values = False
         self._must_serve = False  # during the current episode
+        self.is_offering_large_value = False  # That has its own deadlines, which may exceed the trial's.
         self._has_large_value = False  # whether the current episode has one to read back
         self._faults_to_serve: list[int] = []
         self.collected.note_audited_workloads([workload.name for workload in auditable(run.workloads)])
@@ -232,9 +233,7 @@ class LiveRun(Observer):
             with self.collected.stopping_at_bad_extension():
                 # Weaker levels compare every key after a quiet period, and the final reads omit this one.
                 for workload in linearizable(run.workloads)[:1]:
-                    await write_large_value(run, workload)
-                    await await_other_writes(run, workload)
-                    self._has_large_value = True
+                    await self._offer_large_value(workload)
         elif load is Load.IDLE:
             shape.burst_for(IDLE_S)  # This gives the background tasks something to do.
             await asyncio.sleep(IDLE_S)
@@ -246,6 +245,15 @@ class LiveRun(Observer):
             with self.collected.stopping_at_bad_extension():
                 for workload in auditable(run.workloads)[:1]:
                     await self._write_alone(workload)
+
+    async def _offer_large_value(self, workload: KvWorkload) -> None:
+        self.is_offering_large_value = True
+        try:
+            await write_large_value(self.run, workload)
+            await await_other_writes(self.run, workload)
+        finally:
+            self.is_offering_large_value = False
+        self._has_large_value = True
 
     async def _write_alone(self, workload: KvWorkload) -> None:
         """Make one acknowledged write the last record of every replica."""
