@@ -200,6 +200,15 @@ def test_an_item_of_edition_0_9_fails_with_its_mistake(engine, tmp_path, mistake
     assert item.state == "failed", item.detail
 
 
+@pytest.mark.parametrize(
+    ("mistake", "state"), [("none", "passed"), ("no-prev-term", "failed"), ("vote-by-length", "failed")]
+)
+def test_the_stale_log_is_the_leaders_even_if_nothing_reveals_the_leader(engine, tmp_path, monkeypatch, mistake, state):
+    monkeypatch.setattr(Facts, "has_known_leader", False)
+    item = run_items(tmp_path, ["stale-log"], has_status=False, options={"mistake": mistake})["stale-log"]
+    assert item.state == state, item.detail
+
+
 def test_the_even_split_does_not_apply_to_a_store_that_asserts_its_size(engine, tmp_path):
     item = run_items(tmp_path, ["even-split"], "    load();\n", "if (nodes != 3) abort(); load();")["even-split"]
     assert item.state == "not tested" and item.detail.startswith("the system does not run with 4 nodes")
@@ -212,11 +221,19 @@ def test_a_stall_after_quick_changes_of_leader_is_a_failure_without_a_status(eng
     assert item.state == "failed", item.detail
 
 
-def test_a_store_that_a_large_value_stops_fails_its_item(engine, tmp_path):
-    """The leader refuses the value and all later writes, until the item's kill replaces it."""
+@pytest.mark.parametrize(
+    ("answer", "options"),
+    [
+        ('respond(c, 503, "", "stuck");', {}),
+        ("c->busy = 1, c->deadline = now + 99000;", {"convergence_timeout_s": 70.0}),
+    ],
+    ids=["refused", "ignored-for-longer-than-the-trial"],
+)
+def test_a_store_that_a_large_value_stops_fails_its_item(engine, tmp_path, answer, options):
+    """The leader refuses or ignores the value and all later writes, until the item's kill replaces it."""
     old = 'if (size > REQUEST_BYTES_MAX) respond(c, 413, "", "too large");'
-    new = 'static int stuck; if ((stuck |= size > REQUEST_BYTES_MAX) && *head == \'P\') respond(c, 503, "", "stuck");'
-    item = run_items(tmp_path, ["large-value"], old, new)["large-value"]
+    new = f"static int stuck; if ((stuck |= size > REQUEST_BYTES_MAX) && *head == 'P') {answer}"
+    item = run_items(tmp_path, ["large-value"], old, new, **options)["large-value"]
     assert item.state == "failed" and "after a write of 2 MiB" in item.detail, item.detail
 
 

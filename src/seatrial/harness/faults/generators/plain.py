@@ -285,18 +285,24 @@ def stale_log_campaigns(scope: Scope) -> list[Episode]:
     when = Trigger(writes=FEW, patient=True, after_us=moment_us, elsewhere=True, within_us=wait_us)
     until = Trigger(writes=FEW, patient=True, after_us=moment_us, elsewhere=True, delay_us=moment_us)
     # A probe for the leader would take longer than that moment, so the node that acknowledged the write stands for it.
-    successor = Target.LEADER if setting.tells_leader else Target.TRIGGER
+    successor: Nodes = Target.LEADER if setting.tells_leader else Target.TRIGGER
     crash = PlannedFault(at_us=ARMED_US, duration_us=wait_us, kind=kill, target=successor, when=when, until=until)
     crash = beyond_budget(crash)
-    plain = [crash]
-    if setting.nodes == 3 and not setting.tells_digest:  # Only the former leader can then win, and show its data.
-        plain.append(replace(crash, at_us=wait_us, when=structs.replace(when, after_us=0)))
     restart = PlannedFault(at_us=moment_us, duration_us=ARMED_US, kind=kill, target=Target.SAME, over_budget=True)
-    with_restart = [restart, replace(crash, at_us=moment_us + ARMED_US)]
+    before, leaders, crashes = [], _leaders(scope), [crash]
+    if setting.nodes == 3 and not setting.finds_leader:
+        # Node 3 is made to lead. Either of the others may succeed it, so node 1 stays down and node 2 restarts.
+        before, leaders, successor = [_election_of_last_node(scope, kill)], [(3,)], (2,)
+        crashes = [replace(crash, target=(1,)), replace(crash, target=successor, duration_us=ARMED_US, until=None)]
+    plain = list(crashes)
+    if setting.nodes == 3 and not setting.tells_digest:  # Only the former leader can then win, and show its data.
+        plain.append(replace(crash, at_us=wait_us, target=successor, when=structs.replace(when, after_us=0)))
+    with_restart = [restart, *(replace(fault, at_us=fault.at_us + moment_us) for fault in crashes)]
     episodes = []
-    for target in _leaders(scope):
+    for target in leaders:
         stale = PlannedFault(at_us=0, duration_us=wait_us, kind=cut, target=target, until=until, flood=STALE_WRITES)
-        episodes += [Episode(faults=[without_delivery(stale), *then], load=load) for then in (plain, with_restart)]
+        for then in (plain, with_restart):
+            episodes += [*before, Episode(faults=[without_delivery(stale), *then], load=load)]
     return episodes
 
 
@@ -413,23 +419,25 @@ def _witness(scope: Scope) -> list[Episode]:
 
 
 def _promotion(scope: Scope) -> list[Episode]:
-    """Make the last of three nodes lead and answer reads, if no digest can show its contents.
-
-    Node 1 misses writes, and returns only when node 2 is down. So only node 3 can win the election.
-    """
+    """Make the last of three nodes lead and answer reads, if no digest can show its contents."""
     setting = scope.setting
     kind = next(iter(untargeted(scope.choices, is_crash)), None)
     if setting.tells_digest or setting.nodes != 3:
         return []
     if kind is None or not setting.may_crash_all(kind):
         return []
+    return [_election_of_last_node(scope, kind)]
+
+
+def _election_of_last_node(scope: Scope, kind: str) -> Episode:
+    """Let node 1 miss writes, and return only when node 2 is down. Of three nodes, only node 3 can then win."""
     wait_us, missed = _second_outage_us(scope), Trigger(writes=WRITES, patient=True)
-    until = structs.replace(missed, elsewhere=True, delay_us=min(setting.failover_us, SECOND_US))
+    until = structs.replace(missed, elsewhere=True, delay_us=min(scope.setting.failover_us, SECOND_US))
     stale = PlannedFault(at_us=0, duration_us=wait_us, kind=kind, target=(1,), until=until)
     rival = replace(
         _outage(scope, kind, (2,), wait_us), at_us=ARMED_US, when=structs.replace(missed, within_us=wait_us)
     )
-    return [Episode(name=PROMOTION, faults=[stale, beyond_budget(rival)], load=Load.READ_BACK)]
+    return Episode(name=PROMOTION, faults=[stale, beyond_budget(rival)], load=Load.READ_BACK)
 
 
 def _outages(scope: Scope, kind: str, targets: Sequence[Nodes]) -> list[Episode]:
