@@ -11,7 +11,9 @@ from seatrial.harness.workloads.base import Endpoint, SetupFailed
 from seatrial.harness.workloads.kv_register import KvWorkload
 
 
-async def set_up(*, needs_write=False, reads=True, writes=True, is_up=True, reads_absent=True, has_schema=True):
+async def set_up(
+    *, needs_write=False, reads=True, writes=True, is_up=True, reads_absent=True, has_schema=True, **settings
+):
     """Set up `kv` on three nodes, of which only node 2 serves. Return the workload and the keys that were written."""
     values = {}
 
@@ -39,7 +41,7 @@ async def set_up(*, needs_write=False, reads=True, writes=True, is_up=True, read
             self.refuse_unless(writes, "no quorum")
             values[key] = value
 
-    workload = KvWorkload(kind=Store)
+    workload = KvWorkload(**settings, kind=Store)
     await workload.setup([Endpoint(id=node, serves="leader") for node in (1, 2, 3)], timeout=30)
     return workload, list(values)
 
@@ -56,6 +58,14 @@ async def test_a_leader_that_needs_a_write_gets_one_and_is_quoted():
     (warning,) = workload.warnings
     assert written == ["kv.first"] and warning.signature.anomaly == "read-needs-write"
     assert "node 2 still failed `read kv.first` with no read index" in warning.message
+
+
+@pytest.mark.parametrize(("needs_write", "keys"), [(True, ["kv.first"]), (False, [])])
+@in_virtual_time
+async def test_an_early_write_saves_the_wait_and_claims_nothing(needs_write, keys):
+    began = asyncio.get_running_loop().time()
+    workload, written = await set_up(needs_write=needs_write, writes_early=True)
+    assert written == keys and not workload.warnings and asyncio.get_running_loop().time() - began < 10
 
 
 @pytest.mark.parametrize(

@@ -26,9 +26,10 @@ class Addition(Enum):
     MAJORITY_SERVES = auto()  # That setting is true by default, and brief outages that stall are judged too.
     FAILED_RENAMES = auto()  # `write-failed` also fails renames, and it waits for a node that writes late.
     WRITE_AFTER_LARGE_VALUE = auto()  # Writes must resume before the fault of `large-value`.
+    EARLY_FIRST_WRITE = auto()  # Only the first item waits long for a read before it tries a write.
 
 
-_SCENARIOS: Final = frozenset(Addition) - {Addition.WHOLE_CHECKLIST}
+_SCENARIOS: Final = frozenset(Addition) - {Addition.WHOLE_CHECKLIST, Addition.EARLY_FIRST_WRITE}
 OF_NAMED_SYSTEMS: Final[Mapping[str, frozenset[Addition]]] = {"etcd": _SCENARIOS}
 
 

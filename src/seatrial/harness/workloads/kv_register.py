@@ -9,6 +9,8 @@ Otherwise no write is sent twice. At the end, every register is read from every 
 
 from __future__ import annotations
 
+import asyncio
+import math
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from copy import copy
@@ -56,6 +58,7 @@ READS_PER_HIDDEN_NODE = 3
 SAMPLE_KEYS = 600
 LAST_KEYS = 200
 FEW_LAST_KEYS = 10
+EARLY_WRITE_S = 2.0
 SESSION_LEVELS = ("sessions", "sequential")
 REFUSED_WRITES_MAX = 5  # Fewer in a row may be conflicts with other clients.
 _PLAIN_URL = re.compile(r"http://[\w.-]+:\d+(/|$)")
@@ -84,6 +87,8 @@ class KvWorkload:
         has_spares: Whether further clients send the requests that the others miss while they wait for responses.
         deletes: Whether some keys are deleted. `setup` clears it unless a probe shows that deleting works.
         must_delete: Whether `setup` fails instead.
+        writes_early: Whether `setup` sends a write once its reads have failed for a moment. That saves the wait for a
+            leader which needs a write, but cannot establish that it does.
     """
 
     kind: type[UserClient] | None = None
@@ -109,6 +114,7 @@ class KvWorkload:
     has_spares: bool = False
     deletes: bool = False
     must_delete: bool = False
+    writes_early: bool = False
 
     def __post_init__(self) -> None:
         if self.kind is not None:
@@ -175,7 +181,8 @@ class KvWorkload:
         """Create the client's schema, or find out which HTTP API the nodes serve. Raises SetupFailed."""
         if self.kind is not None:
             session = self._session(self.kind, endpoints, Rng(0))
-            read = partial(session.prepare, "read", f"{self.prefix}first")
+            write_at = asyncio.get_running_loop().time() + (EARLY_WRITE_S if self.writes_early else math.inf)
+            read = partial(_first_read, session, f"{self.prefix}first", write_at)
             await prepared(session, read, self.name, timeout=timeout, schema=self.creates_schema)
             return
         if self.dialect is None:
@@ -400,3 +407,9 @@ class _TextSession(_RegisterSession):
             return super().answered(request, answer, node=node, reads=reads)
         value = answer.decode("utf-8", "replace") if isinstance(answer, bytes) else answer
         return Completion(type=OpType.OK, value=value, node=node)
+
+
+async def _first_read(session: Session, key: str, write_at: float) -> None:
+    if asyncio.get_running_loop().time() >= write_at:
+        await session.perform(Request("write", key, 0))
+    await session.prepare("read", key)

@@ -10,6 +10,7 @@ from typing import Self
 from msgspec.structs import replace
 
 from seatrial.checkers.registry import by_model
+from seatrial.harness.cluster.additions import Addition, additions_of
 from seatrial.harness.cluster.driver import Driver, options_needed
 from seatrial.harness.cluster.machine_faults import WITHOUT_SITES
 from seatrial.harness.cluster.survival import declares_survival
@@ -70,6 +71,7 @@ class Prepared:
                 _sample_reads(workloads)
             if plan.is_from_checklist:
                 _spare_followers(workloads)
+                _allow_early_write(workloads, driver)
             allow_deletions(workloads, trial, driver)
             options = options_of(trial, plan, driver)
             if options != trial.options:
@@ -165,6 +167,12 @@ def _sample_reads(workloads: tuple[Workload, ...]) -> None:
     for workload in workloads:
         if isinstance(workload, KvWorkload):
             workload.samples = True
+
+
+def _allow_early_write(workloads: tuple[Workload, ...], driver: Driver) -> None:
+    for workload in workloads:
+        if isinstance(workload, KvWorkload):
+            workload.writes_early = Addition.EARLY_FIRST_WRITE in additions_of(driver)
 
 
 def _spare_followers(workloads: tuple[Workload, ...]) -> None:
