@@ -1,7 +1,7 @@
 """An object whose change was answered with 202 is compared across a fault only if that change was done before."""
 
 import pytest
-from tests.harness.trial.live.generated_store import record_of
+from tests.harness.trial.live.generated_store import now, record_of
 from tests.harness.trial.live.http_store import Documents
 from tests.harness.trial.live.test_declared_stores import case_of, verdict_of
 
@@ -54,3 +54,14 @@ def test_an_object_is_compared_once_its_change_is_done(edition, settings, damage
     result = result_of(edition, damage=damage, **settings)
     assert verdict_of(result) == verdict
     assert compared(result) >= 3
+
+
+@pytest.mark.parametrize(("damage", "verdict"), [("", "VALID"), ("loses-row", "INVALID")])
+def test_a_cohort_keeps_in_step_with_a_slow_queue_whose_changes_have_no_value_of_their_own(edition, damage, verdict):
+    class Serial(Documents):
+        async def change(self, name, client, key, value):
+            self.queue.append((max([now(), *(entry[0] for entry in self.queue[-1:])]) + 0.1, key, "row"))
+            return {"http_status": 202}
+
+    result = judge(record_of(Serial(case_of(damage, edition=edition, objects=6))), Checks())
+    assert (verdict_of(result), compared(result) >= 6) == (verdict, True)

@@ -86,11 +86,9 @@ class Planner:
         rare = (findings for findings in self.comparison.decisions.found.values() if len(findings) <= limit)
         return {question.key for findings in rare for question in findings}
 
-    def keys_awaiting_queue(self, keys: Sequence[str]) -> list[str]:
-        """Return those of these objects that can be compared only once a read has shown their last queued change."""
-        if all(habits.declared.settles_within for habits in self.comparison.habits.values()):
-            return []
-        return list(filter(self._pairs.queued.is_awaited, keys))
+    def is_awaiting_queue(self, key: str) -> bool:
+        """Return whether an object has a change that was answered with 202, and that no read has shown."""
+        return self._pairs.queued.is_awaited(key)
 
     def keys_awaiting_twins(self) -> list[str]:
         """Return the objects that may have expired in a fault. They must get no further change."""

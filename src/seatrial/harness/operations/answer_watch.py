@@ -182,7 +182,8 @@ class AnswerWatch:
     # -- experiments
 
     async def read_once(self, keys: Sequence[str]) -> None:
-        await self._survey(SurveyKind.BASELINE, keys)
+        """Read these objects at once, even if their last changes need not show yet."""
+        await self._survey(SurveyKind.BASELINE, keys, settles=False)
 
     async def perform(
         self,
@@ -249,7 +250,9 @@ class AnswerWatch:
 
     # -- surveys
 
-    async def _survey(self, purpose: SurveyKind, keys: Sequence[str], patience_s: float = 0) -> None:
+    async def _survey(
+        self, purpose: SurveyKind, keys: Sequence[str], patience_s: float = 0, *, settles: bool = True
+    ) -> None:
         """Read these keys, and repeat each question for as long as that could change its outcome."""
         reads, began, request_s = self._requests.reads, self._now(), self._request_s
         # Each round ends with the unused key, which shows whether a node serves reads at all.
@@ -257,7 +260,7 @@ class AnswerWatch:
         questions = [Question(read.name, key) for read in reads if read.has_key for key in dict.fromkeys(keys)]
         if purpose is not SurveyKind.UNTOUCHED:
             questions, closing = list(filter(self._applies, questions)), list(filter(self._applies, closing))
-        if purpose not in (SurveyKind.UNTOUCHED, SurveyKind.REPETITION):
+        if settles and purpose not in (SurveyKind.UNTOUCHED, SurveyKind.REPETITION):
             await self._await_settling([*questions, *closing])
         slow: set[Question] = set()
         self._log.add(Survey(purpose, self._log.now_ns(), round(patience_s * 1e9)))

@@ -9,6 +9,7 @@ import math
 from collections import Counter, deque
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
+from itertools import chain
 from typing import Final
 
 from seatrial.checkers.answers.sequences import ChangeSequence, Step, Timing, Uses, moment_of, uses_of
@@ -63,6 +64,12 @@ class Member:
     def is_drawn(self) -> bool:
         return bool(self.profile or self.calls)
 
+    def put_back(self, steps: Sequence[Step]) -> None:
+        """Keep the changes of a source that were not sent, because its later ones build on them."""
+        if self.calls:
+            self.calls = chain([Call(step.operation, step.arguments) for step in steps], self.calls)
+            self.to_draw[steps[0].timing] += len(steps)
+
 
 class Cohort:
     """The objects of one run. `objects` and `sequences` are those of its trial.
@@ -106,7 +113,8 @@ class Cohort:
     def grow(self, *, slows_links: bool = False) -> None:
         """Add the objects of an episode, and decide how many changes each object gets before its fault."""
         for member in self._drawn():
-            member.to_draw = Counter({Timing.BEFORE: member.rng.choice(LATER_LENGTHS)})
+            unsent = member.to_draw[Timing.BEFORE] if member.calls else 0
+            member.to_draw = Counter({Timing.BEFORE: unsent or member.rng.choice(LATER_LENGTHS)})
         if not self.is_small and self.episode == EPISODES_WITH_SUBSET:
             self._requests.enable(self._requests.changes)
         objects = DELAYED_OBJECTS if slows_links and self.is_small else self._objects

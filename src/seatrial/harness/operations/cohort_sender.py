@@ -9,11 +9,13 @@ from functools import partial
 from typing import Final
 
 from seatrial.checkers.access import DECLARED_CHANGE
+from seatrial.checkers.answers.http_fields import is_queued
 from seatrial.checkers.answers.log import PREFIX, ChangeOutcome, Sent
 from seatrial.checkers.answers.sequences import Step, Timing
 from seatrial.harness.operations.cohort import Cohort, Member
 from seatrial.harness.operations.operation_log import OperationLog, outcome_of
 from seatrial.harness.operations.operation_requests import OperationRequests
+from seatrial.harness.operations.queue_wait import QueueWait
 from seatrial.harness.workloads.base import Client, Completion, Request
 from seatrial.harness.workloads.recorder import Recorder
 from seatrial.harness.workloads.runner import attempt
@@ -43,6 +45,7 @@ class CohortSender:
     Attributes:
         absent: The nodes that get no requests, such as those that a fault has stopped.
         on_response: Is called after each change.
+        queue: The wait for each change that is answered with 202, if the sender can afford that.
     """
 
     cohort: Cohort
@@ -53,6 +56,7 @@ class CohortSender:
     timing: Timing
     absent: Collection[int] = ()
     on_response: Callable[[], None] = lambda: None
+    queue: QueueWait | None = None
 
     def __post_init__(self) -> None:
         self._now = asyncio.get_running_loop().time
@@ -82,9 +86,14 @@ class CohortSender:
         began = self._now()
         # A recovered object keeps to one node. Otherwise, a lagging replica could make it differ from its twin.
         fixed_nodes = self._shuffled_nodes(member) if member.was_changed else None
+        may_be_queued = False
         for sent, batch in enumerate(self.cohort.batches(member, self.timing)):
+            if may_be_queued and not self.log.settings.declared[batch[0].operation].adds_read:
+                await self._await_queue(member)
+                may_be_queued = False
             deadline = self._deadline if sent < LONG_ENOUGH else began + LONG_ENOUGH_S
             if member.is_drawn and self._now() > deadline:
+                member.put_back(batch)
                 break
             member.was_changed = True
             for step in batch:
@@ -96,9 +105,16 @@ class CohortSender:
             completions = [await sending[0]] if len(batch) == 1 else await asyncio.gather(*sending)
             for step, completion in zip(batch, completions, strict=True):
                 self._note(member, step, completion)
+                may_be_queued |= is_queued(completion.value)
             if any(completion.timed_out for completion in completions):
                 return False
+        if may_be_queued:
+            await self._await_queue(member)
         return True
+
+    async def _await_queue(self, member: Member) -> None:
+        if self.queue:
+            await self.queue.await_change(member.key)
 
     def _note(self, member: Member, step: Step, completion: Completion) -> None:
         is_accepted = completion.type is OpType.OK

@@ -144,6 +144,8 @@ class OperationsWorkload:
         await prepared(session, connect, self.name, timeout=timeout, schema=self.creates_schema)
         self._declare_sourced_changes()
         self.watch = AnswerWatch(self.requests, self.log, partial(self.client, endpoints, 0, Rng(0)), self.kind.timeout)
+        if source:
+            source.is_queued = self.watch.planner.is_awaiting_queue
         await self.watch.calibrate(self.sequences)
 
     def generator(self, rng: Rng) -> OperationRequests:

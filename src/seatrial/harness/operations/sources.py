@@ -69,10 +69,15 @@ class SourcedChange(Operation):
 
 
 class Source(ABC):
-    """The source of one run. `settings` are the entries of the system's file for its operations."""
+    """The source of one run. `settings` are the entries of the system's file for its operations.
+
+    Attributes:
+        is_queued: Returns whether an object has a change that the system has only promised to apply.
+    """
 
     def __init__(self, settings: Settings) -> None:
         self._settings = settings
+        self.is_queued: Callable[[str], bool] = lambda key: False
 
     def change(self, name: str) -> Operation:
         """Return the operation with this name. That needs neither the recording nor a server."""

@@ -71,6 +71,15 @@ def test_a_refusal_is_in_order_only_for_an_object_that_has_met_no_fault(tally):
     assert tally.steps()[-1] == ReplayedStep("PUT /{key}", 4, refused=4, refused_in_order=1, error="HTTP 404")
 
 
+def test_a_refusal_is_not_in_order_while_an_earlier_change_is_in_a_queue(recording):
+    path = recording("http", [{"method": "PUT", "path": "/a", "body": body, "status": 202} for body in ("", "second")])
+    tally = StepTally(http_slices_of(path, Rules(("/{key}",))).library, is_queued=lambda key: key == "queued")
+    for key in ("queued", "done"):
+        send(tally, key, CREATE)
+        send(tally, key, UPDATE, Failed("HTTP 404"))
+    assert tally.steps()[-1] == ReplayedStep("PUT /{key}", 3, refused=2, refused_in_order=1, error="HTTP 404")
+
+
 def test_a_step_that_reached_no_node_is_not_refused(tally):
     send(tally, "n2", CREATE, Failed("not connected", reconnect=True))
     assert tally.steps() == []

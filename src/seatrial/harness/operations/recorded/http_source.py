@@ -104,7 +104,7 @@ class HttpSource(Source):
 
     def load(self) -> None:
         found = self._understanding = http_slices_of(self._recording, self._rules)
-        self._tally = StepTally(found.library)
+        self._tally = StepTally(found.library, lambda key: self.is_queued(key))
         kinds = [*found.changes, *found.reads, *found.omitted_kinds]
         for name in sorted({*self._settings, *self._rules.omitted} - {READ, *kinds}):
             raise ValueError(f"{self._recording}: {unknown_name_message('kind of request', name, kinds)}")

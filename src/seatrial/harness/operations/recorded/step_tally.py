@@ -1,14 +1,14 @@
 """Counts how often the replay of each recorded step was accepted. One that never was has not been tested.
 
 A step may rightly be refused after the changes of another slice, after a fault, or by a follower. Only a refusal *in
-order* speaks against the replay: the object has had exactly the changes that preceded the step in the recording, and no
-fault, and the node has accepted another change since the cluster was last healed.
+order* speaks against the replay: the object has had exactly the changes that preceded the step in the recording, none
+is still in a queue, it has met no fault, and the node has accepted another change since the cluster was last healed.
 """
 
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import Final
@@ -32,8 +32,8 @@ class _Outcomes:
 class StepTally:
     """The outcomes of the steps of one library in one run."""
 
-    def __init__(self, library: Library) -> None:
-        self._library = library
+    def __init__(self, library: Library, is_queued: Callable[[str], bool] = lambda key: False) -> None:
+        self._library, self._is_queued = library, is_queued
         self._states: dict[str, int] = {}  # of each object, as the library numbers them
         self._is_healthy = True
         self._serving: set[int] = set()  # the nodes that have accepted a change since the cluster was healed
@@ -76,7 +76,7 @@ class StepTally:
         outcomes.accepted += not error
         if error and not outcomes.accepted:
             outcomes.errors[error] += 1
-            if node in self._serving and transition in self._library.transitions:
+            if node in self._serving and transition in self._library.transitions and not self._is_queued(key):
                 outcomes.refused_in_order.add(key)
 
     def _transition(self, key: str, call: Call) -> tuple[int, bytes]:

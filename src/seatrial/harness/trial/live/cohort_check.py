@@ -51,7 +51,7 @@ class CohortCheck:
         self._sender = partial(CohortSender, self.cohort, self._requests, self._log, new_client, recorder)
         self._experiments = Experiments(self._planner, rng.child("twins"), timeout, has_script=bool(workload.sequences))
         self._perform = partial(self._watch.perform, sender=ChangeSender(self._log, new_client))
-        self._queue = QueueWait(self._watch, self._log)
+        self._queue = QueueWait(self._watch, min((read.settles_within for read in self._requests.reads), default=0))
         self._has_script = bool(workload.sequences)  # Its objects are fresh twins already.
         self._has_ended = False
         self._to_confirm: list[FaultRepetition] = []
@@ -185,7 +185,7 @@ class CohortCheck:
         self.cohort.episode = self._episodes
 
     async def _change(self, *, precedes_fault: bool) -> None:
-        sender = self._sender(Timing.BEFORE)
+        sender = self._sender(Timing.BEFORE, queue=None if self.cohort.is_small else self._queue)
         needs_stand_ins = precedes_fault and self._compares.replaces_doubtful_objects and not self.cohort.is_small
         for members in (partial(self.cohort.due, Timing.BEFORE), self.cohort.keyless_changes):
             await sender.send(members())
@@ -198,8 +198,8 @@ class CohortCheck:
     async def _read_changed(self) -> None:
         """Check the objects before the fault, which could repair a replica, or do damage that seems normal."""
         await self._watch.settle()
-        unread = list(filter(self._planner.is_unread, self.cohort.keys))
-        await self._queue.await_changes(unread)
+        unread = [key for key in self.cohort.keys if key in self._queue.unchecked or self._planner.is_unread(key)]
+        self._queue.unchecked.clear()
         await self._check(unread)
         if expiring := self._expiring_keys():  # They may have been loading when they were last read.
             await self._perform([Read(SurveyKind.BASELINE, expiring)])
