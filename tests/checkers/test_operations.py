@@ -251,9 +251,9 @@ def test_the_conclusions_that_an_earlier_release_stored_still_count():
     assert "does not claim to survive" in checker.checks(evidence)[-1].objection()
 
 
-@pytest.mark.parametrize(("later", "is_checked"), [([], False), (survey(OLD, OLD), True)])
+@pytest.mark.parametrize(("later", "is_checked"), [([], False), ([Faulted(1)], False), (survey(OLD, OLD), True)])
 def test_the_answers_count_as_checked_only_if_they_were_read_after_a_fault(later, is_checked):
-    checker = checker_of([*survey(OLD, OLD, at=20), Faulted(1), *later])
+    checker = checker_of([*survey(OLD, OLD, at=20), *later])
     assert bool(checker.check(Evidence(history=History(), faults=[KILL])).not_checked) != is_checked
 
 

@@ -159,7 +159,8 @@ class Operations:
         verdict = replace(
             findings.verdict(stats | ({EXCUSED: excused} if excused else {})), examined=sum(stats.values())
         )
-        if verdict.validity is Validity.VALID and account.has_ended_before_check(self.comparison):
+        is_unchecked = account.has_ended_before_check(self.comparison, evidence.faults, record.origin_ns)
+        if verdict.validity is Validity.VALID and is_unchecked:
             return replace(verdict, not_checked="the run ended before any answer was compared across a fault")
         return verdict
 

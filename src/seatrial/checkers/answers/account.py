@@ -22,10 +22,14 @@ def totals(comparison: Comparison) -> tuple[int, int]:
     return comparison.tally.compared, comparison.tally.recalled
 
 
-def has_ended_before_check(comparison: Comparison) -> bool:
-    """Return whether the run has injected a fault, but has ended before it had read the objects again."""
-    has_reads = bool(comparison.habits)
-    return has_reads and comparison.objects.has_fault_followed(0) and not comparison.has_checked_after_fault
+def has_ended_before_check(comparison: Comparison, faults: Sequence[FaultEvent], origin_ns: int) -> bool:
+    """Return whether the run has injected a fault, but has ended before it had read the objects again.
+
+    The log of such a run ends before the fault, so only `faults` show it.
+    """
+    injected_ns = [event.time_ns - origin_ns for event in faults if event.type == "inject"]
+    has_reads = bool(comparison.habits and comparison.position)  # Release 0.6.0 stored no log.
+    return has_reads and bool(injected_ns) and comparison.last_check_ns < min(injected_ns)
 
 
 def may_all_be_ignored(comparison: Comparison, anomalies: Collection[str]) -> bool:

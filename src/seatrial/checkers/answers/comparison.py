@@ -67,7 +67,7 @@ class Comparison:
         self.ended_by_expiry: dict[Signature, Mismatch] = {}
         self._relapses: dict[Signature, Mismatch] = {}  # of the earlier surveys
         self.position = 0
-        self.has_checked_after_fault = False
+        self.last_check_ns = -1  # when the last finished check began
         for entry in entries:
             self.add(log.converted(entry))
 
@@ -162,7 +162,8 @@ class Comparison:
     def _end_survey(self) -> None:
         """Learn from the last replies to each question, and then use them as the survey's purpose requires."""
         survey = self.survey
-        self.has_checked_after_fault |= survey.is_check and self.objects.has_fault_followed(0)
+        if survey.is_check:
+            self.last_check_ns = survey.entry.time_ns
         for read, habits in self.habits.items():
             habits.learn_node_names(one.answers for question, one in survey.latest.items() if question.read == read)
             if survey.is_check and habits.fluctuating:
