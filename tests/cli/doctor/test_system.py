@@ -113,7 +113,7 @@ def test_direct_traffic_stray_files_and_undeclared_ports_are_found(tmp_path, cap
     bypass, stray = report["problem"]
     assert status == 2 and "node 2 connects directly to the port peer" in bypass
     assert "state.db outside its data directory" in stray and "store.log" not in stray
-    assert ":7999 (tcp), which is not declared" in report["note"][1]
+    assert any(":7999 (tcp), which is not declared" in note for note in report["note"])
 
 
 EXPECTS_TRUE = """
