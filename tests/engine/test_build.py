@@ -26,3 +26,13 @@ def test_a_terminal_is_told_of_the_compilation_and_its_error_is_shown(is_termina
     with pytest.raises(CannotRunHere, match=r"cc failed: no stdio\.h"):
         build.built()
     assert ("compiling the engine" in capsys.readouterr().err) == is_terminal
+
+
+@pytest.mark.usefixtures("broken_compiler")
+def test_the_engine_of_a_wheel_is_used_without_a_compilation(tmp_path, capsys, monkeypatch):
+    (tmp_path / build.engine_name()).write_bytes(b"from the wheel")
+    monkeypatch.setattr(build, "PREBUILT", tmp_path)
+    monkeypatch.setattr(sys.stderr, "isatty", lambda: True)
+    engine = build.built()
+    assert (engine.read_bytes(), engine.stat().st_mode & 0o777) == (b"from the wheel", 0o755)
+    assert capsys.readouterr().err == ""

@@ -75,3 +75,16 @@ def test_lines_agree_with_gdb(tmp_path, build):
             assert "-O" in build or command[0] == "go", hex(address)
             assert location.line <= len(Path(location.file).read_text().splitlines()), hex(address)
     assert compared > 10
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(not shutil.which("gcc") or not shutil.which("addr2line"), reason="needs gcc and addr2line")
+def test_a_host_without_a_compiler_finds_the_same_lines(tmp_path, monkeypatch):
+    subprocess.run(["gcc", "-w", "-g", "-pthread", "-o", tmp_path / "program", PROGRAMS / "stuck.c"], check=True)
+    sources = Sources(tmp_path / "program")
+    main = next(function for function in sources.program.functions if function.name == "main")
+    addresses = sorted(decode(sources.program.elf, main).instructions)
+    expected = sources.locate(addresses)
+    assert all(location.line for location in expected.values())
+    monkeypatch.setenv("PATH", str(tmp_path))
+    assert sources.locate(addresses) == expected

@@ -15,6 +15,7 @@ import sys
 import tempfile
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import nullcontext
 from functools import cache, partial
 from pathlib import Path
 from typing import Final
@@ -67,15 +68,16 @@ def built(flags: Sequence[str] = FLAGS) -> Path:
     engine = cache_directory() / "exact" / engine_name(flags)
     if engine.exists():
         return engine
+    prebuilt = PREBUILT / engine.name
     try:
         engine.parent.mkdir(parents=True, exist_ok=True)
         with (
-            preparations.of("compiling the engine"),
+            nullcontext() if prebuilt.exists() else preparations.of("compiling the engine"),
             making(engine),
             tempfile.TemporaryDirectory(dir=engine.parent) as scratch,
         ):
             if not engine.exists():
-                _obtain(Path(scratch), flags).replace(engine)
+                _obtain(prebuilt, Path(scratch), flags).replace(engine)
     except (OSError, subprocess.TimeoutExpired) as error:
         raise CannotRunHere(f"the engine cannot be built in {engine.parent}: {error}") from error
     return engine
@@ -85,8 +87,8 @@ def find_compiler() -> str | None:
     return shutil.which("cc") or shutil.which("gcc") or shutil.which("clang")
 
 
-def _obtain(scratch: Path, flags: Sequence[str]) -> Path:
-    if (prebuilt := PREBUILT / engine_name(flags)).exists():
+def _obtain(prebuilt: Path, scratch: Path, flags: Sequence[str]) -> Path:
+    if prebuilt.exists():
         engine = Path(shutil.copy(prebuilt, scratch))
         engine.chmod(0o755)  # Not every installer keeps the mode.
         return engine

@@ -67,7 +67,7 @@ class Sources:
                 other_addresses.append(address)
         for function, go_addresses in addresses_by_go_function.items():
             locations |= self._locate_in_go(function, sorted(go_addresses))
-        return locations | self._locate_with_binutils(other_addresses, as_in_gdb=as_in_gdb)
+        return locations | self._locate_in_line_tables(other_addresses, as_in_gdb=as_in_gdb)
 
     def _locate_in_go(self, function: Function, addresses: Sequence[int]) -> dict[int, Location]:
         """Return the source line of each address in a Go function. The addresses must be sorted.
@@ -103,13 +103,22 @@ class Sources:
     def _line_tables(self) -> LineTables:
         return LineTables(self.program.elf)
 
-    def _locate_with_binutils(self, addresses: Sequence[int], *, as_in_gdb: bool) -> dict[int, Location]:
-        """Locate addresses with the line tables, and with addr2line for the functions and their inlined calls.
+    def _locate_in_line_tables(self, addresses: Sequence[int], *, as_in_gdb: bool) -> dict[int, Location]:
+        locations = {}
+        for address, frames in self._frames_at(addresses):
+            location = _users_location(frames, self._line_tables.lines_at(address), as_in_gdb=as_in_gdb)
+            # Without a line or a symbol for the address, addr2line wrongly names a nearby exported function.
+            if location.file or self._symbol_at(address):
+                locations[address] = location
+        return locations
 
-        addr2line comes with the C compiler that builds the engine. Raises OSError.
+    def _frames_at(self, addresses: Sequence[int]) -> Iterable[tuple[int, list[Location]]]:
+        """Return each address with its function and the calls that were inlined into it. Raises OSError.
+
+        addr2line comes with a C compiler. Without it, inlined calls are unknown, and names stay mangled.
         """
         if not addresses or not shutil.which("addr2line"):
-            return {}
+            return [(address, [Location(self._symbol_at(address))]) for address in addresses]
         command = ["addr2line", "--addresses", "--functions", "--inlines", "--demangle", f"--exe={self.path}"]
         request = "".join(f"{address:#x}\n" for address in addresses)
         try:
@@ -118,17 +127,11 @@ class Sources:
             )
         except subprocess.SubprocessError as error:
             raise OSError(f"addr2line cannot read {self.path}: {error}") from error
-        locations = {}
-        for address, frames in _parse_addr2line(done.stdout):
-            location = _users_location(frames, self._line_tables.lines_at(address), as_in_gdb=as_in_gdb)
-            # Without a line or a symbol for the address, addr2line wrongly names a nearby exported function.
-            if location.file or self._has_symbol(address):
-                locations[address] = location
-        return locations
+        return _parse_addr2line(done.stdout)
 
-    def _has_symbol(self, address: int) -> bool:
+    def _symbol_at(self, address: int) -> str:
         function = self.program.function_at(address)
-        return function is not None and bool(function.name)
+        return function.name if function else ""
 
 
 def _users_location(frames: Sequence[Location], lines: Lines | None, *, as_in_gdb: bool) -> Location:
