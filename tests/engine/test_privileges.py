@@ -6,6 +6,7 @@ import errno
 import json
 import subprocess
 import sys
+import tomllib
 from pathlib import Path
 
 import pytest
@@ -25,6 +26,13 @@ print(os.strerror(ctypes.get_errno()), unavailable(), sep="\\n")
 
 def test_the_manual_has_the_options_that_doctor_prints():
     assert OPTIONS in " ".join((ROOT / "docs/start/install.md").read_text().replace("\\\n", " ").split())
+
+
+def test_the_image_gets_every_file_that_the_wheel_is_built_from():
+    settings = tomllib.loads((ROOT / "pyproject.toml").read_text())
+    project, wheel = settings["project"], settings["tool"]["hatch"]["build"]["targets"]["wheel"]
+    needed = {project["readme"], *project["license-files"], *wheel["force-include"], wheel["hooks"]["custom"]["path"]}
+    assert {f"!{path}" for path in needed} <= set((ROOT / ".dockerignore").read_text().splitlines())
 
 
 @pytest.mark.parametrize(
