@@ -13,6 +13,25 @@ from seatrial.harness.trial.judge.checking import Checks, judge
 pytestmark = [pytest.mark.slow, pytest.mark.parametrize("edition", [Edition.V0_7, Edition.V0_9])]
 
 
+class Serial(Documents):
+    """Applies one change in 0.1 s. Each adds the same row, or with `stamps` changes only a time."""
+
+    stamps = counts_reads = False
+    reads = 0
+
+    async def change(self, name, client, key, value):
+        due = max([now(), *(entry[0] for entry in self.queue[-1:])]) + 0.1
+        self.queue.append((due, key, None if self.stamps else "row"))
+        return {"http_status": 202}
+
+    async def describe(self, client, key):
+        answer, self.reads = await super().describe(client, key), self.reads + 1
+        if key in self.documents:
+            answer["updated"] = f"second {self.documents[key]['version']}"
+            answer |= {"request": f"number {self.reads}"} if self.counts_reads else {}
+        return answer
+
+
 def result_of(edition, queue_s, damage="", **settings):
     return judge(record_of(Documents(case_of(damage, edition=edition, objects=6), queue_s, **settings)), Checks())
 
@@ -58,10 +77,15 @@ def test_an_object_is_compared_once_its_change_is_done(edition, settings, damage
 
 @pytest.mark.parametrize(("damage", "verdict"), [("", "VALID"), ("loses-row", "INVALID")])
 def test_a_cohort_keeps_in_step_with_a_slow_queue_whose_changes_have_no_value_of_their_own(edition, damage, verdict):
-    class Serial(Documents):
-        async def change(self, name, client, key, value):
-            self.queue.append((max([now(), *(entry[0] for entry in self.queue[-1:])]) + 0.1, key, "row"))
-            return {"http_status": 202}
-
     result = judge(record_of(Serial(case_of(damage, edition=edition, objects=6))), Checks())
     assert (verdict_of(result), compared(result) >= 6) == (verdict, True)
+
+
+@pytest.mark.parametrize("counts_reads", [False, True])
+def test_a_time_that_queued_changes_set_is_no_habit_unlike_a_field_that_varies(edition, counts_reads):
+    store = Serial(case_of("", edition=edition, objects=2))
+    store.stamps, store.counts_reads = True, counts_reads
+    result = judge(record_of(store), Checks())
+    text = str([result.warnings, result.doubts])
+    assert '"request"' in text if counts_reads else "updated" not in text
+    assert verdict_of(result) == ("UNKNOWN" if counts_reads and edition is Edition.V0_9 else "VALID")

@@ -47,6 +47,8 @@ class Unfaulted:
             return
         if not (habits.declared.has_key or self._listings.is_whole(earlier)):
             return
+        if not (is_expiring or self._pairs.queued.are_all_done(earlier)):
+            return
         for ageing in self._on_each_node(replies, earlier, habits):
             self._learner.from_repetition(ageing, habits)
         if is_expiring and question in self._learner.moved:  # A further repetition is compared with this one.
@@ -87,7 +89,10 @@ class Unfaulted:
         if drifts and drifts[0].actual:  # Only a part of a list may have been compared.
             before, after = drifts[0].expected, drifts[0].actual
         ageing = Ageing(before, after, changed, self._age_s(replies, earlier))
-        if self._is_work_of_queue(ageing, earlier) or not (replies.answers or self._pairs.queued.are_all_done(earlier)):
+        of_read = [one for one in suspects() if one.question.read == question.read]
+        # A queued change may alter any field, so such an object shows a habit only if a suspect may need that.
+        may_learn = self._pairs.queued.are_all_done(earlier) or (replies.answers and of_read)
+        if self._is_work_of_queue(ageing, earlier) or not may_learn:
             return []
         if not habits.declared.has_key:
             self._learner.from_listing(ageing, habits, self._listings.no_longer_named(replies, earlier))
@@ -97,7 +102,6 @@ class Unfaulted:
             self._learner.from_ageing(ageing, habits)
         drifts = [one for one in drifts if all(map(habits.is_ignored_over_time, one.differences))]
         learning.from_fluctuation(replies, earlier, habits)
-        of_read = [one for one in suspects() if one.question.read == question.read]
         learning.from_suspects(replies, of_read, habits, self._objects)
         return drifts if self._objects.is_settled(question.key) else []
 
