@@ -271,3 +271,10 @@ def test_an_object_that_is_gone_after_a_change_in_doubt_is_listed_as_undecided(f
     evidence = Evidence(history=History(), faults=[KILL])
     subjects = [one.subject for one in checker.account(evidence, checker.check(evidence))]
     assert ("vanished objects of get" in subjects) == is_listed
+
+
+@pytest.mark.parametrize("mark", [{"resets": True}, {"expires": True}, {"volatile": ("*",)}], ids=str)
+def test_an_object_may_be_gone_after_a_change_that_can_end_it(mark):
+    declared = (*DECLARED, Declaration(name="end", **mark))
+    log = [Change("end", "n2", is_acknowledged=False), Faulted(1), *survey(None, None)]
+    assert "lost its object" not in judged(log, declared=declared, has_cohort=True)[1]
