@@ -36,7 +36,7 @@ class Handler(BaseHTTPRequestHandler):
         self.respond(200)
 ThreadingHTTPServer((sys.argv[1], 7000), Handler).serve_forever()
 """
-# The nodes share a directory. A node sees another's write only at its third read of the key, or never.
+# The nodes share a directory. A node sees another's write only after `lag` further reads of the key.
 LAGGING_STORE = """
 import collections, pathlib, sys
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -55,8 +55,10 @@ class Handler(BaseHTTPRequestHandler):
         reads[self.file] += self.file.exists()
         self.respond(200, self.file.read_bytes()) if reads[self.file] > lag else self.respond(404)
     def do_PUT(self):
-        self.file.write_bytes(self.rfile.read(int(self.headers["Content-Length"])))
+        new = self.file.with_name(f"new-{host}-{id(self)}")
+        new.write_bytes(self.rfile.read(int(self.headers["Content-Length"])))
         reads[self.file] = float("inf")
+        new.replace(self.file)
         self.respond(200)
 ThreadingHTTPServer((host, 7000), Handler).serve_forever()
 """
@@ -128,7 +130,7 @@ def test_a_sound_run_passes_after_faults_that_were_not_healed_and_leaves_no_file
 
 
 def test_only_the_keys_that_the_test_leaves_to_the_api_are_checked(raft, tmp_path):
-    with up(raft, tmp_path) as control:
+    with up(raft, tmp_path, "--nodes", "1") as control:
         put_with_own_client(control, "read", "5")
         assert post(control, "/kv/get", key="read") == {"value": "5"}
         post(control, "/kv/put", key="shared", value="1")
@@ -240,6 +242,16 @@ def test_keys_are_checked_at_the_level_that_the_system_declares(tmp_path, level,
         assert post(control, "/kv/get", key="x", via=2) == {"value": None}
         verdict = post(control, "/verify", timeout_s=5 if anomaly else 60)
         assert verdict["validity"] == ("INVALID" if anomaly else "VALID") and anomaly in verdict["summary"], verdict
+
+
+def test_a_traffic_is_checked_at_the_declared_level_unless_it_names_another(tmp_path):
+    system = python_store(tmp_path, LAGGING_STORE, "1", more='client.consistency = "eventual"')
+    with up(system, tmp_path, "--nodes", "2") as control:
+        for settings, validity in [({}, "VALID"), ({"consistency": "linearizable"}, "INVALID")]:
+            number = post(control, "/traffic", workloads=["set"], **settings)["id"]
+            post(control, f"/traffic/{number}/progress", more=5)
+            verdict = post(control, f"/traffic/{number}/verdict")
+            assert verdict["validity"] == validity, verdict["summary"]
 
 
 def test_a_failed_command_keeps_the_logs_and_a_report(raft, tmp_path):
