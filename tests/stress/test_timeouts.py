@@ -68,7 +68,7 @@ def test_a_busy_hang_ends_long_before_the_timeout(runner, long):
     for run in (run_in_time(hanging, long, PASSED), run_first(hanging, long)):
         assert run.has_timed_out
         assert 70 <= run.virtual_s < 100
-    assert run_in_time(hanging, long, PASSED.after(run)).limit_s == 3
+    assert run_in_time(hanging, long, Durations().after(run)).limit_s == 4
 
 
 @pytest.mark.parametrize(

@@ -137,6 +137,13 @@ def test_each_rust_test_runs_alone_and_doctests_are_counted(cargo):
     assert states(cargo.stress("cargo", "test", "five", "--", "--skip", "more")) == {"five": "passed"}
 
 
+def test_a_rust_deadlock_is_confirmed_natively_at_once(cargo):
+    cargo.write("src/lib.rs", "#[test]\nfn stuck() { std::sync::Barrier::new(2).wait(); }\n")
+    result = cargo.stress("cargo", "test", "--lib", "--", "--test-threads", "4", runs=1)
+    assert result["cases"][0]["virtual_s"] < 1
+    assert result["findings"][0]["notes"] == ["it also fails without the engine"]
+
+
 def test_below_cargo(cargo):
     done = run(cargo, "cargo", "test", "--lib", f"--config=target.'cfg(all())'.runner={json.dumps(RUNNER)}", OPT_IN="1")
     assert done.returncode

@@ -30,15 +30,24 @@ def follow_up(track: Track, suspect: Suspect) -> None:
         _control(track, suspect)
     if suspect.run.schedule.holds:
         shrink(suspect.run.schedule, lambda schedule: _attempt(track, suspect, schedule))
-    suspect.is_shrunk = True
+    suspect.is_shrunk = not suspect.was_stopped_early(suspect.run)
     if suspect.run.schedule.holds:
         _compare(track, suspect)
+    if suspect.was_stopped_early(suspect.run):
+        _confirm_hang(track, suspect)
 
 
 def _run(track: Track, suspect: Suspect, schedule: Schedule) -> Run:
-    """Stop a hang early. The stored run has the first one's limit again."""
+    """Stop a hang early, because each second of it is costly."""
     quick_s = track.durations.quick_s if suspect.failure.is_unnamed_timeout else math.inf
     return track.runner.run(schedule, min(quick_s, suspect.first.limit_s))
+
+
+def _confirm_hang(track: Track, suspect: Suspect) -> None:
+    """Give the shrunk schedule as long as the first. If it was merely slow, return to the first."""
+    suspect.is_shrunk = suspect.adopt(track.runner.run(suspect.run.schedule, suspect.first.limit_s))
+    if not suspect.is_shrunk:
+        suspect.run, suspect.with_holds, suspect.without_holds = suspect.first, Rate(), Rate()
 
 
 def _attempt(track: Track, suspect: Suspect, schedule: Schedule) -> Schedule | None:

@@ -44,13 +44,19 @@ class Rules:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Run:
-    """A finished run. Its schedule has only the holds that took place, and `limit_s` is in virtual time."""
+    """A finished run. Its schedule has only the holds that took place.
+
+    Attributes:
+        limit_s: The virtual time at which it was to be stopped.
+        compared: The run of another seed, if this one's duration was judged by it.
+    """
 
     schedule: Schedule
     outcome: Outcome
     reading: Reading
     wall_s: float = 0
     limit_s: float = math.inf
+    compared: Run | None = None
 
     @property
     def virtual_s(self) -> float:

@@ -10,9 +10,10 @@ from __future__ import annotations
 
 import itertools
 import linecache
+import math
 import os
 import shutil
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -28,9 +29,10 @@ from seatrial.frames import Frame
 from seatrial.inputs.files import read_settings
 from seatrial.stress.directories import FINDING, RESULT
 from seatrial.stress.go_output import GO_MAIN
-from seatrial.stress.result import FORMAT, Finding, Place, Rate, ShownHold, StressResult, StuckThreads, Symptom
+from seatrial.stress.result import FORMAT, Finding, Place, ShownHold, StressResult, StuckThreads, Symptom
 from seatrial.stress.runs import Rules
 from seatrial.stress.suites.model import Invocation
+from seatrial.stress.timeouts import is_cut
 from seatrial.stress.tracks import Suspect, Track
 from seatrial.text.surrogates import decode_json, encode_json
 
@@ -75,21 +77,20 @@ class Store:
         self._recipes: dict[str, Recipe] = {}
 
     def keep(self, track: Track, suspect: Suspect) -> None:
-        """Store a failure's run, and name its places. This may be called from several threads."""
-        self._store(track, suspect)
+        """Name the places of a failure, and store its run. This may be called from several threads."""
         _explain(suspect, track.case.invocation.directory)
-
-    def _store(self, track: Track, suspect: Suspect) -> None:
         number = next(self._numbers)
         if number > STORED_MAX:
             suspect.notes.append(f"only {STORED_MAX} failures are stored; to replay this one, select it with a filter")
             return
         directory = self._scratch / f"failure-{number}"
         try:
-            if not _fails_again(directory, track, suspect):
+            command = track.runner.command_until(_limit_to_store(track, suspect))
+            stored = Stored.create(directory, command, suspect.run.schedule)
+            if track.runner.read(stored.schedule, stored.outcome).failure_like(suspect.failure) is None:
                 suspect.notes.append("it did not fail again when it was stored; a file that it reads may have changed")
                 return
-            (directory / OUTPUT).write_bytes(suspect.run.outcome.output)
+            (directory / OUTPUT).write_bytes(stored.outcome.output)
             _write_privately(directory / BUILD_ENVIRONMENT, encode_json(dict(self._environment)))
         except (OSError, ValueError, CannotRunHere) as error:
             suspect.notes.append(f"it could not be stored: {error}")
@@ -128,15 +129,10 @@ def unstored(result: StressResult, reason: str) -> StressResult:
     return structs.replace(result, findings=findings, directory="")
 
 
-def _fails_again(directory: Path, track: Track, suspect: Suspect) -> bool:
-    """Store the suspect's run. Shrinking stops a hang early, so if its result was only slow, store the first run."""
-    first = suspect.first
-    for run in [suspect.run, *([first] if suspect.run.limit_s < first.limit_s else [])]:
-        stored = Stored.create(directory, track.runner.command_until(first.limit_s), run.schedule)
-        if suspect.adopt(track.runner.read(stored.schedule, stored.outcome)):
-            return True
-        suspect.is_shrunk, suspect.with_holds, suspect.without_holds = False, Rate(), Rate()
-    return False
+def _limit_to_store(track: Track, suspect: Suspect) -> float:
+    """A busy hang only repeats itself, so its replay ends early."""
+    is_busy_hang = suspect.failure.is_unnamed_timeout and is_cut(track.runner, suspect.run)
+    return min(suspect.run.limit_s, track.durations.quick_s if is_busy_hang else math.inf)
 
 
 def _write_privately(path: Path, content: bytes) -> None:
@@ -148,7 +144,7 @@ def _explain(suspect: Suspect, directory: str) -> None:
     explanation = Explanation(suspect.run.outcome)
     suspect.holds = tuple(_shown(held, directory) for held in explanation.holds)
     suspect.stuck = tuple(
-        StuckThreads(count=one.count, waits_for=one.waits_for or one.call, frames=tuple(map(_place_of, one.frames)))
+        StuckThreads(count=one.count, waits_for=one.waits_for or one.call, frames=_places_of(one.frames))
         for one in explanation.stuck
         if not any(frame.file.endswith(GO_MAIN) for frame in one.frames[:1])
     )
@@ -163,6 +159,11 @@ def _shown(held: HeldAt, directory: str) -> ShownHold:
     is_after = held.hold.place.where is Where.AFTER_CALL
     delay_ms = held.hold.duration_ns / 1e6 if held.hold.is_slow else 0
     return ShownHold(place=place, call=held.call, is_after_call=is_after, source=source, delay_ms=delay_ms)
+
+
+def _places_of(frames: Sequence[Frame]) -> tuple[Place, ...]:
+    """Beside frames with source lines, the others are a runtime's."""
+    return tuple(map(_place_of, [frame for frame in frames if frame.line] or frames))
 
 
 def _place_of(frame: Frame) -> Place:

@@ -40,10 +40,11 @@ class Durations:
     has_hung: bool = False
 
     def after(self, run: Run) -> Durations:
+        known, failures = self.after(run.compared) if run.compared else self, run.reading.failures
         if run.has_timed_out:
-            return replace(self, has_hung=self.has_hung or any(one.is_unnamed_timeout for one in run.reading.failures))
-        has_passed = self.has_passed or not (run.reading.failures or run.met_limit)
-        return replace(self, longest_s=max(self.longest_s, run.virtual_s), has_passed=has_passed)
+            return replace(known, has_hung=known.has_hung or any(one.is_unnamed_timeout for one in failures))
+        has_passed = known.has_passed or not (failures or run.met_limit)
+        return replace(known, longest_s=max(known.longest_s, run.virtual_s), has_passed=has_passed)
 
     @property
     def hang_s(self) -> float:
@@ -71,10 +72,11 @@ def begin_first(runner: Runner, schedule: Schedule, keep: Sequence[str] = ()) ->
 
 def finish_first(runner: Runner, schedule: Schedule, run: Run, keep: Sequence[str] = ()) -> Run:
     """Go on until the schedule ends or is a hang. If it is busy, another seed shows whether its duration is usual."""
-    durations = Durations()
-    if is_cut(runner, run) and run.outcome.execution.calls > FIRST_SHARE * HANG_CALLS:
-        durations = durations.after(runner.run(Schedule(seed=schedule.seed + 1), run.limit_s, keep))
-    return _continue(runner, schedule, run, durations, keep)
+    is_busy = is_cut(runner, run) and run.outcome.execution.calls > FIRST_SHARE * HANG_CALLS
+    other = runner.run(Schedule(seed=schedule.seed + 1), run.limit_s) if is_busy else None
+    if other is None or other.has_timed_out:
+        return _continue(runner, schedule, run, Durations(), keep)
+    return replace(_continue(runner, schedule, run, Durations().after(other), keep), compared=other)
 
 
 def is_cut(runner: Runner, run: Run) -> bool:

@@ -34,7 +34,7 @@ class Suspect:
     """A test that has failed, with its simplest failing run so far.
 
     Attributes:
-        first: The drawn schedule in which it has failed first. Its limit applies to the stored run too.
+        first: The drawn schedule in which it has failed first.
         failed: The number of drawn schedules in which it has failed.
         fails_always: Whether it has failed in all of the control's schedules, which have no holds.
         native: The control's run without the engine.
@@ -57,10 +57,13 @@ class Suspect:
     notes: list[str] = field(default_factory=list)
 
     def adopt(self, run: Run) -> bool:
-        """Make a run its own, if that has failed alike."""
+        """Make a run its own, if that has failed alike. One that was stopped early does not replace the message."""
         if failure := run.failure_like(self.failure):
-            self.failure, self.run = failure, run
+            self.failure, self.run = self.failure if self.was_stopped_early(run) else failure, run
         return failure is not None
+
+    def was_stopped_early(self, run: Run) -> bool:
+        return run.has_timed_out and run.limit_s < self.first.limit_s
 
     @property
     def fails_natively(self) -> bool:
@@ -170,6 +173,8 @@ class Track:
 
     def observe(self, run: Run) -> None:
         """Record the evidence of a drawn schedule or of a control."""
+        if run.compared and not run.compared.met_limit:
+            self.observe(run.compared)
         self.durations = self.durations.after(run)
         if not run.schedule.holds:
             self.unheld.append(run.failed_tests)

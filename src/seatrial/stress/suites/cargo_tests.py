@@ -20,7 +20,7 @@ LISTED: Final = re.compile(r"^(\S.*): (?:test|bench|benchmark)$", re.MULTILINE)
 HARNESS_MARKS: Final = (b"RUST_TEST_THREADS", b"libtest-mimic", b"libtest_mimic")
 CARGO_VALUE_FLAGS: Final = frozenset({"--config", "--color", "-Z", "-C"})
 VALUE_FLAGS: Final = frozenset({"--skip", "--test-threads", "--color", "--format", "--logfile", "--shuffle-seed", "-Z"})
-SELECTING_FLAGS: Final = frozenset({"--skip", "--exact"})
+REPLACED_FLAGS: Final = frozenset({"--skip", "--exact", "--test-threads"})
 FORMAT_FLAGS: Final = frozenset({"--format", "-q", "--quiet"})
 VERSION_TIMEOUT_S: Final = 600  # rustup may first install a toolchain.
 
@@ -102,9 +102,10 @@ def add_tests(program: Case, suite: Suite, list_with: Lister) -> None:
         return
     arguments = [words for words in _grouped(invocation.arguments[1:]) if _flag_in(words) not in FORMAT_FLAGS]
     listing = invocation.with_arguments(["--list", *(word for words in arguments for word in words)])
-    flags = [word for words in arguments if _flag_in(words) not in {"", *SELECTING_FLAGS} for word in words]
+    flags = [word for words in arguments if _flag_in(words) not in {"", *REPLACED_FLAGS} for word in words]
     for name in LISTED.findall(list_with(listing)):
-        alone = invocation.with_arguments([*flags, "--exact", name])
+        # With more threads, the harness sets a timer of a minute, so a native run would not show a deadlock sooner.
+        alone = invocation.with_arguments([*flags, "--test-threads=1", "--exact", name])
         suite.cases.append(replace(program, name=name, invocation=alone, is_one_test=True))
 
 
