@@ -88,3 +88,15 @@ def test_a_host_without_a_compiler_finds_the_same_lines(tmp_path, monkeypatch):
     assert all(location.line for location in expected.values())
     monkeypatch.setenv("PATH", str(tmp_path))
     assert sources.locate(addresses) == expected
+
+
+@pytest.mark.slow
+@pytest.mark.external
+@pytest.mark.skipif(not shutil.which("go"), reason="go is not installed")
+def test_a_go_test_that_is_named_by_its_file_is_the_users_code(tmp_path):
+    source = PROGRAMS.parents[1] / "arm64/commit_test.go"
+    subprocess.run(["go", "test", "-c", "-o", tmp_path / "program", source], check=True)
+    program = Sources(tmp_path / "program").program
+    origins = {function.name.partition(".")[2]: program.origin_of(function) for function in program.functions}
+    assert origins["onAcknowledged"] is Origin.OWN
+    assert origins["tRunner"] is not Origin.OWN

@@ -23,6 +23,7 @@ STANDARD_PACKAGES: Final = re.compile(
     r"|go|hash|html|image|index|internal|io|iter|log|maps|math|mime|net|os|path|plugin|reflect|regexp|runtime|slices"
     r"|sort|strconv|strings|sync|syscall|testing|text|time|type|unicode|unique|vendor|weak)(/|:|\.[^/]*$|\.[^/]*\[)"
 )
+NAMED_FILES: Final = "command-line-arguments"  # the package of the files in `go test FILE...`
 MAIN_MODULE: Final = re.compile(rb"path\t[^\n\0]+\nmod\t(?P<path>[^\t\n\0]+)\t")
 
 
@@ -106,7 +107,7 @@ class GoTable:
         """The beginnings of the names of the functions in the main package and in the main module's project."""
         main_module = MAIN_MODULE.search(self._elf.content)
         project = _project_of(main_module["path"].decode(errors="replace")) if main_module else "main"
-        return "main.", f"{project}.", f"{project}/"
+        return "main.", NAMED_FILES, f"{project}.", f"{project}/"
 
     def spans(self, function: Function) -> Iterator[Span]:
         """Yield each range of a function's code that belongs to one line of one file."""
