@@ -8,8 +8,8 @@
 # The guest has a Cortex-A53 and the stable kernel. With --new it is closer to Apple silicon: the CPU has atomic
 # instructions and pointer authentication, and the kernel comes from the backports and has pages of 16 KiB.
 #
-# It requires a Debian host with qemu-system-arm, gcc-aarch64-linux-gnu, libc6-dev-arm64-cross and cpio. Checks of Go
-# programs also need Go. The guest is some twenty times slower than the host, and may print nothing for minutes.
+# It requires a Debian host with qemu-system-arm, gcc-aarch64-linux-gnu, libc6-dev-arm64-cross, cpio and xz. Checks of
+# Go programs also need Go. The guest is some twenty times slower than the host, and may print nothing for minutes.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 python=${PYTHON:-.venv/bin/python}
@@ -45,7 +45,8 @@ apt=(-qq -o APT::Architecture=arm64 -o APT::Architectures=arm64 -o Debug::NoLock
   -o "Dir::Cache::archives=$work/archives" -o "Dir::State::lists=$work/lists" -o "Dir::State::status=$work/status"
   -o "Dir::Etc::sourcelist=$work/sources.list" -o Dir::Etc::sourceparts=- -o "APT::Sandbox::User=$(id -un)")
 
-if [ ! -e "$base" ] || [ ! -e "$cache/$kernel" ]; then
+overlay=$cache/$kernel-overlay.ko  # `stress` needs this module. It is stored after the kernel.
+if [ ! -e "$base" ] || [ ! -e "$overlay" ]; then
   mkdir -p "$cache" "$work"/{lists,archives}/partial "$work/base"
   touch "$work/status"
   release=$(. /etc/os-release && echo "$VERSION_CODENAME")
@@ -55,11 +56,14 @@ if [ ! -e "$base" ] || [ ! -e "$cache/$kernel" ]; then
   apt-get "${apt[@]}" -c "$work/apt.conf" update
 fi
 
-if [ ! -e "$cache/$kernel" ]; then
+if [ ! -e "$overlay" ]; then
   package=$(apt-cache "${apt[@]}" depends "$kernel" | awk '/Depends: linux-image/ { print $2 }')
   (cd "$work" && apt-get "${apt[@]}" download "$package")
-  dpkg-deb --fsys-tarfile "$work"/linux-image*.deb | tar -xO --wildcards './boot/vmlinuz-*' > "$cache/new"
-  mv "$cache/new" "$cache/$kernel"
+  dpkg-deb --fsys-tarfile "$work"/linux-image*.deb |
+    tar -x -C "$work" --transform 's|.*/||' --wildcards './boot/vmlinuz-*' '*/overlay.ko*'
+  mv "$work"/vmlinuz-* "$cache/$kernel"
+  xz --decompress --force --stdout "$work"/overlay.ko* > "$cache/new"  # This copies a file that is not compressed.
+  mv "$cache/new" "$overlay"
 fi
 
 if [ ! -e "$base" ]; then
@@ -85,12 +89,16 @@ SEATRIAL_ENGINE_CC=aarch64-linux-gnu-gcc "${pip[@]}" wheel --no-deps -w "$work/w
 "${pip[@]}" install "${for_guest[@]}" --no-deps --no-compile --target "$packages" "$work"/wheel/*.whl
 "$python" -m compileall -qq --invalidation-mode unchecked-hash "$packages"
 sed '1s|.*|#!/usr/bin/python3|' "$packages/bin/seatrial" > "$work/top/usr/bin/seatrial"
-cp -a --parents pyproject.toml README.md examples/raft tests/{.,harness}/*.py tests/{arm64,engine} \
+cp "$overlay" "$work/top/overlay.ko"
+cp -a --parents pyproject.toml README.md examples/{raft,flaky} tests/{.,harness}/*.py tests/{arm64,engine} \
   tests/harness/{explore,environments/exact} "$work/top/project"
 if command -v go > /dev/null && [[ $* = *test_arm64* ]]; then
   for name in conformance races stuck; do
     GOARCH=arm64 CGO_ENABLED=0 go build -o "$work/top/project/go/$name" "tests/engine/programs/$name.go"
   done
+fi
+if [[ $* = *stress-go* ]]; then
+  GOARCH=arm64 CGO_ENABLED=0 go test -c -o "$work/top/project/go/commit_test" tests/arm64/commit_test.go
 fi
 case ${1:-} in
   pytest) command=(python3 -u -m "$@") ;;
@@ -104,7 +112,7 @@ cat > "$work/top/init" <<INIT
 export PATH=/usr/bin:/bin HOME=/root TERM=dumb
 /bin/busybox --install -s /bin
 mount -t proc proc /proc; mount -t sysfs sys /sys; mount -t devtmpfs dev /dev; mount -t tmpfs tmp /tmp
-mkdir -p /root /dev/shm; ln -s /proc/self/fd /dev/fd; ulimit -n 65536; ip link set lo up
+mkdir -p /root /dev/shm; ln -s /proc/self/fd /dev/fd; ulimit -n 65536; ip link set lo up; insmod /overlay.ko
 cd /project && ${command[*]@Q} && echo "arm64: all checks passed"
 poweroff -f
 INIT

@@ -9,7 +9,7 @@ import platform
 import time
 from pathlib import Path
 
-from story import check_local_search, check_story
+from story import check_local_search, check_story, check_stress_of_c, check_stress_of_go
 
 EXPLORE = Path(__file__).parents[1] / "harness/explore"
 BUGS = next(
@@ -18,6 +18,12 @@ BUGS = next(
     if isinstance(statement, ast.Assign) and ast.unparse(statement.targets[0]) == "BUGS"
 )
 STORES = {"directory-not-synced": "FilePerKey", "mapping-not-synced": "Mapped"}
+STORIES = {
+    "story": check_story,
+    "local": check_local_search,
+    "stress-c": check_stress_of_c,
+    "stress-go": check_stress_of_go,
+}
 
 
 def seatrial(line):
@@ -40,10 +46,8 @@ def check(name):
         faults = report["faults"]
         assert faults["disk-full"] is faults["power-failure"] is None, faults
         assert "x86-64" in faults["clock-skew"], faults
-    elif name == "story":
-        check_story()
-    elif name == "local":
-        check_local_search()
+    elif name in STORIES:
+        STORIES[name]()
     elif name == "sound":
         verdict = explore("", "power")
         assert verdict["validity"] == "VALID", verdict
@@ -61,9 +65,8 @@ def checks_named(word):
 
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument(
-        "checks", nargs="*", default=["host", "sound", *BUGS], help="host, sound, story, local, bugs or fault modes"
-    )
+    names = f"host, sound, {', '.join(STORIES)}, bugs or fault modes"
+    parser.add_argument("checks", nargs="*", default=["host", "sound", *BUGS], help=names)
     checks = [name for word in parser.parse_args().checks for name in checks_named(word)]
     print(platform.platform())
     assert platform.machine() == "aarch64"

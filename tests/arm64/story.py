@@ -1,4 +1,4 @@
-"""The README's story in the arm64 guest: find a bug, replay it, debug it, fix it and verify the fix."""
+"""The README's examples in the arm64 guest: find a bug, replay it, debug it, fix it and verify the fix."""
 
 import shlex
 import shutil
@@ -6,7 +6,8 @@ import subprocess
 import tempfile
 from pathlib import Path
 
-RAFT = Path(__file__).parents[2] / "examples/raft"
+ROOT = Path(__file__).parents[2]
+RAFT = ROOT / "examples/raft"
 MISTAKE = 'MISTAKE("ack-by-index")'
 SEARCH = "seatrial search --system raftkv.toml --option mistake=ack-by-index --seed 1 --time-limit 20m -x --out found"
 
@@ -43,3 +44,20 @@ def check_story():
 
 def check_local_search():
     assert "lost-write" in run(built_store(), f"{SEARCH} --env local", status=1)
+
+
+def assert_race_is_found_and_replayed(directory, source):
+    found = run(directory, "seatrial stress -x --seed 1 --runs 300 --out race -- ./commit_test", status=1)
+    assert f"fails when a thread waits at {source}:" in found
+    assert "replayed exactly" in run(directory, "seatrial run race/1", status=1)
+
+
+def check_stress_of_c():
+    directory = Path(tempfile.mkdtemp(dir=Path.home()))
+    run(directory, f"cc -g -pthread -o commit_test {ROOT}/examples/flaky/commit_test.c")
+    assert_race_is_found_and_replayed(directory, "commit_test.c")
+
+
+def check_stress_of_go():
+    """The guest has no Go, so the script has compiled the test on the host."""
+    assert_race_is_found_and_replayed(ROOT / "go", "commit_test.go")

@@ -6,6 +6,7 @@ import socket
 import stat
 import subprocess
 import sys
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -51,9 +52,9 @@ def under_engine(engine, *arguments, shared=(), seed=1, **settings):
 
 def on_linux(directory, *arguments):
     directory.mkdir()
-    one_cpu = ["taskset", "--cpu-list", str(min(os.sched_getaffinity(0)))]  # See `settle` in generated_calls.py.
-    command = [*one_cpu, "unshare", "--user", "--map-root-user", "--net", *PYTHON, *map(str, arguments)]
-    return subprocess.run(command, cwd=directory, stdout=subprocess.PIPE, text=True, timeout=600, check=True).stdout
+    one_cpu = partial(os.sched_setaffinity, 0, {min(os.sched_getaffinity(0))})  # See `settle` in generated_calls.py.
+    command = ["unshare", "--user", "--map-root-user", "--net", *PYTHON, *map(str, arguments)]
+    return subprocess.check_output(command, cwd=directory, preexec_fn=one_cpu, text=True, timeout=600)
 
 
 @pytest.mark.skipif(not shutil.which("unshare"), reason="unshare is not installed")
