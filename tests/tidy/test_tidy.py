@@ -130,7 +130,7 @@ STANDARD_LIBRARY_ONLY = {
 # Each of these third-party packages is confined to the listed modules.
 STANDS_IN = {
     "jinja2": {"harness.output.report.html"},
-    "click": {"cli.parser", "inputs.click_commands"},
+    "click": {"cli.parser", "inputs.click_commands", "cli.command_group"},
     "prometheus_client": {"server.metrics", "harness.proxy.metrics"},
     "uvloop": {"server.process", "harness.proxy.process"},
     "numpy": {

@@ -7,8 +7,8 @@
 #include "engine.h"
 
 #define COMMAND_NODE 1
-#define COMMAND_CPUS 4 /* Go runs this many goroutines at once, so three of them can be held. */
-#define ETHERNET_INDEX 100 /* Some modules add devices to each namespace, which take the first numbers. */
+#define COMMAND_CPUS 4              /* Go runs this many goroutines at once, so three of them can be held. */
+#define ETHERNET_INDEX 100          /* Some modules add devices to each namespace, which take the first numbers. */
 #define ETHERNET_ADDRESS 0x0ad50002 /* 10.213.0.2 */
 #define CHANGES_DIRECTORY "/seatrial/changes"
 #define ERRORS_FILE "/seatrial/errors"
