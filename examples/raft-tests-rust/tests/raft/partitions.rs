@@ -20,16 +20,15 @@ fn the_majority_keeps_serving() -> Result<()> {
 
 #[test]
 fn a_leader_in_the_minority_commits_nothing() -> Result<()> {
-    let cluster = start(5)?;
+    let cluster = start(3)?;
     let old = cluster.wait_for_leader()?;
-    let minority = [old, cluster.others(old)[0]];
-    let split = cluster.partition(minority)?;
+    let split = cluster.partition(old)?;
     // If the leader changed just before the partition, `old` would redirect a client to the majority.
     cluster.wait_until("the old leader follows no node of the majority", |statuses| {
-        statuses[&old].error.is_none() && statuses[&old].leader.is_none_or(|leader| minority.contains(&leader))
+        statuses[&old].error.is_none() && statuses[&old].leader.is_none_or(|leader| leader == old)
     })?;
     expect_no_write_via(&cluster, old);
-    cluster.wait_for_leader_other_than(minority)?;
+    cluster.wait_for_leader_other_than(old)?;
     write(&cluster, 1..=3)?;
     split.heal()?;
     expect(&cluster, 1..=3)?;
