@@ -10,7 +10,7 @@ import sys
 
 import pytest
 
-from seatrial.engine.bundle import ENGINE, Bundle, digest_of, lookup
+from seatrial.engine.bundle import ENGINE, Bundle, digest_of, lookup, replay_warning
 from seatrial.engine.execution import Settings, execute
 from seatrial.engine.packing import pack
 from seatrial.engine.sharing import Sharing
@@ -199,3 +199,8 @@ def test_each_private_key_that_is_packed_is_named(tmp_path):
     listing = (tmp_path / "run/bundle/contents.txt").read_text().splitlines()
     assert [line.split()[-1] for line in listing if "private key" in line] == [f"{files}/key.js", f"{files}/key.pem"]
     assert f"private keys in {files}/key.js, {files}/key.pem;" in Bundle.of_run(tmp_path / "run").key_warning()
+
+
+def test_only_an_interpreter_beside_an_uncontrolled_instruction_puts_a_replay_in_doubt():
+    assert "under Java and Python uses rdrand" in replay_warning(["Java", "Python"], "rdrand")
+    assert replay_warning([], "rdrand") == replay_warning(["Python"], "") == ""

@@ -137,6 +137,13 @@ def uncontrolled_instruction() -> str:
     return "" if "cpuid_fault" in Path("/proc/cpuinfo").read_text().split() else "rdrand"
 
 
+def replay_warning(interpreters: Sequence[str], instruction: str) -> str:
+    """Return why a run with these interpreters may not replay, given the host's uncontrolled instruction, or ""."""
+    if not (interpreters and instruction):
+        return ""
+    return f"if native code under {' and '.join(interpreters)} uses {instruction}, this run will not replay exactly"
+
+
 def digest_of(content: bytes | bytearray) -> str:
     return hashlib.sha256(content).hexdigest()
 

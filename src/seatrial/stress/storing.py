@@ -21,6 +21,7 @@ from typing import Final
 import msgspec
 from msgspec import structs
 
+from seatrial.engine.bundle import replay_warning, uncontrolled_instruction
 from seatrial.engine.explanation import Explanation, HeldAt
 from seatrial.engine.schedules import Where
 from seatrial.engine.stored import Stored
@@ -95,6 +96,8 @@ class Store:
         except (OSError, ValueError, CannotRunHere) as error:
             suspect.notes.append(f"it could not be stored: {error}")
             return
+        if warning := replay_warning(stored.outcome.execution.coverage.interpreters, uncontrolled_instruction()):
+            suspect.notes.append(warning)
         case = track.case
         self._recipes[str(directory)] = structs.replace(
             self._recipe,

@@ -27,7 +27,7 @@ from seatrial.checkers.base import Validity, Verdict
 from seatrial.checkers.problems import Signature
 from seatrial.checkers.stops import unspecified
 from seatrial.engine import messages
-from seatrial.engine.bundle import Bundle, uncontrolled_instruction
+from seatrial.engine.bundle import Bundle, replay_warning, uncontrolled_instruction
 from seatrial.engine.coverage import Block, Coverage
 from seatrial.engine.execution import SPIN_S, WORK_DIRECTORY, ErrorExit, Execution, Settings
 from seatrial.engine.launcher import BundleLauncher, Launcher
@@ -453,11 +453,9 @@ def _pack(run: RunDirectory, launcher: Launcher, execution: Execution, console: 
         return
     if not isinstance(launcher, BundleLauncher):
         console.notice(bundle.summary())
-    if warning := bundle.key_warning():
+    warnings = bundle.key_warning(), replay_warning(execution.coverage.interpreters, uncontrolled_instruction())
+    for warning in filter(None, warnings):
         Console(sys.stderr).notice(warning)  # `console` is quiet in a search and with --json.
-    if execution.coverage.interpreters and (instruction := uncontrolled_instruction()):
-        languages = " and ".join(execution.coverage.interpreters)
-        console.notice(f"if native code under {languages} uses {instruction}, this run will not replay exactly")
 
 
 def first_crash(run: RunDirectory) -> ErrorExit | None:
