@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 
 class Denials(NamedTuple):
-    """Those operations, and the directories that must become writable for some of them."""
+    """The operations that the sandbox denied, and the directories that must become writable for some of them."""
 
     calls: tuple[str, ...] = ()
     directories: tuple[str, ...] = ()

@@ -29,7 +29,7 @@ FIRST_SHARE: Final = 0.1
 
 @dataclass(frozen=True, slots=True)
 class Durations:
-    """What a case's schedules have shown about its duration.
+    """The durations of a case's schedules so far.
 
     Attributes:
         longest_s: The longest virtual time of those that did not time out.

@@ -35,7 +35,7 @@ class Preparations:
             return self._spent_s + (time.monotonic() - self._began_s if self._running else 0)
 
     def clock_s(self) -> float:
-        """Read a monotonic clock that stands still during preparations."""
+        """Read a monotonic clock that is paused during preparations."""
         return time.monotonic() - self.spent_s
 
     def _count(self, change: int) -> None:

@@ -17,7 +17,7 @@ _STATUS: Final = re.compile(r"(?:^|http|error|status|code)\W*([345]\d\d)\b", re.
 
 
 class Refusal(Enum):
-    """What an error says about the node that gave it."""
+    """The meaning of an error for the node that gave it."""
 
     DECLINED = auto()  # It does not serve such requests, at least for now.
     UNEXPLAINED = auto()
