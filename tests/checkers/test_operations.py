@@ -4,6 +4,8 @@ import msgspec
 import pytest
 from tests.harness.trial.judge.records import fault, history
 
+from seatrial.checkers.answers.anomalies import warnings_of
+from seatrial.checkers.answers.criteria import Policy
 from seatrial.checkers.answers.log import (
     Change,
     Controlled,
@@ -33,14 +35,11 @@ OLD, NEW = {"size": 1}, {"size": 2}
 REFUSED, DISCONNECTED = Failure.REFUSED, Failure.DISCONNECTED
 KILL = FaultEvent(time_ns=50, type="inject", id=0, fault="kill", description="")
 BROKEN = object()  # an error that no standby gives, such as the status 500
-UNEXPLAINED = object()  # an exception of a client that says nothing about its cause
 
 
 def reply(node, value):
     if value is BROKEN:
-        return Reply((node,), failure=REFUSED, error="HTTP 500", is_broken=True, is_server_error=True)
-    if value is UNEXPLAINED:
-        return Reply((node,), failure=REFUSED, error="AssertionError", is_broken=True)
+        return Reply((node,), failure=REFUSED, error="HTTP 500", is_broken=True)
     return Reply((node,), failure=value, error="no") if isinstance(value, Failure) else Reply((node,), value)
 
 
@@ -219,16 +218,26 @@ def test_without_an_edition_an_object_is_unreadable_only_if_no_node_shows_it(log
 
 
 @pytest.mark.parametrize("has_edition", [False, True])
-@pytest.mark.parametrize("unused", [(None, None), (None, BROKEN)])
-def test_a_lasting_error_of_one_replica_fails_in_every_edition(has_edition, unused):
-    assert judged(survey(OLD, BROKEN, unused=unused), has_edition=has_edition)[0] == ["unreadable-object"]
+def test_a_replica_that_fails_for_its_data_fails_in_every_edition(has_edition):
+    assert judged(survey(OLD, BROKEN), has_edition=has_edition)[0] == ["unreadable-object"]
 
 
-@pytest.mark.parametrize("has_edition", [False, True])
-def test_an_unexplained_error_counts_only_if_the_node_still_answers_for_a_missing_key(has_edition):
-    assert judged(survey(OLD, UNEXPLAINED), has_edition=has_edition)[0] == ["unreadable-object"]
-    anomalies, omissions = judged(survey(OLD, UNEXPLAINED, unused=(None, UNEXPLAINED)), has_edition=has_edition)
-    assert not anomalies and "get where node 2 gave no answer" in omissions
+@pytest.mark.parametrize(
+    ("policy", "error", "anomalies", "warnings"),
+    [
+        (Policy.DECLARED_WITH_HEADERS, BROKEN, ["unreadable-object"], []),
+        (Policy.DECLARED_WITH_HEADERS, REFUSED, [], []),
+        (Policy.DECLARED, BROKEN, [], ["unreadable-object"]),
+        (Policy.LEARNED, BROKEN, [], ["unreadable-object"]),
+        (Policy.LEARNED, REFUSED, [], []),
+    ],
+)
+def test_from_edition_0_9_a_node_that_answers_for_no_key_must_decline_the_read(policy, error, anomalies, warnings):
+    log = survey(OLD, error, unused=(None, error))
+    assert judged(log, policy=policy)[0] == anomalies
+    warned = list(warnings_of(checker_of(log, policy=policy).comparison, 0))
+    assert [one.name for one in warned] == warnings
+    assert all('add edition = "0.9"' in one.message for one in warned)
 
 
 def test_the_node_that_serves_an_object_may_change():

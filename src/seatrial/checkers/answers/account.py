@@ -89,7 +89,10 @@ def _ended_by_expiry(mismatch: Mismatch) -> str:
 def _undecided_expiries(comparison: Comparison) -> Iterator[Omission]:
     for read, count in Counter(question.read for question in comparison.expiries.undecided).items():
         text = f"not decided: whether {plural(count, 'object')} of {read} had merely expired during a fault"
-        yield Omission(f"{text}, because no twin could show that", OmissionKind.CHECK, f"expiry of {read}")
+        text += ", because no twin could show that"
+        if error := comparison.expiries.refusals.get(read):
+            text += f"; if the error {error!r:.80} means that an object has expired, answer as for a missing object"
+        yield Omission(text, OmissionKind.CHECK, f"expiry of {read}")
 
 
 def undecided(comparison: Comparison) -> Iterator[Omission]:

@@ -9,13 +9,11 @@ from typing import Final
 
 import msgspec
 
-from seatrial.assumptions import Edition
 from seatrial.checkers.answers import proposals
 from seatrial.checkers.answers.comparison import Comparison
 from seatrial.checkers.answers.criteria import HabitCost
 from seatrial.checkers.answers.fields import Answer, describe_differences
 from seatrial.checkers.answers.habits import EXISTENCE
-from seatrial.checkers.answers.http_fields import header_at
 from seatrial.checkers.answers.log import PREFIX, UNUSED_KEY
 from seatrial.checkers.answers.rules import (
     ANSWER_CHANGED,
@@ -95,9 +93,8 @@ def warnings_of(comparison: Comparison, origin_ns: int) -> Iterator[Anomaly]:
     if comparison.settings.criteria.habit_cost is not HabitCost.UNKNOWN:
         for line, text in describe_habits(comparison):
             yield Anomaly(name=UNDECLARED_HABIT, message=text, detail={"error": f"{line.operation}: {line.word}"})
-    for finding in comparison.decisions.tolerated.values():
+    for finding, edition in comparison.decisions.tolerated.values():
         anomaly = _anomaly(finding, origin_ns)
-        edition = Edition.V0_9 if any(map(header_at, finding.mismatch.differences)) else Edition.V0_8
         advice = f"to fail on this, add {edition.line} to the system's file or driver"
         yield replace(anomaly, message=f"{anomaly.message}; {advice}")
 

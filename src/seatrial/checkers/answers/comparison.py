@@ -15,6 +15,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from seatrial.assumptions import Edition
 from seatrial.checkers.answers import learning, log, rules
 from seatrial.checkers.answers.criteria import ANY_HEADER
 from seatrial.checkers.answers.decisions import Decisions
@@ -137,7 +138,7 @@ class Comparison:
         findings, compared = self.expiries.conclude()
         if not self._compares.expiring_objects:
             for finding in findings:
-                self.decisions.tolerate(finding)
+                self.decisions.tolerate(finding, Edition.V0_8)
             return
         for finding in findings:
             self.decisions.add(finding)
@@ -249,6 +250,8 @@ class Comparison:
             self.twins.exclude(mismatch)
         candidates = [self._finding(one, survey.lasted_ns(question, one.signature)) for one in mismatches]
         is_open = self.decisions.add_check(survey, replies, candidates)
+        for mismatch in () if self._compares.failing_nodes else survey.of_failing_nodes(replies):
+            self.decisions.tolerate(self._finding(mismatch), Edition.V0_9)
         may_expire = pairs.may_expire(question)
         earlier, floors = (None, []) if may_expire else (pairs.earlier(question), pairs.floors(question))
         if self.settings.has_cohort and not may_expire and self._has_vanished_in_doubt(replies, habits):
@@ -271,7 +274,7 @@ class Comparison:
             pairs.queued.uncompared.update([question.key] if self.objects.changes(question.key) else [])
         elif ANY_HEADER not in self.settings.criteria.withheld_excuses and pairs.earlier(question):
             for mismatch in rules.changed_headers(replies, last, habits, self.objects.volatile(question.key)):
-                self.decisions.tolerate(self._finding(mismatch))
+                self.decisions.tolerate(self._finding(mismatch), Edition.V0_9)
 
     def _compared_with(self, replies: Replies, earlier: Replies | None) -> Replies | None:
         """Look at a read without a key, or at an object that may expire. Return the replies that count as compared."""
@@ -281,7 +284,7 @@ class Comparison:
             if self._compares.keyless_reads:
                 return earlier if listings.has_compared(earlier, survey) else None
             for mismatch in self.pairs.over_time(replies, earlier, survey):
-                self.decisions.tolerate(self._finding(mismatch))
+                self.decisions.tolerate(self._finding(mismatch), Edition.V0_8)
             return None
         if self.objects.is_expiring(question.key) and (self.settings.has_cohort or self._compares.expiry_at_same_age):
             unchanged_since = self.expiries.check(replies)

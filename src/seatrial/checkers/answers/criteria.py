@@ -4,7 +4,7 @@ Suppose that a read has a field `hits`, which grows with each request. A system 
 be expected to declare that, so its run finds the habit by watching, leaves the field out, and warns. But a habit that
 is guessed can hide damage, and the watching takes minutes. From edition 0.8, the file must therefore declare it, and
 the run compares more and waits less. A named system lies in between: it declares its habits, but its user cannot add
-one. Edition 0.9 differs from 0.8 only in that it also compares headers.
+one. Edition 0.9 also compares headers, and takes fewer errors for those of a standby or of an expired object.
 
 A run stores only the name of its criteria, its `Policy`. All other code asks for the one criterion that it needs.
 """
@@ -56,6 +56,8 @@ class Comparisons:
         slow_links: A change that is sent over slow links must take effect once.
         late_data: The run looks for data that a fault could have destroyed before any read had shown it.
         replaces_doubtful_objects: An object or a twin is replaced if the healthy cluster leaves its change in doubt.
+        failing_nodes: A node that fails for every key is a standby only if it declines the read. Otherwise, that warns.
+        failing_twins: A twin's error shows an expiry only if the twin has answered before, and its original fails too.
     """
 
     keyless_reads: bool = False
@@ -68,6 +70,8 @@ class Comparisons:
     slow_links: bool = False
     late_data: bool = False
     replaces_doubtful_objects: bool = False
+    failing_nodes: bool = False
+    failing_twins: bool = False
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -121,6 +125,7 @@ NAMED_SYSTEM: Final = Criteria(
         written_fields=True,
         server_fields=True,
         slow_links=True,
+        failing_nodes=True,
     ),
     withheld_excuses=(ANY_ORDER, LATE_FIELD, NOT_RECURRING),
     waits=Waits(
@@ -153,6 +158,7 @@ DECLARES_HABITS: Final = Criteria(  # edition 0.8
 COMPARES_HEADERS: Final = replace(  # from edition 0.9
     DECLARES_HABITS,
     policy=Policy.DECLARED_WITH_HEADERS,
+    compares=replace(DECLARES_HABITS.compares, failing_nodes=True, failing_twins=True),
     withheld_excuses=(*DECLARES_HABITS.withheld_excuses, ANY_HEADER),
 )
 CRITERIA: Final = {one.policy: one for one in (LEARNS_HABITS, NAMED_SYSTEM, DECLARES_HABITS, COMPARES_HEADERS)}

@@ -15,6 +15,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator
 from typing import Final, NamedTuple
 
+from seatrial.assumptions import Edition
 from seatrial.checkers.answers.log import UNUSED_KEY, Question, RunSettings
 from seatrial.checkers.answers.pairs import Pairs
 from seatrial.checkers.answers.rules import (
@@ -43,7 +44,7 @@ class Decisions:
 
     Attributes:
         found: The findings by signature, at most one for each question.
-        tolerated: The findings that only a later edition rejects.
+        tolerated: The findings that only a later edition rejects, each with that edition.
         unconfirmed: The mismatches that may be lag.
         decided: The signatures for which further mismatches are not worth any time.
     """
@@ -52,7 +53,7 @@ class Decisions:
         self._settings = settings
         self._pairs = pairs
         self.found: dict[Signature, dict[Question, Finding]] = {}
-        self.tolerated: dict[Signature, Finding] = {}
+        self.tolerated: dict[Signature, tuple[Finding, Edition]] = {}
         self.unconfirmed: dict[Question, list[Mismatch]] = {}
         self.decided: set[Signature] = set()
         self._suspects: dict[Question, dict[Signature, _Suspect]] = {}
@@ -97,8 +98,8 @@ class Decisions:
         self.found.setdefault(mismatch.signature, {}).setdefault(mismatch.question, finding)
         self.decided.add(mismatch.signature)
 
-    def tolerate(self, finding: Finding) -> None:
-        self.tolerated.setdefault(finding.mismatch.signature, finding)
+    def tolerate(self, finding: Finding, fails_from: Edition) -> None:
+        self.tolerated.setdefault(finding.mismatch.signature, (finding, fails_from))
 
     def add_check(self, survey: OpenSurvey, replies: Replies, candidates: Iterable[Finding]) -> bool:
         """Give each mismatch in a check's last replies to one question its state. Return whether any stays open."""

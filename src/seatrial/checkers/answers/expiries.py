@@ -171,6 +171,7 @@ class Expiries:
 
     Attributes:
         undecided: The objects that have changed, and for which no twin could show why.
+        refusals: For each read, the last error of a twin that may mean its expiry, but that did not count as such.
     """
 
     def __init__(
@@ -178,6 +179,7 @@ class Expiries:
     ) -> None:
         self._declared = settings.declared
         self._at_same_age = settings.criteria.compares.expiry_at_same_age
+        self._doubts_errors = settings.criteria.compares.failing_twins
         self._pairs = pairs
         self._habits = pairs.habits
         self._objects = pairs.objects
@@ -185,12 +187,13 @@ class Expiries:
         self._as_finding = as_finding
         self._suspicions: dict[Question, list[_Suspicion]] = {}
         self._twins: dict[str, list[str]] = {}  # by the key of their original
-        self._twin_keys: set[str] = set()
+        self._originals: dict[str, str] = {}  # by the key of their twin
         self._aged: dict[Question, AgedTwin] = {}
         self._outages: Counter[Question] = Counter()  # the surveys in a row that have shown nothing of a twin
         self._ageing: set[tuple[str, str]] = set()  # each read and field that age has changed in any twin
         self._latest: dict[Question, Replies] = {}  # of the originals
         self.undecided: set[Question] = set()
+        self.refusals: dict[str, str] = {}
 
     @property
     def keys(self) -> list[str]:
@@ -277,15 +280,15 @@ class Expiries:
 
     def add_twin(self, key: str, original: str) -> None:
         self._twins.setdefault(original, []).append(key)
-        self._twin_keys.add(key)
+        self._originals[key] = original
 
     def is_twin(self, key: str) -> bool:
-        return key in self._twin_keys
+        return key in self._originals
 
     def add_replies(self, replies: Replies, survey: Mapping[Question, Replies]) -> None:
         """Note the last replies of any survey, if they concern a twin or its original."""
         question = replies.question
-        if question.key in self._twin_keys:
+        if self.is_twin(question.key):
             self._add_replies_of_twin(replies, survey)
         elif question in self._suspicions:
             self._latest[question] = replies
@@ -302,11 +305,21 @@ class Expiries:
         earlier = self._aged.setdefault(question, AgedTwin([])).replies
         if self._outages[question]:
             earlier.pop()
-        self._outages[question] = self._outages[question] + 1 if _is_outage(replies, habits, survey) else 0
+        is_outage = _is_outage(replies, habits, survey)
+        if not (is_outage or replies.answers or habits.missing is None or self._may_error_be_expiry(question)):
+            is_outage, self.refusals[question.read] = True, next(iter(replies.errors.values())).error
+        self._outages[question] = self._outages[question] + 1 if is_outage else 0
         if earlier and self._at_same_age:
             for before, after in earlier[-1].by_node_with(replies):
                 self._ageing.update((question.read, field_of(path)) for path in habits.varying(before, after))
         earlier.append(replies)
+
+    def _may_error_be_expiry(self, twin: Question) -> bool:
+        """Return whether a refused read may show that a twin has expired. Some systems refuse to read such objects."""
+        if not self._doubts_errors:
+            return True
+        suspicions = self._suspicions.get(Question(twin.read, self._originals[twin.key]), ())
+        return bool(self._aged[twin].replies) and not any(one.after.answers for one in suspicions)
 
     def _review(self, suspicion: _Suspicion, replies: Replies) -> None:
         """Drop the differences that have disappeared again, because the object may merely have been loading.

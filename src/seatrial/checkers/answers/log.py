@@ -111,7 +111,6 @@ class Reply(Struct, frozen=True, omit_defaults=True):
         served_by: The node that gave the answer, if the request was redirected.
         is_broken: Whether the read failed, and the node did not decline it as a standby does. Releases before 0.9.0 did
             not record this.
-        is_server_error: Whether the node also said that it has failed, as with the status 500.
     """
 
     nodes: tuple[int | None, ...]
@@ -120,7 +119,6 @@ class Reply(Struct, frozen=True, omit_defaults=True):
     error: str = ""
     served_by: int | None = None
     is_broken: bool = False
-    is_server_error: bool = False
 
 
 class SurveyKind(StrEnum):

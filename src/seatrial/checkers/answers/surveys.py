@@ -39,7 +39,7 @@ class ErrorOfNode(Difference):
             answer counts, because the node may have crashed.
         is_connected: Whether the node has responded at all.
         do_others_answer: Whether another node has answered the same question.
-        is_broken: Whether the node says that it has failed, as with the status 500. No standby does that.
+        is_broken: Whether the node has failed at the read, where a standby must decline it.
     """
 
     has_served: bool
@@ -260,16 +260,29 @@ class OpenSurvey:
             has_served=self.served_ns.get(node, -1) >= (0 if is_connected else mismatch.replies.time_ns),
             is_connected=is_connected,
             do_others_answer=bool(mismatch.replies.answers),
-            is_broken=reply.is_server_error and rules.is_broken(mismatch, self._pairs.habits[read]),
+            is_broken=reply.is_broken and self._rules_out_standby(mismatch),
         )
         return self._is_excused(error)
+
+    def _rules_out_standby(self, mismatch: Mismatch) -> bool:
+        """Return whether these errors count even if their node answers for no key. Before edition 0.9, none do."""
+        habits = self._pairs.habits[mismatch.question.read]
+        return habits.criteria.compares.failing_nodes and rules.is_broken(mismatch, habits)
+
+    def of_failing_nodes(self, replies: Replies) -> list[Mismatch]:
+        """Return the lasting errors of nodes that respond, but have neither answered nor declined any read."""
+        failing = (node for node, one in replies.errors.items() if one.is_broken and one.failure is Failure.REFUSED)
+        if not replies.answers or all(node in self.served_ns for node in failing):
+            return []
+        habits, patience_ns = self._pairs.habits[replies.question.read], self.entry.patience_ns
+        broken = (one for one in self.mismatches(replies) if rules.is_broken(one, habits))
+        return [one for one in broken if self.lasted_ns(one.question, one.signature) >= patience_ns]
 
     def as_reported(self, mismatch: Mismatch) -> Mismatch | None:
         """Return a mismatch under its final name. A node that declines one read for every key may be a standby."""
         read = mismatch.question.read
         habits, serving = self._pairs.habits[read], self._served_reads.get(read, set())
-        is_broken = rules.is_broken(mismatch, habits) and any(one.is_server_error for one in mismatch.errors.values())
-        may_be_standby = bool(serving) and serving.isdisjoint(mismatch.errors) and not is_broken
+        may_be_standby = bool(serving) and serving.isdisjoint(mismatch.errors) and not self._rules_out_standby(mismatch)
         if mismatch.signature.anomaly != UNREADABLE or not may_be_standby:
             return mismatch
         if habits.excuses_refusal(mismatch.observed):

@@ -75,6 +75,7 @@ def rules_of(system: SystemFile) -> Rules:
         changes=frozenset(name for name, entry in entries.items() if entry.reads is False),
         replays_logins=is_new,
         replays_deletions=is_new,
+        reads_unused_name=is_new,
     )
 
 

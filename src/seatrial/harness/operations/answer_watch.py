@@ -39,7 +39,6 @@ from seatrial.harness.operations.declaration import Operation
 from seatrial.harness.operations.operation_log import OperationLog
 from seatrial.harness.operations.operation_requests import OperationRequests
 from seatrial.harness.workloads.base import Client, Completion, Request
-from seatrial.harness.workloads.refusals import Refusal
 from seatrial.history import OpType
 
 CALIBRATION_S: Final = 5.0
@@ -346,13 +345,7 @@ def _reply(node: int | None, completion: Completion | None) -> Reply:
     if completion.timed_out:
         return Reply((node,), failure=Failure.TIMED_OUT, error=completion.error or "")
     failure = Failure.REFUSED if completion.is_refusal else Failure.DISCONNECTED
-    return Reply(
-        (node,),
-        failure=failure,
-        error=completion.error or "",
-        is_broken=completion.refusal is not Refusal.DECLINED,
-        is_server_error=completion.refusal is Refusal.SERVER_ERROR,
-    )
+    return Reply((node,), failure=failure, error=completion.error or "", is_broken=not completion.is_declined)
 
 
 def _merged(replies: Iterable[Reply]) -> tuple[Reply, ...]:

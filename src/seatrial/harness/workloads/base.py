@@ -12,7 +12,6 @@ from typing import Protocol, runtime_checkable
 from seatrial.checkers.base import Checker
 from seatrial.env import Rng
 from seatrial.harness.cluster.node import Node
-from seatrial.harness.workloads.refusals import Refusal
 from seatrial.history import Json, OpType
 
 Endpoint = Node  # a node as clients see it
@@ -42,7 +41,7 @@ class Completion:
         http_status: The status of an HTTP error response. It is not recorded in the history.
         disconnected: Whether the server closed the connection without a valid response. It is not recorded either.
         is_refusal: Whether the node responded with an error, as a follower may. It is not recorded either.
-        refusal: What that error says about the node, if a client class has raised it. It is not recorded either.
+        is_declined: Whether that error says that the node does not serve the request. It is not recorded either.
         timed_out: Whether a client class sent the request, and got no response in time. It is not recorded either.
         failed_at: The node at which a request failed, if `node` does not name it. It is not recorded either.
     """
@@ -54,7 +53,7 @@ class Completion:
     http_status: int | None = None
     disconnected: bool = False
     is_refusal: bool = False
-    refusal: Refusal | None = None
+    is_declined: bool = False
     timed_out: bool = False
     failed_at: int | None = None
 

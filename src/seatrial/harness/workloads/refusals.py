@@ -1,13 +1,12 @@
 """Tells a node that turns a request away, as a standby does, from one that has failed at it.
 
 A client that was written before this distinction may raise any exception for either. So the response decides if there
-is one, and an error that explains nothing is neither.
+is one, and otherwise the exception's text.
 """
 
 from __future__ import annotations
 
 import re
-from enum import Enum, auto
 from http import HTTPStatus
 from typing import Any, Final
 
@@ -16,16 +15,8 @@ _STANDBY: Final = re.compile(r"standby|follower|not[ _]?(the |a )?(leader|primar
 _STATUS: Final = re.compile(r"(?:^|http|error|status|code)\W*([345]\d\d)\b", re.IGNORECASE)  # as libraries print it
 
 
-class Refusal(Enum):
-    """The meaning of an error for the node that gave it."""
-
-    DECLINED = auto()  # It does not serve such requests, at least for now.
-    UNEXPLAINED = auto()
-    SERVER_ERROR = auto()  # It says that it has failed, as with the status 500.
-
-
-def refusal_in(error: Exception, response: Any, *, is_definite: bool) -> Refusal:
-    """Classify a client's exception.
+def is_declined(error: Exception, response: Any, *, is_definite: bool) -> bool:
+    """Return whether a client's exception says that the node does not serve such requests, at least for now.
 
     Args:
         response: The last response of the client's `http`, or None.
@@ -37,9 +28,7 @@ def refusal_in(error: Exception, response: Any, *, is_definite: bool) -> Refusal
     else:
         status = int(match[1]) if (match := _STATUS.search(str(error))) else None
     if _STANDBY.search(text):
-        return Refusal.DECLINED
+        return True
     if status is None:
-        return Refusal.DECLINED if is_definite or "unavailable" in text.lower() else Refusal.UNEXPLAINED
-    if status < HTTPStatus.INTERNAL_SERVER_ERROR or status == HTTPStatus.SERVICE_UNAVAILABLE:
-        return Refusal.DECLINED
-    return Refusal.UNEXPLAINED if is_definite else Refusal.SERVER_ERROR
+        return is_definite or "unavailable" in text.lower()
+    return status < HTTPStatus.INTERNAL_SERVER_ERROR or status == HTTPStatus.SERVICE_UNAVAILABLE

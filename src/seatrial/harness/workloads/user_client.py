@@ -34,7 +34,7 @@ from seatrial.harness.workloads.http_outcomes import open_client
 from seatrial.harness.workloads.node_choice import NodeChoice
 from seatrial.harness.workloads.program import ErrorReply, ProgramFailed
 from seatrial.harness.workloads.redirects import Exchanges
-from seatrial.harness.workloads.refusals import refusal_in
+from seatrial.harness.workloads.refusals import is_declined
 from seatrial.harness.workloads.unreadable import UNPARSABLE, Parsing, parsing_of
 from seatrial.history import Json, OpType
 from seatrial.inputs import plugins
@@ -155,25 +155,25 @@ class Session:
             raise
         except Failed as error:
             is_refusal = begun and not isinstance(error.__cause__, UNANSWERED)
-            refusal = refusal_in(error, connection.exchanges.last, is_definite=True) if is_refusal else None
+            declined = is_refusal and is_declined(error, connection.exchanges.last, is_definite=True)
             if error.reconnect or not begun:
                 await self.reconnect()
             elif str(error) != MISMATCH:
                 self._note_refusal(request)
             text = str(error) or "refused"
-            return Completion(type=OpType.FAIL, error=text, node=node, is_refusal=is_refusal, refusal=refusal)
+            return Completion(type=OpType.FAIL, error=text, node=node, is_refusal=is_refusal, is_declined=declined)
         except Exception as error:
             text = self._describe(error)
             is_refusal = begun and not isinstance(error, UNANSWERED)
             if reads and begun and await self._was_unparsable(error, connection, request):
                 text, is_refusal = UNPARSABLE + text, False
-            refusal = refusal_in(error, connection.exchanges.last, is_definite=False) if is_refusal else None
+            declined = is_refusal and is_declined(error, connection.exchanges.last, is_definite=False)
             kind = OpType.FAIL if reads or not begun else OpType.INFO
             await self.reconnect()
             text = text if begun else f"not connected: {text}"
             timed_out = begun and isinstance(error, TimeoutError | httpx.ReadTimeout)
             return Completion(
-                type=kind, error=text, node=node, is_refusal=is_refusal, refusal=refusal, timed_out=timed_out
+                type=kind, error=text, node=node, is_refusal=is_refusal, is_declined=declined, timed_out=timed_out
             )
         node = connection.exchanges.redirected_to or node
         if (served_by := connection.client.served_by) is not None:

@@ -23,10 +23,10 @@ DELETE = Call("DELETE /v1/notes/{key}", {"path": "/v1/notes/{@id}"})
 class Notes:
     """A server that gives every note the same awkward id, and a source without any recording."""
 
-    def __init__(self):
+    def __init__(self, **rules):
         self.requests, self.status = [], 200
-        judge = Responses("", Edition.V0_8)
-        self.source = HttpSource({}, Path("missing"), Rules(("/v1/notes/{key}",)), {"Authorization": "secret"}, judge)
+        judge, rules = Responses("", Edition.V0_8), Rules(("/v1/notes/{key}",), **rules)
+        self.source = HttpSource({}, Path("missing"), rules, {"Authorization": "secret"}, judge)
         http = httpx.AsyncClient(transport=httpx.MockTransport(self.respond))
         self.client = SimpleNamespace(http=http, node=SimpleNamespace(id=1, http="http://node"))
 
@@ -113,11 +113,18 @@ def test_a_read_does_not_show_a_queued_creation_by_the_answer_that_any_name_gets
             has_items = self.items and name == "n2"
             return httpx.Response(200 if has_items else status, json={name: self.items if has_items else []})
 
-    (lists := Lists()).source.is_queued = lambda key: True
+    (lists := Lists(reads_unused_name=True)).source.is_queued = lambda key: True
     lists.send(Call("PUT /v1/notes/{key}", {}), Call("GET /v1/notes/{key}", {}))
     assert lists.read() is None
     lists.items = ["tea"]
     assert lists.read()["GET {key}.n2"] == [["tea"]]
+
+
+def test_before_edition_0_9_only_the_names_of_changed_objects_are_read():
+    (notes := Notes()).source.is_queued = lambda key: True
+    notes.send(Call("PUT /v1/notes/{key}", {}), Call("GET /v1/notes/{key}", {}))
+    assert notes.read() is not None
+    assert {request.url.path for request in notes.requests} == {"/v1/notes/n2"}
 
 
 def test_an_object_whose_changes_were_all_refused_is_not_deleted():

@@ -7,7 +7,7 @@ from functools import partial
 
 import pytest
 from tests.harness.trial.live.generated_store import Store, method_of, now, record_of
-from tests.harness.trial.live.test_declared_stores import case_of, verdict_of
+from tests.harness.trial.live.test_declared_stores import case_of, doubts_in, verdict_of
 
 from seatrial.api import Client, Failed
 from seatrial.assumptions import Edition
@@ -328,3 +328,49 @@ def test_an_outage_while_twins_grow_older_is_not_their_expiry(outage, damage, ou
             return await super().describe(client, key)
 
     assert verdict_of(judge(record_of(Interrupted(case_of(damage, objects=6))), Checks())) == result
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("refused", "damage", "edition", "result"),
+    [
+        ("new", "forgets", Edition.V0_9, "UNKNOWN"),
+        ("new, after a second", "forgets", Edition.V0_9, "UNKNOWN"),
+        ("all", "", Edition.V0_9, "UNKNOWN"),
+        ("expired", "", Edition.V0_9, "VALID"),
+        ("expired", "", Edition.V0_8, "VALID"),
+        ("expired until a restart", "", Edition.V0_8, "VALID"),
+    ],
+)
+def test_from_edition_0_9_the_error_of_a_twin_excuses_only_an_error(refused, damage, edition, result):
+    class Refusing(Tables):
+        """It answers for a missing table, but refuses to read some others."""
+
+        older = None
+
+        def restart(self, episode):
+            super().restart(episode)
+            if refused == "expired until a restart":
+                self.tables = {key: table for key, table in self.tables.items() if self._table(key)}
+            self.older = set(self.tables) if episode else None
+
+        async def change(self, name, client, key, value):
+            await super().change(name, client, key, value)
+            if refused.startswith("expired") and name == "create":
+                self.tables[key]["until"] = min(self.tables[key]["until"], now() + 1)
+
+        async def describe(self, client, key):
+            if key in self.tables and self._is_refused(key, left_s=self.tables[key]["until"] - now()):
+                raise Failed("gone")
+            return await super().describe(client, key)
+
+        def _is_refused(self, key, left_s):
+            if refused.startswith("expired"):
+                return left_s <= 0 < self.tables[key]["until"]
+            if self.older is None:
+                return False
+            return refused == "all" or (key not in self.older and (refused == "new" or left_s < 9))
+
+    judged = judge(record_of(Refusing(case_of(damage, objects=6, edition=edition))), Checks())
+    assert verdict_of(judged) == result
+    assert all("if the error 'gone' means that an object has expired" in doubt for doubt in doubts_in(judged))

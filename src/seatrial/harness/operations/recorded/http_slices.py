@@ -70,6 +70,7 @@ class Rules:
         reads, changes: The kinds of request that are not what their method suggests.
         replays_logins: Whether a step repeats the login that issued its credentials.
         replays_deletions: Whether a slice ends with the deletion of its object, if the client has named that.
+        reads_unused_name: Whether a read may be sent for a name that no change has, to see how a missing object looks.
     """
 
     objects: tuple[str, ...]
@@ -78,6 +79,7 @@ class Rules:
     changes: frozenset[str] = frozenset()
     replays_logins: bool = False
     replays_deletions: bool = False
+    reads_unused_name: bool = False
 
     def is_read(self, kind: str) -> bool:
         return kind in self.reads or (kind.partition(" ")[0] in READ_METHODS and kind not in self.changes)
