@@ -39,10 +39,10 @@ def shelves(*habits, kind=DeclaredStore, lines=(), **settings):
     return run
 
 
-def journals(*habits, kind=Journals, sequences=SEQUENCES, if_sound=""):
+def journals(*habits, kind=Journals, sequences=SEQUENCES, if_sound="", policy=Policy.LEARNED):
     def run(damage):
         store = JournalStore(damage or if_sound, *habits)
-        store.client_class = lambda: kind
+        store.client_class, store.policy = lambda: kind, policy
         store.run(trial("kill", sequences=sequences))
         return store.record, store.evidence
 
@@ -133,6 +133,13 @@ class Caching(Journals):
         return await super().audit(key) | {"cached": was_cached}
 
 
+class Listing(Journals):
+    @operation(arguments={})
+    async def audit(self, key):
+        was_loaded = "loaded_at" in self.store.journals.get(key, {})
+        return await super().audit(key) | {"parts": sorted(("head", "tail"), reverse=was_loaded)}
+
+
 class Batching(Journals):
     @operation(arguments={})
     async def fill(self, key):
@@ -199,6 +206,7 @@ STORES = {  # with the damage
     "expired": (shelves("declared-expiry", kind=BriefLeases, objects=7), "forgets"),
     "aged": (shelves(kind=BriefRows, objects=12), "garbles-rows"),
     "fails-while-expiring": (shelves("optional-ttl", kind=Removing), "fails until it expires"),
+    "order-of-response": (journals(kind=Listing, sequences=AUDITS, policy=Policy.DECLARED), "reuses-ids"),
     "varies-between-objects": (journals("random-ids"), "reuses-ids"),
     "skipped-ids": (journals(if_sound="skips-ids", sequences=SEQUENCES[:1]), "change-duplicates"),
     "partial-result": (journals(kind=Batching, sequences=FILLS), "race-wipes"),

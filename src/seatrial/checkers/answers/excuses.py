@@ -32,6 +32,7 @@ from seatrial.checkers.answers.expiries import ErrorsBeforeExpiry, FieldAtSameAg
 from seatrial.checkers.answers.fields import ORDER, Difference, describe_differences, field_of
 from seatrial.checkers.answers.habits import (
     EXISTENCE,
+    ChangedObject,
     CloseFloats,
     Field,
     FieldOverTime,
@@ -47,6 +48,7 @@ from seatrial.checkers.answers.surveys import ErrorOfNode
 from seatrial.checkers.answers.timelines import is_same_error
 from seatrial.checkers.answers.twin_rules import (
     FieldAfterUncertainChanges,
+    FieldOfResponse,
     FieldOfTwin,
     ResponseAfterFault,
     ResponseInFault,
@@ -152,7 +154,7 @@ EXCUSES: Final[list[Excuse[Any]]] = [
     Excuse("drifts", FieldOverTime, _has_habit(Reason.DRIFTS)),
     Excuse("regrouped", FieldOverTime, _has_habit(Reason.REGROUPED)),
     Excuse(LATE_FIELD, FieldOverTime, _has_habit(Reason.SETTLES)),
-    Excuse("undeclared-expiry", ChangedAnswer, lambda change: change.habits.may_expire(change.changes)),
+    Excuse("undeclared-expiry", ChangedObject, lambda one: one.habits.has_seen_expiry(one.changes)),
     Excuse(READ_TOO_SOON, ChangedAnswer, lambda change: change.was_too_soon and _may_have_settled(change)),
     Excuse(ARRIVED_LATE, ChangedAnswer, _has_arrived_late),
     Excuse("appeared-late", ChangedAnswer, _has_appeared_late),
@@ -162,6 +164,7 @@ EXCUSES: Final[list[Excuse[Any]]] = [
     Excuse("aged", FieldAtSameAge, FieldAtSameAge.has_changed_like_twin),
     Excuse("fails-while-expiring", ErrorsBeforeExpiry, lambda read: set() < read.errors <= read.errors_of_twins),
     # Twins with the same changes
+    Excuse("order-of-response", FieldOfResponse, lambda field: field.path.endswith(ORDER)),
     Excuse("varies-between-objects", FieldOfTwin, _varies_between_objects),
     Excuse("skipped-ids", ResponseAfterFault, _has_skipped_ids),
     Excuse("partial-result", ResponseInFault, lambda response: not response.was_delayed),

@@ -11,9 +11,10 @@ import math
 import re
 from collections import Counter
 from collections.abc import Callable, Collection, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from functools import cache, cached_property, lru_cache
 from itertools import pairwise
+from json.encoder import encode_basestring_ascii
 from typing import Final, TypeAlias
 
 from seatrial.history import Json
@@ -60,7 +61,7 @@ class Answer:
 
     def of_node(self, node: int | None) -> Answer:
         """Return the same answer from another node. The two share their fields."""
-        answer = replace(self, node=node)
+        answer = Answer(self.value, self.key, node, self.time_ns)
         answer.fields = self.fields
         return answer
 
@@ -99,7 +100,7 @@ class Answer:
                 return ""
             if isinstance(value, dict) and value:
                 texts = {name: text_of(inner, self._below(path, name)) for name, inner in sorted(value.items())}
-                members = ", ".join(f"{json.dumps(name)}: {text}" for name, text in texts.items() if text)
+                members = ", ".join(f"{_text_of(name)}: {text}" for name, text in texts.items() if text)
                 return members and f"{{{members}}}"
             if isinstance(value, list) and value:
                 if is_ignored(path + ELEMENTS):
@@ -147,7 +148,9 @@ IsExcused: TypeAlias = Callable[[Difference], bool]
 
 
 def _text_of(value: Json) -> str:
-    """Return the JSON text. For a number, `repr` is several times as fast."""
+    """Return the JSON text. For a number or a string, `json.dumps` would take several times as long."""
+    if type(value) is str:
+        return encode_basestring_ascii(value)
     return repr(value) if type(value) in (int, float) else json.dumps(value)
 
 
@@ -178,6 +181,7 @@ def is_of_whole_list(path: str) -> bool:
     return path.endswith((ELEMENTS, ORDER))
 
 
+@lru_cache(maxsize=4096)
 def field_of(path: str) -> str:
     """Return the part of a path that identifies a bug: all of it up to the first list or id."""
     return without_ids(without_suffix(path)).partition(".*")[0] or "*"

@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from enum import Enum, auto
+from enum import StrEnum, auto
 from fnmatch import fnmatchcase
 from typing import Final, NamedTuple
 
@@ -42,7 +42,7 @@ NOT_FOUND: Final = (["404"], ["410"])
 LISTED_PATHS_MAX: Final = 8
 
 
-class Reason(Enum):
+class Reason(StrEnum):
     """The observations that show a habit. The comment on each names the comparisons from which it removes a path."""
 
     VARIES = auto()  # all, because it differed between requests, or between nodes before any change
@@ -83,6 +83,14 @@ class FieldOverTime(Field):
     """A field in an earlier and a later answer. `volatile` has the paths that the object's changes declare as such."""
 
     volatile: Collection[str]
+
+
+@dataclass(slots=True)
+class ChangedObject(Difference):
+    """An object in any two answers over time, and the names of the operations that it has received."""
+
+    habits: Habits
+    changes: frozenset[str]
 
 
 @dataclass(slots=True)
@@ -176,7 +184,7 @@ class Habits:
     def appears_late(self) -> bool:
         return EXISTENCE in self.learned[Reason.SETTLES]
 
-    def may_expire(self, operations: frozenset[str]) -> bool:
+    def has_seen_expiry(self, operations: frozenset[str]) -> bool:
         """Return whether an object has expired after some of these operations."""
         return any(known.changes <= operations for known in self.learned[Reason.EXPIRES].values())
 
@@ -203,6 +211,10 @@ class Habits:
 
     def is_ignored_over_time(self, path: str, volatile: Collection[str] = ()) -> bool:
         return self._is_excused(FieldOverTime(self.declared.name, {}, self, path, volatile))
+
+    def may_expire(self, operations: frozenset[str]) -> bool:
+        """Return whether an object with these changes is not compared over time."""
+        return self._is_excused(ChangedObject(self.declared.name, {}, self, operations))
 
     def excuses_refusal(self, observed: Mapping[str, str]) -> bool:
         """Return whether one node may refuse this read while others answer it."""

@@ -41,6 +41,7 @@ def is_status(path: str) -> bool:
     return _own_field(path) == HTTP_STATUS
 
 
+@lru_cache(maxsize=4096)
 def header_at(path: str) -> str:
     """Return the name of the header at a path in lower case, or "" if the path is not that of a header."""
     return "" if is_status(path) else _own_field(path).removeprefix(HEADER)

@@ -83,7 +83,14 @@ class Listings:
     def _of_entries(self, replies: Replies, earlier: Replies, kept: set[str], expiring: set[str]) -> list[Mismatch]:
         """Compare the entries that both answers have for the `kept` objects. Of `expiring` ones, compare the order."""
         habits = self._habits[replies.question.read]
-        entries = Entries(lambda value: self._keys_in(Answer(value, UNUSED_KEY), habits))
+        known: dict[str, set[str]] = {}  # Most entries are the same in all answers.
+
+        def keys_in(value: Json) -> set[str]:
+            if (text := repr(value)) not in known:
+                known[text] = self._keys_in(Answer(value, UNUSED_KEY), habits)
+            return known[text]
+
+        entries = Entries(keys_in)
         before, after = (entries.count(one.answers[0].value) for one in (earlier, replies))
         kept = {key for key in kept if before[key] == after[key] > 0}
 

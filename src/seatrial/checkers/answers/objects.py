@@ -30,6 +30,7 @@ class _Changes:
     deferred_at: int = NEVER
     times: list[tuple[int, int]] = field(default_factory=list)  # the position and the time of each change
     expiring_since_ns: int = 0
+    operations: frozenset[str] = frozenset()
     volatile: frozenset[str] = frozenset()
     unpredictable: frozenset[str] = frozenset()  # the fields that its changes declare under `ignore`
     steps: dict[int, Step] = field(default_factory=dict)  # by position
@@ -55,6 +56,7 @@ class Objects:
         if declared.has_key:
             changes = self._by_key.setdefault(change.key, _Changes(position))
             changes.sent.append(change)
+            changes.operations |= {change.operation}
         else:
             changes = self._keyless
             self._last_keyless[change.operation] = position, change
@@ -149,7 +151,7 @@ class Objects:
 
     def operations(self, key: str) -> frozenset[str]:
         """Return the names of the operations that may have changed the object."""
-        return frozenset(change.operation for change in (*self.changes(key), *self.keyless_changes(key)))
+        return self._of(key).operations.union(change.operation for change in self.keyless_changes(key))
 
     def is_settled(self, key: str) -> bool:
         """Return whether the object must stay as it is until its next change."""

@@ -11,8 +11,8 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 
 from seatrial.checkers.answers import rules
-from seatrial.checkers.answers.fields import Difference, IsExcused
-from seatrial.checkers.answers.habits import EXISTENCE, Habits
+from seatrial.checkers.answers.fields import IsExcused
+from seatrial.checkers.answers.habits import EXISTENCE, ChangedObject, Habits
 from seatrial.checkers.answers.listings import Listings
 from seatrial.checkers.answers.log import Peak, Question, RunSettings
 from seatrial.checkers.answers.objects import Objects
@@ -23,17 +23,14 @@ from seatrial.checkers.problems import Signature
 
 
 @dataclass(slots=True)
-class ChangedAnswer(Difference):
+class ChangedAnswer(ChangedObject):
     """A mismatch that time alone may have caused.
 
     Attributes:
-        changes: The names of the operations that its object has received.
         was_too_soon: Whether the earlier answer came before the read had to show the object's last change.
     """
 
     mismatch: Mismatch
-    habits: Habits
-    changes: frozenset[str]
     was_too_soon: bool
 
 
@@ -92,7 +89,7 @@ class Pairs:
         if mismatch.may_be_expiry:
             changes = self.objects.operations(question.key)
             was_too_soon = self.is_too_soon(question, mismatch.expected.time_ns, mismatch.since)
-            changed = ChangedAnswer(question.read, mismatch.observed, mismatch, habits, changes, was_too_soon)
+            changed = ChangedAnswer(question.read, mismatch.observed, habits, changes, mismatch, was_too_soon)
             if self._is_excused(changed):
                 return True
         if EXISTENCE in mismatch.differences or mismatch.actual is None or mismatch.is_counter:

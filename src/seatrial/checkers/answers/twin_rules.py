@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from itertools import product
 from typing import Final, NamedTuple
 
-from seatrial.checkers.answers.fields import BLANK, ORDER, Answer, Difference, are_rounded, differences, without_ids
+from seatrial.checkers.answers.fields import BLANK, Answer, Difference, are_rounded, differences, without_ids
 from seatrial.checkers.answers.habits import EXISTENCE
 from seatrial.checkers.answers.log import ChangeOutcome, Responded
 from seatrial.checkers.answers.timelines import MISSING, UNREADABLE, without_key
@@ -55,6 +55,11 @@ class FieldOfTwin(Difference):
     path: str
     unpredictable: Collection[str]
     varying: AbstractSet[str]
+
+
+@dataclass(slots=True)
+class FieldOfResponse(FieldOfTwin):
+    """Such a field in the response to a change."""
 
 
 @dataclass(slots=True)
@@ -118,13 +123,13 @@ def places_above(path: str) -> Iterator[str]:
 
 
 def between_responses(twin: Responded, original: Responded, is_ignored: IsIgnored) -> TwinDifference:
-    """Compare two responses to one change. The texts of two errors may differ, and so may the order of a list."""
+    """Compare two responses to one change. An error is no answer, so only its outcome is compared."""
     expected, actual = (without_key(one.error or one.value, one.key) for one in (twin, original))
     paths = {}
     if twin.outcome is not original.outcome:
         paths = {ACCEPTANCE: f"{twin.outcome} and {original.outcome}"}
     elif original.outcome is ChangeOutcome.ACCEPTED:
-        paths = differences(expected, actual, lambda path: path.endswith(ORDER) or is_ignored(path))
+        paths = differences(expected, actual, is_ignored)
     return TwinDifference(original.step.operation, paths, expected, actual, original)
 
 

@@ -324,11 +324,10 @@ class Twins:
     def _ignoring(self, original: Original, operation: str) -> IsIgnored:
         """Return a test for the paths that are not compared. A response may have the fields of any read."""
         reads: Sequence[str] = [operation] if operation in self.reads else list(self.reads)
-        varying = self._varying[operation]
 
         @cache
         def is_ignored(path: str) -> bool:
-            if self._is_excused(FieldOfTwin(operation, {}, path, original.ignore, varying)):
+            if self._excuses_field(original, operation, path, {}):
                 return True
             if any(path in self._disputed.get(Question(read, original.key), ()) for read in reads):
                 return True
@@ -346,7 +345,11 @@ class Twins:
                 found.append(twin_rules.between_answers(read, expected, actual, lambda path: False))
         for operation, paths, *_ in found:
             for path, text in paths.items():
-                self._is_excused(FieldOfTwin(operation, {path: text}, path, original.ignore, self._varying[operation]))
+                self._excuses_field(original, operation, path, {path: text})
+
+    def _excuses_field(self, original: Original, operation: str, path: str, observed: Mapping[str, str]) -> bool:
+        kind = FieldOfTwin if operation in self.reads else twin_rules.FieldOfResponse
+        return self._is_excused(kind(operation, observed, path, original.ignore, self._varying[operation]))
 
 
 def _mismatches(original: Original, difference: TwinDifference) -> Iterator[Mismatch]:
