@@ -240,6 +240,25 @@ def test_from_edition_0_9_a_node_that_answers_for_no_key_must_decline_the_read(p
     assert all('add edition = "0.9"' in one.message for one in warned)
 
 
+@pytest.mark.parametrize("error", [BROKEN, DISCONNECTED])
+def test_without_an_edition_the_error_of_one_node_does_not_convict_another_that_declines(error):
+    log = survey(OLD, REFUSED, error, unused=(None, None, error))
+    assert judged(log, first=(OLD, OLD, OLD), has_edition=False)[0] == ["unreplicated-change"]
+
+
+def test_without_an_edition_a_node_may_begin_to_fail_for_every_key_during_a_check():
+    start, *rest = survey(OLD, BROKEN, unused=(None, BROKEN))
+    log = [start, reading("n1", 99, (None, None)), *rest]
+    assert judged(log, has_edition=False)[0] == ["unreplicated-change"]
+    assert judged(log)[0] == ["unreadable-object"]
+
+
+def test_the_warning_of_a_failing_node_does_not_name_a_standby():
+    log = survey(OLD, REFUSED, BROKEN, unused=(None, REFUSED, BROKEN))
+    (warning,) = warnings_of(checker_of(log, first=(OLD, OLD, OLD)).comparison, 0)
+    assert "node 3" in warning.message and "HTTP 500" in warning.message and "nodes 2" not in warning.message
+
+
 def test_the_node_that_serves_an_object_may_change():
     assert not judged(survey(BROKEN, OLD), first=(OLD, BROKEN))[0]
     assert not judged(survey(REFUSED, OLD), first=(OLD, REFUSED))[0]

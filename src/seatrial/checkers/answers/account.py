@@ -91,7 +91,7 @@ def _undecided_expiries(comparison: Comparison) -> Iterator[Omission]:
         text = f"not decided: whether {plural(count, 'object')} of {read} had merely expired during a fault"
         text += ", because no twin could show that"
         if error := comparison.expiries.refusals.get(read):
-            text += f"; if the error {error!r:.80} means that an object has expired, answer as for a missing object"
+            text += f"; if the error {error!r:.80} means that an object has expired, let the read return None or 404"
         yield Omission(text, OmissionKind.CHECK, f"expiry of {read}")
 
 

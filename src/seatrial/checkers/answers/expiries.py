@@ -11,7 +11,7 @@ Invariant: the mark excuses only what a twin of the object has lost too, without
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from itertools import chain, pairwise, product, takewhile
@@ -192,6 +192,7 @@ class Expiries:
         self._outages: Counter[Question] = Counter()  # the surveys in a row that have shown nothing of a twin
         self._ageing: set[tuple[str, str]] = set()  # each read and field that age has changed in any twin
         self._latest: dict[Question, Replies] = {}  # of the originals
+        self._errors_if_missing: defaultdict[str, set[str]] = defaultdict(set)  # by read, from before any fault
         self.undecided: set[Question] = set()
         self.refusals: dict[str, str] = {}
 
@@ -286,8 +287,10 @@ class Expiries:
         return key in self._originals
 
     def add_replies(self, replies: Replies, survey: Mapping[Question, Replies]) -> None:
-        """Note the last replies of any survey, if they concern a twin or its original."""
+        """Note the last replies of any survey, if they concern a twin, its original or a missing object."""
         question = replies.question
+        if question.key == UNUSED_KEY and not self._objects.episodes:
+            self._errors_if_missing[question.read].update(general_error(one.error) for one in replies.errors.values())
         if self.is_twin(question.key):
             self._add_replies_of_twin(replies, survey)
         elif question in self._suspicions:
@@ -306,20 +309,31 @@ class Expiries:
         if self._outages[question]:
             earlier.pop()
         is_outage = _is_outage(replies, habits, survey)
-        if not (is_outage or replies.answers or habits.missing is None or self._may_error_be_expiry(question)):
-            is_outage, self.refusals[question.read] = True, next(iter(replies.errors.values())).error
+        if not (is_outage or self._shows_state(replies) or self._may_error_be_expiry(question)):
+            errors = self._unusual_errors(replies) or [one.error for one in replies.errors.values()]
+            is_outage, self.refusals[question.read] = True, errors[0]
         self._outages[question] = self._outages[question] + 1 if is_outage else 0
         if earlier and self._at_same_age:
             for before, after in earlier[-1].by_node_with(replies):
                 self._ageing.update((question.read, field_of(path)) for path in habits.varying(before, after))
         earlier.append(replies)
 
+    def _shows_state(self, replies: Replies) -> bool:
+        """Return whether a node has answered, or the read has failed only as it does for every missing object."""
+        fails_if_missing = self._habits[replies.question.read].missing is None
+        return bool(replies.answers) or (fails_if_missing and not self._unusual_errors(replies))
+
+    def _unusual_errors(self, replies: Replies) -> list[str]:
+        """Return the errors that the healthy cluster did not give for a missing object, as its followers may."""
+        usual = self._errors_if_missing[replies.question.read]
+        return [one.error for one in replies.errors.values() if general_error(one.error) not in usual]
+
     def _may_error_be_expiry(self, twin: Question) -> bool:
         """Return whether a refused read may show that a twin has expired. Some systems refuse to read such objects."""
         if not self._doubts_errors:
             return True
         suspicions = self._suspicions.get(Question(twin.read, self._originals[twin.key]), ())
-        return bool(self._aged[twin].replies) and not any(one.after.answers for one in suspicions)
+        return bool(self._aged[twin].replies) and not any(self._shows_state(one.after) for one in suspicions)
 
     def _review(self, suspicion: _Suspicion, replies: Replies) -> None:
         """Drop the differences that have disappeared again, because the object may merely have been loading.

@@ -46,6 +46,7 @@ class Pairs:
         self, settings: RunSettings, habits: Mapping[str, Habits], objects: Objects, is_excused: IsExcused
     ) -> None:
         self._settings = settings
+        self.expects_replication = settings.expects_replication
         self._declared = settings.declared
         self._is_excused = is_excused
         self.habits = habits
@@ -69,7 +70,7 @@ class Pairs:
             found += rules.fallen_counters(replies, self.floors(question))
             if earlier and over_time and (has_key or habits.criteria.compares.keyless_reads):
                 found += self.over_time(replies, earlier, survey)
-        if not self._settings.expects_replication:
+        if not self.expects_replication:
             found = [milder for mismatch in found for milder in rules.without_edition(mismatch, habits)]
         by_signature: dict[Signature, Mismatch] = {}
         for mismatch in (one for one in found if not self.is_excused(one)):

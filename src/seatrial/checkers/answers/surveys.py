@@ -271,20 +271,35 @@ class OpenSurvey:
 
     def of_failing_nodes(self, replies: Replies) -> list[Mismatch]:
         """Return the lasting errors of nodes that respond, but have neither answered nor declined any read."""
-        failing = (node for node, one in replies.errors.items() if one.is_broken and one.failure is Failure.REFUSED)
-        if not replies.answers or all(node in self.served_ns for node in failing):
+        refusals = ((node, one) for node, one in replies.errors.items() if one.failure is Failure.REFUSED)
+        errors = {node: one for node, one in refusals if one.is_broken and node not in self.served_ns}
+        if not (replies.answers and errors):
             return []
         habits, patience_ns = self._pairs.habits[replies.question.read], self.entry.patience_ns
-        broken = (one for one in self.mismatches(replies) if rules.is_broken(one, habits))
+        broken = (replace(one, errors=errors) for one in self.mismatches(replies) if rules.is_broken(one, habits))
         return [one for one in broken if self.lasted_ns(one.question, one.signature) >= patience_ns]
 
     def as_reported(self, mismatch: Mismatch) -> Mismatch | None:
-        """Return a mismatch under its final name. A node that declines one read for every key may be a standby."""
+        """Return a mismatch under its final name. A node that declines one read for every key may be a standby.
+
+        Without an edition, so may any node, unless it fails only for its data.
+        """
         read = mismatch.question.read
         habits, serving = self._pairs.habits[read], self._served_reads.get(read, set())
-        may_be_standby = bool(serving) and serving.isdisjoint(mismatch.errors) and not self._rules_out_standby(mismatch)
-        if mismatch.signature.anomaly != UNREADABLE or not may_be_standby:
+        if self._pairs.expects_replication:
+            may_be_standby = bool(serving) and serving.isdisjoint(mismatch.errors)
+        else:
+            may_be_standby = bool(mismatch.replies.answers) and not self._fails_only_for_data(mismatch)
+        if mismatch.signature.anomaly != UNREADABLE or not may_be_standby or self._rules_out_standby(mismatch):
             return mismatch
         if habits.excuses_refusal(mismatch.observed):
             return None
         return replace(mismatch, signature=rules.refusal_by_one_node(read))
+
+    def _fails_only_for_data(self, mismatch: Mismatch) -> bool:
+        """Return whether one node both fails at this read without declining it, and still serves it for other keys."""
+        read = mismatch.question.read
+        unused = self.latest.get(Question(read, UNUSED_KEY))
+        stopped = unused.errors if unused and unused.answers else {}
+        serving = self._served_reads.get(read, set()) - stopped.keys()
+        return any(reply.is_broken and node in serving for node, reply in mismatch.errors.items())

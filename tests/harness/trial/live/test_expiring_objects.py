@@ -374,3 +374,43 @@ def test_from_edition_0_9_the_error_of_a_twin_excuses_only_an_error(refused, dam
     judged = judge(record_of(Refusing(case_of(damage, objects=6, edition=edition))), Checks())
     assert verdict_of(judged) == result
     assert all("if the error 'gone' means that an object has expired" in doubt for doubt in doubts_in(judged))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("refused_from_s", "ttl_s", "damage", "edition", "result"),
+    [
+        (0, 10, "forgets", Edition.V0_9, "UNKNOWN"),
+        (1, 10, "forgets", Edition.V0_9, "UNKNOWN"),
+        (math.inf, 10, "forgets", Edition.V0_9, "INVALID"),
+        (math.inf, 1, "", Edition.V0_9, "VALID"),
+        (0, 1, "", Edition.V0_8, "VALID"),
+    ],
+)
+def test_if_a_read_fails_for_missing_objects_only_that_error_is_an_end(refused_from_s, ttl_s, damage, edition, result):
+    class Raising(Tables):
+        """Node 1 is a follower. After the last fault, node 2 refuses to read new tables from some age."""
+
+        older = None
+
+        def restart(self, episode):
+            super().restart(episode)
+            self.older = set(self.tables) if episode else None
+
+        async def change(self, name, client, key, value):
+            await super().change(name, client, key, value)
+            if name == "create":
+                self.tables[key]["until"] = min(self.tables[key]["until"], now() + ttl_s)
+
+        async def describe(self, client, key):
+            if client.node.id == 1:
+                raise Failed("not the leader")
+            if not (table := self._table(key)):
+                raise Failed(f"no table {key}")
+            if self.older is not None and key not in self.older and table["until"] - now() <= ttl_s - refused_from_s:
+                raise Failed("too many requests")
+            return await super().describe(client, key)
+
+    judged = judge(record_of(Raising(case_of(damage, objects=6, nodes=2, edition=edition))), Checks())
+    assert verdict_of(judged) == result
+    assert all("if the error 'too many requests' means" in doubt for doubt in doubts_in(judged))
