@@ -44,6 +44,7 @@ from seatrial.checkers.answers.habits import (
 from seatrial.checkers.answers.http_fields import ETAG, HTTP_STATUS, describe_same_content, header_at
 from seatrial.checkers.answers.pairs import ChangedAnswer
 from seatrial.checkers.answers.recurrences import LaterDrift, RepeatedFault
+from seatrial.checkers.answers.rules import UNREADABLE
 from seatrial.checkers.answers.surveys import ErrorOfNode
 from seatrial.checkers.answers.timelines import is_same_error
 from seatrial.checkers.answers.twin_rules import (
@@ -112,6 +113,8 @@ def _has_expired(aged: ObjectAtSameAge) -> bool:
     """Excuse any difference if a twin has ended by the same age. If the original has appeared, a twin must exist."""
     if not aged.twins or not all(twin.first.answers and twin.last.answers for twin in aged.twins):
         return True  # The twins have ended sooner, or the read fails for an object that has.
+    if aged.habits.criteria.compares.failing_twins and aged.mismatch.signature.anomaly == UNREADABLE:
+        return any(replies.errors for twin in aged.twins for replies in twin.replies)
     existed = aged.habits.exists(aged.mismatch.expected)
     return any(aged.habits.exists(twin.last.answers[0]) != existed for twin in aged.twins)
 

@@ -414,3 +414,22 @@ def test_if_a_read_fails_for_missing_objects_only_that_error_is_an_end(refused_f
     judged = judge(record_of(Raising(case_of(damage, objects=6, nodes=2, edition=edition))), Checks())
     assert verdict_of(judged) == result
     assert all("if the error 'too many requests' means" in doubt for doubt in doubts_in(judged))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("loading_s", "result"), [(3, "VALID"), (7, "VALID"), (1000, "INVALID")])
+def test_from_edition_0_9_the_expiry_of_a_twin_excuses_no_lasting_error(loading_s, result):
+    class Loading(Tables):
+        """Its tables expire soon after a check has given up on them."""
+
+        loaded_at, older = 0, ()
+
+        def restart(self, episode):
+            self.loaded_at, self.older = now() + loading_s, set(self.tables)
+
+        async def describe(self, client, key):
+            if key in self.older and self._table(key) and now() < self.loaded_at:
+                raise Failed("cannot read it")
+            return await super().describe(client, key)
+
+    assert verdict_of(judge(record_of(Loading(case_of(objects=6, edition=Edition.V0_9))), Checks())) == result
