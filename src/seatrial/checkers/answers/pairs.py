@@ -45,8 +45,7 @@ class Pairs:
     def __init__(
         self, settings: RunSettings, habits: Mapping[str, Habits], objects: Objects, is_excused: IsExcused
     ) -> None:
-        self._settings = settings
-        self.expects_replication = settings.expects_replication
+        self.settings = settings
         self._declared = settings.declared
         self._is_excused = is_excused
         self.habits = habits
@@ -70,7 +69,7 @@ class Pairs:
             found += rules.fallen_counters(replies, self.floors(question))
             if earlier and over_time and (has_key or habits.criteria.compares.keyless_reads):
                 found += self.over_time(replies, earlier, survey)
-        if not self.expects_replication:
+        if not self.settings.expects_replication:
             found = [milder for mismatch in found for milder in rules.without_edition(mismatch, habits)]
         by_signature: dict[Signature, Mismatch] = {}
         for mismatch in (one for one in found if not self.is_excused(one)):
@@ -125,7 +124,7 @@ class Pairs:
         if not replies.answers:
             return
         # Another workload may change the answer to a read without a key. That read must then only keep working.
-        if self._declared[question.read].has_key or self._settings.is_alone:
+        if self._declared[question.read].has_key or self.settings.is_alone:
             self.replies[question] = replies
         if question in self.working_keyless:
             self.working_keyless[question] = replies
@@ -157,7 +156,7 @@ class Pairs:
 
     def settled_ns(self, questions: Iterable[Question]) -> int:
         """Return the time from which the answers to these questions must show all changes so far."""
-        compared = (one for one in questions if self._settings.is_alone or self._declared[one.read].has_key)
+        compared = (one for one in questions if self.settings.is_alone or self._declared[one.read].has_key)
         waiting = ((one, self.habits[one.read].waiting_ns) for one in compared)
         return max((self.changed_ns(one, math.inf) + ns for one, ns in waiting if ns), default=0)
 

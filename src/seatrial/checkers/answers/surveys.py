@@ -286,7 +286,7 @@ class OpenSurvey:
         """
         read = mismatch.question.read
         habits, serving = self._pairs.habits[read], self._served_reads.get(read, set())
-        if self._pairs.expects_replication:
+        if self._pairs.settings.expects_replication:
             may_be_standby = bool(serving) and serving.isdisjoint(mismatch.errors)
         else:
             may_be_standby = bool(mismatch.replies.answers) and not self._fails_only_for_data(mismatch)
