@@ -178,9 +178,13 @@ def find_moment(run: RunDirectory, at: str | None) -> Moment:
 
 
 def _before_first_crash(run: RunDirectory) -> Moment | None:
+    """Return a moment from which `continue` stops at the fatal signal. An exit has none, so return its call."""
     crash = first_crash(run)
     if crash is None:
         return None
+    if crash.status > 0:
+        description = f", as the node exits with status {crash.status}; --at stops earlier"
+        return Moment(crash.time_ns, crash.node, description, is_given=True)
     return Moment(max(crash.started_ns, crash.time_ns - CALLS_BEFORE_NS), crash.node, ", before the first crash")
 
 

@@ -37,7 +37,7 @@ def format_ending(system: str, options: Mapping[str, Any], entries: Mapping[str,
         step = Step(_command("doctor", options), "after the fix")
     else:
         summary += f", but it failed {plural(len(bugs), 'item')} of the checklist" if bugs else ""
-        step = Step(f"{_command('search', options)} {'--fail-fast' if bugs else '--time-limit 10m'}", "look for bugs")
+        step = Step(f"{_command('search', options)} --time-limit 10m{' -x' if bugs else ''}", "look for bugs")
     edit = Step("add the lines that are listed under `add`" if "add" in entries else "")
     return as_text([GAP, *next_steps([edit, step]), row("NOT READY" if problems else "READY", summary)])
 

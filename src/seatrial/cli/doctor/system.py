@@ -29,6 +29,7 @@ from seatrial.checkers.answers.account import notes_on_calibration
 from seatrial.checkers.answers.anomalies import describe_damage
 from seatrial.checkers.operations import REPLICATION
 from seatrial.checkers.problems import READ_NEEDS_WRITE, Harm, OmissionKind
+from seatrial.checkers.recovery_audit import INVISIBLE_WRITE
 from seatrial.checkers.txn.levels import STRONGEST
 from seatrial.checkers.weak_registers import LINEARIZABLE, REGISTER_LEVELS
 from seatrial.cli.doctor.behavior import try_operations
@@ -93,9 +94,18 @@ TRIAL_S: Final = 2.0
 FILE_LINES_MAX: Final = 40
 COULD_NOT: Final = (ClusterError, ValueError, OSError)
 CRASHED: Final = "probably a bug, because no fault was injected"
+STALE_READS: Final = ("nonlinearizable", INVISIBLE_WRITE)
+DECLARE_LEVEL: Final = (
+    'if followers may answer reads from their own copy, set consistency = "eventual" under [client], or pass '
+    "--consistency; if not, this is a bug"
+)
 WEAKER_LEVEL: Final = (
     "if the system allows stale reads, pass --consistency; if it reports errors in a 2xx response, describe them "
     "under [client]"
+)
+CHECKLIST_FOLLOWS: Final = (
+    "the system is ready for a trial; its checklist follows, and can take five minutes; a search runs it too, so you "
+    "may stop with Ctrl-C"
 )
 OWN_MODEL: Final = (
     "if that answer is legal, correct the model. If a method outside the client's `reads` returns True or None, the "
@@ -219,7 +229,7 @@ def _report_checklist(options: Mapping[str, Any], trial: Trial, root: Path, repo
     report.wait_for("the trials that show whether the system has keys and deletes them")
     checklist, facts = Checklist(planned_items(space, trial.seed)), probed_facts(space)
     space = dataclasses.replace(space, base=replace(space.base, deletions="never"))
-    report.announce("note", "the system is ready for a trial; its checklist follows, and can take five minutes")
+    report.announce("note", CHECKLIST_FOLLOWS)
     for item in run_checklist(checklist, facts, space, root, lambda name: report.wait_for(f"the item {name}")):
         report.add("check", "\n".join(item_lines(item, margin=LABEL_WIDTH)))
         if item.state is ItemState.FAILED:
@@ -320,11 +330,11 @@ def _try_a_trial(trial: Trial, run: RunDirectory, report: Report) -> list[str]:
     if summary.validity == "VALID":
         report.add("trial", f"{name} is VALID ({summary.acknowledged:,} acknowledged operations)")
         return []
-    is_stale = any(anomaly.name == "nonlinearizable" for checker in summary.checkers for anomaly in checker.anomalies)
+    is_stale = any(anomaly.name in STALE_READS for checker in summary.checkers for anomaly in checker.anomalies)
     if is_stale and not trial.consistency and _is_eventually_consistent(trial, run):
         report.has_stale_reads = True
         report.add("trial", f"{name} is not linearizable, but is VALID with --consistency eventual")
-        report.add("note", "if the system allows stale reads, pass --consistency to each run; if not, this is a bug")
+        report.add("note", DECLARE_LEVEL)
         return []
     report.add("report", str(run.report))
     for problem in summary.problems:
@@ -347,11 +357,11 @@ def _is_eventually_consistent(trial: Trial, failed: RunDirectory) -> bool:
 
 
 def _describe_cause(checker: CheckerSummary, advice: str) -> str:
-    """Return a checker's first anomaly, or else its reason. `advice` is added to a violation of linearizability."""
+    """Return a checker's first anomaly, or else its reason. `advice` is added to a stale read."""
     if not checker.anomalies:
         return checker.reason
     anomaly = checker.anomalies[0]
-    hint = f"; {advice}" if anomaly.name == "nonlinearizable" else ""
+    hint = f"; {advice}" if anomaly.name in STALE_READS else ""
     return f"{anomaly.name}: {anomaly.message}{hint}"
 
 

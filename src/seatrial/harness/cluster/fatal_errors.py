@@ -54,6 +54,7 @@ _NAMES: Final = "|".join(name for name in _LEVELS if len(name) > 1)
 # A level is in capitals, or in a field of its own. glog has a letter before the date.
 _LEVEL: Final = re.compile(rf"^[IWEF](?=\d{{4}} )|\b(?:{_NAMES})\b|(?:(?<=[\[\t])|(?<=level=))(?i:{_NAMES})(?=[\]\s])")
 _ANNOUNCES_EXIT: Final = re.compile(r"(?i)\b(?:unrecoverable|exiting|halting|fatal (?:error|fault|exception))\b")
+_FAILURE: Final = re.compile(r"(?i)\b(?:failed|cannot|could not|unable to)\b")
 # The lines with which the runtimes report an error that the program has not caught.
 _UNCAUGHT: Final = {
     re.compile(
@@ -108,8 +109,17 @@ def root_cause_in(log: str) -> LoggedError:
     error = fatal_error_in(log)
     trace = _trace_of(error, log)
     if trace is None:
-        return error
+        return _last_failure(log, error) or error
     return error._replace(message=trace.headline[:LINE_MAX], frame=trace.frame or error.frame, wrapper=trace.wrapper)
+
+
+def _last_failure(log: str, earlier: LoggedError) -> LoggedError | None:
+    """Return a last line that has no level but reports a failure, as that of Go's `log.Fatal` does."""
+    last_line = log.rstrip().rpartition("\n")[2]
+    is_failure = _level_of(last_line) is None and _FAILURE.search(last_line[:LINE_MAX])
+    if not is_failure or earlier.frame or earlier.severity is Severity.FATAL:
+        return None
+    return LoggedError(cause_in(log)[:LINE_MAX])
 
 
 def has_panicked(exit_status: int, log: str) -> bool:

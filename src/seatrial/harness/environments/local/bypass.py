@@ -72,11 +72,11 @@ class Bypass:
         port = f"port {self.port}" if name is None else f"the port {name} ({self.port})"
         if self.protocol == "udp":
             return f"node {self.target} receives UDP at {port}, and the proxies carry only TCP; use --env netns"
-        advertised = "advertised_address" if name == "peer" else f"{name or 'NAME'}_advertised_address"
         return (
             f"node {self.source} connects directly to {port} of node {self.target}; "
-            f"{'declare the port and ' if name is None else ''}announce {{{advertised}}} "
-            '(in Python, node.peer) with links = "per_destination", or use --env netns'
+            f"{'declare the port and ' if name is None else ''}announce {{{name or 'NAME'}_advertised_address}} "
+            '(in Python, node.peer) with links = "per_destination"; if a node can announce only the address on which '
+            'it listens, set env = "netns" instead'
         )
 
 

@@ -41,6 +41,7 @@ from seatrial.harness.trial.judge.timeline import Span, Timeline
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.text.wording import node_names
 
+UNREACHED: Final = "its nodes were already down, or it cannot reach them, which `seatrial doctor` would show"
 FAILOVER_ITEMS: Final = (ItemName.LEADER_KILLED, ItemName.LEADER_PARTITIONED)
 
 
@@ -172,7 +173,7 @@ def _missed_faults(records: Records, lack_of_counts: Lack | None) -> Iterator[It
         if span := records.run.spans.get(number):
             # A node that no longer serves clients does not count as hit, but a second outage only needs it to be down.
             if not (span.heal.bit or (planned.over_budget and planned.until and span.has_halted)):
-                note = (span.heal.evidence or {}).get("note", "`seatrial doctor` shows what faults cannot reach")
+                note = (span.heal.evidence or {}).get("note", UNREACHED)
                 yield ItemOutcome(ItemState.NOT_TESTED, f"{planned.kind} had no effect: {note}")
             continue
         skip = skips.get(number)

@@ -77,12 +77,12 @@ class Status:
         return f"shrinking and measuring findings{self._time_of(Phase.FOLLOWING_UP)}"
 
     def _time_of(self, phase: Phase) -> str:
-        spent_s, allowed_s = self.accounts.spent_s(phase), self.accounts.allowed_s(phase)
-        if allowed_s == math.inf:
+        if self.accounts.allowed_s(phase) == math.inf:
             return ""
-        if spent_s >= allowed_s:
+        if not self.accounts.has_time(phase):
             return ": finishing the last"
-        return f": {math.floor(spent_s)} of {math.ceil(allowed_s)} s"
+        spent_s = self.accounts.spent_s(phase)
+        return f": {math.floor(spent_s)} of {round(spent_s + self.accounts.left_s(phase))} s"
 
 
 class Progress:

@@ -124,6 +124,14 @@ def test_a_crash_is_debugged_from_a_time_at_which_its_program_runs(started_s, ex
     assert find_moment(RunDirectory(tmp_path), None)[:2] == (expected_s * 1e9, 2)
 
 
+def test_an_exit_with_an_error_is_debugged_in_its_own_call(recorded, tmp_path):
+    exits = [(2, 1, 0, 15 * 10**9)]
+    msgspec.structs.replace(recorded, origin_ns=10 * 10**9, error_exits=exits).save(tmp_path / "exact.json")
+    store_crashes(RunDirectory(tmp_path), [NodeExited("node 2", 1, "")])
+    moment = find_moment(RunDirectory(tmp_path), None)
+    assert (moment.time_ns, moment.node, moment.is_given) == (5 * 10**9, 2, True)
+
+
 def test_the_excerpt_has_the_nodes_messages_on_both_sides_and_no_control_character(tmp_path):
     lines = [f"sent {n} {n * 1000} data {n % 2} 127.0.0.1:5 2 127.0.0.2:6 9 1b0a41\n" for n in range(200)]
     (tmp_path / "capture").write_text("".join(lines) + "lost 101 150000\n")
