@@ -15,6 +15,7 @@ from typing import Generic
 
 import msgspec
 
+from seatrial.checkers.access import DECLARED_CHANGE, access_of
 from seatrial.harness.output.record_file import RecordFile, stream_pairs
 from seatrial.harness.output.report.summary import RunSummary, load_summary
 from seatrial.harness.output.rundir import RunDirectory
@@ -51,9 +52,12 @@ class Operation:
     @property
     def is_final(self) -> bool:
         """Whether this is a final read, which queries a specific node after the load and is excluded from rates and
-        latencies.
+        latencies. A test or a cohort may send its changes to a specific node too.
         """
-        return self.invoked.node is not None or self.invoked.f == "final-read"
+        request = self.invoked
+        if request.node is None:
+            return request.f == "final-read"
+        return access_of(request) != "write" and not request.f.startswith(DECLARED_CHANGE)
 
     @property
     def node(self) -> int | None:
