@@ -249,6 +249,8 @@ class Twins:
         """Return the first difference in a response, which may cause all others, or else those in the answers."""
         for index, response in enumerate(original.later_responses, original.baseline.changes):
             difference = self._of_responses(original, twin.responses[index], response)
+            if difference.paths and self._may_have_expired(original):
+                return []
             if ACCEPTANCE in difference.paths:
                 return [difference] if self._is_wrong_outcome(original, response, twin.responses[index]) else []
             if response.outcome is ChangeOutcome.ERROR:  # The effects on the two objects are unknown.
@@ -260,6 +262,11 @@ class Twins:
                 return []
             return [difference]
         return list(self._of_states(original, twin.last_state, original.state))
+
+    def _may_have_expired(self, original: Original) -> bool:
+        """Return whether objects with its changes have been seen to expire. Its twins are too young to show that."""
+        operations = self._objects.operations(original.key)
+        return any(habits.may_expire(operations) for habits in self.reads.values())
 
     def _excuses_response(self, original: Original, twin: Timeline, index: int, found: TwinDifference) -> bool:
         earlier = [without_key(one.value, one.key) for one in twin.accepted(index)]

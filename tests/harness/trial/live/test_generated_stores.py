@@ -131,3 +131,8 @@ def test_a_lost_object_also_has_the_signature_that_an_earlier_release_stored():
 def test_a_node_that_still_lacks_all_objects_does_not_refute_that_it_keeps_dropped_ones():
     habits = ("resets", "lagging", "uptime", "undeclared-expiry")
     assert outcome_of(Case("keeps-dropped", habits, nodes=2, deadline=(1, 0.005), seed=2673)) is Outcome.FOUND
+
+
+@pytest.mark.slow
+def test_an_object_that_has_expired_may_refuse_a_change_that_its_younger_twins_accept():
+    assert outcome_of(Case(habits=("undeclared-expiry",), seed=1254, objects=8)) is Outcome.SOUND
