@@ -23,6 +23,7 @@ def is_declined(error: Exception, response: Any, *, is_definite: bool) -> bool:
         is_definite: Whether the client has declared that the request had no effect, as it does for a standby.
     """
     text = f"{type(error).__name__} {error}"
+    status: int | None
     if response is not None and response.status_code >= HTTPStatus.MULTIPLE_CHOICES:
         status, text = response.status_code, f"{text} {response.content[:BODY_BYTES_MAX].decode(errors='replace')}"
     else:
