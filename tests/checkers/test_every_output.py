@@ -6,10 +6,11 @@ import re
 from dataclasses import replace
 from pathlib import Path
 from random import Random
+from types import SimpleNamespace
 
 import pytest
 from tests.checkers.references import isolation
-from tests.checkers.references.calls import Call, evidence_of
+from tests.checkers.references.calls import QUIET, Call, evidence_of
 from tests.checkers.references.subjects import NAMES, subjects
 
 import seatrial.checkers
@@ -17,9 +18,10 @@ from seatrial.checkers.assertions import Assertions
 from seatrial.checkers.base import Evidence, Validity
 from seatrial.checkers.gossip import Echoes, LogWithCommits
 from seatrial.checkers.invariants import Bank
+from seatrial.checkers.recovery_audit import AuditRecord, LateRetry, verdict_of_audit
 from seatrial.checkers.registry import by_model
 from seatrial.checkers.txn.levels import ANOMALIES
-from seatrial.checkers.weak_registers import SessionOrder
+from seatrial.checkers.weak_registers import Convergence, SessionOrder
 from seatrial.harness.output.report import html
 from seatrial.harness.output.report.console import Console
 from seatrial.harness.output.report.junit import junit
@@ -69,6 +71,10 @@ def cases():
     )
     swap, others = Call(0, 0, 1, "cas", "x", [None, 1], outcome="info"), Call(1, 2, 3, "cas", "x", [None, 2], [None, 2])
     yield SessionOrder("sequential"), evidence_of([swap, others, Call(2, 4, 5, "read", "x", None, 1)])
+    steps = [(0, "write", 1, 1), (2, "read", None, 1), (4, "delete"), (6, "read"), (QUIET, "read", None, 1)]
+    yield Convergence(), evidence_of([Call(0, at, at + 1, f, "x", *values, node=1) for at, f, *values in steps])
+    retry = LateRetry(key="x", first=1, second=2, read=1, after="a failover", time_ns=0)
+    yield SimpleNamespace(check=lambda _: verdict_of_audit(AuditRecord(retries=[retry]))), in_turn()
     for level in ("prefix", "snapshot-isolation"):
         yield registers_at(level, "wx1", "wy1", "rx1 ry0", "rx0 ry1")
     for level in ("monotonic-view", "causal-cerone"):
