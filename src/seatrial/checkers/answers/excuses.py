@@ -28,7 +28,7 @@ from seatrial.checkers.answers.criteria import (
     READ_TOO_SOON,
     Criteria,
 )
-from seatrial.checkers.answers.expiries import ErrorsBeforeExpiry, FieldAtSameAge, ObjectAtSameAge
+from seatrial.checkers.answers.expiries import ErrorsBeforeExpiry, FieldAtSameAge, ObjectAtSameAge, general_errors
 from seatrial.checkers.answers.fields import ORDER, Difference, describe_differences, field_of
 from seatrial.checkers.answers.habits import (
     EXISTENCE,
@@ -114,7 +114,7 @@ def _has_expired(aged: ObjectAtSameAge) -> bool:
     if not aged.twins or not all(twin.first.answers and twin.last.answers for twin in aged.twins):
         return True  # The twins have ended sooner, or the read fails for an object that has.
     if aged.habits.criteria.compares.failing_twins and aged.mismatch.signature.anomaly == UNREADABLE:
-        return any(replies.errors for twin in aged.twins for replies in twin.replies)
+        return general_errors([aged.mismatch]) <= general_errors(one for twin in aged.twins for one in twin.replies)
     existed = aged.habits.exists(aged.mismatch.expected)
     return any(aged.habits.exists(twin.last.answers[0]) != existed for twin in aged.twins)
 

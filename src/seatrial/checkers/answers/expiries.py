@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections import Counter, defaultdict
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from itertools import chain, pairwise, product, takewhile
 from typing import Final, NamedTuple
@@ -156,6 +156,11 @@ class ErrorsBeforeExpiry(Difference):
     errors_of_twins: set[str]
 
 
+def general_errors(readings: Iterable[Replies | Mismatch]) -> set[str]:
+    """Return the errors that any node gave in these readings, without their ids."""
+    return {general_error(reply.error) for one in readings for reply in one.errors.values()}
+
+
 class Conclusion(NamedTuple):
     """The losses that the twins do not explain, and the pairs of answers that have been compared."""
 
@@ -290,7 +295,7 @@ class Expiries:
         """Note the last replies of any survey, if they concern a twin, its original or a missing object."""
         question = replies.question
         if question.key == UNUSED_KEY and not self._objects.episodes:
-            self._errors_if_missing[question.read].update(general_error(one.error) for one in replies.errors.values())
+            self._errors_if_missing[question.read].update(general_errors([replies]))
         if self.is_twin(question.key):
             self._add_replies_of_twin(replies, survey)
         elif question in self._suspicions:
@@ -355,9 +360,8 @@ class Expiries:
     def excuses_errors(self, mismatch: Mismatch) -> bool:
         """Return whether the errors of twins excuse a read that failed until its object was gone."""
         aged = (one for question, one in self._aged.items() if question.read == mismatch.question.read)
-        seen = {general_error(reply.error) for twin in aged for one in twin.replies for reply in one.errors.values()}
-        errors = {general_error(reply.error) for reply in mismatch.errors.values()}
-        return self._is_excused(ErrorsBeforeExpiry(mismatch.question.read, mismatch.observed, errors, seen))
+        errors = general_errors([mismatch]), general_errors(replies for twin in aged for replies in twin.replies)
+        return self._is_excused(ErrorsBeforeExpiry(mismatch.question.read, mismatch.observed, *errors))
 
     def lacking_twins(self) -> list[str]:
         """Return the objects of which no twin has accepted the same changes at the same ages.

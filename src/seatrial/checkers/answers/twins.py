@@ -264,9 +264,10 @@ class Twins:
         return list(self._of_states(original, twin.last_state, original.state))
 
     def _may_have_expired(self, original: Original) -> bool:
-        """Return whether objects with its changes have been seen to expire. Its twins are too young to show that."""
+        """Return whether it is gone, and objects with its changes expire. Its twins are too young to show that."""
         operations = self._objects.operations(original.key)
-        return any(habits.may_expire(operations) for habits in self.reads.values())
+        is_gone = not any(_shows_object(original.state, habits) for habits in self.reads.values())
+        return is_gone and any(habits.may_expire(operations) for habits in self.reads.values())
 
     def _excuses_response(self, original: Original, twin: Timeline, index: int, found: TwinDifference) -> bool:
         earlier = [without_key(one.value, one.key) for one in twin.accepted(index)]
@@ -357,6 +358,11 @@ class Twins:
     def _excuses_field(self, original: Original, operation: str, path: str, observed: Mapping[str, str]) -> bool:
         kind = FieldOfTwin if operation in self.reads else twin_rules.FieldOfResponse
         return self._is_excused(kind(operation, observed, path, original.ignore, self._varying[operation]))
+
+
+def _shows_object(state: State, habits: Habits) -> bool:
+    answer = state.answer(habits)
+    return answer is not None and answer not in (MISSING, UNREADABLE) and habits.exists(answer)
 
 
 def _mismatches(original: Original, difference: TwinDifference) -> Iterator[Mismatch]:

@@ -433,3 +433,73 @@ def test_from_edition_0_9_the_expiry_of_a_twin_excuses_no_lasting_error(loading_
             return await super().describe(client, key)
 
     assert verdict_of(judge(record_of(Loading(case_of(objects=6, edition=Edition.V0_9))), Checks())) == result
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("damage", "result"), [("", "VALID"), ("corrupts", "INVALID")])
+def test_from_edition_0_9_a_follower_that_refuses_the_twin_excuses_no_other_error(damage, result):
+    class WithFollower(Tables):
+        """Node 1 is a follower, and the tables live for an hour."""
+
+        corrupt = ()
+
+        def restart(self, episode):
+            self.corrupt = set(self.tables) if damage else ()
+
+        async def change(self, name, client, key, value):
+            await super().change(name, client, key, value)
+            if name == "create":
+                self.tables[key]["until"] = now() + 3600
+
+        async def describe(self, client, key):
+            if client.node.id == 1:
+                raise Failed("not the leader")
+            if key in self.corrupt and self._table(key):
+                raise Failed("checksum mismatch")
+            return await super().describe(client, key)
+
+    case = case_of(damage, objects=6, nodes=2, edition=Edition.V0_9)
+    assert verdict_of(judge(record_of(WithFollower(case)), Checks())) == result
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("damage", "result"), [("", "VALID"), ("refuses", "INVALID")])
+def test_an_undeclared_expiry_excuses_no_refusal_by_an_object_that_still_exists(damage, result):
+    class SomeExpire(Store):
+        """Every third table lives for 0.5 s, which nothing declares."""
+
+        def __init__(self, case):
+            super().__init__(case)
+            self.tables, self.stuck = {}, ()
+
+        def restart(self, episode):
+            self.stuck = set(self.tables) if damage else ()
+
+        def _table(self, key):
+            table = self.tables.get(key)
+            return table if table and now() < table["until"] else None
+
+        async def change(self, name, client, key, value):
+            await asyncio.sleep(0.001)
+            table = self._table(key)
+            if name == "create":
+                until = math.inf if len(self.tables) % 3 else now() + 0.5
+                self.tables[key] = table or {"rows": [], "until": until}
+            elif table is None:
+                raise Failed("no such table")
+            elif key in self.stuck:
+                raise Failed("the table is locked")
+            else:
+                table["rows"].append(value)
+
+        async def describe(self, client, key):
+            table = self._table(key)
+            return table and {"kind": "table", "rows": list(table["rows"])}
+
+        def client_class(self):
+            operations = [Operation(name=one, send=method_of(partial(self.change, one))) for one in ("create", "add")]
+            operations.append(Operation(name="describe", send=method_of(self.describe), reads=True))
+            return type("Tables", (Client,), {f"operation {one.name}": one for one in operations})
+
+    case = case_of(damage, objects=12, edition=Edition.V0_7)
+    assert verdict_of(judge(record_of(SomeExpire(case)), Checks())) == result
