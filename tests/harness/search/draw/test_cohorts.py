@@ -1,6 +1,7 @@
 """A search draws cohorts within its options, and only for a system with the edition."""
 
 from dataclasses import replace
+from itertools import groupby
 
 import pytest
 from msgspec import structs
@@ -132,11 +133,13 @@ def test_a_short_search_starts_no_further_cohort_that_would_far_outlast_its_budg
 @pytest.mark.slow
 @pytest.mark.full
 @pytest.mark.parametrize(("budget_s", "objects"), [(20, 80), (60, 200)])
-def test_each_kind_of_trial_is_tried_before_the_objects_of_the_first_cohort_are_shrunk(budget_s, objects, tmp_path):
+def test_the_first_cohort_is_shrunk_after_the_first_trial_and_before_a_cohort_with_replicas(budget_s, objects, tmp_path):
     result = search_in(tmp_path / "search", CartsPool(counts_loads, cohort_s=200), budget_s=budget_s)
     runs = [ran for ran in ran_in(tmp_path / "search") if not isinstance(ran.purpose, Item)]
-    assert [ran.purpose for ran in runs[:4]] == [Cohort(0), Drawn(0), Cohort(1), Study()]
-    assert [(ran.trial.nodes, ran.trial.objects) for ran in (runs[0], runs[2])] == [(1, objects), (3, 30)]
+    order = [purpose for purpose, _ in groupby(ran.purpose for ran in runs)]
+    assert order[:5] == [Cohort(0), Drawn(0), Study(), Cohort(1), Drawn(1)]
+    cohorts = [ran.trial for ran in runs if isinstance(ran.purpose, Cohort)]
+    assert [(trial.nodes, trial.objects) for trial in cohorts] == [(1, objects), (3, 30)]
     assert "answer-changed in create" in result.findings[0].title
 
 
