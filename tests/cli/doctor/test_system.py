@@ -6,8 +6,11 @@ from pathlib import Path
 
 import pytest
 
+from seatrial.cli.doctor.system import Report, _try_a_trial
 from seatrial.cli.parser import run_arguments
 from seatrial.harness.environments.local.netns.client import unavailable as without_namespaces
+from seatrial.harness.output.rundir import RunDirectory
+from seatrial.harness.trial.settings.resolver import resolve
 
 STORE = """
 import http.server, os, socket, sys, threading, time
@@ -216,3 +219,15 @@ def test_a_line_is_suggested_before_the_first_wait_even_if_the_cluster_then_fail
     waits = [line for line in lines if line.startswith("waiting for")]
     assert waits[0] == "waiting for the nodes to become ready" and "the workload set" in waits[-1]
     assert lines.index('add edition = "0.9"') < lines.index(waits[0])
+
+
+@pytest.mark.slow
+@pytest.mark.full
+@pytest.mark.parametrize(("patience_s", "converges"), [(90, True), (1, False)])
+def test_a_stale_read_of_the_audit_suggests_the_weakest_level_if_the_store_keeps_it(patience_s, converges, tmp_path):
+    """The nodes of this store exchange their data every 40 s."""
+    store = {"system": f"{Path(__file__).parents[2]}/harness/planted/driver.py:Gossip", "options": {"bug": "lazy"}}
+    load = {"seed": 1, "nodes": 2, "workloads": ("set",), "faults": (), "duration_s": 0.5, "bundle": False}
+    trial, report = resolve({**store, **load, "convergence_timeout_s": patience_s}), Report(quiet=True)
+    problems = _try_a_trial(trial, RunDirectory(tmp_path / "trial"), report)
+    assert (report.has_stale_reads, not problems) == (converges, converges)
