@@ -93,7 +93,7 @@ static _Noreturn void become_program(int gate) {
     fix_other_limits();
     bool is_ready = read(gate, &go, 1) == 1 && (!options.parking || keep_capabilities());
     if (is_ready && reset_process() && hide_cpu() && prepend("LD_PRELOAD", PRELOAD_FILE) && configure_sanitizers() &&
-        !prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) &&
+        trap_counter() && !prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) &&
         !syscall(SYS_seccomp, SECCOMP_SET_MODE_FILTER, SECCOMP_FILTER_FLAG_SPEC_ALLOW, &program))
         syscall(SYS_execve, options.program, options.command, environ);
     dprintf(2, "cannot prepare the first process (it needs 8 MiB of stack): %s\n", strerror(errno));

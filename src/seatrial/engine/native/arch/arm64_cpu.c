@@ -34,6 +34,10 @@ bool hide_cpu(void) {
     return !setenv("OPENSSL_armcap", has_cryptography ? OPENSSL_CRYPTOGRAPHY : OPENSSL_VECTORS, 1);
 }
 
+bool trap_counter(void) {
+    return true; /* `hide_cpu_from_image` does it. */
+}
+
 /* Each exec enables the counter again, and also pointer authentication, which signs addresses with random keys. */
 void hide_cpu_from_image(Thread *t) {
     inject(t, SYS_prctl, PR_SET_TSC, PR_TSC_SIGSEGV, 0, 0, 0, 0); /* This fails before Linux 6.12. */

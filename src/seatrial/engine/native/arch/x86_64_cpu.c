@@ -42,8 +42,11 @@ u64 visible_cpu_features(u64 of_host) {
  * AVX-512 and transactions. With MOVBE, glibc's loader would search more directories on Intel than on AMD. */
 bool hide_cpu(void) {
     static const char tunables[] = "glibc.cpu.hwcaps=-AVX512F,-AVX512CD,-AVX512BW,-AVX512DQ,-AVX512VL,-RTM,-MOVBE";
-    return !setenv("OPENSSL_ia32cap", "~0x4000000000000000:~0xdc270000", 1) && !setenv("GLIBC_TUNABLES", tunables, 1) &&
-           !prctl(PR_SET_TSC, PR_TSC_SIGSEGV);
+    return !setenv("OPENSSL_ia32cap", "~0x4000000000000000:~0xdc270000", 1) && !setenv("GLIBC_TUNABLES", tunables, 1);
+}
+
+bool trap_counter(void) {
+    return !prctl(PR_SET_TSC, PR_TSC_SIGSEGV);
 }
 
 void hide_cpu_from_image(Thread *t) {
