@@ -161,9 +161,9 @@ def _interrupted(result: Exploration, root: Path) -> dict[str, Any]:
     failures = [describe(first.symptom.kind, first.entry.experiment.trail) for first in firsts]
     resume = shlex.join(["seatrial", "explore", "--resume", str(root)])
     count = plural(len(result.plan.outcomes()), "experiment")
-    heading = "These failures were seen:" if failures else "No failure was seen."
+    seen = f", with {plural(len(failures), 'failure')}." if failures else ". No failure was seen."
     lines = [
-        f"Interrupted after {count}. {heading}",
+        f"Interrupted after {count}{seen}",
         *(f"   {failure}" for failure in failures),
         f"Continue with `{resume}`.",
     ]

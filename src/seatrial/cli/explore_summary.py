@@ -21,7 +21,9 @@ DETAIL_INDENT: Final = " " * 17  # where `format_finding` begins the text of eac
 def format_verdict(verdict: Mapping[str, Any]) -> str:
     if "coverage" not in verdict:  # a replay, or an exploration that was interrupted
         first, *details = verdict["summary"].split("\n")
-        return as_text([*(row("", line) for line in details), row(verdict["validity"], first)])
+        parts = [row("", line) for line in verdict.get("failures", details)]
+        steps = next_steps([Step(verdict.get("resume", ""), "continue")])
+        return as_text([*parts, *steps, row(verdict["validity"], first)])
     findings = [
         line for number, finding in enumerate(verdict["findings"], 1) for line in (*_finding(number, finding), "")
     ]

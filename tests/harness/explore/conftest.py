@@ -2,6 +2,7 @@ import json
 
 import pytest
 
+from seatrial.cache import cache_directory
 from seatrial.cli.parser import run_arguments
 from seatrial.harness.environments.local.linux.disk_faults import unavailable
 
@@ -13,8 +14,9 @@ def own_state_directory(tmp_path, monkeypatch):
 
 @pytest.fixture
 def home(tmp_path, monkeypatch):
-    """Return an empty directory that stands for the user's home."""
+    """Return an empty directory that stands for the user's home. Seatrial's own cache stays where it is."""
     (directory := tmp_path / "home").mkdir()
+    monkeypatch.setenv("XDG_CACHE_HOME", str(cache_directory().parent))
     monkeypatch.setenv("HOME", str(directory))
     return directory
 

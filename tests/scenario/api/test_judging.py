@@ -138,7 +138,11 @@ def test_members_are_added_promoted_replaced_and_removed(run: Run) -> None:
         third = await cluster.members.add(learner=True)
         assert list(cluster.nodes) == [1, second, third]
         assert await cluster.members.states() == {1: "voter", 2: "voter", 3: "learner"}
-        assert (await cluster.members.group("kv", via=1))["learners"] == [third]
+
+        async def has_joined_group() -> bool:  # The group follows the cluster's metadata.
+            return (await cluster.members.group("kv", via=1))["learners"] == [third]
+
+        await eventually(has_joined_group)
         await cluster.members.promote(third)
         async with cluster.isolate(third) as cut:
             await cluster.kv.put("x", 2, via=second)

@@ -113,7 +113,7 @@ def verdict_on_fix(result: Exploration) -> dict[str, Any]:
         anomalies += [{"name": failed.name, "message": failed.message} for failed in result.assertions.anomalies]
     coverage = coverage_of(result.plan, (), ())
     if anomalies:
-        lines = ["The operation still fails, in another way:", *(f"   {anomaly['message']}" for anomaly in anomalies)]
+        lines = ["The operation still fails, in another way.", *(f"   {anomaly['message']}" for anomaly in anomalies)]
         return {"validity": "INVALID", "anomalies": anomalies, "summary": "\n".join(map(printable_line, lines))}
     first_problems = _problems(result, coverage)[:3]
     reason = "; ".join(first_problems)

@@ -133,7 +133,9 @@ def test_a_short_search_starts_no_further_cohort_that_would_far_outlast_its_budg
 @pytest.mark.slow
 @pytest.mark.full
 @pytest.mark.parametrize(("budget_s", "objects"), [(20, 80), (60, 200)])
-def test_the_first_cohort_is_shrunk_after_the_first_trial_and_before_a_cohort_with_replicas(budget_s, objects, tmp_path):
+def test_the_first_cohort_is_shrunk_after_the_first_trial_and_before_a_cohort_with_replicas(
+    budget_s, objects, tmp_path
+):
     result = search_in(tmp_path / "search", CartsPool(counts_loads, cohort_s=200), budget_s=budget_s)
     runs = [ran for ran in ran_in(tmp_path / "search") if not isinstance(ran.purpose, Item)]
     order = [purpose for purpose, _ in groupby(ran.purpose for ran in runs)]
