@@ -227,7 +227,7 @@ def check_command(words: list[str], directory: Path, expected: tuple[int, ...], 
     if words[0] == "make":
         check_make(words)
         return
-    if words[0] in ("go", "cc", "sed"):
+    if words[0] in ("go", "cc", "cp", "sed"):
         subprocess.run(words, cwd=directory, timeout=300, check=True)
         return
     if words[0] in ("pip", "pipx", "uv"):
