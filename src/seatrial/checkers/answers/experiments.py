@@ -135,13 +135,18 @@ class Experiments:
             if not all(self._settings.declared[one.question.read].has_key for one in self._decisions.suspects()):
                 yield Pause(self._watch_s(0, 0))  # A twin would change a read without a key, so that is repeated first.
                 yield self._check_of([])
+            known = {(one.question, one.signature) for one in self._decisions.suspects()}
             twins = yield from self._watch_twins(suspects, has_other_work=has_other_work)
             if is_first:
                 yield from self._await_objects(len(keys), deadline_s)
                 is_first = False
             yield Watch(twins, end_of_sweep_s - self._now_s(), is_wanted=partial(self._may_be_swept, suspects, keys))
             yield from self._watch_keyless_changes(suspects)
-            yield TwinsEnded(is_complete=True, keys=tuple(suspects))
+            # An object that has changed again meanwhile needs new twins, because these were too young to show that.
+            later = (one for one in self._decisions.suspects() if (one.question, one.signature) not in known)
+            again = {one.question.key for one in later}
+            if decided := tuple(key for key in suspects if key not in again):
+                yield TwinsEnded(is_complete=True, keys=decided)
 
     def _check_of(self, keys: Sequence[str]) -> Read:
         return Read(SurveyKind.CHECK, [*self._planner.undecided_keys(), *keys], self._timeout)

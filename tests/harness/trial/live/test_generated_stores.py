@@ -136,3 +136,10 @@ def test_a_node_that_still_lacks_all_objects_does_not_refute_that_it_keeps_dropp
 @pytest.mark.slow
 def test_an_object_that_has_expired_may_refuse_a_change_that_its_younger_twins_accept():
     assert outcome_of(Case(habits=("undeclared-expiry",), seed=1254, objects=8)) is Outcome.SOUND
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("damage", "outcome"), [("", Outcome.SOUND), ("forgets", Outcome.FOUND)])
+def test_an_object_that_expires_during_the_experiment_on_another_field_gets_new_twins(damage, outcome):
+    habits = ("leader-flags", "undeclared-expiry", "trimming")
+    assert outcome_of(Case(damage, habits, "renames", nodes=1, deadline=(0, 0.005769), seed=4272, objects=8)) is outcome
