@@ -129,7 +129,7 @@ class Comparison:
             case log.TwinsEnded(purpose=TwinPurpose.EXPIRY):
                 self._end_expiry_experiment()
             case log.TwinsEnded():
-                self.decisions.end_experiment(entry.keys)
+                self.decisions.end_experiment(entry.keys, set(entry.postponed))
                 for mismatch in self.twins.conclude():
                     self.decisions.add(self._finding(mismatch))
 

@@ -145,10 +145,12 @@ class Decisions:
         is_unchanged = self._pairs.is_unchanged_since(replies.question, mismatch.replies.position)
         return is_unchanged or not mismatch.may_be_expiry
 
-    def end_experiment(self, keys: Collection[str]) -> None:
+    def end_experiment(self, keys: Collection[str], postponed: Collection[tuple[Question, Signature]]) -> None:
         """Decide the suspects of the objects whose twins have been watched, and all others with the same signatures."""
         for question in [question for question in self._suspects if question.key in keys]:
-            for finding, is_repeated in self._suspects.pop(question).values():
+            suspects = self._suspects[question]
+            for signature in [one for one in suspects if (question, one) not in postponed]:
+                finding, is_repeated = suspects.pop(signature)
                 if not is_repeated:
                     self.unconfirmed.setdefault(question, []).append(finding.mismatch)
                 elif not self._pairs.is_excused(finding.mismatch):

@@ -48,6 +48,7 @@ from seatrial.checkers.answers.learning import SETTLING_S_MAX
 from seatrial.checkers.answers.log import (
     UNUSED_KEY,
     ChangeOutcome,
+    Question,
     Responded,
     SurveyKind,
     Twinned,
@@ -135,18 +136,20 @@ class Experiments:
             if not all(self._settings.declared[one.question.read].has_key for one in self._decisions.suspects()):
                 yield Pause(self._watch_s(0, 0))  # A twin would change a read without a key, so that is repeated first.
                 yield self._check_of([])
-            known = {(one.question, one.signature) for one in self._decisions.suspects()}
+            known = set(self._open_differences())
             twins = yield from self._watch_twins(suspects, has_other_work=has_other_work)
             if is_first:
                 yield from self._await_objects(len(keys), deadline_s)
                 is_first = False
             yield Watch(twins, end_of_sweep_s - self._now_s(), is_wanted=partial(self._may_be_swept, suspects, keys))
             yield from self._watch_keyless_changes(suspects)
-            # An object that has changed again meanwhile needs new twins, because these were too young to show that.
-            later = (one for one in self._decisions.suspects() if (one.question, one.signature) not in known)
-            again = {one.question.key for one in later}
-            if decided := tuple(key for key in suspects if key not in again):
-                yield TwinsEnded(is_complete=True, keys=decided)
+            # The present twins are too young for a difference that has appeared meanwhile, so the next round decides
+            # it. Only the first round reads the originals again, and so the loop ends.
+            later = [one for one in self._open_differences() if one not in known]
+            yield TwinsEnded(is_complete=True, keys=tuple(suspects), postponed=tuple(later))
+
+    def _open_differences(self) -> list[tuple[Question, Signature]]:
+        return [(one.question, one.signature) for one in self._decisions.suspects()]
 
     def _check_of(self, keys: Sequence[str]) -> Read:
         return Read(SurveyKind.CHECK, [*self._planner.undecided_keys(), *keys], self._timeout)

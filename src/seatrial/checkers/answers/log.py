@@ -15,6 +15,7 @@ from msgspec import Struct, field
 from seatrial.checkers.access import DECLARED_CHANGE, DECLARED_READ
 from seatrial.checkers.answers.criteria import LEARNS_HABITS, Criteria
 from seatrial.checkers.answers.sequences import Severity, Step
+from seatrial.checkers.problems import Signature
 
 PREFIX: Final = "operations."  # of the keys in the history. The log and the system know them without it.
 UNUSED_KEY: Final = "n1"  # No change names it, so its answers show how the system describes a missing object.
@@ -266,12 +267,16 @@ class Retried(_Entry, frozen=True):
 
 
 class TwinsEnded(_Entry, frozen=True):
-    """The end of an experiment with twins. It has decided the changed answers of the objects with these `keys`."""
+    """The end of an experiment with twins. It has decided the changed answers of the objects with these `keys`.
+
+    The differences that are `postponed` appeared only while the twins were watched, and so need further twins.
+    """
 
     is_complete: bool
     keys: tuple[str, ...] = ()
     is_for_expiry: bool = False
     is_for_recurrence: bool = False
+    postponed: tuple[tuple[Question, Signature], ...] = ()
 
     @classmethod
     def of(cls, purpose: TwinPurpose) -> TwinsEnded:

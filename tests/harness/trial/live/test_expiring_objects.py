@@ -462,44 +462,72 @@ def test_from_edition_0_9_a_follower_that_refuses_the_twin_excuses_no_other_erro
     assert verdict_of(judge(record_of(WithFollower(case)), Checks())) == result
 
 
+class SomeExpire(Store):
+    """Every third table lives for 0.5 s, which nothing declares."""
+
+    def __init__(self, case):
+        super().__init__(case)
+        self.tables, self.stuck = {}, ()
+
+    def restart(self, episode):
+        self.stuck = set(self.tables) if self.case.damage else ()
+
+    def lifetime_s(self):
+        return math.inf if len(self.tables) % 3 else 0.5
+
+    def _table(self, key):
+        table = self.tables.get(key)
+        return table if table and now() < table["until"] else None
+
+    async def change(self, name, client, key, value):
+        await asyncio.sleep(0.001)
+        table = self._table(key)
+        if name == "create":
+            until = now() + self.lifetime_s()
+            self.tables[key] = table or {"rows": [], "until": until}
+        elif table is None:
+            raise Failed("no such table")
+        elif key in self.stuck:
+            raise Failed("the table is locked")
+        else:
+            table["rows"].append(value)
+
+    async def describe(self, client, key):
+        table = self._table(key)
+        return table and {"kind": "table", "rows": list(table["rows"])}
+
+    def client_class(self):
+        operations = [Operation(name=one, send=method_of(partial(self.change, one))) for one in ("create", "add")]
+        operations.append(Operation(name="describe", send=method_of(self.describe), reads=True))
+        return type("Tables", (Client,), {f"operation {one.name}": one for one in operations})
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize(("damage", "result"), [("", "VALID"), ("refuses", "INVALID")])
 def test_an_undeclared_expiry_excuses_no_refusal_by_an_object_that_still_exists(damage, result):
-    class SomeExpire(Store):
-        """Every third table lives for 0.5 s, which nothing declares."""
-
-        def __init__(self, case):
-            super().__init__(case)
-            self.tables, self.stuck = {}, ()
-
-        def restart(self, episode):
-            self.stuck = set(self.tables) if damage else ()
-
-        def _table(self, key):
-            table = self.tables.get(key)
-            return table if table and now() < table["until"] else None
-
-        async def change(self, name, client, key, value):
-            await asyncio.sleep(0.001)
-            table = self._table(key)
-            if name == "create":
-                until = math.inf if len(self.tables) % 3 else now() + 0.5
-                self.tables[key] = table or {"rows": [], "until": until}
-            elif table is None:
-                raise Failed("no such table")
-            elif key in self.stuck:
-                raise Failed("the table is locked")
-            else:
-                table["rows"].append(value)
-
-        async def describe(self, client, key):
-            table = self._table(key)
-            return table and {"kind": "table", "rows": list(table["rows"])}
-
-        def client_class(self):
-            operations = [Operation(name=one, send=method_of(partial(self.change, one))) for one in ("create", "add")]
-            operations.append(Operation(name="describe", send=method_of(self.describe), reads=True))
-            return type("Tables", (Client,), {f"operation {one.name}": one for one in operations})
-
     case = case_of(damage, objects=12, edition=Edition.V0_7)
     assert verdict_of(judge(record_of(SomeExpire(case)), Checks())) == result
+
+
+@pytest.mark.slow
+def test_a_further_difference_does_not_postpone_one_that_has_had_its_twins():
+    class Decaying(SomeExpire):
+        """The first restart alters `kind` at once, and `size` a second later. Every table lives for 4 s."""
+
+        altered, altered_at = (), 0
+
+        def lifetime_s(self):
+            return 4
+
+        def restart(self, episode):
+            if not episode:
+                self.altered, self.altered_at = set(self.tables), now()
+
+        async def describe(self, client, key):
+            answer = await super().describe(client, key)
+            if answer and key in self.altered:
+                return answer | {"kind": "lost", "size": int(now() < self.altered_at + 1)}
+            return answer and answer | {"size": 1}
+
+    judged = judge(record_of(Decaying(case_of("alters", edition=Edition.V0_7))), Checks())
+    assert [signature.error for signature in judged.problems] == ["describe: kind"]
