@@ -67,7 +67,7 @@ bool pass_watchpoint(struct Thread *t, const Watchpoint *watchpoint);
 /* Hiding the host's CPU: in the engine, in the first process before its exec, and in each new program. */
 void configure_own_cpu(void);
 bool hide_cpu(void);
-bool trap_counter(void); /* After this, reading the clock faults, as an allocator may do. */
+bool trap_counter(void); /* After this, reading the clock faults. An allocator may read it, so do not allocate. */
 void hide_cpu_from_image(struct Thread *t);
 u64 visible_cpu_features(u64 of_host);
 typedef enum { NOT_EMULATED, READ_CPU_PROPERTY, READ_COUNTER } Emulated;
