@@ -28,7 +28,7 @@ from seatrial.checkers.answers.criteria import (
     READ_TOO_SOON,
     Criteria,
 )
-from seatrial.checkers.answers.expiries import ErrorsBeforeExpiry, FieldAtSameAge, ObjectAtSameAge, general_errors
+from seatrial.checkers.answers.expiries import ErrorsBeforeExpiry, FieldAtSameAge, ObjectAtSameAge
 from seatrial.checkers.answers.fields import ORDER, Difference, describe_differences, field_of
 from seatrial.checkers.answers.habits import (
     EXISTENCE,
@@ -46,7 +46,7 @@ from seatrial.checkers.answers.pairs import ChangedAnswer
 from seatrial.checkers.answers.recurrences import LaterDrift, RepeatedFault
 from seatrial.checkers.answers.rules import UNREADABLE
 from seatrial.checkers.answers.surveys import ErrorOfNode
-from seatrial.checkers.answers.timelines import is_same_error
+from seatrial.checkers.answers.timelines import general_errors, is_same_error
 from seatrial.checkers.answers.twin_rules import (
     FieldAfterUncertainChanges,
     FieldOfResponse,
@@ -111,9 +111,11 @@ def _has_appeared_late(change: ChangedAnswer) -> bool:
 
 def _has_expired(aged: ObjectAtSameAge) -> bool:
     """Excuse any difference if a twin has ended by the same age. If the original has appeared, a twin must exist."""
-    if not aged.twins or not all(twin.first.answers and twin.last.answers for twin in aged.twins):
-        return True  # The twins have ended sooner, or the read fails for an object that has.
-    if aged.habits.criteria.compares.failing_twins and aged.mismatch.signature.anomaly == UNREADABLE:
+    have_ended_sooner = not aged.twins
+    if have_ended_sooner or any(twin.has_ended_with_errors for twin in aged.twins):
+        return True
+    needs_same_errors = aged.habits.criteria.compares.failing_twins and aged.mismatch.signature.anomaly == UNREADABLE
+    if needs_same_errors:
         return general_errors([aged.mismatch]) <= general_errors(one for twin in aged.twins for one in twin.replies)
     existed = aged.habits.exists(aged.mismatch.expected)
     return any(aged.habits.exists(twin.last.answers[0]) != existed for twin in aged.twins)

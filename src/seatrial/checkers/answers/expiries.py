@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections import Counter, defaultdict
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from itertools import chain, pairwise, product, takewhile
 from typing import Final, NamedTuple
@@ -32,7 +32,7 @@ from seatrial.checkers.answers.habits import EXISTENCE, Habits
 from seatrial.checkers.answers.log import UNUSED_KEY, Change, Failure, Question, RunSettings
 from seatrial.checkers.answers.pairs import Pairs
 from seatrial.checkers.answers.rules import Finding, Mismatch, Replies
-from seatrial.checkers.answers.timelines import general_error
+from seatrial.checkers.answers.timelines import general_error, general_errors
 from seatrial.checkers.answers.twin_rules import FieldOfTwin, size_at
 
 LATENESS_NS: Final = 2_000_000_000  # A running system may remove what has expired this much later than a restart does.
@@ -77,6 +77,11 @@ class AgedTwin:
     @property
     def last(self) -> Replies:
         return self.replies[-1]
+
+    @property
+    def has_ended_with_errors(self) -> bool:
+        """Whether no node answered its first or its last read. Some reads fail for an object that has expired."""
+        return not (self.first.answers and self.last.answers)
 
     def until(self, time_ns: int) -> AgedTwin:
         """Return the replies up to the first at or after this time."""
@@ -156,11 +161,6 @@ class ErrorsBeforeExpiry(Difference):
     errors_of_twins: set[str]
 
 
-def general_errors(readings: Iterable[Replies | Mismatch]) -> set[str]:
-    """Return the errors that any node gave in these readings, without their ids."""
-    return {general_error(reply.error) for one in readings for reply in one.errors.values()}
-
-
 class Conclusion(NamedTuple):
     """The losses that the twins do not explain, and the pairs of answers that have been compared."""
 
@@ -176,7 +176,7 @@ class Expiries:
 
     Attributes:
         undecided: The objects that have changed, and for which no twin could show why.
-        refusals: For each read, the last error of a twin that may mean its expiry, but that did not count as such.
+        refusals: For each read, the last error that may mean an expiry, but that did not count as such.
     """
 
     def __init__(
@@ -428,6 +428,10 @@ class Expiries:
         twins, question = self._faithful_twins(suspicion), suspicion.before.question
         if not twins or any(self._outages[twin.last.question] >= OUTAGES_MAX for twin in twins):
             return False
+        latest = self._latest.get(question, suspicion.after)
+        if error := self._error_unlike_end(suspicion.after if latest.late else latest, twins):
+            self.refusals[question.read] = error
+            return False
         if findings := self._unexcused(suspicion, twins):
             are_old_enough = all(self._is_old_enough(one, suspicion) for one in twins)
             has_further_changes = len(self._objects.changes(question.key)) > suspicion.changes  # So have the twins.
@@ -436,9 +440,19 @@ class Expiries:
             if has_further_changes or self._objects.has_overlap(question.key) or not (are_old_enough and is_certain):
                 return False
         conclusion.findings.extend(findings)
-        if findings or self._exists(self._latest.get(question, suspicion.after)):
+        if findings or self._exists(latest):
             conclusion.compared.append((suspicion.before, suspicion.after))
         return True
+
+    def _error_unlike_end(self, original: Replies, twins: list[AgedTwin]) -> str | None:
+        """Return an error that the original still gives, although its twins have ended with other errors.
+
+        If they fail with "gone", it may fail with "expired" or "checksum mismatch". Only the user can tell those apart.
+        """
+        if not (self._doubts_errors and any(twin.has_ended_with_errors for twin in twins)):
+            return None
+        of_twins = general_errors(replies for twin in twins for replies in twin.replies)
+        return next((error for error in self._unusual_errors(original) if general_error(error) not in of_twins), None)
 
     def _unexcused(self, suspicion: _Suspicion, twins: list[AgedTwin]) -> list[Finding]:
         beyond = ((one, self._unexcused_part(one.mismatch, twins, suspicion.age_ns)) for one in suspicion.findings)

@@ -26,7 +26,7 @@ from seatrial.checkers.answers.http_fields import is_status
 from seatrial.checkers.answers.log import UNUSED_KEY, Declaration, Failure, Question
 from seatrial.checkers.answers.objects import Objects
 from seatrial.checkers.answers.rules import Mismatch, Replies
-from seatrial.checkers.answers.timelines import general_error, is_same_error
+from seatrial.checkers.answers.timelines import general_errors, is_same_error
 from seatrial.checkers.answers.written import Written
 
 SETTLING_S_MAX: Final = 10.0  # A later change is the work of a periodic task, or an expiry.
@@ -102,7 +102,7 @@ def from_fluctuation(replies: Replies, earlier: Replies, habits: Habits) -> None
 def from_retry(older: Replies, newer: Replies, habits: Habits) -> None:
     """Learn the errors of a busy system, from two attempts at one question."""
     if newer.answers:
-        habits.passing_errors.update(general_error(reply.error) for reply in older.errors.values())
+        habits.passing_errors.update(general_errors([older]))
 
 
 def is_refused_as_missing(replies: Replies, habits: Habits, survey: Mapping[Question, Replies]) -> bool:
@@ -113,7 +113,7 @@ def is_refused_as_missing(replies: Replies, habits: Habits, survey: Mapping[Ques
         if _is_error_if_missing(replies, habits):
             return True
         # An error of its own may mean that the object has expired. That is safe to assume only if it costs UNKNOWN.
-        may_pass = any(general_error(reply.error) in habits.passing_errors for reply in replies.errors.values())
+        may_pass = not habits.passing_errors.isdisjoint(general_errors([replies]))
         if may_pass or habits.criteria.habit_cost is not HabitCost.UNKNOWN:
             return False
     unused = survey.get(Question(replies.question.read, UNUSED_KEY))

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 from typing import Final
 
 from seatrial.checkers.answers.fields import Answer
 from seatrial.checkers.answers.habits import Habits, says_missing
 from seatrial.checkers.answers.log import ChangeOutcome, Failure, Responded, Retried
-from seatrial.checkers.answers.rules import Replies
+from seatrial.checkers.answers.rules import Mismatch, Replies
 from seatrial.history import Json
 
 _ID: Final = re.compile(r"\S*\d\S*")
@@ -27,6 +27,11 @@ def is_same_error(one: str, other: str) -> bool:
 
 def general_error(error: str) -> str:
     return _ID.sub("*", error)
+
+
+def general_errors(readings: Iterable[Replies | Mismatch]) -> set[str]:
+    """Return the errors that any node gave in these readings, without their ids."""
+    return {general_error(reply.error) for one in readings for reply in one.errors.values()}
 
 
 def without_key(value: Json, key: str) -> Answer:

@@ -462,6 +462,40 @@ def test_from_edition_0_9_a_follower_that_refuses_the_twin_excuses_no_other_erro
     assert verdict_of(judge(record_of(WithFollower(case)), Checks())) == result
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("missing", ["answers", "fails"])
+@pytest.mark.parametrize(
+    ("damage", "edition", "result"),
+    [("", Edition.V0_9, "VALID"), ("corrupts", Edition.V0_9, "UNKNOWN"), ("corrupts", Edition.V0_8, "VALID")],
+)
+def test_from_edition_0_9_a_twin_that_ends_with_an_error_excuses_no_other_error(missing, damage, edition, result):
+    class Expiring(Tables):
+        """Node 1 is a follower. The tables live for a second, and a read then fails."""
+
+        corrupt = ()
+
+        def restart(self, episode):
+            self.corrupt = set(self.tables) if damage else ()
+
+        async def change(self, name, client, key, value):
+            await super().change(name, client, key, value)
+            if name == "create":
+                self.tables[key]["until"] = min(self.tables[key]["until"], now() + 1)
+
+        async def describe(self, client, key):
+            if client.node.id == 1:
+                raise Failed("not the leader")
+            if key in self.corrupt:
+                raise Failed("checksum mismatch")
+            if not self._table(key) and (missing == "fails" or self.tables.get(key, {}).get("until")):
+                raise Failed("gone")
+            return await super().describe(client, key)
+
+    judged = judge(record_of(Expiring(case_of(damage, objects=6, nodes=2, edition=edition))), Checks())
+    assert verdict_of(judged) == result
+    assert any("if the error 'checksum mismatch' means" in doubt for doubt in doubts_in(judged)) == (result != "VALID")
+
+
 class SomeExpire(Store):
     """Every third table lives for 0.5 s, which nothing declares."""
 
