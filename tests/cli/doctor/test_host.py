@@ -63,4 +63,6 @@ def test_the_report_fits_a_narrow_terminal_and_ends_with_the_environments(monkey
     host_command(json=False)
     lines = capsys.readouterr().out.splitlines()
     assert all(len(line) <= 80 or len(line.split()) == 1 for line in lines[1:])
-    assert [line for line in lines[1:] if line[:1].isalpha()][-1] == "environments"
+    topic, step = [line for line in lines[1:] if line[:1].isalpha()][-2:]
+    assert topic == "environments"
+    assert step.split()[:4] == ["next", "seatrial", "docs", "start/tutorial"]

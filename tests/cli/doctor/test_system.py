@@ -107,6 +107,7 @@ def test_a_sound_description_is_ready(tmp_path, capsys):
     assert report["add"][0].splitlines()[1:] == ['edition = "0.9"', 'serves = "leader"']
     assert any(check.startswith("FAILED      all nodes restart") for check in report["check"])
     assert report["bug"][0].startswith("probably a bug")
+    assert report["fact"] and not any(fact.endswith(": unknown") for fact in report["fact"])
 
 
 @pytest.mark.slow

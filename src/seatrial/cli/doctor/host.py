@@ -16,7 +16,8 @@ from seatrial.harness.drivers.packages import package_managers
 from seatrial.harness.environments.local.machine_faults import host_lacks
 from seatrial.harness.environments.registry import ENVIRONMENTS, LOCAL, NETNS
 from seatrial.harness.faults import registry as faults
-from seatrial.text.screen import terminal_columns
+from seatrial.text.ending import GAP, Step, next_steps
+from seatrial.text.screen import as_text, terminal_columns
 
 INDENT: Final = 11
 
@@ -53,8 +54,11 @@ def host_command(*, json: bool) -> int:
     topics: dict[str, dict[str, str | None]] = defaultdict(dict)
     for topic, name, problem in findings():
         topics[topic][name] = problem
+    can_run = not topics["environments"]["local"]
     print(json_library.dumps({"host": host, **topics}) if json else "\n".join([host, *_lines(topics)]))
-    return 2 if topics["environments"]["local"] else 0
+    if can_run and not json:
+        print(as_text([GAP, *next_steps([Step("seatrial docs start/tutorial", "find a first bug")])]))
+    return 0 if can_run else 2
 
 
 def _lines(topics: dict[str, dict[str, str | None]]) -> Iterator[str]:

@@ -73,6 +73,7 @@ from seatrial.harness.trial.live.phases import LEADER_TIMEOUT_S, CouldNotRun, en
 from seatrial.harness.trial.live.probes import Probes
 from seatrial.harness.trial.runners.dispatch import run_in_environment
 from seatrial.harness.trial.runners.register_trial import WITHOUT_REGISTERS, served_workloads
+from seatrial.harness.trial.settings.facts import Source
 from seatrial.harness.trial.settings.model import BadTrial, Trial
 from seatrial.harness.trial.settings.prepared import Prepared
 from seatrial.harness.trial.settings.resolver import resolve
@@ -237,7 +238,8 @@ def _report_checklist(options: Mapping[str, Any], trial: Trial, root: Path, repo
         if facts.failover_s and (space.driver.failover_time is None or facts.slower_failover_s):
             report.suggest(f"failover_time = {math.ceil(facts.failover_s)}")
     for fact in facts.shown():
-        report.add("fact", fact.describe())
+        if fact.source is not Source.UNKNOWN:
+            report.add("fact", fact.describe())
     if facts.failover_s:
         report.add("observed", f"the other nodes served {facts.failover_s:.1f} s after they had lost their leader")
 
