@@ -146,7 +146,10 @@ class Decisions:
         return is_unchanged or not mismatch.may_be_expiry
 
     def end_experiment(self, keys: Collection[str], postponed: Collection[tuple[Question, Signature]]) -> None:
-        """Decide the suspects of the objects whose twins have been watched, and all others with the same signatures."""
+        """Decide the suspects of the objects whose twins have been watched, and all others with the same signatures.
+
+        A `postponed` suspect waits for further twins, unless another object has decided its signature.
+        """
         for question in [question for question in self._suspects if question.key in keys]:
             suspects = self._suspects[question]
             for signature in [one for one in suspects if (question, one) not in postponed]:

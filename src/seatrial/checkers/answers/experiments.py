@@ -144,7 +144,7 @@ class Experiments:
             yield Watch(twins, end_of_sweep_s - self._now_s(), is_wanted=partial(self._may_be_swept, suspects, keys))
             yield from self._watch_keyless_changes(suspects)
             # The present twins are too young for a difference that has appeared meanwhile, so the next round decides
-            # it. Only the first round reads the originals again, and so the loop ends.
+            # it. A later round does not read the originals while it watches twins, so the loop ends.
             later = [one for one in self._open_differences() if one not in known]
             yield TwinsEnded(is_complete=True, keys=tuple(suspects), postponed=tuple(later))
 

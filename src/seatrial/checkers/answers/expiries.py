@@ -79,9 +79,9 @@ class AgedTwin:
         return self.replies[-1]
 
     @property
-    def has_ended_with_errors(self) -> bool:
-        """Whether no node answered its first or its last read. Some reads fail for an object that has expired."""
-        return not (self.first.answers and self.last.answers)
+    def is_readable(self) -> bool:
+        """Whether its first and its last read were answered. Some reads fail for an object that has expired."""
+        return bool(self.first.answers and self.last.answers)
 
     def until(self, time_ns: int) -> AgedTwin:
         """Return the replies up to the first at or after this time."""
@@ -109,7 +109,10 @@ class AgedTwin:
 
 @dataclass(slots=True)
 class ObjectAtSameAge(Difference):
-    """A mismatch of an object that may expire, and its twins up to the same age."""
+    """A mismatch of an object that may expire, and its twins up to the same age.
+
+    For an altered object, `twins` omits those that have ended sooner, and so may be empty.
+    """
 
     mismatch: Mismatch
     habits: Habits
@@ -388,7 +391,7 @@ class Expiries:
         keys = [question.key for question, count in self._outages.items() if 0 < count < OUTAGES_MAX]
         for suspicion in chain.from_iterable(self._suspicions.values()):
             twins = self._faithful_twins(suspicion)
-            if twins and self._unexcused(suspicion, twins):
+            if twins and (self._unexcused(suspicion, twins) or self._unmatched_error(suspicion, twins)):
                 keys += [one.last.question.key for one in twins if not self._is_old_enough(one, suspicion)]
         return list(dict.fromkeys(keys))
 
@@ -428,8 +431,7 @@ class Expiries:
         twins, question = self._faithful_twins(suspicion), suspicion.before.question
         if not twins or any(self._outages[twin.last.question] >= OUTAGES_MAX for twin in twins):
             return False
-        latest = self._latest.get(question, suspicion.after)
-        if error := self._error_unlike_end(suspicion.after if latest.late else latest, twins):
+        if error := self._unmatched_error(suspicion, twins):
             self.refusals[question.read] = error
             return False
         if findings := self._unexcused(suspicion, twins):
@@ -440,19 +442,21 @@ class Expiries:
             if has_further_changes or self._objects.has_overlap(question.key) or not (are_old_enough and is_certain):
                 return False
         conclusion.findings.extend(findings)
-        if findings or self._exists(latest):
+        if findings or self._exists(self._latest.get(question, suspicion.after)):
             conclusion.compared.append((suspicion.before, suspicion.after))
         return True
 
-    def _error_unlike_end(self, original: Replies, twins: list[AgedTwin]) -> str | None:
-        """Return an error that the original still gives, although its twins have ended with other errors.
+    def _unmatched_error(self, suspicion: _Suspicion, twins: list[AgedTwin]) -> str | None:
+        """Return an error of the original that no twin has given, if the read of a twin has failed too.
 
-        If they fail with "gone", it may fail with "expired" or "checksum mismatch". Only the user can tell those apart.
+        Suppose that a twin fails with "gone". The original's "expired" is then harmless, but its "checksum mismatch" is
+        damage, and only the user can tell the two apart.
         """
-        if not (self._doubts_errors and any(twin.has_ended_with_errors for twin in twins)):
+        if not self._doubts_errors or all(twin.is_readable for twin in twins):
             return None
-        of_twins = general_errors(replies for twin in twins for replies in twin.replies)
-        return next((error for error in self._unusual_errors(original) if general_error(error) not in of_twins), None)
+        known = general_errors(replies for twin in twins for replies in twin.replies)
+        known |= self._habits[suspicion.after.question.read].passing_errors
+        return next((one for one in self._unusual_errors(suspicion.after) if general_error(one) not in known), None)
 
     def _unexcused(self, suspicion: _Suspicion, twins: list[AgedTwin]) -> list[Finding]:
         beyond = ((one, self._unexcused_part(one.mismatch, twins, suspicion.age_ns)) for one in suspicion.findings)

@@ -496,6 +496,40 @@ def test_from_edition_0_9_a_twin_that_ends_with_an_error_excuses_no_other_error(
     assert any("if the error 'checksum mismatch' means" in doubt for doubt in doubts_in(judged)) == (result != "VALID")
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("damage", "ttl_s", "result"),
+    [("", 6, "VALID"), ("until it expires", 10, "UNKNOWN"), ("until a restart", 8, "UNKNOWN")],
+)
+def test_from_edition_0_9_an_error_counts_although_that_of_an_expiry_has_replaced_it(damage, ttl_s, result):
+    class Purging(Tables):
+        """The read of an expired table fails, with another error after 3 s. The first restart may corrupt tables."""
+
+        corrupt = ()
+
+        def restart(self, episode):
+            if damage and episode == 0:
+                self.corrupt = set(filter(self._table, self.tables))
+            elif damage == "until a restart":
+                self.corrupt = ()
+
+        async def change(self, name, client, key, value):
+            await super().change("add" if name == "drop" else name, client, key, value)  # Only age ends a table.
+            if name == "create":
+                self.tables[key]["until"] = min(self.tables[key]["until"], now() + ttl_s)
+
+        async def describe(self, client, key):
+            if key in self.corrupt and (self._table(key) or damage == "until a restart"):
+                raise Failed("checksum mismatch")
+            if not self._table(key) and (until := self.tables.get(key, {}).get("until")):
+                raise Failed("expired" if now() < until + 3 else "purged")
+            return await super().describe(client, key)
+
+    judged = judge(record_of(Purging(case_of(damage, objects=6, edition=Edition.V0_9))), Checks())
+    assert verdict_of(judged) == result
+    assert any("checksum mismatch" in doubt for doubt in doubts_in(judged)) == bool(damage)
+
+
 class SomeExpire(Store):
     """Every third table lives for 0.5 s, which nothing declares."""
 
