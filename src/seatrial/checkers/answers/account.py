@@ -58,17 +58,23 @@ def lasting_reads(comparison: Comparison) -> list[str]:
     return [one.name for one in reads if one.has_key or includes_keyless]
 
 
-def doubts(comparison: Comparison, allowed: Collection[str]) -> Iterator[str]:
-    """Yield the reasons for which the verdict cannot be VALID. The `allowed` anomalies are no sign of damage."""
+def doubts(comparison: Comparison, allowed: Collection[str], mild: Collection[str]) -> Iterator[str]:
+    """Yield the reasons for which the verdict cannot be VALID.
+
+    The `allowed` anomalies are no sign of damage. A `mild` one is none until it is confirmed, unless a node has failed
+    at a read until the object expired.
+    """
+    harmless = {*allowed, *mild}
     must_decide = comparison.settings.criteria.habit_cost is HabitCost.UNKNOWN
     if must_decide and (habits := [text for _, text in describe_habits(comparison)]):
         yield f"some answers differ without a fault, so they were not compared: {'; '.join(habits)}"
     if comparison.survey.latest or comparison.decisions.suspects():  # A check that was cut short says so itself.
         return
-    yield from (_not_decided(one) for one in comparison.undecided() if one.signature.anomaly not in allowed)
+    yield from (_not_decided(one) for one in comparison.undecided() if one.signature.anomaly not in harmless)
     for signature, mismatch in comparison.ended_by_expiry.items():
         is_decided = signature in comparison.decisions.found or comparison.expiries.excuses_errors(mismatch)
-        if signature.anomaly not in allowed and not is_decided:
+        has_failed = bool(mismatch.errors) and comparison.settings.criteria.compares.failing_nodes
+        if signature.anomaly not in (allowed if has_failed else harmless) and not is_decided:
             yield _ended_by_expiry(mismatch)
     if must_decide and ANSWER_CHANGED not in allowed:
         yield from (one.text for one in _undecided_expiries(comparison))

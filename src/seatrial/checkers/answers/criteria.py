@@ -57,7 +57,7 @@ class Comparisons:
         late_data: The run looks for data that a fault could have destroyed before any read had shown it.
         replaces_doubtful_objects: An object or a twin is replaced if the healthy cluster leaves its change in doubt.
         failing_nodes: A node that fails for every key is a standby only if it declines the read. Otherwise, that warns.
-        failing_twins: An expiry explains an error only if an original and its twin both give it, after an answer.
+        failing_twins: A twin has expired only if it reads as a missing object, and that explains no other error.
     """
 
     keyless_reads: bool = False

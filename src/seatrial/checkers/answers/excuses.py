@@ -113,7 +113,7 @@ def _has_expired(aged: ObjectAtSameAge) -> bool:
     """Excuse any difference if a twin has ended by the same age. If the original has appeared, a twin must exist."""
     have_ended_sooner = not aged.twins
     if have_ended_sooner or not all(twin.is_readable for twin in aged.twins):
-        return True  # From edition 0.9, `Expiries` leaves the object undecided instead if the errors differ.
+        return True
     needs_same_errors = aged.habits.criteria.compares.failing_twins and aged.mismatch.signature.anomaly == UNREADABLE
     if needs_same_errors:
         return general_errors([aged.mismatch]) <= general_errors(one for twin in aged.twins for one in twin.replies)

@@ -179,7 +179,7 @@ class Expiries:
 
     Attributes:
         undecided: The objects that have changed, and for which no twin could show why.
-        refusals: For each read, the last error that may mean an expiry, but that did not count as such.
+        refusals: For each read, the last error of a twin that may mean its expiry, but that did not count as such.
     """
 
     def __init__(
@@ -317,7 +317,7 @@ class Expiries:
         if self._outages[question]:
             earlier.pop()
         is_outage = _is_outage(replies, habits, survey)
-        if not (is_outage or self._shows_state(replies) or self._may_error_be_expiry(question)):
+        if self._doubts_errors and not (is_outage or self._shows_state(replies)):
             errors = self._unusual_errors(replies) or [one.error for one in replies.errors.values()]
             is_outage, self.refusals[question.read] = True, errors[0]
         self._outages[question] = self._outages[question] + 1 if is_outage else 0
@@ -335,13 +335,6 @@ class Expiries:
         """Return the errors that the healthy cluster did not give for a missing object, as its followers may."""
         usual = self._errors_if_missing[replies.question.read]
         return [one.error for one in replies.errors.values() if general_error(one.error) not in usual]
-
-    def _may_error_be_expiry(self, twin: Question) -> bool:
-        """Return whether a refused read may show that a twin has expired. Some systems refuse to read such objects."""
-        if not self._doubts_errors:
-            return True
-        suspicions = self._suspicions.get(Question(twin.read, self._originals[twin.key]), ())
-        return bool(self._aged[twin].replies) and not any(self._shows_state(one.after) for one in suspicions)
 
     def _review(self, suspicion: _Suspicion, replies: Replies) -> None:
         """Drop the differences that have disappeared again, because the object may merely have been loading.
@@ -391,7 +384,7 @@ class Expiries:
         keys = [question.key for question, count in self._outages.items() if 0 < count < OUTAGES_MAX]
         for suspicion in chain.from_iterable(self._suspicions.values()):
             twins = self._faithful_twins(suspicion)
-            if twins and (self._unexcused(suspicion, twins) or self._unmatched_error(suspicion, twins)):
+            if twins and self._unexcused(suspicion, twins):
                 keys += [one.last.question.key for one in twins if not self._is_old_enough(one, suspicion)]
         return list(dict.fromkeys(keys))
 
@@ -431,9 +424,6 @@ class Expiries:
         twins, question = self._faithful_twins(suspicion), suspicion.before.question
         if not twins or any(self._outages[twin.last.question] >= OUTAGES_MAX for twin in twins):
             return False
-        if error := self._unmatched_error(suspicion, twins):
-            self.refusals[question.read] = error
-            return False
         if findings := self._unexcused(suspicion, twins):
             are_old_enough = all(self._is_old_enough(one, suspicion) for one in twins)
             has_further_changes = len(self._objects.changes(question.key)) > suspicion.changes  # So have the twins.
@@ -445,18 +435,6 @@ class Expiries:
         if findings or self._exists(self._latest.get(question, suspicion.after)):
             conclusion.compared.append((suspicion.before, suspicion.after))
         return True
-
-    def _unmatched_error(self, suspicion: _Suspicion, twins: list[AgedTwin]) -> str | None:
-        """Return an error of the original that no twin has given, if the read of a twin has failed too.
-
-        Suppose that a twin fails with "gone". The original's "expired" is then harmless, but its "checksum mismatch" is
-        damage, and only the user can tell the two apart.
-        """
-        if not self._doubts_errors or all(twin.is_readable for twin in twins):
-            return None
-        known = general_errors(replies for twin in twins for replies in twin.replies)
-        known |= self._habits[suspicion.after.question.read].passing_errors
-        return next((one for one in self._unusual_errors(suspicion.after) if general_error(one) not in known), None)
 
     def _unexcused(self, suspicion: _Suspicion, twins: list[AgedTwin]) -> list[Finding]:
         beyond = ((one, self._unexcused_part(one.mismatch, twins, suspicion.age_ns)) for one in suspicion.findings)

@@ -24,7 +24,6 @@ from seatrial.checkers.answers.habits import Habits
 from seatrial.checkers.answers.log import UNUSED_KEY, Failure, Question, Reading, Survey, SurveyKind
 from seatrial.checkers.answers.pairs import Pairs
 from seatrial.checkers.answers.rules import UNREADABLE, Mismatch, Replies
-from seatrial.checkers.answers.timelines import general_errors
 from seatrial.checkers.problems import Signature
 
 ATTEMPTS: Final = 7  # for a request that is refused
@@ -109,8 +108,6 @@ class OpenSurvey:
             learning.from_order_on_nodes(replies, habits)
         moving = self._count_changes(self.latest[question], replies) if question in self.latest else set()
         disputes = self._disputes(replies)
-        if self._has_new_error_instead(replies, habits):
-            self._end_dispute(replies, habits, _Ending.EXPIRY)
         if disputes:
             self._disputed_from_ns.setdefault(question, reading.time_ns)
         elif not replies.late and question in self._disputed_from_ns:
@@ -196,16 +193,8 @@ class OpenSurvey:
         paths = [path for one in self._disputes(last) for path in one.differences]
         return _Ending.RECOVERY if paths and replies.has_majority_kept(last, paths) else _Ending.EXPIRY
 
-    def _has_new_error_instead(self, replies: Replies, habits: Habits) -> bool:
-        """Return whether one error has replaced another. An expiry does that if the read fails for expired objects."""
-        was_disputed = replies.question in self._disputed_from_ns
-        if not (was_disputed and habits.criteria.compares.failing_twins and self._may_age(replies)) or replies.answers:
-            return False
-        before, after = general_errors([self.latest[replies.question]]), general_errors([replies])
-        return bool(before - after and after - before)
-
     def _end_dispute(self, replies: Replies, habits: Habits, ending: _Ending) -> None:
-        """Note that a dispute is over. One node may remove expired data a little later than another."""
+        """Note replies without a mismatch. One node may remove expired data a little later than another."""
         last = self.latest[replies.question]
         lasted_ns = last.time_ns - self._disputed_from_ns.pop(replies.question)
         if ending is _Ending.RECOVERY:

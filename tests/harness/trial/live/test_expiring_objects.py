@@ -337,12 +337,12 @@ def test_an_outage_while_twins_grow_older_is_not_their_expiry(outage, damage, ou
         ("new", "forgets", Edition.V0_9, "UNKNOWN"),
         ("new, after a second", "forgets", Edition.V0_9, "UNKNOWN"),
         ("all", "", Edition.V0_9, "UNKNOWN"),
-        ("expired", "", Edition.V0_9, "VALID"),
+        ("expired", "", Edition.V0_9, "UNKNOWN"),
         ("expired", "", Edition.V0_8, "VALID"),
         ("expired until a restart", "", Edition.V0_8, "VALID"),
     ],
 )
-def test_from_edition_0_9_the_error_of_a_twin_excuses_only_an_error(refused, damage, edition, result):
+def test_from_edition_0_9_the_error_of_a_twin_excuses_nothing(refused, damage, edition, result):
     class Refusing(Tables):
         """It answers for a missing table, but refuses to read some others."""
 
@@ -463,71 +463,42 @@ def test_from_edition_0_9_a_follower_that_refuses_the_twin_excuses_no_other_erro
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("missing", ["answers", "fails"])
 @pytest.mark.parametrize(
-    ("damage", "edition", "result"),
-    [("", Edition.V0_9, "VALID"), ("corrupts", Edition.V0_9, "UNKNOWN"), ("corrupts", Edition.V0_8, "VALID")],
+    ("damage", "expired", "edition", "result"),
+    [
+        ("", "is missing", Edition.V0_9, "VALID"),
+        ("on one node", "is missing", Edition.V0_9, "UNKNOWN"),
+        ("on one node", "is missing", Edition.V0_8, "VALID"),
+        ("on all nodes", "is missing", Edition.V0_9, "UNKNOWN"),
+        ("on all nodes", "fails", Edition.V0_9, "UNKNOWN"),
+        ("for good", "fails", Edition.V0_9, "UNKNOWN"),
+    ],
 )
-def test_from_edition_0_9_a_twin_that_ends_with_an_error_excuses_no_other_error(missing, damage, edition, result):
-    class Expiring(Tables):
-        """Node 1 is a follower. The tables live for a second, and a read then fails."""
-
-        corrupt = ()
-
-        def restart(self, episode):
-            self.corrupt = set(self.tables) if damage else ()
-
-        async def change(self, name, client, key, value):
-            await super().change(name, client, key, value)
-            if name == "create":
-                self.tables[key]["until"] = min(self.tables[key]["until"], now() + 1)
-
-        async def describe(self, client, key):
-            if client.node.id == 1:
-                raise Failed("not the leader")
-            if key in self.corrupt:
-                raise Failed("checksum mismatch")
-            if not self._table(key) and (missing == "fails" or self.tables.get(key, {}).get("until")):
-                raise Failed("gone")
-            return await super().describe(client, key)
-
-    judged = judge(record_of(Expiring(case_of(damage, objects=6, nodes=2, edition=edition))), Checks())
-    assert verdict_of(judged) == result
-    assert any("if the error 'checksum mismatch' means" in doubt for doubt in doubts_in(judged)) == (result != "VALID")
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize(
-    ("damage", "ttl_s", "result"),
-    [("", 6, "VALID"), ("until it expires", 10, "UNKNOWN"), ("until a restart", 8, "UNKNOWN")],
-)
-def test_from_edition_0_9_an_error_counts_although_that_of_an_expiry_has_replaced_it(damage, ttl_s, result):
-    class Purging(Tables):
-        """The read of an expired table fails, with another error after 3 s. The first restart may corrupt tables."""
+def test_from_edition_0_9_an_object_that_is_unreadable_until_it_expires_does_not_pass(damage, expired, edition, result):
+    class Corrupting(Tables):
+        """A table lives for 8 s. The first restart may make it unreadable."""
 
         corrupt = ()
 
         def restart(self, episode):
             if damage and episode == 0:
-                self.corrupt = set(filter(self._table, self.tables))
-            elif damage == "until a restart":
-                self.corrupt = ()
+                self.corrupt = set(self.tables)
 
         async def change(self, name, client, key, value):
             await super().change("add" if name == "drop" else name, client, key, value)  # Only age ends a table.
             if name == "create":
-                self.tables[key]["until"] = min(self.tables[key]["until"], now() + ttl_s)
+                self.tables[key]["until"] = min(self.tables[key]["until"], now() + 8)
 
         async def describe(self, client, key):
-            if key in self.corrupt and (self._table(key) or damage == "until a restart"):
+            is_affected = key in self.corrupt and (damage != "on one node" or client.node.id == 3)
+            if is_affected and (self._table(key) or damage == "for good"):
                 raise Failed("checksum mismatch")
-            if not self._table(key) and (until := self.tables.get(key, {}).get("until")):
-                raise Failed("expired" if now() < until + 3 else "purged")
+            if expired == "fails" and key in self.tables and not self._table(key):
+                raise Failed("gone")
             return await super().describe(client, key)
 
-    judged = judge(record_of(Purging(case_of(damage, objects=6, edition=Edition.V0_9))), Checks())
-    assert verdict_of(judged) == result
-    assert any("checksum mismatch" in doubt for doubt in doubts_in(judged)) == bool(damage)
+    case = case_of(damage, objects=6, nodes=3, edition=edition)
+    assert verdict_of(judge(record_of(Corrupting(case)), Checks())) == result
 
 
 class SomeExpire(Store):
