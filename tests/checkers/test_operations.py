@@ -149,6 +149,24 @@ def test_a_read_without_a_key_must_keep_working_if_it_worked_from_the_start(at_f
     assert "list survive a restart, because it names no key" in omissions
 
 
+@pytest.mark.parametrize(("after_change", "anomalies"), [(OLD, ["unreadable-object"]), (REFUSED, [])])
+def test_a_read_without_a_key_need_not_work_if_it_has_stopped_before_any_fault(after_change, anomalies):
+    log = [Survey(SurveyKind.UNTOUCHED, 0), reading("n1", 0, [OLD], "list"), Surveyed(), Change("put", "n2")]
+    log += [Survey(SurveyKind.CALIBRATION, 20), reading("n1", 20, [after_change], "list"), Surveyed()]
+    failures = [reading("n1", time, [REFUSED], "list") for time in (100, 110)]
+    log += [Change("put", "n2"), Survey(SurveyKind.CHECK, 100, PATIENCE), *failures, Surveyed()]
+    assert judged(log, declared=WITH_LIST)[0] == anomalies
+
+
+@pytest.mark.parametrize(
+    ("log", "has_seen"),
+    [(survey(OLD, OLD), False), (survey(OLD, NEW)[:-1], True), (survey(OLD, NEW), True)],
+    ids=["none", "undecided", "confirmed"],
+)
+def test_a_difference_has_been_seen_whether_or_not_it_is_confirmed(log, has_seen):
+    assert checker_of(log).comparison.has_seen_difference() is has_seen
+
+
 def test_a_node_that_refuses_one_read_for_every_key_fails_only_under_the_edition():
     log = [*survey(OLD, REFUSED, unused=(None, REFUSED))[:-1], reading("n1", 110, (OLD, OLD), "list"), Surveyed()]
     assert judged(log, declared=WITH_LIST)[0] == ["unreplicated-change"]
