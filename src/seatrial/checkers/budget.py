@@ -55,9 +55,11 @@ def budget(*, seconds: float | None = None, memory_bytes: int | None = None) -> 
     if (seconds is None and memory_bytes is None) or threading.current_thread() is not threading.main_thread():
         yield
         return
-    begun = time.monotonic() - _spent_s()
+    begun, has_ended = time.monotonic() - _spent_s(), False
 
     def look(_signal: int, _frame: FrameType | None) -> None:
+        if has_ended:  # Python may call this after the timer has stopped. A new timer would then end the process.
+            return
         reason, resident = "", 0 if memory_bytes is None else _resident_bytes()
         if seconds is not None and time.monotonic() - begun >= seconds:
             reason = f"out of time (limit {seconds:g} s)"
@@ -74,6 +76,7 @@ def budget(*, seconds: float | None = None, memory_bytes: int | None = None) -> 
         look(signal.SIGALRM, None)
         yield
     finally:
+        has_ended = True
         signal.setitimer(signal.ITIMER_REAL, 0)
         signal.signal(signal.SIGALRM, handler)
         if left:  # restore the previous timer
