@@ -1,7 +1,7 @@
 """How often a default run of a sound system is not VALID, and how much of a run follows its last fault.
 
 The systems take turns, each with the seeds from 1 on. Every run appends a line to DIRECTORY/runs.jsonl, so a second
-call continues the first. Only the directories of runs that are not VALID are kept.
+call continues the first. Only the directories of runs that are not VALID are kept. Build examples/raft first.
 Usage: python benchmarks/sound_runs.py DIRECTORY [--runs 100] [--jobs 1] [--system etcd ...] [--faults all]
 """
 

@@ -53,7 +53,7 @@ def corpus_searches() -> Iterator[tuple[str, str]]:
     for name, user in tomllib.loads((CORPUS / "users.toml").read_text()).items():
         options = user.get("search") or user["script"].partition("seatrial search ")[2]
         if options and "--findings" not in options:
-            yield name, f"--nodes 3 {options}"
+            yield name, f"--nodes 3 {options}" if "search" in user else options  # A script sets its own number.
 
 
 OPTIONS = {EXAMPLE: "--system raftkv.toml", **dict(corpus_searches())}
@@ -62,7 +62,7 @@ OPTIONS = {EXAMPLE: "--system raftkv.toml", **dict(corpus_searches())}
 def copy_systems(directory: Path) -> None:
     for source in (CORPUS, ROOT / EXAMPLE):
         shutil.copytree(source, directory, dirs_exist_ok=True)
-    for program in ("raftkv", "slate"):
+    for program in ("raftkv", "slate", "depot"):
         subprocess.run(["cc", "-O2", "-pthread", "-o", program, f"{program}.c"], cwd=directory, timeout=300, check=True)
 
 
