@@ -71,10 +71,11 @@ def doubts(comparison: Comparison, allowed: Collection[str], mild: Collection[st
     if comparison.survey.latest or comparison.decisions.suspects():  # A check that was cut short says so itself.
         return
     yield from (_not_decided(one) for one in comparison.undecided() if one.signature.anomaly not in harmless)
+    counts_errors = comparison.settings.criteria.compares.failing_nodes
     for signature, mismatch in comparison.ended_by_expiry.items():
         is_decided = signature in comparison.decisions.found or comparison.expiries.excuses_errors(mismatch)
-        has_failed = bool(mismatch.errors) and comparison.settings.criteria.compares.failing_nodes
-        if signature.anomaly not in (allowed if has_failed else harmless) and not is_decided:
+        exempt = allowed if counts_errors and mismatch.errors else harmless
+        if signature.anomaly not in exempt and not is_decided:
             yield _ended_by_expiry(mismatch)
     if must_decide and ANSWER_CHANGED not in allowed:
         yield from (one.text for one in _undecided_expiries(comparison))

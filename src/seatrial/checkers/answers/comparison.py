@@ -298,7 +298,8 @@ class Comparison:
             return False
         is_certain = self.objects.is_settled(key) and not self.objects.may_be_undone_since(key, before.position)
         changes = (self.settings.declared[name] for name in self.objects.operations(key))
-        if is_certain or any(one.resets or one.expires or "*" in one.volatile for one in changes):
+        may_be_deleted = any(one.resets or one.expires or "*" in one.volatile for one in changes)
+        if is_certain or may_be_deleted:
             return False
         return habits.exists(before.answers[0]) and not any(map(habits.exists, replies.answers))
 
