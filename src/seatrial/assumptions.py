@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection
 from dataclasses import KW_ONLY, dataclass
 from enum import StrEnum
+from typing import Final
 
 
 class Edition(StrEnum):
@@ -43,6 +44,10 @@ class Edition(StrEnum):
     def includes(self, other: Edition) -> bool:
         editions = list(Edition)
         return editions.index(self) >= editions.index(other)
+
+
+# Advice names the newest edition, whichever one a check needs, so that one edit enables every check.
+ADD_EDITION: Final = f"add {Edition.newest().line} to the system's file or driver"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -103,7 +108,7 @@ class Check:
         assumption = self.assumes
         if not assumption.holds:
             return f"{assumption.otherwise} ({assumption.advice})" if assumption.advice else assumption.otherwise
-        return "" if self.applies_in(edition) else f"the system's file or driver lacks the line {self.edition.line}"
+        return "" if self.applies_in(edition) else f"the system's file or driver lacks the line {Edition.newest().line}"
 
     def objection(self) -> str:
         """Return the check and the reason why its assumption does not hold, or "" if it holds."""

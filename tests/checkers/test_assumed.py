@@ -68,7 +68,7 @@ def test_a_check_of_a_later_edition_only_warns_and_names_the_line(anomalies):
     result = judged_in(Edition.BASE, ["outage", "outage"], anomalies)
     assert (result.validity, result.problems) == (Validity.VALID, {})
     (warning,) = result.warnings
-    assert warning.message.startswith('saw outage; to fail on this, add edition = "0.7" to')
+    assert warning.message.startswith('saw outage; to fail on this, add edition = "0.9" to')
 
 
 def test_a_warning_hides_no_other_anomaly():

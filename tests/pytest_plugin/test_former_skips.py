@@ -81,7 +81,7 @@ def store(pytester):
 def test_without_the_edition_only_clear_evidence_fails_such_a_test(run_tests):
     result = run_tests(TESTS, *OPTIONS)
     result.stdout.fnmatch_lines([f"*::{name} {outcome}*" for name, outcome in OUTCOMES.items()])
-    warning = '*test_text was skipped, because it failed after a call of cluster.kv; *add edition = "0.8" to*'
+    warning = '*test_text was skipped, because it failed after a call of cluster.kv; *add edition = "0.9" to*'
     result.stdout.fnmatch_lines([warning, "*only numbers*"])
 
 

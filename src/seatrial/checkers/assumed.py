@@ -9,7 +9,7 @@ from collections.abc import Collection, Iterable, Sequence
 from dataclasses import replace
 from typing import Final, NamedTuple, Protocol, runtime_checkable
 
-from seatrial.assumptions import Check, Edition
+from seatrial.assumptions import ADD_EDITION, Check, Edition
 from seatrial.checkers.base import Anomaly, Checker, Evidence, Validity, Verdict, run_checkers
 from seatrial.checkers.counts import Count
 from seatrial.checkers.problems import Omission, OmissionKind
@@ -92,7 +92,7 @@ def check_if_assumed(checker: Checker, evidence: Evidence, edition: Edition) -> 
 def with_advice(message: str, check: Check, edition: Edition) -> str:
     """Return a finding's message with the key that disables its check, or a warning's with the line that enables it."""
     if not check.applies_in(edition):
-        return f"{message}; to fail on this, add {check.edition.line} to the system's file or driver"
+        return f"{message}; to fail on this, {ADD_EDITION}"
     return f"{message} (if this is intended, {check.switch})" if check.switch else message
 
 

@@ -12,7 +12,7 @@ from dataclasses import replace
 
 import pytest
 
-from seatrial.assumptions import Edition
+from seatrial.assumptions import ADD_EDITION, Edition
 from seatrial.checkers.base import Validity
 from seatrial.harness.cluster.driver_edition import edition_of
 from seatrial.harness.drivers.registry import is_named
@@ -34,9 +34,7 @@ def skip(report: pytest.TestReport, item: pytest.Item, call: str, error: BaseExc
     """Turn a failed report into a skipped one. Return the text of a warning, which shows the failure."""
     failure = report.longreprtext
     summary = f"{type(error).__name__}: {error}".splitlines()[0] if error else failure.strip().rpartition("\n")[2]
-    reason = (
-        f"it failed after a call of {call}; to fail on this, add {Edition.V0_8.line} to the system's file or driver"
-    )
+    reason = f"it failed after a call of {call}; to fail on this, {ADD_EDITION}"
     path, line, _ = item.reportinfo()
     report.outcome, report.longrepr = "skipped", (str(path), (line or 0) + 1, f"Skipped: {reason}: {summary}")
     return f"{item.name} was skipped, because {reason}\n{failure}"

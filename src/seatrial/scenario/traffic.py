@@ -305,7 +305,7 @@ class Traffic:
         """Let the test continue. The next episode and `assert_valid` check the cluster again."""
         collected = self._live.collected
         seen = collected.outage or collected.stops[0].text
-        advice = f"with {UNAIDED_RECOVERY.edition.line} in the system's file or driver, that fails the test"
+        advice = f"with {Edition.newest().line} in the system's file or driver, that fails the test"
         collected.skip_episode_checks(f"the cluster did not recover by itself ({seen}); {advice}")
         collected.withdraw(*REPAIRABLE)
         collected.shape.resume()

@@ -24,7 +24,7 @@ def workload(tmp_path, text, *requests):
 @pytest.mark.parametrize(
     ("text", "error"),
     [
-        (BASE.replace("0.8", "0.7") + RESP, '[client] protocol requires edition = "0.8"'),
+        (BASE.replace("0.8", "0.7") + RESP, '[client] protocol requires edition 0.8 or later; write edition = "0.9"'),
         (BASE + RESP + 'port = "pear"', "there is no port 'pear'"),
         (BASE + RESP + 'python = "client.py:Client"', "needs exactly one of"),
         (BASE + '[client]\npassword = "a"', 'require protocol = "resp"'),

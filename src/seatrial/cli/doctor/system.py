@@ -44,6 +44,7 @@ from seatrial.harness.cluster.driver_edition import edition_of, takes_one_node
 from seatrial.harness.cluster.errors import ClusterError, NodeExited
 from seatrial.harness.cluster.fatal_errors import fatal_error_in
 from seatrial.harness.cluster.spec import ClusterSpec
+from seatrial.harness.drivers.notices import lacks_newest_edition
 from seatrial.harness.drivers.registry import is_named
 from seatrial.harness.drivers.toml_driver import TomlDriver
 from seatrial.harness.environments.local.cluster import ProcessCluster
@@ -462,8 +463,7 @@ def _edition_to_add(prepared: Prepared, report: Report) -> list[str]:
     driver, newest = prepared.driver, Edition.newest()
     if not takes_one_node(driver.after_start):
         report.add("note", "`after_start` is not called as a hook, because it does not take one node")
-    can_declare = isinstance(driver, TomlDriver) or plugins.is_reference(prepared.trial.system)
-    if not can_declare or edition_of(driver) is newest:
+    if not lacks_newest_edition(driver):
         return []
     report.add("note", f"without {newest.line}, the newest checks only warn; see `seatrial docs compatibility`")
     if (declared := edition_of(driver)) is not Edition.BASE:  # A second line would make a system file invalid.

@@ -88,7 +88,8 @@ def _settings_of(entry: OperationTable) -> dict[str, Any]:
 
 def _errors(system: SystemFile, base: type[Client] | None) -> Iterator[str]:
     if not Edition.parse(system.edition).includes(Edition.V0_8):
-        yield f'{"[client] protocol" if system.speaks_resp else "[recording]"} requires edition = "0.8"'
+        setting = "[client] protocol" if system.speaks_resp else "[recording]"
+        yield f"{setting} requires edition 0.8 or later; write {Edition.newest().line} above the first table"
     if any(one.name == READ for one in operations_of(base)):
         yield f"[operations] the name {READ!r} is taken by the read of a recording or of RESP; rename your operation"
     for name, entry in system.sourced_operations.items():

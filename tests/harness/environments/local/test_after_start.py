@@ -66,4 +66,4 @@ def test_an_error_is_ignored_only_if_the_method_may_be_no_hook(kind, error, edit
     driver = kind()
     driver.error, driver.edition = error, edition
     assert becomes_ready(driver) is is_ignored
-    assert capsys.readouterr().err.count('add edition = "0.7"') == is_ignored
+    assert capsys.readouterr().err.count('add edition = "0.9"') == is_ignored

@@ -91,6 +91,6 @@ class AfterStart:
 
     def _warn(self, error: NoAnswer) -> None:
         if not self._has_warned:
-            advice = f"if it is meant as Seatrial's hook, add {IS_HOOK.edition.line}; if not, {IS_HOOK.switch}"
+            advice = f"if it is meant as Seatrial's hook, add {Edition.newest().line}; if not, {IS_HOOK.switch}"
             print(printable(f"warning: ignoring an error of `after_start` ({error}); {advice}"), file=sys.stderr)
         self._has_warned = True

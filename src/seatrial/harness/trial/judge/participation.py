@@ -167,7 +167,7 @@ def _omission_of(node: int, part: Part, edition: Edition) -> Omission:
     text = f"{whether}, because it served no request and no write was seen on it"
     if EVERY_NODE.applies_in(edition):
         return Omission(text, OmissionKind.REPLICA, str(node))
-    return Omission(f"{text}; to require that, add {EVERY_NODE.edition.line}", OmissionKind.MEMBER, str(node))
+    return Omission(f"{text}; to require that, add {Edition.newest().line}", OmissionKind.MEMBER, str(node))
 
 
 @dataclass(slots=True)

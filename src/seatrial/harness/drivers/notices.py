@@ -1,0 +1,29 @@
+"""What a user should know about the description of a system, although it is valid. Each entry point says it once."""
+
+from __future__ import annotations
+
+from seatrial.assumptions import Edition
+from seatrial.harness.cluster.driver import Driver
+from seatrial.harness.cluster.driver_edition import edition_of
+from seatrial.harness.drivers.compose.driver import ComposeDriver
+from seatrial.harness.drivers.maelstrom.driver import MaelstromDriver
+
+
+def notices_about(driver: Driver) -> list[str]:
+    """Return a sentence for each thing in a system's description that tests less than its author may expect."""
+    return [edition_notice(driver)] if lacks_newest_edition(driver) else []
+
+
+def lacks_newest_edition(driver: Driver) -> bool:
+    """Return whether the user can declare a later edition. Compose projects and Maelstrom nodes cannot."""
+    return edition_of(driver) is not Edition.newest() and type(driver) not in (ComposeDriver, MaelstromDriver)
+
+
+def edition_notice(driver: Driver) -> str:
+    """Return what a system without the newest edition loses, and the line that mends that."""
+    declared = edition_of(driver)
+    if declared is Edition.BASE:
+        state, remedy = "has no edition", f"add {Edition.newest().line} at the top of its file or driver"
+    else:
+        state, remedy = f"has edition {declared}", f"change that to {Edition.newest().line}"
+    return f"the system {driver.name} {state}, so newer checks are skipped or only warn; {remedy}"
