@@ -57,7 +57,7 @@ bool is_same_address(Address first, Address second) {
 }
 
 static bool is_of_ethernet(Address address) {
-    return options.directory && address.ip == ETHERNET_ADDRESS;
+    return is_command() && address.ip == ETHERNET_ADDRESS;
 }
 
 bool is_local(Address address) {

@@ -81,7 +81,7 @@ static Program *find_by_content(int file, const char *name) {
     program = load_table(path);
     if (!program) return NULL;
     map_put(&by_hash, 0, hash, program);
-    if (options.directory) plan_blocks(program, hash);
+    if (is_command()) plan_blocks(program, hash);
     report("program %016lx %zu %.*s", hash, program->count, (int)strcspn(name, "\n"), name);
     return program;
 }

@@ -210,8 +210,7 @@ Visit visit_block(Thread *t) {
         return shared->budget < 0 ? HELD_AT_BLOCK : PASSED_BLOCK; /* A loop that polls it must let others run. */
     }
     set_pc(t->tid, address);
-    if (options.directory && !(entry->traits & PAUSE))
-        return visit_planned_block(t, block) ? HELD_AT_BLOCK : PASSED_BLOCK;
+    if (is_command() && !(entry->traits & PAUSE)) return visit_planned_block(t, block) ? HELD_AT_BLOCK : PASSED_BLOCK;
     if (!block->disarmed) { /* Otherwise another process was first. */
         block->disarmed = true;
         count_visit(block);

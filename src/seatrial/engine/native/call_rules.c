@@ -55,7 +55,7 @@ long remove_rule(u64 id) {
     *link = rule->next;
     EACH_THREAD(t) {
         if (t->call.rule != id || t->call.held_until <= NOW) continue;
-        t->call.held_until = 0;
+        delay_thread(t, CALL_HELD, 0);
         if (rule->held) apply_rules(t); /* A fault that began during the hold applies to the call. */
     }
     long hits = rule->hits;
@@ -109,7 +109,7 @@ static bool is_due(const Rule *rule) {
 
 static void stop_until(Thread *t, const Rule *rule, u64 time) {
     t->call.rule = rule->id;
-    t->call.held_until = time;
+    delay_thread(t, CALL_HELD, time);
 }
 
 static void take(Rule *rule, Thread *t, const FileOperation *operation) {

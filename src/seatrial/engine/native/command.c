@@ -73,7 +73,7 @@ bool become_command(void) {
 }
 
 bool is_error_output(const struct stat *status) {
-    return options.directory && status->st_dev == private_device && status->st_ino == errors_inode;
+    return is_command() && status->st_dev == private_device && status->st_ino == errors_inode;
 }
 
 /* Both streams reach the caller as one. Report the position at which the other one takes over. */
@@ -88,7 +88,7 @@ void note_output(size_t size, bool is_error) {
 /* Report the paths of a call that may have failed only because of the sandbox's mounts (denials.py). */
 void note_denial(const Thread *t, long result) {
     static int count;
-    if (!options.directory || (result != -EROFS && result != -EXDEV) || t->dead || ++count > DENIALS_MAX) return;
+    if (!is_command() || (result != -EROFS && result != -EXDEV) || t->dead || ++count > DENIALS_MAX) return;
     const char *signature = signature_of(&t->call);
     char path[PATH_BYTES];
     for (int i = 0, directory = AT_FDCWD; signature[i]; i++) {

@@ -1,4 +1,4 @@
-/* A run of a user's command, as opposed to a harness with its nodes. `options.directory` is set in such a run.
+/* A run of a user's command, as opposed to a harness with its nodes.
  *
  * The command is node 1. It has the user's identity, directory and date, and its writes go to layers that are
  * discarded. Its threads are held only where the caller has planned it.

@@ -61,7 +61,7 @@ static bool describe(const Thread *t, u64 address, socklen_t size, Contact *cont
 /* Called with the address of a connection or a datagram. */
 void note_contact(const Thread *t, int type, u64 address, socklen_t size) {
     Contact contact = {.type = type};
-    if (!options.directory || count == CONTACTS_MAX || !describe(t, address, size, &contact)) return;
+    if (!is_command() || count == CONTACTS_MAX || !describe(t, address, size, &contact)) return;
     if (is_runs_own(&contact)) return;
     for (size_t i = 0; i < count; i++)
         if (!strcmp(contacts[i].text, contact.text)) return;

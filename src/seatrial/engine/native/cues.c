@@ -88,6 +88,6 @@ void cue_call(Thread *t) {
     if (harness.fd < 0 || !t->process->node || t->call.held_until) return;
     Cue cue = {.node = t->process->node};
     if (!describe_call(t, &cue) || !ends_silence(&cue)) return;
-    t->call.held_until = NOW + HOLD_NS;
+    delay_thread(t, CALL_HELD, NOW + HOLD_NS);
     emit(&cue);
 }

@@ -124,7 +124,7 @@ void show_exit(pid_t pid, int status) {
     obey((Resumption){.detached = true});
     awaits_restart = true;
     last_status = status;
-    if (options.directory) end_debugging(); /* Nothing restarts a command. */
+    if (is_command()) end_debugging(); /* Nothing restarts a command. */
     else report_downtime(status);
 }
 

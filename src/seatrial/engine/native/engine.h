@@ -132,6 +132,17 @@ typedef struct {
     bool is_cut_short;    /* Whether a rule lets the call write only half of its data. */
 } Call;
 
+/* Why a thread must wait although it is not blocked. */
+typedef enum {
+    WAKING_UP,       /* It has just been woken. */
+    REPEATING_CALLS, /* It keeps polling, or repeating a call that fails. */
+    SPINNING_IDLY,   /* It spins without a call until another thread acts. */
+    STALLED,         /* It has lost the CPU at a call of a trial. */
+    PREEMPTED,       /* It is held at a block of a trial (preemption.c). */
+    PLANNED_HOLD,    /* It is held in a command (planned_holds.c). */
+    CALL_HELD,       /* A rule, a site or a cue keeps its call from beginning (holds.h). */
+} DelayCause;
+
 typedef struct Thread {
     struct Thread *next;
     pid_t tid, vfork_child;
@@ -140,15 +151,16 @@ typedef struct Thread {
     Call call;
     int next_node; /* If not 0, the node of the next process that this thread creates. */
     bool in_call, blocked, dead;
-    bool signalled; /* A signal may have arrived since the thread last ran. */
-    bool retired;   /* A main thread that has called exit, and waits for the other threads. */
-    u64 stalled_until, clear_tid, yields, cpu_time;
+    bool signalled;    /* A signal may have arrived since the thread last ran. */
+    bool retired;      /* A main thread that has called exit, and waits for the other threads. */
+    u64 delayed_until; /* Only `delay_thread` sets this and its cause. */
+    DelayCause delay_cause;
+    u64 clear_tid, yields, cpu_time;
     u64 empty_polls;    /* The number of its latest calls that polled and found nothing. */
     u64 naps;           /* The number of its very short sleeps since it last did anything but wait. */
     u64 restless_calls; /* The number of its calls since it last waited or moved data. */
     u64 last_file_call; /* A hash of its latest file operation. */
     u64 hold_debt_until;
-    u64 wakes_at;             /* The end of the delay after its latest wake-up. */
     const struct Hold *hold;  /* The planned hold that has ended its latest step, if any. */
     struct Block *resumes_at; /* The block of that hold, whose visit has been counted already. */
     int hurried_naps;         /* The number of its naps that were cut short since a planned hold began. */
@@ -172,7 +184,13 @@ static inline bool is_system_call(const void *code) {
 }
 
 /* main.c */
+typedef enum {
+    TRIAL_MODE,   /* The first process is the harness, which starts the nodes. */
+    COMMAND_MODE, /* The first process is a user's command (command.h). */
+} Mode;
+
 typedef struct {
+    Mode mode;
     u64 seed, until, branch_at, branch_seed, trace_from, trace_origin, spin_seconds, restless_calls, capture_bytes;
     u64 lag_seconds, flow_from, flow_process, flow_buffer;
     u64 inspector, disassembler, parking; /* Sockets to the caller, or 0. */
@@ -186,6 +204,10 @@ typedef struct {
 } Options;
 extern Options options;
 extern volatile sig_atomic_t stop_requested;
+
+static inline bool is_command(void) {
+    return options.mode == COMMAND_MODE;
+}
 
 /* inspector.c */
 void reach_stop(const Thread *next);
@@ -237,6 +259,9 @@ bool copy_tree(int from, int to);
 extern bool io_happened, sockets_are_shared;
 void note_traffic(int node);
 bool may_have_woken(int node);
+void delay_thread(Thread *t, DelayCause cause, u64 until);
+void end_delay(Thread *t);
+bool is_delayed(const Thread *t, DelayCause cause);
 void delay_wake_up(Thread *t);
 void set_stalls(u64 one_in, u64 longest);
 _Noreturn void schedule(void);

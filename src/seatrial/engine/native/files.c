@@ -97,7 +97,7 @@ static long open_path(Thread *t, int directory, u64 name, const char *path, int 
     translate_self(t, path, own);
     bool exists = !stat(own, &status);
     if (exists && is_pipe_of_host(own, &status)) return refuse(t, "a named pipe of the host", -EACCES);
-    if (exists && (is_private(&status) || options.directory)) {
+    if (exists && (is_private(&status) || is_command())) {
         bool may_wait = !(flags & (O_NONBLOCK | O_PATH | O_RDWR));
         if (S_ISFIFO(status.st_mode) && may_wait && is_private(&status))
             return open_fifo(t, directory, name, flags, own, status.st_ino);

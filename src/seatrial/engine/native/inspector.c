@@ -86,7 +86,7 @@ void note_node_start(const Thread *t) {
 
 /* `next` is the thread that is about to run, if any. */
 void reach_stop(const Thread *next) {
-    if (!options.inspector && options.directory) report_waiting_threads();
+    if (!options.inspector && is_command()) report_waiting_threads();
     if (!options.inspector) finish("until", 0);
     EACH_THREAD(t) {
         if (t->process->exec_time && t->tid == t->process->pid) announce(t->process);

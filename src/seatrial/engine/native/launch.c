@@ -61,7 +61,7 @@ static bool reset_process(void) {
     for (int number = 1; number < NSIG; number++) signal(number, SIG_DFL);
     return !sigprocmask(SIG_SETMASK, &none, NULL) && dup2(open("/dev/null", O_RDONLY), 0) == 0 &&
            dup2(open(OUTPUT_FILE, O_WRONLY | O_APPEND), 1) == 1 &&
-           (options.directory ? become_command() : setsid() > 0 && dup2(1, 2) == 2) &&
+           (is_command() ? become_command() : setsid() > 0 && dup2(1, 2) == 2) &&
            !syscall(SYS_close_range, 3, ~0u, 0) && allow_open_files(0, first_limits.files.rlim_cur) &&
            set_limit(RLIMIT_STACK, STACK_BYTES) && set_limit(RLIMIT_CORE, 0) && personality(ADDR_NO_RANDOMIZE) >= 0;
 }
@@ -75,14 +75,14 @@ static void fix_other_limits(void) {
 
 /* Add a setting to a variable with a list. A command keeps the user's own settings, which come later. */
 static bool prepend(const char *name, const char *setting) {
-    const char *users = options.directory ? getenv(name) : NULL;
+    const char *users = is_command() ? getenv(name) : NULL;
     char *list;
     return asprintf(&list, "%s%s%s", setting, users ? ":" : "", users ?: "") >= 0 && !setenv(name, list, 1);
 }
 
 /* The check for leaks needs ptrace, which a traced process cannot use on itself. */
 static bool configure_sanitizers(void) {
-    if (options.directory)
+    if (is_command())
         return prepend("ASAN_OPTIONS", "verify_asan_link_order=0") && prepend("LSAN_OPTIONS", "detect_leaks=0");
     return !setenv("ASAN_OPTIONS", "verify_asan_link_order=0", 0) && !setenv("LSAN_OPTIONS", "detect_leaks=0", 0);
 }
@@ -109,7 +109,7 @@ void launch(void) {
     if (!pid) become_program(gate[0]);
     if (ptrace(PTRACE_SEIZE, pid, 0, TRACED_EVENTS))
         fail("ptrace is denied: %s; set the sysctl kernel.yama.ptrace_scope to 2 or less", strerror(errno));
-    Thread *t = add_thread(pid, NULL, options.directory ? COMMAND_NODE : 0);
+    Thread *t = add_thread(pid, NULL, is_command() ? COMMAND_NODE : 0);
     MUST(write(gate[1], "", 1) == 1 && !close(gate[0]) && !close(gate[1]));
     MUST(next_stop(t, false) >> 8 == PTRACE_EVENT_SECCOMP);
     note_program(options.program);

@@ -29,7 +29,7 @@ u64 arrival_time(Link *link, size_t size) {
     }
     link->counters[BYTES_SENT] += size;
     if (delay || sent > NOW) link->counters[BYTES_DELAYED] += size;
-    if (options.directory) return sent; /* As on a loopback device, the data is there when the sender returns. */
+    if (is_command()) return sent; /* As on a loopback device, the data is there when the sender returns. */
     return sent + delay + LATENCY_NS_MIN + draw(NETWORK, LATENCY_NS_SPREAD);
 }
 

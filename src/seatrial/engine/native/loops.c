@@ -114,7 +114,7 @@ static void repeat_failure(Thread *t, Loop *loop) {
     if (!is_looping(process)) return;
     /* The loops of a process take turns, so that many cost no more than one. */
     process->next_round = MAX(process->next_round, NOW) + PAUSE_NS;
-    t->stalled_until = process->next_round;
+    delay_thread(t, REPEATING_CALLS, process->next_round);
 }
 
 /* Called when a call has returned. Any other use of its descriptor ends a loop. */
@@ -170,8 +170,8 @@ void pause_spinner(Thread *t) {
         *loop = (Loop){.key = address, .began = NOW, .is_busy = true, .call = -1, .place = innermost_own_block(t)};
     loop->thread = t->tid;
     loop->seen = NOW;
-    t->stalled_until = NOW + MAX(PAUSE_NS, (NOW - loop->began) / SPIN_PAUSE_SHARE);
-    loop->last = t->stalled_until;
+    loop->last = NOW + MAX(PAUSE_NS, (NOW - loop->began) / SPIN_PAUSE_SHARE);
+    delay_thread(t, SPINNING_IDLY, loop->last);
 }
 
 static void report_loop(const Process *process, const Loop *loop) {

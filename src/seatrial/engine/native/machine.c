@@ -33,7 +33,7 @@ long call_getcpu(Thread *t) {
 }
 
 int cpu_count(void) {
-    return options.directory ? COMMAND_CPUS : CPUS;
+    return is_command() ? COMMAND_CPUS : CPUS;
 }
 
 long call_sched_getaffinity(Thread *t) {

@@ -138,6 +138,7 @@ static void parse(int argc, char **argv) {
     }
     if (optind == argc || !options.report) usage();
     options.command = argv + optind;
+    options.mode = options.directory ? COMMAND_MODE : TRIAL_MODE;
     if (!options.program) options.program = options.command[0];
 }
 
@@ -172,7 +173,7 @@ int main(int argc, char **argv) {
     seed_streams(options.seed);
     if (!options.is_unscheduled) stay_on_one_core();
     enter_sandbox();
-    if (options.directory) prepare_command();
+    if (is_command()) prepare_command();
     if (options.is_unscheduled) run_unscheduled();
     signal(SIGPIPE, SIG_IGN);
     if (options.template) adopt_copy();

@@ -92,7 +92,7 @@ void note_program(const char *path) {
 static bool needs_content(long number) {
     const char *name = call_name(number);
     bool changes_file = !strncmp(name, "rename", 6) || !strncmp(name, "link", 4) || !strcmp(name, "truncate");
-    return !strncmp(name, "open", 4) || (options.directory && changes_file);
+    return !strncmp(name, "open", 4) || (is_command() && changes_file);
 }
 
 static void note_argument(long number, const char *path) {

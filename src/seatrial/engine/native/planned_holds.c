@@ -83,7 +83,7 @@ void plan_blocks(Program *program, u64 hash) {
 }
 
 /* A parent that waits for its child, such as a shell, gains nothing if the child is held. */
-static bool has_rival(const Thread *t) {
+static bool could_be_overtaken(const Thread *t) {
     EACH_THREAD(other) {
         if (other == t || other->dead || other->retired || other->vfork_child) continue;
         bool awaits_child = other->in_call && (other->call.number == SYS_wait4 || other->call.number == SYS_waitid);
@@ -94,7 +94,7 @@ static bool has_rival(const Thread *t) {
 
 /* Called before each turn of a thread. */
 void wake_dormant_blocks(const Thread *t) {
-    if (!dormant.count || !t->process->code || !has_rival(t)) return;
+    if (!dormant.count || !t->process->code || !could_be_overtaken(t)) return;
     while (dormant.count) rearm(dormant.blocks[--dormant.count]);
 }
 
@@ -105,7 +105,7 @@ static void make_dormant(Block *block) {
 
 static void begin(Thread *t, const Hold *hold) {
     t->hold = hold;
-    t->stalled_until = NOW + hold->duration;
+    delay_thread(t, PLANNED_HOLD, NOW + hold->duration);
     EACH_THREAD(other) other->hurried_naps = 0;
     report("held %zu %d %d %lu", (size_t)(hold - holds), t->process->pid, t->tid, NOW);
     report_stack_of(t, "hold");
@@ -123,7 +123,7 @@ bool visit_planned_block(Thread *t, Block *block) {
     bool is_resuming = t->resumes_at == block;
     if (is_resuming) t->resumes_at = NULL;
     if (block->disarmed) return false;
-    if (!is_resuming && !has_rival(t)) {
+    if (!is_resuming && !could_be_overtaken(t)) {
         make_dormant(block);
         return false;
     }
@@ -142,7 +142,7 @@ bool visit_planned_block(Thread *t, Block *block) {
 /* Called when a thread has arrived at a call, and when that has returned. Return whether the thread is held. */
 bool hold_at_call(Thread *t, bool has_returned) {
     long number = t->call.number;
-    if (!options.directory || number < 0 || number >= CALLS || !has_rival(t)) return false;
+    if (!is_command() || number < 0 || number >= CALLS || !could_be_overtaken(t)) return false;
     Where where = has_returned ? AFTER_CALL : BEFORE_CALL;
     u64 visit = ++call_visits[where][number];
     for (const Hold *hold = holds; hold < holds + hold_count; hold++) {
@@ -153,8 +153,8 @@ bool hold_at_call(Thread *t, bool has_returned) {
     return false;
 }
 
-static bool is_held(const Thread *t) {
-    return t->hold && !t->dead && t->stalled_until > NOW;
+static bool is_held_for_order(const Thread *t) {
+    return t->hold && !t->hold->is_slow && is_delayed(t, PLANNED_HOLD);
 }
 
 /* Return the earliest time at which the thread's call may end if it is only a nap, and otherwise NEVER. */
@@ -170,11 +170,11 @@ static u64 end_of_nap(const Thread *t) {
 static bool hurry_thread(void) {
     Thread *waking = NULL, *napping = NULL;
     EACH_THREAD(t) {
-        bool is_waking = !t->blocked && !t->dead && !t->hold && t->wakes_at > NOW && t->wakes_at == t->stalled_until;
-        if (is_waking && (!waking || t->wakes_at < waking->wakes_at)) waking = t;
+        bool is_waking = !t->blocked && is_delayed(t, WAKING_UP);
+        if (is_waking && (!waking || t->delayed_until < waking->delayed_until)) waking = t;
     }
     if (waking) {
-        waking->stalled_until = NOW;
+        end_delay(waking);
         return true;
     }
     u64 first = NEVER;
@@ -193,14 +193,14 @@ static bool hurry_thread(void) {
 bool advance_without_waiting(void) {
     Thread *first = NULL;
     EACH_THREAD(t) {
-        if (is_held(t) && !t->hold->is_slow && (!first || t->stalled_until < first->stalled_until)) first = t;
+        if (is_held_for_order(t) && (!first || t->delayed_until < first->delayed_until)) first = t;
     }
     if (!first) return false;
     if (hurry_thread()) return true;
-    first->stalled_until = NOW;
+    end_delay(first);
     EACH_THREAD(spinning) {
         if (spinning->in_call || spinning->hold) continue;
-        spinning->stalled_until = MIN(spinning->stalled_until, NOW + AFTER_RELEASE_NS);
+        delay_thread(spinning, SPINNING_IDLY, MIN(spinning->delayed_until, NOW + AFTER_RELEASE_NS));
     }
     return true;
 }

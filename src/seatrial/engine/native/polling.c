@@ -53,7 +53,7 @@ void wake_ready_threads(void) {
         if (!may_be_ready(t)) continue;
         for (size_t i = 0; i < t->watched_count; i++)
             if (all[count + i].revents) t->blocked = false;
-        if (!t->blocked && options.directory) delay_wake_up(t); /* Its data has had no latency. */
+        if (!t->blocked && is_command()) delay_wake_up(t); /* Its data has had no latency. */
         count += t->watched_count;
     }
 }

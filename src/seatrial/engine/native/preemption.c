@@ -117,7 +117,7 @@ void arm_by_key(uint32_t key) {
 }
 
 /* Return whether the node runs the thread's program in another thread, or in a process that may share its memory. */
-static bool has_rival(const Thread *t) {
+static bool shares_program(const Thread *t) {
     EACH_THREAD(other) {
         if (other == t || other->dead || other->retired) continue;
         if (other->process->node == t->process->node && other->process->image == t->process->image) return true;
@@ -129,13 +129,13 @@ static bool has_rival(const Thread *t) {
 void choose_blocks(const Thread *t) {
     if (!pace || !t->process->image) return;
     u64 rarity = dense[t->process->node].rarity;
-    if (rarity && has_rival(t)) {
+    if (rarity && shares_program(t)) {
         arm_one(visited_once);
         if (!draw(PREEMPTION, rarity)) arm_one(recurring);
         return;
     }
     if (NOW < MIN(next_new, next_recurring)) return;
-    if (!has_rival(t) && !watches_code(t->process->node)) return;
+    if (!shares_program(t) && !watches_code(t->process->node)) return;
     u64 backlog_max = NEW_BLOCKS_PER_TURN * NEW_BLOCK_NS;
     if (next_new + backlog_max < NOW) next_new = NOW - backlog_max;
     for (; next_new <= NOW; next_new += NEW_BLOCK_NS) arm_one(visited_once);
@@ -149,16 +149,16 @@ static u64 draw_duration(u64 longest, u64 halvings) {
     return limit - draw(PREEMPTION, limit / 2);
 }
 
-static bool is_held(const Thread *t) {
-    return t->held_at && t->stalled_until > NOW && !t->in_call;
+static bool is_preempted(const Thread *t) {
+    return t->held_at && t->delayed_until > NOW && !t->in_call;
 }
 
 static bool may_hold(const Thread *t) {
     if (t->process->hold_debt_until > NOW + DEBT_NS_MAX) return false;
     EACH_THREAD(other) {
-        if (other->process == t->process && is_held(other)) return false;
+        if (other->process == t->process && is_preempted(other)) return false;
     }
-    return has_rival(t);
+    return shares_program(t);
 }
 
 /* Return the length of a hold, or 0 for none. */
@@ -172,7 +172,7 @@ static u64 draw_sparse_hold(Thread *t) {
 /* The chance falls gradually with the thread's recent holds, so that the end of a long path gets some too. */
 static u64 draw_dense_hold(Thread *t) {
     u64 debt = MAX(t->hold_debt_until, NOW) - NOW;
-    if (draw(PREEMPTION, DENSE_DEBT_NS_MAX) < debt || !has_rival(t)) return 0;
+    if (draw(PREEMPTION, DENSE_DEBT_NS_MAX) < debt || !shares_program(t)) return 0;
     Dense *settings = &dense[t->process->node];
     u64 duration = draw_duration(settings->longest, DENSE_HALVINGS);
     t->hold_debt_until = NOW + debt + 2 * duration;
@@ -185,7 +185,7 @@ void preempt_call(Thread *t) {
     u64 rarity = dense[t->process->node].rarity;
     if (!rarity || t->process->is_subreaper || draw(PREEMPTION, BLOCKS_PER_CALL * rarity)) return;
     u64 duration = draw_dense_hold(t);
-    t->stalled_until = MAX(t->stalled_until, NOW + duration);
+    delay_thread(t, STALLED, MAX(t->delayed_until, NOW + duration));
 }
 
 void begin_hold(Thread *t, Block *block) {
@@ -202,9 +202,9 @@ bool await_held_threads(Thread *t) {
     EACH_THREAD(other) {
         if (!other->held_at || other->dead || other->process->node != t->process->node) continue;
         is_any_held = true;
-        until = MIN(until, MAX(other->stalled_until, other->call.held_until));
+        until = MIN(until, MAX(other->delayed_until, other->call.held_until));
     }
-    if (is_any_held) t->stalled_until = MAX(until, NOW) + SPIN_NS_MIN;
+    if (is_any_held) delay_thread(t, SPINNING_IDLY, MAX(until, NOW) + SPIN_NS_MIN);
     return is_any_held;
 }
 
@@ -220,7 +220,7 @@ bool preempt(Thread *t, Block *block) {
     const Process *process = t->process;
     u64 duration = dense[process->node].rarity ? draw_dense_hold(t) : draw_sparse_hold(t);
     if (!duration) return false;
-    t->stalled_until = NOW + duration;
+    delay_thread(t, PREEMPTED, NOW + duration);
     begin_hold(t, block);
     report("hold %d %d %d %u %lu %lu", process->node, t->tid, block->program->number, entry_of(block)->offset, NOW,
            duration);
@@ -230,8 +230,8 @@ bool preempt(Thread *t, Block *block) {
 /* Called when a thread spins, probably on a lock of a held thread. To detect that is slow, so it must not recur. */
 void end_preemptions(int node) {
     EACH_THREAD(t) {
-        if (t->process->node != node || !is_held(t)) continue;
+        if (t->process->node != node || !is_preempted(t)) continue;
         t->held_at->stalls_others = true;
-        t->stalled_until = NOW;
+        end_delay(t);
     }
 }

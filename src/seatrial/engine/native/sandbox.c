@@ -173,7 +173,7 @@ static void populate_root(void) {
     char cpus[16];
     snprintf(cpus, sizeof cpus, "0-%d\n", cpu_count() - 1);
     MUST(write_file("sys/devices/system/cpu/online", cpus) && write_file("sys/devices/system/cpu/possible", cpus));
-    if (options.directory) make_directories(&CHANGES_DIRECTORY[1], true);
+    if (is_command()) make_directories(&CHANGES_DIRECTORY[1], true);
     require(!syscall(SYS_mount, "proc", "proc", "proc", MS_NOSUID | MS_NODEV | MS_NOEXEC, NULL), "mount /proc");
 }
 
@@ -236,7 +236,7 @@ void enter_sandbox(void) {
     export_directory = open_directory(options.export);
     umask(022);
     if (options.template) join_template();
-    else if (options.directory) enter_namespaces_as_user(CLONE_NEWUSER | CLONE_NEWPID | OWN_NAMESPACES);
+    else if (is_command()) enter_namespaces_as_user(CLONE_NEWUSER | CLONE_NEWPID | OWN_NAMESPACES);
     else enter_namespaces();
     MUST(!prctl(PR_SET_PDEATHSIG, SIGKILL) && getppid() == caller);
     become_first_process();
@@ -245,7 +245,7 @@ void enter_sandbox(void) {
     create_shared_page();
     close(create_library(PRELOAD_FILE, preload_start, preload_end));
     close(create_library(SUBREAPER_FILE, subreaper_start, subreaper_end));
-    int work = open_directory(options.directory ? CHANGES_DIRECTORY : WORK_DIRECTORY);
+    int work = open_directory(is_command() ? CHANGES_DIRECTORY : WORK_DIRECTORY);
     if (options.import && !copy_tree(import_directory, work))
         fail("cannot copy %s: %s", options.import, strerror(errno));
     work_directory = work;

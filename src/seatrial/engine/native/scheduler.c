@@ -43,9 +43,29 @@ bool may_have_woken(int node) {
     return io_happened || sockets_are_shared || had_traffic[node];
 }
 
+/* Keep a thread from running until a time. That replaces its previous delay, except that a held call and a delay for
+ * another cause last independently. */
+void delay_thread(Thread *t, DelayCause cause, u64 until) {
+    if (cause == CALL_HELD) {
+        t->call.held_until = until;
+        return;
+    }
+    t->delay_cause = cause;
+    t->delayed_until = until;
+}
+
+void end_delay(Thread *t) {
+    delay_thread(t, t->delay_cause, NOW);
+}
+
+bool is_delayed(const Thread *t, DelayCause cause) {
+    return !t->dead && t->delay_cause == cause && t->delayed_until > NOW;
+}
+
 /* As on Linux, a woken thread needs some time to start. A runtime then wakes fewer idle threads, which saves calls. */
 void delay_wake_up(Thread *t) {
-    t->stalled_until = t->wakes_at = NOW + draw(SCHEDULE, options.directory ? COMMAND_WAKE_NS_MAX : WAKE_NS_MAX);
+    u64 longest = is_command() ? COMMAND_WAKE_NS_MAX : WAKE_NS_MAX;
+    delay_thread(t, WAKING_UP, NOW + draw(SCHEDULE, longest));
 }
 
 void set_stalls(u64 one_in, u64 longest) {
@@ -71,7 +91,7 @@ static void slow_down_polling(Thread *t, long result) {
     bool is_empty = is_poll(t->call.number) && !result && !t->call.retrying;
     if (t->call.number != SYS_sched_yield) t->empty_polls = is_empty ? t->empty_polls + 1 : 0;
     if (is_empty && t->empty_polls > EMPTY_POLLS_FREE)
-        t->stalled_until = NOW + MIN(t->empty_polls * t->empty_polls * MICROSECOND, YIELD_NS_MAX);
+        delay_thread(t, REPEATING_CALLS, NOW + MIN(t->empty_polls * t->empty_polls * MICROSECOND, YIELD_NS_MAX));
 }
 
 static bool is_work(long number) {
@@ -145,7 +165,7 @@ static void take_turn(Thread *t) {
     if (turn != TURN_BEFORE_STALL || !t->in_call) return;
     bool stalls = t->call.number == SYS_sched_yield;
     if (!stalls) stalls = draw_one_in(STALL_RARITY_AT_CALLS);
-    if (stalls) t->stalled_until = NOW + draw(SCHEDULE, stall_longest);
+    if (stalls) delay_thread(t, STALLED, NOW + draw(SCHEDULE, stall_longest));
 }
 
 static void step(Thread *t) {
@@ -163,7 +183,7 @@ static u64 due_time(const Thread *t) {
     const Process *process = t->process;
     if (process->paused || t->vfork_child || t->retired) return NEVER;
     if (process->leader_first) return t->tid == process->pid ? 0 : NEVER;
-    return t->blocked ? t->call.deadline : MAX(t->stalled_until, t->call.held_until);
+    return t->blocked ? t->call.deadline : MAX(t->delayed_until, t->call.held_until);
 }
 
 /* Pick a thread that can run, usually the one that ran last. If there is none, lower `next` to the first due time. */
@@ -221,7 +241,7 @@ _Noreturn void schedule(void) {
             continue;
         } else if (next == NEVER) {
             report_waiting_threads();
-            if (options.directory) finish("deadlock", 0);
+            if (is_command()) finish("deadlock", 0);
             fail("deadlock: every thread waits without a timeout");
         } else {
             NOW = MAX(NOW, NOW < options.until ? MIN(next, options.until) : next);

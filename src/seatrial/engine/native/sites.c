@@ -83,7 +83,7 @@ long release_site(u64 id, u64 delay) {
     if (watch->held) *gain = MAX(*gain * 4 / 5, GAIN_MIN);
     else if (watch->lacked_gain) *gain = MIN(*gain * 2, GAIN_MAX);
     Thread *held = watch->held ? find_thread(watch->held) : NULL;
-    if (held) held->call.held_until = NOW + delay;
+    if (held) delay_thread(held, CALL_HELD, NOW + delay);
     watch->nodes = 0;
     return 0;
 }
@@ -184,7 +184,7 @@ bool hold_in_code(Thread *t, uint32_t key, uint32_t offset, bool is_chosen) {
     Watch *watch = find_watch(node, CODE_SITE);
     if (!watch || !(watch->key ? watch->key == key : is_chosen)) return false;
     watch->held = t->tid;
-    t->call.held_until = NEVER;
+    delay_thread(t, CALL_HELD, NEVER);
     snprintf(watch->text, sizeof watch->text, "%d %08x the block at %#x", node, key, offset);
     return true;
 }
@@ -227,7 +227,7 @@ void visit_site(Thread *t) {
     if (draw(SCHEDULE, MILLION) >= chance) return;
     site->holds++;
     watch->held = t->tid;
-    t->call.held_until = NEVER;
+    delay_thread(t, CALL_HELD, NEVER);
     const char *name = is_clock ? "clock_gettime" : call_name(t->call.number);
     snprintf(watch->text, sizeof watch->text, "%d %08x %s %s", node, key, name, text);
 }

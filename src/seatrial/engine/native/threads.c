@@ -40,7 +40,7 @@ const char *program_name(const Thread *t) {
     char name[32];
     if (!read_proc(t->process->pid, "comm", name, sizeof name)) strcpy(name, "a program");
     name[strcspn(name, "\n")] = 0;
-    snprintf(description, sizeof description, t->process->node && !options.directory ? "%s (node %d)" : "%s", name,
+    snprintf(description, sizeof description, t->process->node && !is_command() ? "%s (node %d)" : "%s", name,
              t->process->node);
     return description;
 }
