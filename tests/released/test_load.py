@@ -12,14 +12,15 @@ from tests import warm
 from seatrial.assumptions import Edition
 from seatrial.harness.environments.registry import EXACT
 from seatrial.harness.faults.plan import FaultPlan, Load
-from seatrial.harness.search.checklist.items import Checklist, ItemRun
+from seatrial.harness.search.checklist.item_runs import ItemRun
+from seatrial.harness.search.checklist.items import Checklist
 from seatrial.harness.search.checklist.opening import Opening, planned_items
 from seatrial.harness.search.checklist.table import ItemName
 from seatrial.harness.search.draw.cohorts import cohort_trial
 from seatrial.harness.search.draw.facts import Facts
 from seatrial.harness.search.draw.quotas import RECORD_BYTES, written_bytes
 from seatrial.harness.search.draw.trials import RATE, Space
-from seatrial.harness.search.findings.item_outcome import ItemOutcome, ItemState, Lack
+from seatrial.harness.search.findings.item_evidence import ItemEvidence, Lack, Needs
 
 SENT = tomllib.loads(Path(__file__).with_name("sent.toml").read_text())
 SYSTEM = """
@@ -45,8 +46,7 @@ def planned_trials(space):
         checklist = Checklist(planned_items(space, 1))
         opening = Opening(checklist, Facts(), 60, is_long=True)
         yield from (one.trial for one in iter(lambda: opening.next_quick_trial(space), None))  # noqa: B023
-        outcome = ItemOutcome(ItemState.NOT_TESTED, lack=lack)
-        checklist.add(ItemName.SNAPSHOT, ItemRun(outcome_without=lambda _, outcome=outcome: outcome))
+        checklist.add(ItemName.SNAPSHOT, ItemRun(evidence=ItemEvidence(Needs.UNMET, lack=lack)))
         yield from (one.trial for one in iter(lambda: opening.further_trial(space), None))  # noqa: B023
 
 

@@ -15,7 +15,7 @@ from tests.harness.search.simulated import BASE, SimulatedPool, accept_all, ran_
 
 from seatrial.checkers.problems import Signature
 from seatrial.harness.search.findings.examination import examine
-from seatrial.harness.search.findings.item_outcome import ItemOutcome, ItemState
+from seatrial.harness.search.findings.item_evidence import ItemEvidence, Needs
 from seatrial.harness.search.findings.stored_findings import encode_findings, load_findings
 from seatrial.harness.search.work.purposes import Item, NewTrial
 
@@ -67,7 +67,7 @@ def search(root, bugs, plans, **options):
         return [*dict.fromkeys(signature for bug in triggered(bugs, kinds) for signature in bug.signatures)]
 
     def with_evidence(job, run):
-        item = None if job.examine is examine else ItemOutcome(ItemState.PASSED, "seen")
+        item = None if job.examine is examine else ItemEvidence(Needs.MET, "seen")
         return replace(run, examination=structs.replace(run.examination, item=item))
 
     pool = SimulatedPool(rule, spoils=with_evidence)

@@ -13,7 +13,7 @@ from msgspec import structs
 from seatrial.assumptions import Edition
 from seatrial.harness.cluster.driver_edition import edition_of
 from seatrial.harness.faults.plan import FaultPlan
-from seatrial.harness.search.checklist.item_runs import item_run, why_size_is_unusable
+from seatrial.harness.search.checklist.item_runs import ItemRun, why_size_is_unusable
 from seatrial.harness.search.checklist.items import Checklist, ShownItem
 from seatrial.harness.search.checklist.opening import Opening, with_evidence
 from seatrial.harness.search.checklist.table import ItemName
@@ -48,12 +48,12 @@ def run_checklist(
             if trial.nodes != space.base.nodes and not has_reached_load(run.summary):
                 checklist.exclude({item.name: why_size_is_unusable(run.summary, trial.nodes)})
                 continue
-            of_item = item_run(run.summary, examination_of(run), trial.nodes)
+            of_item = ItemRun.of(run.summary, examination_of(run), trial.nodes)
             checklist.add(item.name, of_item, run.cpu_s)
             facts.add_trial(trial, run.summary)
             for fact in facts.new_in(run):
                 facts.learn(fact)
-            facts.add_failover(of_item.failover_s)
+            facts.add_failover(of_item.evidence.failover_s)
             tried.add(item.name)
             replays = {item.name: dict.fromkeys(of_item.signatures, run.summary.replay)}
             yield from (shown for shown in checklist.shown(replays) if shown.name == item.name)

@@ -65,9 +65,9 @@ from seatrial.harness.output.report.console import Console
 from seatrial.harness.output.report.summary import CheckerSummary, RunSummary
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.search.checklist.items import Checklist
+from seatrial.harness.search.checklist.judging import ItemState
 from seatrial.harness.search.checklist.opening import planned_items
 from seatrial.harness.search.draw.trials import Space
-from seatrial.harness.search.findings.item_outcome import ItemState
 from seatrial.harness.search.present.summary import item_lines
 from seatrial.harness.trial.judge.participation import HOW_TO_JOIN
 from seatrial.harness.trial.live.phases import LEADER_TIMEOUT_S, CouldNotRun, endpoints_of

@@ -14,11 +14,12 @@ from seatrial.harness.faults.episodes import Scope, Setting, plan_of
 from seatrial.harness.faults.plan import parse_kinds
 from seatrial.harness.output.log_lines import LogLine
 from seatrial.harness.output.report.summary import RunSummary
-from seatrial.harness.search.checklist.evidence import Records, admissible, receipts_in, shown_by
-from seatrial.harness.search.checklist.item_runs import outcome_of
+from seatrial.harness.search.checklist.evidence import Records, admissible, evidence_in, receipts_in
+from seatrial.harness.search.checklist.item_runs import ItemRun
+from seatrial.harness.search.checklist.judging import ItemState, judge_item
 from seatrial.harness.search.checklist.table import CHECKLIST
 from seatrial.harness.search.findings.examination import Examination
-from seatrial.harness.search.findings.item_outcome import ItemState, Lack
+from seatrial.harness.search.findings.item_evidence import Lack
 from seatrial.harness.trial.judge.established import established_by
 from seatrial.harness.trial.judge.timeline import Timeline
 from seatrial.history import FaultEvent, History, Op, OpType, StatusSample
@@ -44,7 +45,7 @@ def history_of(writes, readers, forgets):
     return history
 
 
-def outcome(
+def evidence_of(
     name,
     writes=(BEFORE, REFUSED, DURING, LATER),
     readers=NODES,
@@ -82,7 +83,11 @@ def outcome(
     counts = [*established_by(evidence), Count(CountKind.SNAPSHOTS_RECEIVED, "3", receipts)]
     counts += [Count(CountKind.WRITES_STORED, str(node), 1) for node in stored]
     counts = admissible(counts, is_weak=is_weak, has_registers=has_registers)
-    return shown_by(name, Records(plan, Timeline(evidence), counts, witnesses))
+    return evidence_in(name, Records(plan, Timeline(evidence), counts, witnesses))
+
+
+def outcome(name, **changes):
+    return judge_item(name, {name: [ItemRun(evidence=evidence_of(name, **changes))]})
 
 
 @pytest.mark.parametrize(
@@ -149,28 +154,28 @@ def test_the_item_of_snapshots_says_what_it_lacks():
 
 
 def test_a_failover_lasts_until_another_node_acknowledges_a_write():
-    assert outcome("leader-partitioned", writes=[BEFORE, (11, 3, True), DURING]).failover_s == 3
+    assert evidence_of("leader-partitioned", writes=[BEFORE, (11, 3, True), DURING]).failover_s == 3
 
 
 def test_the_outage_of_a_follower_is_no_failover():
     def failover_s(*writes):  # Without a status, each node has an outage in turn.
-        return outcome("leader-killed", writes=[BEFORE, *writes], tells_leader=False).failover_s
+        return evidence_of("leader-killed", writes=[BEFORE, *writes], tells_leader=False).failover_s
 
     assert failover_s(DURING) == 0
     assert failover_s(DURING, LATER, (34, 2, True)) == 4
 
 
 def test_clients_that_wait_for_a_partitioned_leader_do_not_lengthen_the_failover():
-    assert outcome("leader-partitioned", writes=[BEFORE, (14.9, 1, True)]).failover_s == 4
+    assert evidence_of("leader-partitioned", writes=[BEFORE, (14.9, 1, True)]).failover_s == 4
 
 
 def test_a_trial_without_a_verdict_neither_passes_nor_shows_a_stall():
     def doubted(kind, shown):
         summary = structs.replace(RunSummary.not_run("doubt"), doubts=[Doubt(text="doubt", kind=kind)])
-        return outcome_of(summary, Examination(item=shown))
+        return judge_item("item", {"item": [ItemRun.of(summary, Examination(item=shown), nodes=3)]})
 
-    assert doubted(DoubtKind.FAULT_WITHOUT_EFFECT, outcome("snapshot")).state is ItemState.NOT_TESTED
-    stalled = outcome("leader-killed", writes=[BEFORE])
+    assert doubted(DoubtKind.FAULT_WITHOUT_EFFECT, evidence_of("snapshot")).state is ItemState.NOT_TESTED
+    stalled = evidence_of("leader-killed", writes=[BEFORE])
     assert stalled.lack is Lack.WRITES
     assert doubted(DoubtKind.CONDITION, stalled).lack is not Lack.WRITES
 

@@ -20,8 +20,9 @@ from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.faults.generators.plain import has_many_writes
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.search.checklist.items import Checklist, PlannedItem
+from seatrial.harness.search.checklist.judging import ItemState
 from seatrial.harness.search.findings.examination import examine
-from seatrial.harness.search.findings.item_outcome import ItemOutcome, ItemState, Lack
+from seatrial.harness.search.findings.item_evidence import ItemEvidence, Lack, Needs
 from seatrial.harness.search.merging import journals_to_merge, merge
 from seatrial.harness.search.present.summary import format_junit, format_summary
 from seatrial.harness.search.record.journal import journals_in
@@ -29,7 +30,7 @@ from seatrial.harness.search.resuming import replayed
 from seatrial.harness.search.work.purposes import Item
 
 pytestmark = pytest.mark.slow
-SEEN = ItemOutcome(ItemState.PASSED, "<b>seen</b>")
+SEEN = ItemEvidence(Needs.MET, "<b>seen</b>")
 
 
 def pool_of(rule=sound, shown=SEEN, cpu_s=2.0, **options):
@@ -100,7 +101,7 @@ def test_a_merged_item_has_failed_if_any_of_its_runs_has(tmp_path):
 def test_a_long_search_with_an_edition_writes_more_if_it_saw_no_snapshot(
     tmp_path, budget_s, environment, driver, writes
 ):
-    pool = pool_of(shown=ItemOutcome(ItemState.NOT_TESTED, "none", lack=Lack.SNAPSHOT))
+    pool = pool_of(shown=ItemEvidence(Needs.UNMET, "none", lack=Lack.SNAPSHOT))
     pool.base, pool.driver = structs.replace(pool.base, environment=environment), driver
     pool.seconds_of = lambda job: budget_s / 20
     search_in(tmp_path / "a", pool, budget_s=budget_s)
@@ -109,7 +110,7 @@ def test_a_long_search_with_an_edition_writes_more_if_it_saw_no_snapshot(
 
 
 def test_a_follower_that_ends_the_trial_does_not_hide_the_restart(tmp_path):
-    pool = pool_of(shown=ItemOutcome(ItemState.NOT_TESTED, "ended", lack=Lack.RESTART))
+    pool = pool_of(shown=ItemEvidence(Needs.UNMET, "ended", lack=Lack.RESTART))
     search_in(tmp_path / "a", pool, budget_s=70)
     _, (restart,) = (job.trial.plan for job in pool.started if job.seed == 8_000_000)
     assert (restart["target"], restart["when"]["snapshot"]["writes_max"]) == ("all", 12_000)
@@ -119,7 +120,7 @@ def test_another_bug_in_the_short_trial_does_not_prevent_the_long_one(tmp_path):
     def sticks(trial, kinds):
         return [Signature("replica-stuck")] * (trial.seed == 8_000_000 and len(kinds) > 1)
 
-    pool = pool_of(sticks, ItemOutcome(ItemState.NOT_TESTED, "none", lack=Lack.SNAPSHOT))
+    pool = pool_of(sticks, ItemEvidence(Needs.UNMET, "none", lack=Lack.SNAPSHOT))
     search_in(tmp_path / "a", pool, budget_s=60)
     _, long = (ran for ran in ran_in(tmp_path / "a") if ran.purpose == Item("snapshot"))
     (job,) = (job for job in pool.started if f"{job.place}/" in long.summary.run_directory and job.place)
@@ -130,7 +131,7 @@ def test_a_finding_of_many_writes_is_measured_well_enough_to_verify_its_fix(tmp_
     def loses_snapshot(trial, kinds):
         return [Signature("lost-write")] * has_many_writes(FaultPlan.from_data(trial.plan))
 
-    pool = pool_of(loses_snapshot, ItemOutcome(ItemState.NOT_TESTED, "none", lack=Lack.SNAPSHOT), cpu_s=9)
+    pool = pool_of(loses_snapshot, ItemEvidence(Needs.UNMET, "none", lack=Lack.SNAPSHOT), cpu_s=9)
     pool.base = structs.replace(pool.base, environment="local")
     (finding,) = search_in(tmp_path / "a", pool, budget_s=60).findings
     assert not finding.reproduction.is_too_vague
@@ -142,7 +143,7 @@ def test_a_finding_of_many_writes_is_measured_well_enough_to_verify_its_fix(tmp_
 def test_more_time_is_advised_only_if_it_ran_out(problem):
     checklist = Checklist([PlannedItem(name="restart", title="", seed=1)])
     checklist.end(problem)
-    assert ("--budget" in checklist.outcome_of("restart").detail) == (not problem)
+    assert ("--budget" in checklist.result_of("restart").detail) == (not problem)
 
 
 STALE, TERM, CRASH = (Signature(name) for name in ("nonlinearizable", "term-went-back", "process-crashed"))

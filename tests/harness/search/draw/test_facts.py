@@ -10,7 +10,7 @@ from seatrial.checkers.problems import Signature
 from seatrial.env import Rng
 from seatrial.harness.output.report.summary import CheckerSummary, RunSummary
 from seatrial.harness.search.draw.facts import Facts
-from seatrial.harness.search.findings.item_outcome import ItemOutcome, ItemState
+from seatrial.harness.search.findings.item_evidence import ItemEvidence, Needs
 from seatrial.harness.trial.judge.departures import ENGINE
 from seatrial.harness.trial.runners.finished import Finished
 from seatrial.harness.trial.settings.facts import Fact, Topic
@@ -48,7 +48,7 @@ def facts_of(root, rng, problems):
     def spoils(job, run):
         if is_slow and job.trial.runs_in.has_engine:
             return Finished(RunSummary.not_run("too slow", ENGINE))
-        item = ItemOutcome(ItemState.PASSED, failover_s=failover_s)
+        item = ItemEvidence(Needs.MET, failover_s=failover_s)
         return replace(run, examination=structs.replace(run.examination, item=item))
 
     pool = SimulatedPool(rule, spoils=spoils)

@@ -8,7 +8,7 @@ from seatrial.assumptions import Edition
 from seatrial.checkers.access import DECLARED_CHANGE
 from seatrial.checkers.counts import Count, CountKind
 from seatrial.harness.search.checklist.items import ShownItem
-from seatrial.harness.search.findings.item_outcome import ItemState
+from seatrial.harness.search.checklist.judging import ItemState
 from seatrial.harness.search.present.gaps import (
     best_setting,
     count_of_not_tested,

@@ -9,7 +9,7 @@ from tests.harness.search.made_up import failure, finished, searched
 from seatrial.checkers.counts import Count, CountKind
 from seatrial.harness.output.report.life import Fact, Life, Rule
 from seatrial.harness.search.checklist.items import ShownItem
-from seatrial.harness.search.findings.item_outcome import ItemState
+from seatrial.harness.search.checklist.judging import ItemState
 from seatrial.harness.search.present.last_screen import last_screen
 from seatrial.harness.search.record.result import Verified
 from seatrial.harness.trial.shrinking.verification import Answer

@@ -11,7 +11,7 @@ from tests.harness.search.made_up import failure, finished, searched, summary_of
 from seatrial.checkers.stops import StopKind
 from seatrial.harness.output.report.summary import FaultCounts
 from seatrial.harness.search.checklist.items import ShownItem
-from seatrial.harness.search.findings.item_outcome import ItemState
+from seatrial.harness.search.checklist.judging import ItemState
 from seatrial.harness.search.present.reports import render_page
 from seatrial.harness.search.present.summary import format_junit, format_summary
 from seatrial.harness.trial.settings.facts import Fact, Topic

@@ -1,8 +1,8 @@
-"""Decides whether a run has shown what an item of the checklist says.
+"""Collects the evidence that a run has for an item of the checklist.
 
-The checkers find what is wrong. A run without a problem passes its item if each of the item's own faults took effect,
-and if none of the counts that its row needs is zero. The judge has established all but two of those counts. The other
-two are found here, because they come from the nodes' logs and files.
+The evidence is complete if each of the item's own faults took effect, and if none of the counts that its row needs is
+zero. The judge has established all but two of those counts. The other two are found here, because they come from the
+nodes' logs and files.
 """
 
 from __future__ import annotations
@@ -32,8 +32,8 @@ from seatrial.harness.search.checklist import needs
 from seatrial.harness.search.checklist.needs import Need, Nodes
 from seatrial.harness.search.checklist.table import CHECKLIST, ItemName
 from seatrial.harness.search.draw.workloads import REGISTER_WORKLOADS
-from seatrial.harness.search.findings.examination import Examination, examine
-from seatrial.harness.search.findings.item_outcome import ItemOutcome, ItemState, Lack
+from seatrial.harness.search.findings.examination import Examination, Failure, examine
+from seatrial.harness.search.findings.item_evidence import ItemEvidence, Lack, Needs
 from seatrial.harness.trial.judge.participation import witnesses_in
 from seatrial.harness.trial.judge.replica_counts import has_states
 from seatrial.harness.trial.judge.stored_writes import holds_all
@@ -86,7 +86,8 @@ def examine_item(name: ItemName, installed: str, run: RunDirectory, summary: Run
     )
     witnesses = witnesses_in(summary.not_tested)
     records = Records(FaultPlan.from_data(trial.plan), timeline, counts, witnesses, trial.workloads)
-    return structs.replace(examination, item=_of_other_fault(records, examination) or shown_by(name, records))
+    evidence = _further_outage_before(examination.failures, records) or evidence_in(name, records)
+    return structs.replace(examination, item=evidence)
 
 
 def admissible(counts: Sequence[Count], *, is_weak: bool, has_registers: bool) -> list[Count]:
@@ -97,25 +98,27 @@ def admissible(counts: Sequence[Count], *, is_weak: bool, has_registers: bool) -
     return [count for count in counts if count.kind not in excluded]
 
 
-def shown_by(name: ItemName, records: Records) -> ItemOutcome:
-    """Return the outcome of an item, provided that its run has neither a problem nor a doubt."""
-    outcome = _of_needs((needs.WRITTEN, *CHECKLIST[name].needs), records)
-    if records.run.writes and (missed := next(_missed_faults(records, outcome.lack), None)):
-        outcome = missed
-    elif CHECKLIST[name].awaits_writes and (stall := next(filter(_has_stalled, records.outages), None)):
-        outcome = ItemOutcome(ItemState.NOT_TESTED, needs.SERVED.missing.format(nodes=_named(stall.nodes)))
-    return structs.replace(outcome, failover_s=_failover_s(name, records))
+def evidence_in(name: ItemName, records: Records) -> ItemEvidence:
+    """Return the evidence of a run. If several things are missing, a fault that did not occur explains the others."""
+    evidence = _of_needs((needs.WRITTEN, *CHECKLIST[name].needs), records)
+    missed_faults = [*_missed_faults(records, evidence.lack)] if records.run.writes else []
+    stalls = [*filter(_has_stalled, records.outages)] if CHECKLIST[name].awaits_writes else []
+    if missed_faults:
+        evidence = missed_faults[0]
+    elif stalls:
+        evidence = ItemEvidence(Needs.UNMET, needs.SERVED.missing.format(nodes=_named(stalls[0].nodes)))
+    return structs.replace(evidence, failover_s=_failover_s(name, records))
 
 
 def _has_stalled(outage: Span) -> bool:
     return "ended_by" not in (outage.heal.evidence or {})
 
 
-def _of_needs(needed: Sequence[Need], records: Records) -> ItemOutcome:
+def _of_needs(needed: Sequence[Need], records: Records) -> ItemEvidence:
     shown: list[str] = []
 
-    def lacking(reason: str, lack: Lack | None) -> ItemOutcome:
-        return ItemOutcome(ItemState.NOT_TESTED, f"{'; '.join(shown)}, but {reason}" if shown else reason, lack=lack)
+    def lacking(reason: str, lack: Lack | None) -> ItemEvidence:
+        return ItemEvidence(Needs.UNMET, f"{'; '.join(shown)}, but {reason}" if shown else reason, lack=lack)
 
     for need in needed:
         if len(records.run.evidence.nodes) < need.nodes_min or need.workload not in ("", *records.workloads):
@@ -126,12 +129,12 @@ def _of_needs(needed: Sequence[Need], records: Records) -> ItemOutcome:
             nodes = [node for node in nodes if node not in witnesses]
             if witnesses and len(nodes) < (2 if need.of is Nodes.REPLICAS else 1):
                 reason = f"it requires a follower that gets the writes, unlike {_named(witnesses)}"
-                return lacking(reason, need.lack and Lack.RESTART)
+                return lacking(reason, need.lack and Lack.REPLICA)
         texts = {node: _text_of(need, records.counts, node) for node in nodes}
         if unseen := [node for node, text in texts.items() if text is None]:
             return lacking(need.missing.format(nodes=_named(unseen)), need.lack)
         shown += _sentences(texts)
-    return ItemOutcome(ItemState.PASSED, "; ".join(shown))
+    return ItemEvidence(Needs.MET, "; ".join(shown))
 
 
 def _nodes_of(of: Nodes | None, records: Records) -> Sequence[int | None]:
@@ -164,8 +167,8 @@ def _named(nodes: Sequence[int | None]) -> str:
     return "the cluster" if None in nodes else node_names([*filter(None, nodes)])
 
 
-def _missed_faults(records: Records, lack_of_counts: Lack | None) -> Iterator[ItemOutcome]:
-    """Yield an outcome for each of the item's own faults that has not taken effect."""
+def _missed_faults(records: Records, lack_of_counts: Lack | None) -> Iterator[ItemEvidence]:
+    """Yield the missing evidence for each of the item's own faults that has not taken effect."""
     skips = {event.id: event for event in records.run.evidence.faults if event.type == "skip"}
     for number, planned in enumerate(records.plan.faults):
         if is_auxiliary(planned):
@@ -174,28 +177,28 @@ def _missed_faults(records: Records, lack_of_counts: Lack | None) -> Iterator[It
             # A node that no longer serves clients does not count as hit, but a second outage only needs it to be down.
             if not (span.heal.bit or (planned.over_budget and planned.until and span.has_halted)):
                 note = (span.heal.evidence or {}).get("note", UNREACHED)
-                yield ItemOutcome(ItemState.NOT_TESTED, f"{planned.kind} had no effect: {note}")
+                yield ItemEvidence(Needs.UNMET, f"{planned.kind} had no effect: {note}")
             continue
         skip = skips.get(number)
         lack = Lack.RESTART if planned.target is Target.ALL else None
         if skip and NOT_TESTED in (skip.evidence or {}):  # The system may not survive it, so no trial would have it.
             lack = lack_of_counts
         reason = f"{planned.kind} was not injected: {skip.reason if skip else 'the trial ended first'}"
-        yield ItemOutcome(ItemState.NOT_TESTED, reason, lack=lack)
+        yield ItemEvidence(Needs.UNMET, reason, lack=lack)
 
 
-def _of_other_fault(records: Records, examination: Examination) -> ItemOutcome | None:
-    """Return an outcome if no problem was seen before a further node was stopped, and that node may have led."""
+def _further_outage_before(failures: Sequence[Failure], records: Records) -> ItemEvidence | None:
+    """Describe the outage of a further node that may have led, if no problem was seen before it."""
     for event in records.run.evidence.faults:
         planned = records.plan.faults[event.id] if event.id < len(records.plan.faults) else None
         if event.type == "inject" and planned and planned.episode_name == WITNESS and isinstance(planned.target, tuple):
-            seen_ns = [failure.problem.seen_ns or math.inf for failure in examination.failures]
+            seen_ns = [failure.problem.seen_ns or math.inf for failure in failures]
             if seen_ns and min(seen_ns) > event.time_ns:
                 reason = (
                     f"its trial found an anomaly, but only after a {event.fault} of {node_names(event.targets)}, "
                     f"which may have been the leader; {needs.ADD_POSITION}"
                 )
-                return ItemOutcome(ItemState.NOT_TESTED, reason, lack=Lack.OWN_FAULT)
+                return ItemEvidence(Needs.UNMET, reason, lack=Lack.OWN_FAULT)
     return None
 
 

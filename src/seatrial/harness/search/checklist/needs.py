@@ -9,7 +9,7 @@ from typing import Final
 
 from seatrial.checkers.counts import CountKind
 from seatrial.harness.search.draw.workloads import OPERATIONS
-from seatrial.harness.search.findings.item_outcome import Lack
+from seatrial.harness.search.findings.item_evidence import Lack
 
 ADD_POSITION: Final = "add last_applied or digest to the status"
 

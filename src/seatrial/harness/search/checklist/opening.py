@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import replace
+from enum import Enum, auto
 from functools import partial
 from typing import Final, NamedTuple
 
@@ -36,7 +37,7 @@ from seatrial.harness.search.checklist.items import Checklist, PlannedItem
 from seatrial.harness.search.checklist.table import CHECKLIST, Item, ItemName, items_of
 from seatrial.harness.search.draw.facts import Facts
 from seatrial.harness.search.draw.trials import Space
-from seatrial.harness.search.findings.item_outcome import Lack
+from seatrial.harness.search.findings.item_evidence import Lack
 from seatrial.harness.trial.runners.repeat import Job, Repeats
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.trial.settings.planned import with_plan
@@ -47,6 +48,24 @@ SEED_STEP: Final = 1_000_000  # The drawn trials keep the seeds that they have w
 BUDGET_S_MIN: Final = 10.0
 
 Scenario = Callable[[Scope], list[Episode]]
+
+
+class NextTrial(Enum):
+    """The ways in which a further trial of the item `snapshot` makes up for an earlier one."""
+
+    UNTIL_SNAPSHOT = auto()  # It writes until a snapshot is seen.
+    UNTIL_TRANSFER = auto()  # It sends all its writes, so that the follower is too far behind for the log.
+    WITHOUT_ABSENCE = auto()  # It only restarts the nodes, because a follower's absence would spoil it again.
+
+
+NEXT_TRIALS: Final[Mapping[Lack | None, NextTrial]] = {
+    Lack.SNAPSHOT: NextTrial.UNTIL_SNAPSHOT,
+    Lack.TRANSFER: NextTrial.UNTIL_TRANSFER,
+    Lack.RESTART: NextTrial.WITHOUT_ABSENCE,
+    Lack.REPLICA: NextTrial.WITHOUT_ABSENCE,
+    Lack.WRITES: NextTrial.WITHOUT_ABSENCE,
+    Lack.SOUND_TRIAL: NextTrial.WITHOUT_ABSENCE,
+}
 
 
 class ItemTrial(NamedTuple):
@@ -168,13 +187,13 @@ class Opening:
     def _election(self, space: Space) -> ItemTrial | None:
         """A stall without the leader is a bug in a system that holds elections, so try once to provoke one."""
         name = ItemName.LEADER_KILLED
-        is_due = self._checklist.outcome_of(name).has_stalled and self._started[name] == 1
+        is_due = self._checklist.result_of(name).has_stalled and self._started[name] == 1
         return self._start(name, space, leader_killed_after_election) if is_due else None
 
     def _long_trial(self, space: Space) -> ItemTrial | None:
         """Return a trial with thousands of writes, if the item of snapshots needs one."""
-        lack = self._checklist.outcome_of(ItemName.SNAPSHOT).lack
-        if lack is None or not self._is_long or not edition_of(space.driver).includes(Edition.V0_7):
+        next_trial = self._next_trial_after(ItemName.SNAPSHOT)
+        if next_trial is None or not self._is_long or not edition_of(space.driver).includes(Edition.V0_7):
             return None
         has_absence = self._has_absence(space)
         earlier_writes = [effort.writes_max for effort in self._efforts if effort.has_absence == has_absence]
@@ -185,17 +204,20 @@ class Opening:
         elif not earlier_writes:
             writes_max, wait_us = MORE_WRITES, 0
         else:  # Minutes of real time are spent only if fewer writes have shown nothing.
-            waits_for_timer = lack is Lack.SNAPSHOT and self._budget_s * SECOND_US >= 2 * TIMER_US
+            waits_for_timer = next_trial is NextTrial.UNTIL_SNAPSHOT and self._budget_s * SECOND_US >= 2 * TIMER_US
             writes_max, wait_us = MANY_WRITES, TIMER_US if waits_for_timer else PATIENCE_US
-        writes = writes_max if lack is Lack.TRANSFER else FEW_WRITES
+        writes = writes_max if next_trial is NextTrial.UNTIL_TRANSFER else FEW_WRITES
         self._efforts.append(Effort(writes=writes, writes_max=writes_max, wait_us=wait_us, has_absence=has_absence))
         return self._start(ItemName.SNAPSHOT, space, partial(snapshot_used, effort=self._efforts[-1]))
 
     def _has_absence(self, space: Space) -> bool:
         """Once a follower's absence or return has stopped a trial, snapshots are tested by a restart alone."""
-        lacks = {self._checklist.outcome_of(name).lack for name in (ItemName.FOLLOWER_DOWN, ItemName.SNAPSHOT)}
-        self._can_follower_be_away &= lacks.isdisjoint((Lack.WRITES, Lack.RESTART))
+        next_trials = map(self._next_trial_after, (ItemName.FOLLOWER_DOWN, ItemName.SNAPSHOT))
+        self._can_follower_be_away &= NextTrial.WITHOUT_ABSENCE not in next_trials
         return self._can_follower_be_away and space.base.nodes >= 3
+
+    def _next_trial_after(self, name: ItemName) -> NextTrial | None:
+        return NEXT_TRIALS.get(self._checklist.result_of(name).lack)
 
 
 def _turn_of(name: str, *, is_snapshot_early: bool) -> int:

@@ -23,7 +23,7 @@ from seatrial.harness.output.log_lines import (
 from seatrial.harness.output.report.summary import RunSummary, Story
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.search.findings.effects import fatal_kinds, has_deposed_leader, majority_stops
-from seatrial.harness.search.findings.item_outcome import ItemOutcome
+from seatrial.harness.search.findings.item_evidence import ItemEvidence
 from seatrial.harness.trial.judge.departures import ENGINE
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.history import FaultEvent, StatusSample
@@ -80,7 +80,7 @@ class Examination(msgspec.Struct, frozen=True, kw_only=True):
     coverage: Coverage = msgspec.field(default_factory=Coverage)
     routine: list[str] = []
     exceptions: list[LoggedError] = []
-    item: ItemOutcome | None = None
+    item: ItemEvidence | None = None
 
 
 def is_worth_keeping(examination: Examination) -> bool:

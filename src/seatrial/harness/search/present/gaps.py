@@ -12,7 +12,7 @@ from seatrial.checkers.access import DECLARED_CHANGE
 from seatrial.checkers.assumed import NOT_TESTED
 from seatrial.checkers.counts import CountKind, total
 from seatrial.harness.search.checklist.items import ShownItem
-from seatrial.harness.search.findings.item_outcome import ItemState
+from seatrial.harness.search.checklist.judging import ItemState
 from seatrial.harness.search.record.result import SearchResult
 from seatrial.harness.trial.settings.facts import Source, Topic
 from seatrial.text.wording import plural

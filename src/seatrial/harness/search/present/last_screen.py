@@ -14,7 +14,7 @@ from typing import Final
 
 from seatrial.checkers.counts import describe_counts
 from seatrial.checkers.problems import Harm
-from seatrial.harness.search.findings.item_outcome import ItemState
+from seatrial.harness.search.checklist.judging import ItemState
 from seatrial.harness.search.present.gaps import (
     best_setting,
     count_of_not_tested,

@@ -12,7 +12,7 @@ from typing import Final, TextIO
 
 from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.search.checklist.items import ShownItem
-from seatrial.harness.search.findings.item_outcome import ItemState
+from seatrial.harness.search.checklist.judging import ItemState
 from seatrial.harness.search.present.summary import item_lines
 from seatrial.harness.search.record.totals import Totals
 from seatrial.harness.search.work.accounts import Accounts, duration

@@ -9,7 +9,7 @@ from typing import Any
 from seatrial.checkers.counts import describe_counts
 from seatrial.harness.output.report.junit import junit
 from seatrial.harness.search.checklist.items import ShownItem
-from seatrial.harness.search.findings.item_outcome import ItemState
+from seatrial.harness.search.checklist.judging import ItemState
 from seatrial.harness.search.findings.story import story_lines
 from seatrial.harness.search.present.gaps import (
     has_run,

@@ -26,7 +26,7 @@ from seatrial.harness.faults.process import Preempt
 from seatrial.harness.output.log_lines import template_of
 from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.output.rundir import RunDirectory
-from seatrial.harness.search.checklist.item_runs import item_run, why_size_is_unusable
+from seatrial.harness.search.checklist.item_runs import ItemRun, why_size_is_unusable
 from seatrial.harness.search.checklist.items import Checklist, ShownItem
 from seatrial.harness.search.draw.facts import Facts, has_reached_load
 from seatrial.harness.search.findings.effects import like
@@ -293,9 +293,9 @@ class Campaign:
         if isinstance(ran.purpose, Item) and may_be_unusable and not ran.is_attempt:
             self.checklist.exclude({ran.purpose.name: why_size_is_unusable(ran.summary, ran.trial.nodes)})
         elif isinstance(ran.purpose, Item) and (has_failed_item or not ran.is_attempt):
-            of_item = item_run(ran.summary, ran.examination, ran.trial.nodes)
+            of_item = ItemRun.of(ran.summary, ran.examination, ran.trial.nodes)
             self.checklist.add(ran.purpose.name, of_item, ran.cpu_s)
-            self.facts.add_failover(of_item.failover_s)
+            self.facts.add_failover(of_item.evidence.failover_s)
             self._failures_of_items += [(ran.purpose.name, Cause.of(failure, ran.trial.nodes)) for failure in failures]
         if not example.faults:
             self.checklist.add_faultless(failure.problem.signature for failure in failures)
