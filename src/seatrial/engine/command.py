@@ -10,7 +10,7 @@ import tempfile
 import threading
 import time
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from functools import cache
@@ -23,13 +23,17 @@ import msgspec
 from seatrial.engine import contacts, layers
 from seatrial.engine.blocks.cache import disassembling, table_directory
 from seatrial.engine.blocks.marks import has_any_mark
-from seatrial.engine.denials import Denials, denials_of
+from seatrial.engine.denials import DenialCause, Denials, denials_of
 from seatrial.engine.execution import Execution, Settings, execute_until, host_mounts, mounts_in_order
 from seatrial.engine.schedules import Hold, Schedule
+from seatrial.engine.stand_ins import StandIns, stand_ins_of
 
 NOT_FOUND: Final = 127
 NOT_EXECUTABLE: Final = 126
 LEAK_REPORT: Final = b"detected memory leaks"
+# A native run reports no refused writes, so it gets stand-ins for this many entries of its directory in advance.
+NATIVE_STAND_INS: Final = 3000
+NATIVE_STAND_IN_BYTES: Final = 1 << 20
 WILDCARD: Final = re.compile(r"[*?[]")
 
 
@@ -196,7 +200,14 @@ def on_this_host(command: Command, settings: Settings) -> Iterator[Settings]:
         # The tables have a mount of their own, because an overlay would not show those that are written later.
         mounts = {**_top_level_mounts(), **layout.read_only, **layout.layers, str(tables): tables}
         mounts = {path: mounts[path] for path in sorted(mounts)}
-        yield replace(settings, mounts=mounts, layers=frozenset(layout.layers), tables=tables, disassembler=channel)
+        yield replace(
+            settings,
+            mounts=mounts,
+            layers=frozenset(layout.layers),
+            stand_ins=layout.stand_ins | stand_ins_of(command.directory).paths,
+            tables=tables,
+            disassembler=channel,
+        )
 
 
 def run(
@@ -211,13 +222,27 @@ def run(
     program = command.program()
     if failure := cannot_start(command, program):
         return failure
-    with on_this_host(command, settings_of(command, schedule, str(program))) as settings:
-        if not keep:
-            return run_with(command, schedule, settings, cancel=cancel)
-        with tempfile.TemporaryDirectory(prefix="seatrial-changes-") as changes:
-            outcome = run_with(command, schedule, replace(settings, files_out=Path(changes)), cancel=cancel)
-            _keep(Path(changes), mounts_in_order(settings), keep)
+    while True:
+        with ExitStack() as stack:
+            settings = stack.enter_context(on_this_host(command, settings_of(command, schedule, str(program))))
+            if keep:
+                changes = stack.enter_context(tempfile.TemporaryDirectory(prefix="seatrial-changes-"))
+                settings = replace(settings, files_out=Path(changes))
+            outcome = run_with(command, schedule, settings, cancel=cancel)
+            if _has_lacked_stand_ins(command, settings, outcome):
+                continue
+            if settings.files_out:
+                _keep(settings.files_out, mounts_in_order(settings), keep)
             return outcome
+
+
+def _has_lacked_stand_ins(command: Command, settings: Settings, outcome: Outcome) -> bool:
+    """Return whether a write has failed that may succeed in the next run, which gets further stand-ins."""
+    if all(denied.cause is not DenialCause.FOREIGN_OWNER for denied in outcome.denials.unwritable):
+        return False
+    stand_ins = stand_ins_of(command.directory)
+    stand_ins.learn(outcome.execution.denied)
+    return not stand_ins.paths <= settings.stand_ins
 
 
 def run_with(
@@ -244,6 +269,8 @@ def run_natively(
     program = command.program()
     if failure := cannot_start(command, program):
         return failure
+    in_advance = StandIns()
+    in_advance.add_below(Path(command.directory), NATIVE_STAND_INS, NATIVE_STAND_IN_BYTES)
     deadline = time.monotonic() + timeout_s
     kernel = {"/sys": Path("/sys")} if Path("/sys").is_dir() else {}
 
@@ -251,10 +278,10 @@ def run_natively(
         return cancel is not None and cancel.is_set()
 
     with on_this_host(command, settings_of(command, Schedule(0), str(program))) as settings:
+        settings = replace(settings, is_unscheduled=True, ends_at_deadlock=ends_at_deadlock, more_mounts=kernel)
+        settings = replace(settings, stand_ins=settings.stand_ins | in_advance.paths)
         execution, stdout, stderr = execute_until(
-            command.arguments,
-            replace(settings, is_unscheduled=True, ends_at_deadlock=ends_at_deadlock, more_mounts=kernel),
-            lambda: is_cancelled() or time.monotonic() > deadline,
+            command.arguments, settings, lambda: is_cancelled() or time.monotonic() > deadline
         )
     if execution.ending == "interrupted" and not is_cancelled():
         execution.ending = "until"

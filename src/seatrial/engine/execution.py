@@ -58,6 +58,7 @@ class Settings:
             `command` fills them in.
         program: The file to execute, if that is not the first argument.
         layers: The mounts that can be written. `files_out` receives their changes, by the number of the mount.
+        stand_ins: The paths in layers that are replaced by copies which the user owns.
         tables: The directory of the tables of blocks.
         holds: Each is the result of `schedules.Hold.encode`.
         surveys: Whether the visits to all blocks are counted.
@@ -99,6 +100,7 @@ class Settings:
     user: int | None = None
     group: int | None = None
     layers: Set[str] = frozenset()
+    stand_ins: Set[Path] = frozenset()
     tables: Path | None = None
     holds: Sequence[str] = ()
     surveys: bool = False
@@ -309,6 +311,7 @@ def _options(settings: Settings) -> list[str]:
     given = {name: value for name, value in values.items() if isinstance(value, int | Path) and value is not False}
     options = [f"--{name}={1 if value is True else value}" for name, value in given.items()]
     options += [f"--hold={hold}" for hold in settings.holds]
+    options += [f"--stand_in={path}" for path in sorted(settings.stand_ins)]
     for path, source in mounts_in_order(settings).items():
         options += [f"--{'layer' if path in settings.layers else 'share'}={path}", f"--source={source}"]
     return options

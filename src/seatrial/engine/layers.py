@@ -11,6 +11,8 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
+from seatrial.engine.stand_ins import foreign_parts
+
 TEMPORARY: Final = ("/tmp", "/var/tmp")
 VARIABLES: Final = ("HOME", "TMPDIR", "CARGO_TARGET_TMPDIR", "XDG_CACHE_HOME", "XDG_RUNTIME_DIR")
 NEVER: Final = re.compile(r"/$|/dev$|/(proc|sys|seatrial)(/|$)")
@@ -31,27 +33,29 @@ class Layout:
     Attributes:
         layers: For each writable path, the directory of the host with which it starts.
         read_only: Files in those that are mounted one by one.
+        stand_ins: The wanted directories in a layer, and their parents, that have another owner or group.
     """
 
     def __init__(self, wanted: Iterable[str], mentioned: str, scratch: Path) -> None:
         self.layers: dict[str, Path] = {}
         self.read_only: dict[str, Path] = {}
+        self.stand_ins: set[Path] = set()
         self._scratch = scratch
         self._mount_points = _mount_points()
         real = {os.path.realpath(path) for path in wanted if os.path.isabs(path) and os.path.isdir(path)}  # noqa: PTH112, PTH117
         self._mentioned = "\0".join([mentioned, *real])
         for path in sorted(real):
-            if not NEVER.match(path) and not self._is_covered(Path(path)):
+            if NEVER.match(path):
+                continue
+            if self._is_covered(Path(path)):
+                self.stand_ins.update(foreign_parts(Path(path)))
+            else:
                 self._add(Path(path))
 
     def _is_covered(self, path: Path) -> bool:
-        """An overlay copies the parents of a file that is written, which needs their owners to be in the sandbox."""
         for directory in (path, *path.parents):
             if str(directory) in self.layers:
                 return directory == path or self.layers[str(directory)] == directory
-            status = directory.stat()
-            if os.geteuid() and (status.st_uid, status.st_gid) != (os.geteuid(), os.getegid()):
-                return False
         return False
 
     def _add(self, directory: Path) -> None:

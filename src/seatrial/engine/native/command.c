@@ -3,6 +3,8 @@
 #include "portable.h"
 #include "stacks.h"
 
+#include <sys/un.h>
+
 #define DENIALS_MAX 1000
 
 static ino_t errors_inode;
@@ -85,17 +87,32 @@ void note_output(size_t size, bool is_error) {
     position += size;
 }
 
+static void report_denial(long result, const char *path) {
+    report("denied %ld %.*s", -result, (int)strcspn(path, "\n"), path);
+}
+
+/* Find the file of a call that names none: that of its descriptor, or the one to which it binds a Unix socket. */
+static bool find_unnamed_file(const Thread *t, char *path) {
+    const u64 *args = t->call.args;
+    if (t->call.number != SYS_bind) return descriptor_path(t, args[0], path);
+    return resolve_path(t, AT_FDCWD, args[1] + offsetof(struct sockaddr_un, sun_path), path);
+}
+
 /* Report the paths of a call that may have failed only because of the sandbox's mounts (denials.py). */
 void note_denial(const Thread *t, long result) {
     static int count;
-    if (!is_command() || (result != -EROFS && result != -EXDEV) || t->dead || ++count > DENIALS_MAX) return;
+    bool is_suspect = result == -EROFS || result == -EXDEV || result == -EOVERFLOW;
+    if (!is_command() || !is_suspect || t->dead || ++count > DENIALS_MAX) return;
+    bool has_path = false;
     const char *signature = signature_of(&t->call);
     char path[PATH_BYTES];
     for (int i = 0, directory = AT_FDCWD; signature[i]; i++) {
         if (signature[i] == 'd') directory = t->call.args[i];
-        if (signature[i] == 'p' && resolve_path(t, directory, t->call.args[i], path))
-            report("denied %ld %.*s", -result, (int)strcspn(path, "\n"), path);
+        if (signature[i] != 'p' || !resolve_path(t, directory, t->call.args[i], path)) continue;
+        report_denial(result, path);
+        has_path = true;
     }
+    if (result == -EOVERFLOW && !has_path && find_unnamed_file(t, path) && *path == '/') report_denial(result, path);
 }
 
 /* Called when a run ends while its threads are still there. */

@@ -37,6 +37,9 @@ void add_ethernet_device(void);
 bool mount_layer(int lower, const char *path, size_t number);
 bool is_in_layer(const struct stat *status);
 
+/* stand_ins.c */
+bool make_stand_ins(int lower, const char *path, const char *copies);
+
 /* planned_holds.c */
 bool add_planned_hold(const char *text);
 void plan_blocks(struct Program *program, u64 hash);

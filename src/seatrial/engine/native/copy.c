@@ -4,7 +4,7 @@
 #include <dirent.h>
 
 /* Blocks of zeros become holes, because databases preallocate large files. */
-static bool copy_content(int from, int to) {
+bool copy_content(int from, int to) {
     static char block[1 << 16];
     static const char zeros[sizeof block];
     off_t at = 0;
@@ -17,7 +17,7 @@ static bool copy_content(int from, int to) {
     }
 }
 
-static bool copy_link(int from, int to, const char *name) {
+bool copy_link(int from, int to, const char *name) {
     char target[PATH_BYTES] = {0};
     unlinkat(to, name, 0);
     return readlinkat(from, name, target, sizeof target - 1) > 0 && !symlinkat(target, to, name);

@@ -198,9 +198,9 @@ typedef struct {
     const char *report, *trace, *capture, *flow, *import, *export;
     const char *directory, *program, *tables; /* These and the next line are for a command (command.h). */
     u64 date, user, group, surveys, stop_at_hold, is_unscheduled, ends_at_deadlock, omits_paths;
-    char **shares, **sources, **command;
+    char **shares, **sources, **stand_ins, **command;
     bool *is_layer; /* For each share. */
-    size_t share_count;
+    size_t share_count, stand_in_count;
 } Options;
 extern Options options;
 extern volatile sig_atomic_t stop_requested;
@@ -253,6 +253,8 @@ bool is_private(const struct stat *status);
 void require(bool ok, const char *action);
 void enter_sandbox(void);
 bool export_files(void);
+bool copy_content(int from, int to);
+bool copy_link(int from, int to, const char *name);
 bool copy_tree(int from, int to);
 
 /* scheduler.c */

@@ -33,14 +33,16 @@ static void learn_devices(const char *path) {
 
 /* Mount the open directory `lower` at a path below the current directory. Return whether the kernel allows that. */
 bool mount_layer(int lower, const char *path, size_t number) {
-    char upper[64], work[64], probe[96], settings[256];
+    char upper[64], work[64], copies[64], probe[96], settings[320];
     struct stat status;
     snprintf(upper, sizeof upper, "%s/%zu", &CHANGES_DIRECTORY[1], number);
     snprintf(work, sizeof work, "seatrial/layer-%zu", number);
     snprintf(probe, sizeof probe, "%s/" PROBE, upper);
     MUST(!fstat(lower, &status) && !mkdir(upper, 0700) && !mkdir(work, 0700) && !mknod(probe, S_IFREG | 0600, 0));
-    snprintf(settings, sizeof settings, "lowerdir=/proc/self/fd/%d,upperdir=%s,workdir=%s,userxattr,xino=off", lower,
-             upper, work);
+    snprintf(copies, sizeof copies, "seatrial/stand-ins-%zu", number);
+    bool has_stand_ins = make_stand_ins(lower, path, copies);
+    snprintf(settings, sizeof settings, "lowerdir=%s%s/proc/self/fd/%d,upperdir=%s,workdir=%s,userxattr,xino=off",
+             has_stand_ins ? copies : "", has_stand_ins ? ":" : "", lower, upper, work);
     if (syscall(SYS_mount, "overlay", path, "overlay", 0, settings)) return false;
     learn_devices(path);
     if (chown(path, status.st_uid, status.st_gid)) errno = 0; /* Only root can give the directory its owner. */

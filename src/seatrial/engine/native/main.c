@@ -86,10 +86,12 @@ static void parse(int argc, char **argv) {
         {"omits_paths", 1, NULL, 'm'},
         {"hold", 1, NULL, 'o'},
         {"layer", 1, NULL, 'l'},
+        {"stand_in", 1, NULL, 'N'},
         {NULL, 0, NULL, 0},
     };
     options.shares = resize(NULL, argc, sizeof *options.shares);
     options.sources = resize(NULL, argc, sizeof *options.sources);
+    options.stand_ins = resize(NULL, argc, sizeof *options.stand_ins);
     options.is_layer = allocate(argc * sizeof *options.is_layer);
     for (;;) {
         int option = getopt_long(argc, argv, "+", known, NULL);
@@ -133,6 +135,7 @@ static void parse(int argc, char **argv) {
         case 'm': options.omits_paths = number(optarg); break;
         case 'o': add_hold(optarg); break;
         case 'l': add_layer(optarg); break;
+        case 'N': options.stand_ins[options.stand_in_count++] = optarg; break;
         default: usage();
         }
     }
