@@ -96,7 +96,7 @@ MAY_IMPORT = {
     "harness.scripted": "harness.cluster harness.faults.base harness.workloads checkers sim.case",
     "harness.search": "harness.cluster engine harness.faults harness.output.record_file "
     "harness.drivers.registry harness.output.report harness.output.rundir harness.trial checkers "
-    "harness.environments.registry harness.output.log_lines",
+    "harness.environments.registry harness.output.log_lines harness.drivers.notices",
     "harness.trial": "harness.output.log_lines "
     "harness.output.assertion_files harness.cluster engine harness.environments.exact "
     "harness.drivers.registry harness.environments.registry harness.output.explain harness.faults "

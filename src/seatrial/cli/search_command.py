@@ -15,10 +15,12 @@ from typing import Any
 import msgspec
 from msgspec import structs
 
+from seatrial.cli.known_bug_matches import with_known_bugs
 from seatrial.env import RealClock
 from seatrial.exit_status import EXIT_STATUS, INTERRUPTED, error_object, explain, print_error
 from seatrial.harness.cluster.errors import CannotRunHere
 from seatrial.harness.drivers import registry as systems
+from seatrial.harness.drivers.notices import notices_about
 from seatrial.harness.search.coordinator import CannotSearch, Coordinator
 from seatrial.harness.search.draw.trials import Space
 from seatrial.harness.search.merging import journals_to_merge, merge
@@ -95,6 +97,8 @@ def search_command(
                 f"searching with --env {space.base.environment} --seed {space.base.seed} {how_long}, in {root}"
             )
             _note_circumstances(progress, search, earlier, resume)
+            for notice in notices_about(space.driver):
+                progress.note(notice)
             with closing(progress):
                 ended = search.run()
         except KeyboardInterrupt as error:
@@ -126,8 +130,9 @@ def merge_command(
     journals = journals_to_merge(directories)
     with new_output(out, fresh_directory(journals[0].began.base)) as root:
         reports, problem = merge(journals, root)
-        result = reports.save(problem)
-    return _print(reports.system, result.to_data(), json=json, junit_file=junit_file, verbose=verbose)
+        data = with_known_bugs(reports.save(problem)).to_data()
+        reports.write(data)
+    return _print(reports.system, data, json=json, junit_file=junit_file, verbose=verbose)
 
 
 def _print(system: str, data: Mapping[str, Any], *, json: bool, junit_file: Path | None, verbose: bool) -> int:
@@ -142,7 +147,7 @@ def _conclude(search: Coordinator, ended: Ended, limit: TimeLimit, lcov: Path | 
     """Write the reports and `lcov`, and return the object that `--json` prints."""
     reports, problem = search.reports, ended.problem
     try:
-        data = search.conclude(ended).to_data()
+        data = with_known_bugs(search.conclude(ended)).to_data()
         data = amended(data, "the coverage", partial(_coverage_of, reports, limit, lcov, ended_early=bool(problem)))
         data["wall_s"] = round(limit.spent_s, 1)
         if problem.startswith(INTERRUPTED):

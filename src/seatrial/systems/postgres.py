@@ -229,6 +229,7 @@ class Postgres(Driver):
     start_timeout = 90
     # PostgreSQL does not fail over. This value makes faults last longer than a restart.
     failover_time: float | None = 2
+    majority_serves: bool | None = False  # Node 1 is always the primary.
     unprivileged = True
     rolls_back = True  # After the crash of a backend, a standby replays its log again.
     maintenance = ("checkpoint",)

@@ -1,8 +1,8 @@
-"""Runs the quick trials of a search's checklist for `doctor`, one after another."""
+"""Runs the quick trials of a search's checklist for `doctor`, side by side as far as the host allows."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
@@ -15,23 +15,31 @@ from seatrial.harness.cluster.driver_edition import edition_of
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.search.checklist.item_runs import ItemRun, why_size_is_unusable
 from seatrial.harness.search.checklist.items import Checklist, ShownItem
-from seatrial.harness.search.checklist.opening import Opening, with_evidence
+from seatrial.harness.search.checklist.opening import ItemTrial, Opening, with_evidence
 from seatrial.harness.search.checklist.table import ItemName
 from seatrial.harness.search.draw.facts import Facts, has_reached_load
 from seatrial.harness.search.draw.trials import Space
 from seatrial.harness.search.probes import PROBES, first_facts
 from seatrial.harness.search.record.campaign import examination_of
 from seatrial.harness.trial.runners.benches import take_unrecorded
-from seatrial.harness.trial.runners.repeat import Job, Repeats, Runner
+from seatrial.harness.trial.runners.finished import Finished
+from seatrial.harness.trial.runners.repeat import Job, Pool
+from seatrial.harness.trial.runners.shared_host import SharedHost
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.trial.settings.prepared import Prepared
 
+WAIT_S: Final = 1.0
 PROBABLE_BUG: Final = "probably a bug: `seatrial search` explains it, and keeps it as a finding"
 UNLESS_VOLATILE: Final = "only if the system is not meant to survive that crash, omit it from survives_on_all_nodes"
 
 
 def run_checklist(
-    checklist: Checklist, facts: Facts, space: Space, root: Path, starting: Callable[[str], None] = lambda name: None
+    checklist: Checklist,
+    facts: Facts,
+    space: Space,
+    root: Path,
+    starting: Callable[[str], None] = lambda name: None,
+    pool: Pool | None = None,
 ) -> Iterator[ShownItem]:
     """Yield each item when its trial has ended, and then those that had none. Failed runs stay in `root`.
 
@@ -39,27 +47,61 @@ def run_checklist(
     """
     opening = Opening(checklist, facts)
     tried = set()
-    with closing(Runner(Repeats(runs=1))) as runner:
-        while item := opening.next_quick_trial(space) or opening.further_trial(space):
-            starting(item.name)
-            trial = _with_certain_restart(item.trial) if item.name == ItemName.RESTART else item.trial
-            job = Job(trial, trial.seed, place="again" if item.name in tried else "")
-            ((_, run),) = runner.run_all([with_evidence(job, item.name, space)], root)
+    with closing(pool or SharedHost.of(space.base, jobs=None)) as workers:
+        for name, trial, run in _finished_runs(opening, space, workers, root, starting):
             if trial.nodes != space.base.nodes and not has_reached_load(run.summary):
-                checklist.exclude({item.name: why_size_is_unusable(run.summary, trial.nodes)})
+                checklist.exclude({name: why_size_is_unusable(run.summary, trial.nodes)})
                 continue
             of_item = ItemRun.of(run.summary, examination_of(run), trial.nodes)
-            checklist.add(item.name, of_item, run.cpu_s)
+            checklist.add(name, of_item, run.cpu_s)
             facts.add_trial(trial, run.summary)
             for fact in facts.new_in(run):
                 facts.learn(fact)
             facts.add_failover(of_item.evidence.failover_s)
-            tried.add(item.name)
-            replays = {item.name: dict.fromkeys(of_item.signatures, run.summary.replay)}
-            yield from (shown for shown in checklist.shown(replays) if shown.name == item.name)
+            tried.add(name)
+            replays = {name: dict.fromkeys(of_item.signatures, run.summary.replay)}
+            yield from (shown for shown in checklist.shown(replays) if shown.name == name)
     checklist.exclude(opening.excluded)
     checklist.end()
     yield from (shown for shown in checklist.shown({}) if shown.name not in tried)
+
+
+def _finished_runs(
+    opening: Opening, space: Space, pool: Pool, root: Path, starting: Callable[[str], None]
+) -> Iterator[tuple[str, Trial, Finished]]:
+    """Yield the result that counts for each trial. A failure that the other trials may have caused runs again alone."""
+    running: list[tuple[str, Job]] = []
+    started: set[str] = set()
+    while True:
+        while len(running) < pool.width and (item := _next_trial(opening, space, [name for name, _ in running])):
+            starting(item.name)
+            trial = _with_certain_restart(item.trial) if item.name == ItemName.RESTART else item.trial
+            job = with_evidence(Job(trial, trial.seed, place="again" if item.name in started else ""), item.name, space)
+            started.add(item.name)
+            running.append((item.name, job))
+            pool.start(job, root)
+        if not running:
+            return
+        if (ended := pool.wait(WAIT_S)) is None:
+            continue
+        job, run = ended
+        name = next(name for name, other in running if other is job)
+        running.remove((name, job))
+        if run.is_suspect:
+            alone = replace(job, suspect=run.summary)
+            running.append((name, alone))
+            pool.start(alone, root)
+        else:
+            yield name, job.trial, run
+
+
+def _next_trial(opening: Opening, space: Space, running: Collection[str]) -> ItemTrial | None:
+    """The first two items run alone, because the plans of the others depend on their results."""
+    if ItemName.REPLICATION in running or ItemName.FOLLOWER_DOWN in running:
+        return None
+    if item := opening.next_quick_trial(space):
+        return item
+    return None if running else opening.further_trial(space)
 
 
 def probed_facts(space: Space) -> Facts:
@@ -73,9 +115,9 @@ def probed_facts(space: Space) -> Facts:
     return facts
 
 
-def advice_on(failed: ShownItem) -> str:
-    is_total_crash = failed.name in (ItemName.RESTART, ItemName.POWER_FAILURE)
-    return "\n".join([PROBABLE_BUG, *([UNLESS_VOLATILE] if is_total_crash else []), f"replay: {failed.replay}"])
+def advice_on(failed: ShownItem, *, is_editable: bool) -> str:
+    may_be_volatile = is_editable and failed.name in (ItemName.RESTART, ItemName.POWER_FAILURE)
+    return "\n".join([PROBABLE_BUG, *([UNLESS_VOLATILE] if may_be_volatile else []), f"replay: {failed.replay}"])
 
 
 def _with_certain_restart(trial: Trial) -> Trial:

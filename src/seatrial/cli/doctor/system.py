@@ -235,7 +235,7 @@ def _report_checklist(options: Mapping[str, Any], trial: Trial, root: Path, repo
     for item in run_checklist(checklist, facts, space, root, lambda name: report.wait_for(f"the item {name}")):
         report.add("check", "\n".join(item_lines(item, margin=LABEL_WIDTH)))
         if item.state is ItemState.FAILED:
-            report.add("bug", advice_on(item))
+            report.add("bug", advice_on(item, is_editable=report.is_editable))
         if facts.failover_s and (space.driver.failover_time is None or facts.slower_failover_s):
             report.suggest(f"failover_time = {math.ceil(facts.failover_s)}")
     for fact in facts.shown():

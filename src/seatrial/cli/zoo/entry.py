@@ -6,6 +6,7 @@ the bug does not occur.
 what = "with one node, a write is acknowledged before it is in the log"
 link = "https://github.com/etcd-io/etcd/issues/14370"
 shows = ["nonlinearizable"]       # the anomalies that count as this bug, as named in `verdict.json`
+fixed_in = "3.5.5"                # optional: the first release of the trial's series without the bug
 
 [trial]                           # a trial file; relative paths start at this file's directory
 system = "etcd"
@@ -49,7 +50,7 @@ class KnownBug(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
     `documented` is true if the affected system's documentation describes the behaviour as intended.
     """
 
-    name: str = ""  # from the file name
+    name: str = ""  # from the file name, which begins with that of the named system
     what: str
     link: str
     shows: tuple[str, ...]
@@ -57,6 +58,7 @@ class KnownBug(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
     packages: Packages = Packages()
     control: Control
     documented: bool = False
+    fixed_in: str = ""
 
     @classmethod
     def load(cls, path: Path) -> Self:

@@ -20,7 +20,12 @@ from seatrial.harness.cluster.driver_edition import edition_of
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.search import cut_runs
 from seatrial.harness.search.agenda import Agenda
-from seatrial.harness.search.checklist.opening import planned_items, why_no_checklist, with_evidence
+from seatrial.harness.search.checklist.opening import (
+    items_of_later_editions,
+    planned_items,
+    why_no_checklist,
+    with_evidence,
+)
 from seatrial.harness.search.controls import reason_to_leave_engine
 from seatrial.harness.search.draw.cohorts import may_have_cohorts
 from seatrial.harness.search.draw.trials import Space
@@ -210,6 +215,7 @@ class Coordinator:
             task.trial, run, task.purpose, is_usual_size=is_usual_size, replaced_by=replaced_by, facts=facts
         )
         state.follow_facts()
+        state.follow_writes(task.trial, run.summary)
         if self.campaign.moved is None and (reason := reason_to_leave_engine(task, run, replaced_by)):
             state.leave_engine(reason)
         elif replaced_by:
@@ -316,6 +322,7 @@ def _beginning_of(space: Space, repeats: Repeats, earlier: Earlier, limit: TimeL
         stored=earlier.stored,
         given=earlier.given,
         checklist=planned_items(space, space.base.seed + earlier.memory.drawn, obstacle),
+        withheld_items=items_of_later_editions(space),
         facts=first_facts(space),
         majority_serves=majority_serves(space.driver),
     )

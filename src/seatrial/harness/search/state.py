@@ -7,12 +7,15 @@ from dataclasses import dataclass, field, replace
 
 from msgspec import structs
 
+from seatrial.harness.output.report.summary import RunSummary
+from seatrial.harness.search.checklist.item_runs import has_acknowledged_write
 from seatrial.harness.search.draw.trials import Space
 from seatrial.harness.search.record.campaign import Campaign
-from seatrial.harness.search.record.journal import Moved
+from seatrial.harness.search.record.journal import ChecklistResumed, Moved
 from seatrial.harness.search.work.accounts import Accounts
 from seatrial.harness.search.work.tasks import Task
 from seatrial.harness.trial.runners.register_trial import without_registers
+from seatrial.harness.trial.settings.model import Trial
 
 
 @dataclass(slots=True, kw_only=True)
@@ -39,6 +42,13 @@ class SearchState:
         if self.campaign.facts.lacks_keys and served != base.workloads:
             self.space = replace(self.space, base=structs.replace(base, workloads=served))
             self.note(f"continuing with --workload {','.join(served)}, because the system has no keys")
+
+    def follow_writes(self, trial: Trial, run: RunSummary) -> None:
+        """Resume a checklist that was skipped for want of writes. A single node says nothing about a cluster."""
+        is_comparable = trial.nodes > 1 or self.space.base.nodes == 1
+        if is_comparable and has_acknowledged_write(run) and self.campaign.checklist.accepts_no_write:
+            self.campaign.record(ChecklistResumed())
+            self.note(f"resuming the checklist, because a write was acknowledged with seed {trial.seed}")
 
     def leave_engine(self, reason: str) -> None:
         self.space = self.space.without_engine

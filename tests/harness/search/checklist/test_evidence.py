@@ -60,6 +60,7 @@ def evidence_of(
     stored=(),
     forgets=False,
     change_faults=list,
+    is_editable=True,
 ):
     """`last` is the final index of node 3, or None if the nodes report none."""
     setting = Setting(
@@ -83,7 +84,7 @@ def evidence_of(
     counts = [*established_by(evidence), Count(CountKind.SNAPSHOTS_RECEIVED, "3", receipts)]
     counts += [Count(CountKind.WRITES_STORED, str(node), 1) for node in stored]
     counts = admissible(counts, is_weak=is_weak, has_registers=has_registers)
-    return evidence_in(name, Records(plan, Timeline(evidence), counts, witnesses))
+    return evidence_in(name, Records(plan, Timeline(evidence), counts, witnesses, is_editable=is_editable))
 
 
 def outcome(name, **changes):
@@ -124,6 +125,20 @@ def test_a_sound_run_passes_but_not_without_writes(name, last):
 def test_an_item_without_its_evidence_is_not_tested(name, change, reason):
     shown = outcome(name, **change)
     assert shown.state is ItemState.NOT_TESTED and reason in shown.detail
+
+
+@pytest.mark.parametrize(
+    ("name", "change", "advice"),
+    [
+        ("leader-killed", {"writes": [BEFORE, LATER]}, "majority_serves"),
+        ("replication", {"last": 5}, "last_applied"),
+        ("snapshot", {"receipts": 0}, "log_events"),
+        ("snapshot", {"last": None}, "digest"),
+    ],
+)
+def test_only_the_author_of_a_description_is_advised_to_change_it(name, change, advice):
+    own, named = (outcome(name, **change, is_editable=is_editable).detail for is_editable in (True, False))
+    assert own.startswith(named) and advice in own and advice not in named
 
 
 def test_each_of_three_leaders_needs_a_successor():

@@ -1,5 +1,6 @@
 """The checklist in whole searches on simulated workers."""
 
+import io
 from dataclasses import replace
 from xml.etree import ElementTree
 
@@ -8,6 +9,7 @@ from msgspec import structs
 from tests.harness.search.simulated import (
     SimulatedPool,
     WithEdition,
+    WithWholeChecklist,
     accepted_loss,
     loses_after_kill,
     ran_in,
@@ -15,11 +17,12 @@ from tests.harness.search.simulated import (
     sound,
 )
 
-from seatrial.checkers.problems import Signature
+from seatrial.checkers.counts import Count, CountKind
+from seatrial.checkers.problems import Doubt, DoubtKind, Signature
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.faults.generators.plain import has_many_writes
 from seatrial.harness.faults.plan import FaultPlan
-from seatrial.harness.search.checklist.items import Checklist, PlannedItem
+from seatrial.harness.search.checklist.items import NO_WRITE, Checklist, PlannedItem
 from seatrial.harness.search.checklist.judging import ItemState
 from seatrial.harness.search.findings.examination import examine
 from seatrial.harness.search.findings.item_evidence import ItemEvidence, Lack, Needs
@@ -28,6 +31,7 @@ from seatrial.harness.search.present.summary import format_junit, format_summary
 from seatrial.harness.search.record.journal import journals_in
 from seatrial.harness.search.resuming import replayed
 from seatrial.harness.search.work.purposes import Item
+from seatrial.harness.trial.judge.conditions import NOTHING_ACKNOWLEDGED
 
 pytestmark = pytest.mark.slow
 SEEN = ItemEvidence(Needs.MET, "<b>seen</b>")
@@ -178,3 +182,47 @@ def test_a_problem_that_only_shrinking_shows_without_a_fault_fails_the_item_that
 
     result = search_in(tmp_path / "a", pool_of(rule), budget_s=10)
     assert names_in(result, ItemState.FAILED) == ["follower-down"]
+
+
+def test_a_finding_names_the_item_that_showed_it_and_what_that_item_does(tmp_path):
+    def loses_snapshot(trial, kinds):
+        return [Signature("lost-write")] * (trial.seed == 8_000_000 and bool(kinds))
+
+    result = search_in(tmp_path / "a", pool_of(loses_snapshot), budget_s=10)
+    assert [(finding.title, finding.item) for finding in result.findings] == [("lost-write after kill", "snapshot")]
+    screen = " ".join(format_summary("s", result).split())
+    assert "lost-write after kill, in the item snapshot the item snapshot keeps a follower away" in screen
+    assert "The item snapshot keeps a follower away" in (tmp_path / "a" / result.report).read_text()
+
+
+def test_a_finding_of_a_random_trial_names_no_item(tmp_path):
+    result = search_in(tmp_path / "a", pool_of(loses_after_kill), runs=2)
+    assert [(finding.item, finding.scenario) for finding in result.findings] == [("", "")]
+
+
+@pytest.mark.parametrize(("driver", "withheld"), [(Driver(), 10), (WithEdition(), 10), (WithWholeChecklist(), 0)])
+def test_the_tally_counts_the_items_of_later_editions(tmp_path, driver, withheld):
+    pool = pool_of()
+    pool.driver = driver
+    result = search_in(tmp_path / "a", pool, budget_s=10)
+    assert (result.validity, len(result.withheld_items), len(result.checklist)) == ("VALID", withheld, 19 - withheld)
+    assert ("10 need a newer edition" in format_summary("s", result)) == bool(withheld)
+
+
+@pytest.mark.parametrize("is_resumed", [False, True])
+def test_a_checklist_without_a_write_resumes_once_another_trial_gets_one(tmp_path, is_resumed):
+    pool, log = pool_of(), io.StringIO()
+    with_evidence = pool.spoils
+
+    def first_item_gets_no_write(job, run):
+        run = with_evidence(job, run)
+        doubts = (Doubt(DoubtKind.CONDITION, "no write", NOTHING_ACKNOWLEDGED),) * (job.seed == 1_000_000)
+        writes = (Count(CountKind.WRITES, "", 5),) * (is_resumed and not doubts)
+        return replace(run, summary=structs.replace(run.summary, doubts=doubts, established=writes))
+
+    pool.spoils = first_item_gets_no_write
+    result = search_in(tmp_path / "a", pool, budget_s=10, log=log)
+    assert names_in(result, ItemState.PASSED) == (OF_KILLS if is_resumed else [])
+    assert [item.name for item in result.checklist if item.detail == NO_WRITE] == ([] if is_resumed else OF_KILLS)
+    assert log.getvalue().count("resuming the checklist") == is_resumed
+    assert replayed(journals_in(tmp_path / "a")[0]).shown_checklist() == result.checklist

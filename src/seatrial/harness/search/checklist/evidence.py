@@ -22,6 +22,7 @@ from seatrial.checkers.problems import OmissionKind
 from seatrial.checkers.weak_registers import LINEARIZABLE, REGISTER_LEVELS
 from seatrial.harness.cluster.snapshots import reports_receiving
 from seatrial.harness.cluster.survival import NOT_TESTED
+from seatrial.harness.drivers.registry import is_named
 from seatrial.harness.faults.generators.plain import WITNESS, is_auxiliary
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.faults.targets import Target
@@ -47,13 +48,19 @@ FAILOVER_ITEMS: Final = (ItemName.LEADER_KILLED, ItemName.LEADER_PARTITIONED)
 
 @dataclass(frozen=True, slots=True)
 class Records:
-    """The records of an item's run. `witnesses` are the nodes that are not meant to get the writes."""
+    """The records of an item's run.
+
+    Attributes:
+        witnesses: The nodes that are not meant to get the writes.
+        is_editable: Whether the description of the system is the user's own, so that advice about it helps.
+    """
 
     plan: FaultPlan
     run: Timeline
     counts: Sequence[Count]
     witnesses: Collection[int] = ()
     workloads: Collection[str] = ()
+    is_editable: bool = True
 
     @property
     def faults(self) -> list[Span]:
@@ -85,7 +92,8 @@ def examine_item(name: ItemName, installed: str, run: RunDirectory, summary: Run
         has_registers=not REGISTER_WORKLOADS.keys().isdisjoint(trial.workloads),
     )
     witnesses = witnesses_in(summary.not_tested)
-    records = Records(FaultPlan.from_data(trial.plan), timeline, counts, witnesses, trial.workloads)
+    plan = FaultPlan.from_data(trial.plan)
+    records = Records(plan, timeline, counts, witnesses, trial.workloads, is_editable=not is_named(trial.system))
     evidence = _further_outage_before(examination.failures, records) or evidence_in(name, records)
     return structs.replace(examination, item=evidence)
 
@@ -106,7 +114,8 @@ def evidence_in(name: ItemName, records: Records) -> ItemEvidence:
     if missed_faults:
         evidence = missed_faults[0]
     elif stalls:
-        evidence = ItemEvidence(Needs.UNMET, needs.SERVED.missing.format(nodes=_named(stalls[0].nodes)))
+        reason = needs.SERVED.describe_absence(_named(stalls[0].nodes), gives_advice=records.is_editable)
+        evidence = ItemEvidence(Needs.UNMET, reason)
     return structs.replace(evidence, failover_s=_failover_s(name, records))
 
 
@@ -132,7 +141,7 @@ def _of_needs(needed: Sequence[Need], records: Records) -> ItemEvidence:
                 return lacking(reason, need.lack and Lack.REPLICA)
         texts = {node: _text_of(need, records.counts, node) for node in nodes}
         if unseen := [node for node, text in texts.items() if text is None]:
-            return lacking(need.missing.format(nodes=_named(unseen)), need.lack)
+            return lacking(need.describe_absence(_named(unseen), gives_advice=records.is_editable), need.lack)
         shown += _sentences(texts)
     return ItemEvidence(Needs.MET, "; ".join(shown))
 
@@ -196,9 +205,10 @@ def _further_outage_before(failures: Sequence[Failure], records: Records) -> Ite
             if seen_ns and min(seen_ns) > event.time_ns:
                 reason = (
                     f"its trial found an anomaly, but only after a {event.fault} of {node_names(event.targets)}, "
-                    f"which may have been the leader; {needs.ADD_POSITION}"
+                    "which may have been the leader"
                 )
-                return ItemEvidence(Needs.UNMET, reason, lack=Lack.OWN_FAULT)
+                advice = f"; {needs.ADD_POSITION}" if records.is_editable else ""
+                return ItemEvidence(Needs.UNMET, reason + advice, lack=Lack.OWN_FAULT)
     return None
 
 

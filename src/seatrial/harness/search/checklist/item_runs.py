@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final, Self
 
+from seatrial.checkers.counts import CountKind, total
 from seatrial.checkers.problems import ONLY_WARNINGS, Doubt, DoubtKind, Problem, Signature
 from seatrial.checkers.recovery_audit import ACKNOWLEDGED_BY
 from seatrial.harness.output.report.summary import RunSummary
@@ -78,6 +79,11 @@ def why_size_is_unusable(summary: RunSummary, nodes: int) -> str:
 
 
 def _has_accepted_no_write(summary: RunSummary) -> bool:
-    """A slow cluster may have accepted only the writes of the audit, which are not in the history."""
     has_doubt = any(doubt.subject == NOTHING_ACKNOWLEDGED for doubt in summary.doubts)
-    return has_doubt and not any(checker.stats.get(ACKNOWLEDGED_BY) for checker in summary.checkers)
+    return has_doubt and not has_acknowledged_write(summary)
+
+
+def has_acknowledged_write(summary: RunSummary) -> bool:
+    """A slow cluster may have accepted only the writes of the audit, which are not in the history."""
+    in_audit = any(checker.stats.get(ACKNOWLEDGED_BY) for checker in summary.checkers)
+    return in_audit or total(summary.established, CountKind.WRITES) > 0

@@ -55,6 +55,7 @@ class Checklist:
         self.items = list(items)
         self._runs: dict[str, list[ItemRun | Gap]] = {item.name: [] for item in self.items}
         self._faultless: set[Signature] = set()
+        self._is_resumed = False
         self.cpu_s: defaultdict[str, float] = defaultdict(float)
         for name, records in self._runs.items():
             obstacles = [item.obstacle for item in self.items if item.name == name]
@@ -67,7 +68,11 @@ class Checklist:
     @property
     def accepts_no_write(self) -> bool:
         """Whether the cluster has accepted no write even without a fault, so that no other item could show anything."""
-        return self.result_of(ItemName.REPLICATION).lack is Lack.ANY_WRITE
+        return not self._is_resumed and self.result_of(ItemName.REPLICATION).lack is Lack.ANY_WRITE
+
+    def resume(self) -> None:
+        """Note that another run has had a write acknowledged."""
+        self._is_resumed = True
 
     def add(self, name: str, run: ItemRun, cpu_s: float = 0.0) -> None:
         self.cpu_s[name] += cpu_s

@@ -30,7 +30,8 @@ class Need:
 
     Attributes:
         counts: The kinds of which any one suffices, the strongest first, each with the words for what it shows.
-        missing: The words for a run that has none of them, with the setting that would help.
+        missing: The words for a run that has none of them, with the option that would help.
+        advice: What to declare in the system's description. The user of a named system cannot follow it.
         of: The nodes that each need a count. Without it, one count with any subject suffices.
         lack: What a further trial should make up for.
         nodes_min: A smaller cluster does not need this.
@@ -43,6 +44,11 @@ class Need:
     lack: Lack | None = None
     nodes_min: int = 1
     workload: str = ""
+    advice: str = ""
+
+    def describe_absence(self, nodes: str, *, gives_advice: bool) -> str:
+        missing = self.missing.format(nodes=nodes)
+        return f"{missing}; {self.advice}" if self.advice and gives_advice else missing
 
 
 # These counts do not show that a value was returned. They are evidence only if the workload has no registers, so that
@@ -64,15 +70,17 @@ REPLICATED: Final = Need(
         CountKind.WRITES_RETURNED: "{nodes} returned written values",
         CountKind.READS_ANSWERED: "{nodes} answered reads",
     },
-    "the writes were not seen on {nodes}; " + ADD_POSITION,
+    "the writes were not seen on {nodes}",
     Nodes.REPLICAS,
+    advice=ADD_POSITION,
 )
 SERVED: Final = Need(
     {CountKind.WRITES_WITHOUT: "{n} write{s} without {nodes}"},
-    "writes stalled without {nodes}; for a slow election, raise failover_time, and if the system needs all its nodes, "
-    "set majority_serves = false",
+    "writes stalled without {nodes}",
     Nodes.ABSENT,
     Lack.WRITES,
+    advice="for a slow election, raise failover_time, and if the system needs all its nodes, "
+    "set majority_serves = false",
 )
 # The clients rest while a trial waits for a snapshot, so the writes need not continue.
 LEFT_BEHIND: Final = replace(
@@ -86,8 +94,9 @@ CAUGHT_UP: Final = Need(
         CountKind.MISSED_RETURNED: _RETURNED_MISSED,
         CountKind.MAJORITIES_COMPLETED: "{nodes} then completed the majority without another node",
     },
-    "nothing showed that {nodes} caught up; " + ADD_POSITION,
+    "nothing showed that {nodes} caught up",
     Nodes.ABSENT_REPLICAS,
+    advice=ADD_POSITION,
 )
 RESUMED: Final = Need(
     {CountKind.WRITES_AFTER_FAULTS: "{n} write{s} after the last fault"},
@@ -112,16 +121,16 @@ MINORITY_SAFE: Final = Need(
 )
 SNAPSHOT_TAKEN: Final = Need(
     {CountKind.SNAPSHOTS_RECEIVED: "", CountKind.SNAPSHOTS: "a snapshot was taken"},
-    "no log line or file showed a snapshot; declare a tunable or an operation that forces one, and snapshot-installed "
-    "in log_events (only a search with a --budget of 1m or more sends thousands of writes)",
+    "no log line or file showed a snapshot (only a search with a --budget of 1m or more sends thousands of writes)",
     lack=Lack.SNAPSHOT,
+    advice="declare a tunable or an operation that forces one, and snapshot-installed in log_events",
 )
 SNAPSHOT_SENT: Final = Need(
     {CountKind.SNAPSHOTS_RECEIVED: "{nodes} logged the receipt of a snapshot"},
-    "{nodes} did not log the receipt of a snapshot; declare a tunable that shortens the log, or snapshot-installed in "
-    "log_events",
+    "{nodes} did not log the receipt of a snapshot",
     Nodes.ABSENT_REPLICAS,
     Lack.TRANSFER,
+    advice="declare a tunable that shortens the log, or snapshot-installed in log_events",
 )
 FOLLOWER_AWAY: Final = Need(
     {CountKind.WRITES_MISSED: ""},
@@ -136,8 +145,9 @@ CONTENTS_SEEN: Final = Need(
         CountKind.MISSED_RETURNED: _RETURNED_MISSED,
         CountKind.SERVED_ALONE: "{nodes} then served as the only current replica",
     },
-    "the contents of {nodes} were not seen after the restart; add a digest to the status",
+    "the contents of {nodes} were not seen after the restart",
     Nodes.ABSENT_REPLICAS,
+    advice="add a digest to the status",
 )
 LEFT_IN_DOUBT: Final = Need(
     {CountKind.WRITES_IN_DOUBT: "{n} write{s} got no response, and each key was read later"},
@@ -150,7 +160,8 @@ LEFT_WITH_TAIL: Final = Need(
 )
 TWINS_COMPARED: Final = Need(
     {CountKind.TWINS_COMPARED: "{n} object{s} compared with twins"},
-    "no object was compared with a twin; that requires a declared change and a declared read that both name {{key}}",
+    "no object was compared with a twin",
+    advice="that requires a declared change and a declared read that both name {key}",
     workload=OPERATIONS,
 )
 LARGE_VALUE_SEEN: Final = Need(

@@ -14,6 +14,7 @@ from msgspec import structs
 from seatrial.assumptions import Edition
 from seatrial.harness.cluster.additions import Addition, additions_of
 from seatrial.harness.cluster.driver_edition import edition_of
+from seatrial.harness.drivers.notices import lacks_newest_edition
 from seatrial.harness.faults.episodes import Episode, Scope, plan_of
 from seatrial.harness.faults.generators.plain import (
     ENOUGH_WRITES,
@@ -34,7 +35,7 @@ from seatrial.harness.faults.plan import CHECKLIST_PURPOSE, SECOND_US, FaultPlan
 from seatrial.harness.faults.upgrade_plans import UPGRADE
 from seatrial.harness.search.checklist.evidence import examine_item
 from seatrial.harness.search.checklist.items import Checklist, PlannedItem
-from seatrial.harness.search.checklist.table import CHECKLIST, Item, ItemName, items_of
+from seatrial.harness.search.checklist.table import CHECKLIST, Item, ItemName, items_of, withheld_items
 from seatrial.harness.search.draw.facts import Facts
 from seatrial.harness.search.draw.trials import Space
 from seatrial.harness.search.findings.item_evidence import Lack
@@ -94,6 +95,11 @@ def planned_items(space: Space, first_seed: int, obstacle: str = "") -> list[Pla
         )
         for name, item in items_of(scope.setting).items()
     ]
+
+
+def items_of_later_editions(space: Space) -> list[ItemName]:
+    """Return the items that the user would gain by declaring the newest edition."""
+    return withheld_items(_scope_of(space).setting) if lacks_newest_edition(space.driver) else []
 
 
 def why_no_checklist(space: Space, repeats: Repeats, limit_s: float) -> str:

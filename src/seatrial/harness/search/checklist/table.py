@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Final
 
@@ -11,6 +11,7 @@ from seatrial.assumptions import Edition
 from seatrial.harness.cluster.additions import Addition
 from seatrial.harness.faults.episodes import Episode, Scope, Setting
 from seatrial.harness.faults.generators import plain
+from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.search.checklist import needs
 from seatrial.harness.search.checklist.needs import Need
 
@@ -44,7 +45,9 @@ class Item:
     """A kind of episode that is not drawn, but gets a trial of its own when a search begins.
 
     Attributes:
+        scenario: What its trial does, in words that follow "the item NAME".
         needs: Its evidence. The first need that a run does not meet is the reason why the item was not tested.
+        without_absence: Its scenario if no node is away while the others serve.
         workload: The workload that its trial prefers.
         without_state: Its title if the nodes report neither a position nor a digest, so that it can show less.
         without_spare_node: Its title for fewer than three nodes.
@@ -56,6 +59,8 @@ class Item:
     generate: Callable[[Scope], list[Episode]]
     title: str
     needs: Sequence[Need]
+    scenario: str = field(kw_only=True)
+    without_absence: str = ""
     workload: str = "kv"
     without_state: str = ""
     without_spare_node: str = ""
@@ -68,6 +73,10 @@ class Item:
             return self.without_state
         return self.without_spare_node if self.without_spare_node and setting.nodes < 3 else self.title
 
+    def scenario_of(self, plan: FaultPlan) -> str:
+        has_absence = any(fault.until for fault in plan.faults)
+        return self.without_absence if self.without_absence and not has_absence else self.scenario
+
 
 # An item's seed follows from its position, so new items come last.
 _FIRST_ITEMS: Final = {
@@ -76,26 +85,45 @@ _FIRST_ITEMS: Final = {
         "writes reach every node, without a fault",
         [needs.REPLICATED],
         without_state="every node stores or returns the writes, without a fault",
+        scenario="writes and reads without any fault",
     ),
     ItemName.FOLLOWER_DOWN: Item(
         plain.follower_down,
         "writes continue while a follower is down, and it catches up",
         [needs.SERVED, needs.CAUGHT_UP],
+        scenario="stops a follower during writes, and lets it catch up",
     ),
-    ItemName.LEADER_KILLED: Item(plain.leader_killed, "the leader is killed under load", [needs.SERVED, needs.KEPT]),
+    ItemName.LEADER_KILLED: Item(
+        plain.leader_killed,
+        "the leader is killed under load",
+        [needs.SERVED, needs.KEPT],
+        scenario="kills the leader during writes, and keeps it down until the others serve",
+    ),
     ItemName.LEADER_PARTITIONED: Item(
         plain.leader_partitioned,
         "the leader is partitioned, the majority serves, and the leader rejoins",
         [needs.SERVED, needs.CAUGHT_UP],
+        scenario="cuts the leader off until the others serve, and lets it rejoin",
     ),
     ItemName.MINORITY: Item(
         plain.minority_written,
         "a minority acknowledges nothing that it cannot keep",
         [needs.WRITTEN_MEANWHILE, needs.MINORITY_SAFE],
         workload="set",
+        scenario="cuts the leader off, keeps sending it writes, and lets it rejoin",
     ),
-    ItemName.RESTART: Item(plain.all_restarted, "all nodes restart", [needs.RESTARTED, needs.KEPT_BY_ALL]),
-    ItemName.POWER_FAILURE: Item(plain.all_without_power, "all nodes lose power", [needs.RESTARTED, needs.KEPT_BY_ALL]),
+    ItemName.RESTART: Item(
+        plain.all_restarted,
+        "all nodes restart",
+        [needs.RESTARTED, needs.KEPT_BY_ALL],
+        scenario="restarts all nodes after a few writes",
+    ),
+    ItemName.POWER_FAILURE: Item(
+        plain.all_without_power,
+        "all nodes lose power",
+        [needs.RESTARTED, needs.KEPT_BY_ALL],
+        scenario="cuts the power of all nodes, which lose what they have not synced",
+    ),
     ItemName.SNAPSHOT: Item(
         plain.snapshot_used,
         "a snapshot is taken, sent to a follower that was away, and loaded at a restart",
@@ -109,39 +137,64 @@ _FIRST_ITEMS: Final = {
             needs.CONTENTS_SEEN,
         ],
         without_spare_node="a snapshot is taken, and its writes survive a restart",
+        scenario="keeps a follower away until it needs a snapshot, lets it return, and restarts the nodes",
+        without_absence="writes until there is a snapshot, and restarts all nodes",
     ),
-    ItemName.MEMBER_REPLACED: Item(plain.member_replaced, "a member is replaced", [needs.CAUGHT_UP]),
+    ItemName.MEMBER_REPLACED: Item(
+        plain.member_replaced,
+        "a member is replaced",
+        [needs.CAUGHT_UP],
+        scenario="removes a member, empties it, and adds it again",
+    ),
 }
 _ITEMS_OF_0_8: Final = {
-    ItemName.QUORUM_LOST: Item(plain.quorum_lost, "the quorum is lost and regained", [needs.RESUMED, needs.KEPT]),
+    ItemName.QUORUM_LOST: Item(
+        plain.quorum_lost,
+        "the quorum is lost and regained",
+        [needs.RESUMED, needs.KEPT],
+        scenario="kills a majority while clients keep writing, and restarts it",
+    ),
     ItemName.UNCOMMITTED: Item(
         plain.leader_killed_with_tail,
         "the leader dies with uncommitted entries",
         [needs.LEFT_IN_DOUBT, needs.RESUMED, needs.KEPT],
+        scenario="cuts the leader off, sends it writes that it cannot commit, and kills it",
     ),
     ItemName.LEADER_AND_FOLLOWER: Item(
         plain.leader_and_follower_killed,
         "the leader and a follower fail together",
         [needs.SERVED, needs.RESUMED, needs.KEPT],
+        scenario="kills the leader and a follower at once",
     ),
     ItemName.THREE_LEADERS: Item(
-        plain.leaders_killed, "three leaders fail in quick succession", [needs.TAKEN_OVER, needs.RESUMED, needs.KEPT]
+        plain.leaders_killed,
+        "three leaders fail in quick succession",
+        [needs.TAKEN_OVER, needs.RESUMED, needs.KEPT],
+        scenario="kills each new leader after its first few writes",
     ),
     ItemName.WRITE_FAILED: Item(
-        plain.writes_failed, "a write to the log fails, and the node restarts", [needs.RESTARTED, needs.KEPT_BY_ALL]
+        plain.writes_failed,
+        "a write to the log fails, and the node restarts",
+        [needs.RESTARTED, needs.KEPT_BY_ALL],
+        scenario="fails each node's writes to its files in turn, and restarts all nodes",
     ),
     ItemName.WRITE_CUT_SHORT: Item(
         plain.writes_cut_short,
         "a write to the log is cut short, writes continue, and the node restarts twice",
         [needs.RESTARTED, needs.KEPT_BY_ALL],
+        scenario="cuts each node's writes to its files short in turn, and restarts all nodes twice",
     ),
     ItemName.LATE_REPLIES: Item(
         plain.replies_late,
         "replies between nodes are late, while clients write through a follower",
         [needs.WRITTEN_MEANWHILE, needs.TWINS_COMPARED],
+        scenario="delays the messages between nodes while all clients use one key",
     ),
     ItemName.LARGE_VALUE: Item(
-        plain.large_value_replicated, "a value of 2 MiB is replicated or refused", [needs.LARGE_VALUE_SEEN]
+        plain.large_value_replicated,
+        "a value of 2 MiB is replicated or refused",
+        [needs.LARGE_VALUE_SEEN],
+        scenario="writes a value of 2 MiB, and kills the leader",
     ),
 }
 _ITEMS_OF_0_9: Final = {
@@ -151,6 +204,7 @@ _ITEMS_OF_0_9: Final = {
         [needs.LEFT_WITH_TAIL, needs.RESUMED, needs.KEPT],
         awaits_writes=True,
         addition=Addition.STALE_LOG,
+        scenario="cuts off a leader with uncommitted writes, and kills its successor just before it returns",
     ),
     ItemName.EVEN_SPLIT: Item(
         plain.split_evenly,
@@ -158,6 +212,7 @@ _ITEMS_OF_0_9: Final = {
         [needs.WRITTEN_MEANWHILE, needs.RESUMED, needs.REPLICATED],
         nodes=plain.SPLIT_NODES,
         addition=Addition.EVEN_SPLIT,
+        scenario="splits four nodes into halves, and writes to both",
     ),
 }
 CHECKLIST: Final = _FIRST_ITEMS | _ITEMS_OF_0_8 | _ITEMS_OF_0_9
@@ -166,3 +221,8 @@ CHECKLIST: Final = _FIRST_ITEMS | _ITEMS_OF_0_8 | _ITEMS_OF_0_9
 def items_of(setting: Setting) -> Mapping[ItemName, Item]:
     items = CHECKLIST if setting.edition.includes(Edition.V0_8) else _FIRST_ITEMS
     return {name: item for name, item in items.items() if item.addition in (None, *setting.additions)}
+
+
+def withheld_items(setting: Setting) -> list[ItemName]:
+    """Return the items that only a later edition has."""
+    return [name for name in CHECKLIST if name not in items_of(setting)]

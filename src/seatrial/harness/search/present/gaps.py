@@ -11,6 +11,7 @@ from seatrial.assumptions import Edition
 from seatrial.checkers.access import DECLARED_CHANGE
 from seatrial.checkers.assumed import NOT_TESTED
 from seatrial.checkers.counts import CountKind, total
+from seatrial.harness.drivers.registry import is_named
 from seatrial.harness.search.checklist.items import ShownItem
 from seatrial.harness.search.checklist.judging import ItemState
 from seatrial.harness.search.record.result import SearchResult
@@ -45,7 +46,7 @@ def known_facts(result: SearchResult) -> list[str]:
 
 def warnings_of(result: SearchResult) -> list[str]:
     stalled = ", ".join(item.name for item in result.checklist if item.has_stalled)
-    advice = "" if result.majority_serves else SET_MAJORITY_SERVES
+    advice = "" if result.majority_serves or is_named(result.system) else SET_MAJORITY_SERVES
     return [*result.edition_warnings, *([STALLED.format(items=stalled) + advice] if stalled else [])]
 
 

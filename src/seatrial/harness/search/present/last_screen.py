@@ -84,11 +84,9 @@ def _findings(shown: Sequence[Heading], omitted: Sequence[Heading]) -> Iterator[
         if not place:
             yield from _explanation(first)
         elif len(heading) == 1:
-            breach = first.life and first.life.breach
-            text = shorten(
-                breach.text if breach else first.message, terminal_columns() - NUMBER_WIDTH, placeholder=" …"
-            )
-            yield _line(text, keep=0, rank=rank)
+            yield from _brief_explanation(first)
+        if first.known_bug:
+            yield _line(first.known_bug, keep=1 if place else 2, rank=rank)
     if omitted:
         yield _line(f"and {plural(sum(map(len, omitted)), 'more finding')}; {IN_REPORT}")
 
@@ -100,13 +98,20 @@ def _line(text: str, number: str = " ", *, keep: int | None = None, rank: int = 
 def _title_of(heading: Heading) -> str:
     first = heading[0]
     if len(heading) == 1:
-        return first.title + ("" if first.is_new else ", as in an earlier search")
+        return title_with_origin(first)
     after = f" after {' and '.join(first.after)}" if first.after else ""
     return f"{first.anomaly} of {first.error}{after} ({plural(len(heading), 'finding')})"
 
 
+def title_with_origin(finding: ShownFinding) -> str:
+    item = f", in the item {finding.item}" if finding.item else ""
+    return finding.title + item + ("" if finding.is_new else ", as in an earlier search")
+
+
 def _explanation(finding: ShownFinding) -> Iterator[Paragraph]:
     """Yield the broken rule with its place, or else the end of the story: the problem and what explains it."""
+    if finding.scenario:
+        yield _line(finding.scenario, keep=2)
     if breach := finding.life and finding.life.breach:
         yield _line(f"{breach.text}, which breaks the rule {breach.rule}")
         yield from [_line(breach.describe_place(), keep=2)] if breach.stack else ()
@@ -118,6 +123,12 @@ def _explanation(finding: ShownFinding) -> Iterator[Paragraph]:
     others = [name for name in dict.fromkeys(finding.also) if name != finding.anomaly]
     if others:
         yield _line(f"also seen as {', '.join(others)}", keep=0, rank=EXTRAS)
+
+
+def _brief_explanation(finding: ShownFinding) -> Iterator[Paragraph]:
+    breach = finding.life and finding.life.breach
+    text = shorten(breach.text if breach else finding.message, terminal_columns() - NUMBER_WIDTH, placeholder=" …")
+    yield _line(text, keep=0, rank=FURTHER_FINDINGS)
 
 
 def _abridged(text: str) -> str:
@@ -150,7 +161,7 @@ def _causes(result: SearchResult) -> Iterator[Paragraph]:
 
 def _counts(result: SearchResult) -> Iterator[Paragraph]:
     if has_run(result.checklist):
-        yield row("checklist", _tally_of_checklist(result), keep=1, rank=ENTRIES)
+        yield row("checklist", _tally_of_checklist(result))
     if result.validity == "VALID":
         yield from _established(result)
     accepted = list(dict.fromkeys(f"{one.title}: {one.accepted}" for one in result.accepted))
@@ -187,7 +198,10 @@ def _tally_of_checklist(result: SearchResult) -> str:
     )
     which = f" (finding{'s' * (len(numbers) > 1)} {', '.join(map(str, numbers))})" if numbers else ""
     order = (ItemState.PASSED, ItemState.FAILED, "accepted", ItemState.NOT_TESTED, ItemState.PENDING)
-    return ", ".join(f"{states[one]} {one}{which if one is ItemState.FAILED else ''}" for one in order if states[one])
+    counts = [f"{states[one]} {one}{which if one is ItemState.FAILED else ''}" for one in order if states[one]]
+    if result.withheld_items:
+        counts.append(f"{len(result.withheld_items)} need a newer edition")
+    return ", ".join(counts)
 
 
 def _established(result: SearchResult) -> Iterator[Paragraph]:

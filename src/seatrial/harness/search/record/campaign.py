@@ -13,7 +13,7 @@ from collections import Counter
 from collections.abc import Callable, Collection, Hashable, Iterator, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from msgspec import structs
 
@@ -22,12 +22,14 @@ from seatrial.checkers.problems import UNDECLARED_HABIT, Doubt, Omission, Omissi
 from seatrial.checkers.stops import StopKind
 from seatrial.env import Rng
 from seatrial.harness.faults.generators.chains import STEP_WEIGHTS
+from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.faults.process import Preempt
 from seatrial.harness.output.log_lines import template_of
 from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.search.checklist.item_runs import ItemRun, why_size_is_unusable
 from seatrial.harness.search.checklist.items import Checklist, ShownItem
+from seatrial.harness.search.checklist.table import CHECKLIST, ItemName
 from seatrial.harness.search.draw.facts import Facts, has_reached_load
 from seatrial.harness.search.findings.effects import like
 from seatrial.harness.search.findings.examination import Examination, doubts_of
@@ -36,7 +38,18 @@ from seatrial.harness.search.findings.identity import Cause
 from seatrial.harness.search.findings.stored_findings import StoredCause, StoredFinding
 from seatrial.harness.search.findings.story import lines_of_story, story_of
 from seatrial.harness.search.record.directory import remove_run
-from seatrial.harness.search.record.journal import Began, Decided, Ended, EntryTried, Moved, Ran, Record, Spent, Studied
+from seatrial.harness.search.record.journal import (
+    Began,
+    ChecklistResumed,
+    Decided,
+    Ended,
+    EntryTried,
+    Moved,
+    Ran,
+    Record,
+    Spent,
+    Studied,
+)
 from seatrial.harness.search.record.result import SearchResult, ShownFinding, ShownGroup, Verified
 from seatrial.harness.search.record.totals import Totals
 from seatrial.harness.search.work.purposes import Comparison, Control, Drawn, Item, NewTrial, Probe, Purpose, Retry
@@ -96,6 +109,18 @@ class Group:
         )
 
 
+class ItemFailure(NamedTuple):
+    """One problem in a run of an item."""
+
+    name: str
+    trial: Trial
+    cause: Cause
+
+    def describe_scenario(self) -> str:
+        scenario = CHECKLIST[ItemName(self.name)].scenario_of(FaultPlan.from_data(self.trial.plan))
+        return f"the item {self.name} {scenario}"
+
+
 def examination_of(run: Finished) -> Examination:
     """Return the examination that the worker has added to a run. One that died has none."""
     return run.examination or Examination()
@@ -152,7 +177,7 @@ class Campaign:
     _attendance: Attendance = field(default_factory=Attendance)  # in the trials of the usual size
     _unvouched: list[Attempt] = field(default_factory=list)  # the failures after a call that the engine refused
     _set_aside: list[str] = field(default_factory=list)  # Each names a run that failed only beside other clusters.
-    _failures_of_items: list[tuple[str, Cause]] = field(default_factory=list)  # with the names of the items
+    _failures_of_items: list[ItemFailure] = field(default_factory=list)
     has_failed_fast: bool = False
     moved: Moved | None = None
     directories: set[Path] = field(default_factory=set)
@@ -247,6 +272,8 @@ class Campaign:
             case Moved():
                 self.moved = record
                 self.facts.leave_engine(record.reason)
+            case ChecklistResumed():
+                self.checklist.resume()
             case Spent():
                 self.totals.cpu_s += record.cpu_s
             case Ended():
@@ -296,7 +323,8 @@ class Campaign:
             of_item = ItemRun.of(ran.summary, ran.examination, ran.trial.nodes)
             self.checklist.add(ran.purpose.name, of_item, ran.cpu_s)
             self.facts.add_failover(of_item.evidence.failover_s)
-            self._failures_of_items += [(ran.purpose.name, Cause.of(failure, ran.trial.nodes)) for failure in failures]
+            causes = [Cause.of(failure, ran.trial.nodes) for failure in failures]
+            self._failures_of_items += [ItemFailure(ran.purpose.name, ran.trial, cause) for cause in causes]
         if not example.faults:
             self.checklist.add_faultless(failure.problem.signature for failure in failures)
         if ran.is_attempt:
@@ -557,6 +585,7 @@ class Campaign:
         can_shrink = example.summary.is_invalid and not (finding.is_short or finding.is_minimal)
         trial_file = str(RunDirectory(example.directory).trial)
         shown = structs.replace(group.shown(), after=list(failure.kinds))
+        of_item = self._item_failure_of([finding, *related])
         return ShownFinding(
             **structs.asdict(shown),
             title=finding.title,
@@ -572,15 +601,23 @@ class Campaign:
             story_lines=lines_of_story(failure, self.routine),
             life=failure.story.life if failure.story else None,
             suspects=failure.story.suspects if failure.story else (),
+            item=of_item.name if of_item else "",
+            scenario=of_item.describe_scenario() if of_item else "",
             debug=shlex.join(["seatrial", "debug", str(example.directory)]) if can_debug else "",
             shrink=shlex.join(["seatrial", "run", trial_file, "--shrink"]) if can_shrink else "",
             reproduction=finding.reproduction and finding.reproduction.rate,
             verify=shlex.join(["seatrial", "verify", str(example.directory)]),
         )
 
+    def _item_failure_of(self, group: Sequence[Finding]) -> ItemFailure | None:
+        """Return the item whose run is a finding's example or was shrunk to it, or else the first that has shown it."""
+        showing = [one for one in self._failures_of_items if self.findings.reported_for(one.cause) in group]
+        origins = [one for one in showing if one.trial.seed == group[0].example.trial.seed]
+        return next(iter(origins or showing), None)
+
     def shown_checklist(self) -> list[ShownItem]:
         replays: dict[str, dict[Signature, str]] = {}
-        for name, seen in self._failures_of_items:
+        for name, _, seen in self._failures_of_items:
             if finding := self.findings.reported_for(seen):
                 replays.setdefault(name, {})[seen.signature] = finding.example.summary.replay
         return self.checklist.shown(replays)

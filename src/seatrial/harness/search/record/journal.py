@@ -52,6 +52,7 @@ class Began(msgspec.Struct, frozen=True, kw_only=True, tag="began"):
     stored: Sequence[StoredFinding] = ()
     given: int = 0  # The first so many of them are those of `--findings`.
     checklist: Sequence[PlannedItem] = ()
+    withheld_items: Sequence[str] = ()  # those that only a later edition has
     majority_serves: bool | None = None
     facts: Sequence[Fact] = ()  # those that were known without a run
 
@@ -113,6 +114,10 @@ class Moved(msgspec.Struct, frozen=True, kw_only=True, tag="moved"):
     reason: str
 
 
+class ChecklistResumed(msgspec.Struct, frozen=True, tag="checklist resumed"):
+    """A write has been acknowledged, although the first item got none. The other items run after all."""
+
+
 class Spent(msgspec.Struct, frozen=True, tag="spent"):
     """The search has used CPU time that no run accounts for, as on reports, bundles and unfinished runs."""
 
@@ -139,7 +144,7 @@ class Saved(msgspec.Struct, frozen=True, tag="saved"):
     """The last record. From now on, findings.toml is complete and belongs to the user."""
 
 
-Record = Ran | Studied | Decided | EntryTried | Moved | Spent | Ended | Saved
+Record = Ran | Studied | Decided | EntryTried | Moved | ChecklistResumed | Spent | Ended | Saved
 
 
 class JournalWriter:

@@ -47,6 +47,9 @@ class ShownFinding(ShownGroup, frozen=True, kw_only=True):
     story_lines: list[StoryLine] = []  # `story` without its broken rule, and with the time and the kind of each line
     life: Life | None = None
     suspects: tuple[str, ...] = ()
+    item: str = ""  # the item of the checklist that has shown it, if any
+    scenario: str = ""  # a sentence on what that item does
+    known_bug: str = ""  # a sentence on the entry of `seatrial zoo` that it resembles
     debug: str
     shrink: str
     reproduction: Reproduction | None
@@ -107,6 +110,7 @@ class SearchResult(msgspec.Struct, frozen=True, kw_only=True):
     unusable_nodes: dict[str, str]
     faults: dict[str, int]
     checklist: list[ShownItem] = []
+    withheld_items: list[str] = []  # the names of those that only a later edition has
     sufficient_time_limit_s: int = 0  # for the whole checklist, if some of its items had no time
     untried_faults: list[str] = []  # those of `faults` that no trial injected
     facts: list[Fact] = []

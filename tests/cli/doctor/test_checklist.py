@@ -1,0 +1,41 @@
+"""`doctor` runs its items side by side, here on simulated workers."""
+
+from dataclasses import replace
+
+import pytest
+from tests.harness.search.checklist.test_items import OF_KILLS, pool_of
+from tests.harness.search.simulated import PlainSpace, loses_after_kill, sound
+
+from seatrial.cli.doctor.checklist import run_checklist
+from seatrial.harness.search.checklist.items import Checklist
+from seatrial.harness.search.checklist.opening import planned_items
+from seatrial.harness.search.draw.facts import Facts
+
+
+def states_after(pool, root):
+    space = PlainSpace(base=pool.base, driver=pool.driver, fixed=())
+    items = run_checklist(Checklist(planned_items(space, 0)), Facts(), space, root, pool=pool)
+    return {item.name: item.state for item in items}
+
+
+@pytest.mark.parametrize("rule", [sound, loses_after_kill])
+def test_overlapping_items_have_the_same_results_sooner(tmp_path, rule):
+    narrow, wide = pool_of(rule, width=1), pool_of(rule, width=4)
+    assert states_after(narrow, tmp_path / "a") == states_after(wide, tmp_path / "b")
+    assert wide.now_s < narrow.now_s
+
+
+def test_a_failure_beside_other_items_counts_only_if_it_recurs_alone(tmp_path):
+    pool = pool_of(width=4)
+    with_evidence = pool.spoils
+
+    def fails_beside_others(job, run):
+        if job.suspect or job.seed != 6_000_000:
+            return with_evidence(job, run)
+        (tmp_path / "seed-6000000").rmdir()  # The shared host moves the directory of a suspect run.
+        return replace(run, is_suspect=True)
+
+    pool.spoils = fails_beside_others
+    states = states_after(pool, tmp_path)
+    assert [job.seed for job in pool.started if job.suspect] == [6_000_000]
+    assert {states[name] for name in OF_KILLS} == {"passed"}
