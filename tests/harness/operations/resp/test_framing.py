@@ -7,7 +7,8 @@ from hypothesis import strategies as st
 
 from seatrial.harness.cluster.node import Address
 from seatrial.harness.operations.resp.connection import Connection, Login
-from seatrial.harness.operations.resp.framing import Conversation, Parser, is_error, packed
+from seatrial.harness.operations.resp.framing import LINE_BYTES_MAX, Conversation, Parser, is_error, packed
+from seatrial.harness.trial.settings.model import VALUE_SIZE_MAX
 
 WORDS = st.text("abQ :", max_size=5).map(str.encode)
 STRINGS = st.binary(max_size=8) | st.sampled_from([b"\r\n", b"QUEUED", b"*1\r\n"])
@@ -50,9 +51,7 @@ def test_a_command_may_be_inline():
     assert list(filter(None, commands)) == [[b"PING"], [b"SET", b"ab A\n", b"c'd"], [b"$1", b""], [b"A"]]
 
 
-@pytest.mark.parametrize(
-    "data", [b"HTTP/1.1 400 Bad\r\n", b"$x\r\n", b"$1\r\nab\r\n", b"*1\r\n" * 200, b"+" * (2 << 20)], ids=range(5)
-)
+@pytest.mark.parametrize("data", [b"HTTP/1.1 400 Bad\r\n", b"$x\r\n", b"$1\r\nab\r\n", b"*1\r\n" * 200], ids=range(4))
 def test_other_bytes_are_rejected(data):
     with pytest.raises(ValueError, match="RESP"):
         parsed(data, size=1 << 19)
@@ -109,3 +108,14 @@ def test_the_client_uses_resp2_only_if_a_running_server_lacks_hello(dialect):
 
 def test_the_error_of_another_client_library_is_an_error_too():
     assert list(map(is_error, [*parsed(b"-ERR a\r\n+ERR\r\n"), hiredis.ReplyError("ERR")])) == [True, False, True]
+
+
+def test_a_simple_string_may_be_as_long_as_the_largest_value():
+    parser, value = Parser(), b"v" * VALUE_SIZE_MAX
+    data = b"+%b\r\n:1\r\n" % value
+    assert [one for at in range(0, len(data), 1000) for one in parser.feed(data[at : at + 1000])] == [value, 1]
+
+
+def test_an_endless_line_is_rejected():
+    with pytest.raises(ValueError, match="longer than 64 MiB"):
+        list(Parser().feed(b"+" * (LINE_BYTES_MAX + 1)))

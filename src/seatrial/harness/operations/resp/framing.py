@@ -20,7 +20,7 @@ from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple
 
 Command = Sequence[bytes]
-LINE_BYTES_MAX: Final = 1 << 20
+LINE_BYTES_MAX: Final = 64 << 20  # A server may return the largest value of a workload as a simple string.
 DEPTH_MAX: Final = 100
 _STRINGS: Final = (b"$", b"=", b"!")  # A length precedes each of these.
 _AGGREGATES: Final = {b"*": 1, b"~": 1, b">": 1, b"%": 2, b"|": 2}  # with the number of values in each entry
@@ -85,6 +85,7 @@ class Parser:
         self._of_commands = of_commands
         self._buffer = bytearray()
         self._position = 0
+        self._searched_bytes = 0  # of the unfinished line at that position
         self._open: list[_Aggregate] = []  # the outermost first
 
     def feed(self, data: bytes) -> Iterator[Any]:
@@ -98,10 +99,12 @@ class Parser:
     def _next_element(self) -> tuple[bytes, bytes] | None:
         """Return the type and the content of the next line or string, or None until all of it has arrived."""
         buffer, start = self._buffer, self._position
-        if (line_end := buffer.find(b"\n", start)) < 0:
-            if len(buffer) - start > LINE_BYTES_MAX:
-                raise ValueError(f"a line of RESP is longer than {LINE_BYTES_MAX} bytes")
+        if (line_end := buffer.find(b"\n", start + self._searched_bytes)) < 0:
+            self._searched_bytes = len(buffer) - start
+            if self._searched_bytes > LINE_BYTES_MAX:
+                raise ValueError(f"a line of RESP is longer than {LINE_BYTES_MAX >> 20} MiB")
             return None
+        self._searched_bytes = 0
         line, end = bytes(buffer[start:line_end]).removesuffix(b"\r"), line_end + 1
         kind, content = line[:1], line[1:]
         if self._of_commands and not self._open and kind != b"*":
