@@ -15,6 +15,7 @@ from typing import Any, Final
 from seatrial.checkers.base import Anomaly, Checker, Evidence, Validity, Verdict, run_checkers
 from seatrial.checkers.budget import OutOfBudget, paused_gc
 from seatrial.checkers.durability import Durability, with_lost_writes
+from seatrial.checkers.formats.hints import Hints
 from seatrial.checkers.formats.loader import StoredHistory, load_suspects
 from seatrial.checkers.formats.records import StoredOp
 from seatrial.checkers.formats.spellings import Doubt
@@ -190,6 +191,9 @@ def _judge(
         undecided.setdefault(None, str(limit))
     if not stored.has_invocations and "holds" in verdict.stats:
         verdict = replace(verdict, stats=levels.without_real_time(verdict.stats))
+    if verdict.anomalies and (stored.twins or stored.readings):
+        hints = Hints(stored.twins, stored.readings)
+        verdict = replace(verdict, anomalies=tuple(hints.added_to(one, stored.ops) for one in verdict.anomalies))
     verdict = replace(
         verdict,
         anomalies=tuple(_located(anomaly, stored.ops) for anomaly in verdict.anomalies),

@@ -10,7 +10,7 @@ from collections.abc import Collection, Mapping
 from typing import Final, NamedTuple
 
 from seatrial.checkers.formats import spellings
-from seatrial.checkers.formats.spellings import Doubt, Guess
+from seatrial.checkers.formats.spellings import Doubt, Guess, Meaning, Reading
 from seatrial.history import Json
 
 _REPLIES: Final = ("result", "res", "output", "response")
@@ -25,12 +25,14 @@ class Extras(NamedTuple):
         value: A value under another name, if the event lacks one.
         guess: The unknown fields that may hold that value, or the result of a `cas`.
         reply: The result of a `cas`, if only that says that it has not swapped. It may be a stored value instead.
+        reading: The field that gives `has_not_swapped` or `value`.
     """
 
     has_not_swapped: bool = False
     value: Json = None
     guess: Guess | None = None
     reply: Json = None
+    reading: Reading | None = None
 
 
 def extras_of(event: Mapping[str, Json], own_names: Collection[str]) -> Extras | None:
@@ -45,11 +47,13 @@ def extras_of(event: Mapping[str, Json], own_names: Collection[str]) -> Extras |
         fields = {spellings.plain(name): value for name, value in reply.items()}
         further = {name: value for name, value in reply.items() if value is not None}
     if is_answered_cas:
-        return _of_cas(fields, further, reply)
+        extras = _of_cas(fields, further, reply)
+        return extras and extras._replace(reading=spellings.reading_of_refusal(further))
     if spellings.flag(fields, spellings.FOUND) is False or spellings.flag(fields, spellings.NOT_FOUND):
         return None
-    if (value := spellings.first(fields, *(spellings.RETURNED if kind == "ok" else spellings.WRITTEN))) is not None:
-        return Extras(value=value)
+    names_of_value = spellings.RETURNED if kind == "ok" else spellings.WRITTEN
+    if (value := spellings.first(fields, *names_of_value)) is not None:
+        return Extras(value=value, reading=spellings.reading_of(further, names_of_value, Meaning.VALUE))
     unknown = tuple(name for name in further if not spellings.is_metadata(name))
     return Extras(guess=Guess(f, unknown, Doubt.RESULT if kind == "ok" else Doubt.VALUE)) if unknown else None
 

@@ -17,7 +17,7 @@ from typing import Final, NamedTuple
 
 from seatrial.checkers.formats import spellings
 from seatrial.checkers.formats.decoding import UnreadableHistory
-from seatrial.checkers.formats.spellings import READS, RETURNED, WRITTEN, Doubt, Guess, first, flag
+from seatrial.checkers.formats.spellings import READS, RETURNED, WRITTEN, Doubt, Guess, Meaning, Reading, first, flag
 from seatrial.checkers.formats.transaction_values import is_transaction
 from seatrial.checkers.formats.unknown_values import guesses_about
 from seatrial.history import Json
@@ -59,6 +59,7 @@ class Interval(NamedTuple):
         results: What a write returned, if that was read as a failure. It may be the previous value instead.
         has_null_error: Whether it has a field for an error, and null in it.
         is_respelled: Whether a read has its value from a field such as `data`, which may also hold something else.
+        reading: The flag which says that a `cas` did not swap, or that a read found nothing.
     """
 
     events: list[dict[str, Json]]
@@ -67,6 +68,7 @@ class Interval(NamedTuple):
     results: Sequence[Json]
     has_null_error: bool
     is_respelled: bool = False
+    reading: Reading | None = None
 
 
 class _Outcome(NamedTuple):
@@ -155,7 +157,13 @@ def read(record: dict[str, Json], line: int, is_stored: Callable[[Json, Json], b
     if first(response, *_ERROR) == {} and not is_confirmed:
         guesses.append(Guess(f, doubt=Doubt.EMPTY_ERROR))
     if outcome.kind != "ok" or is_absent:
-        return Interval(events, ignored, guesses, results, has_null_error)
+        spelled = record | (envelope if type(envelope) is dict else {})
+        reading = None
+        if is_absent:
+            reading = spellings.reading_of(spelled, (*spellings.FOUND, *spellings.NOT_FOUND), Meaning.NOT_FOUND)
+        elif f == "cas" and outcome.kind == "fail":
+            reading = spellings.reading_of_refusal(spelled)
+        return Interval(events, ignored, guesses, results, has_null_error, reading=reading)
     # Beside an output, only a flag can be a part of the result.
     beside = {name: one for name, one in of_record.items() if type(output) is not dict or type(one) is bool}
     suspects = of_output | {name: one for name, one in beside.items() if not spellings.is_metadata(name)}

@@ -58,7 +58,7 @@ the message names the field:
 - A write has an unknown field and no value, and there is an anomaly or no write has a value.
 
 Other unknown fields only cause a warning. An event with a `type` may also use the names above for its value, or to say
-that a `cas` did not swap.
+that a `cas` did not swap. An anomaly that rests on such a field names it.
 
 **Pairing.** A response belongs to its client's request. If a client has several requests in flight, `f`, `key` and
 `value` identify the right one. If these fields are ambiguous, the verdict is UNKNOWN and names the line. The verdict is
@@ -136,11 +136,12 @@ from seatrial.checkers.budget import can_use_numpy, paused_gc
 from seatrial.checkers.formats import jepsen_kafka
 from seatrial.checkers.formats.decoding import UnreadableHistory
 from seatrial.checkers.formats.fast_jsonl import NotPlain, PlainOps
+from seatrial.checkers.formats.hints import TwinKeys, keys_in, twin_keys
 from seatrial.checkers.formats.normalize import NOTHING, translate
 from seatrial.checkers.formats.ordering import has_times, put_in_order, separate_equal_times
 from seatrial.checkers.formats.pairing import Pairs, pair, pair_by_line
 from seatrial.checkers.formats.records import StoredOp, StoredRecords, key_text, read_records
-from seatrial.checkers.formats.spellings import Guess
+from seatrial.checkers.formats.spellings import Guess, Reading
 from seatrial.checkers.formats.transaction_values import is_same_transaction
 from seatrial.checkers.kafka.log_columns import LogHistory, logs_of
 from seatrial.checkers.kafka.log_records import LOG_OPERATIONS
@@ -200,6 +201,8 @@ class StoredHistory:
     whole: Whole | None = None  # None if every event was loaded
     guesses: Sequence[tuple[StoredOp, Guess]] = ()  # the events that may have been misread
     requests: Sequence[int] = ()  # if there are guesses: for each event, the position of its invocation, or -1
+    readings: Sequence[tuple[StoredOp, Reading]] = ()  # the events whose meaning a further field has decided
+    twins: Sequence[TwinKeys] = ()
 
     def without_guesses(self) -> StoredHistory:
         """Return the history in which the operations of `guesses` have an unknown outcome."""
@@ -304,11 +307,12 @@ def _load_any(
     ranked, requests = _ranked(ops, pairs)
     if is_kafka:
         ranked, requests = jepsen_kafka.expand(ranked, requests)
+    twins = twin_keys(keys_in(op for op in ranked if op.type is OpType.INVOKE))
     return StoredHistory(
         # `StoredOp` has all the attributes of `Op` and is several times faster to create.
         History.paired(cast(list[Op], ranked), requests),
         ranked,
-        records.warnings,
+        [*records.warnings, *_warning_about(twins)],
         pairs.undecided,
         pairs.unusable,
         has_invocations=has_invocations,
@@ -318,7 +322,14 @@ def _load_any(
         edn_strings=records.edn_strings,
         guesses=records.guesses,
         requests=requests if records.guesses else (),
+        readings=records.readings,
+        twins=twins,
     )
+
+
+def _warning_about(twins: Sequence[TwinKeys]) -> list[str]:
+    more = f" (and {len(twins) - 1:,} more like them)" if len(twins) > 1 else ""
+    return [twins[0].describe() + more] if twins else []
 
 
 def _assign_clients(ops: Sequence[StoredOp], *, has_invocations: bool) -> None:
@@ -377,7 +388,8 @@ def _load_plain(path: Path, operations: Collection[str]) -> StoredHistory:
         history.logs = logs
     else:
         raise NotPlain
-    return StoredHistory(history, ops, (), {}, set())
+    twins = twin_keys(key for _, key in ops.first_of)
+    return StoredHistory(history, ops, _warning_about(twins), {}, set(), twins=twins)
 
 
 def _columns(pairs: Iterator[tuple[Op, Op | None]]) -> dict[str | None, Columns]:

@@ -19,7 +19,7 @@ import msgspec
 from seatrial.checkers.formats import csv_table, edn, intervals, jepsen_log, spellings
 from seatrial.checkers.formats.decoding import DEPTH_MAX, TOO_DEEP, TOO_LONG, StoredText, UnreadableHistory, whole_lines
 from seatrial.checkers.formats.extra_fields import Extras, extras_of
-from seatrial.checkers.formats.spellings import Doubt, Guess
+from seatrial.checkers.formats.spellings import Doubt, Guess, Reading
 from seatrial.checkers.formats.transaction_values import TransactionValues, is_transaction
 from seatrial.checkers.formats.unknown_values import counters_in, marks_of_success
 from seatrial.history import Json, OpType
@@ -79,6 +79,7 @@ class StoredRecords:
     has_intervals: bool = False  # each record was a whole operation, so its two events have the same line
     edn_strings: set[str] | None = None  # None unless the file is EDN, in which any other text was a keyword
     guesses: list[tuple[StoredOp, Guess]] = field(default_factory=list)  # events that may have been misread
+    readings: list[tuple[StoredOp, Reading]] = field(default_factory=list)  # events that a further field has decided
     ignored: dict[str, None] = field(default_factory=dict)  # the unknown fields that get a warning
     extras: list[tuple[StoredOp, Extras]] = field(default_factory=list)  # the events whose further fields may matter
     stored: frozenset[tuple[Json, str]] = frozenset()  # the results of writes that are values, as (key, repr)
@@ -123,10 +124,15 @@ class StoredRecords:
         self._results.update((key_text(ops[0].key), repr(result)) for result in interval.results)
         if interval.has_null_error:
             self._with_null_error.add(ops[0].f)
+        self._note_reading(ops[-1], interval.reading)
         if interval.is_respelled:
             self.extras.append((ops[-1], Extras(value=ops[-1].value)))
             ops[-1].value = None
         self.add(ops, [place] * len(ops))
+
+    def _note_reading(self, op: StoredOp, reading: Reading | None) -> None:
+        if reading is not None:
+            self.readings.append((op, reading))
 
     def misread_results(self) -> frozenset[tuple[Json, str]]:
         """Return the results that were read as failures, although their key also has them as values."""
@@ -148,10 +154,12 @@ class StoredRecords:
             if extras.has_not_swapped:
                 if (key_text(op.key), repr(extras.reply)) not in stored:
                     op.type, op.error = OpType.FAIL, "mismatch"
+                    self._note_reading(op, extras.reading)
             elif op.f != "cas" and (op.type, op.f) in with_value:
                 continue
             elif (op.type, op.f) in respelled:
                 op.value = extras.value
+                self._note_reading(op, extras.reading)
                 if op.f == "txn" and type(op.value) is list:
                     self._transactions.normalize(op.value)
             elif extras.guess:

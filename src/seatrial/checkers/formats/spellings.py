@@ -46,6 +46,14 @@ class Doubt(Enum):
     CONTRADICTION = auto()  # It is a `cas` that both swapped and failed.
 
 
+class Meaning(Enum):
+    """What a further field can decide. Each value completes the sentence "the field was taken to ..."."""
+
+    NOT_SWAPPED = "say that the cas did not swap"
+    NOT_FOUND = "say that the read found nothing"
+    VALUE = "hold the operation's value"
+
+
 class Guess(NamedTuple):
     """The fields of an operation whose meaning is unclear, and that were therefore ignored.
 
@@ -81,6 +89,28 @@ class Guess(NamedTuple):
             f"Seatrial understands are {', '.join(names)}, and for an unknown outcome true in "
             f"{', '.join(UNANSWERED)}"
         )
+
+
+class Reading(NamedTuple):
+    """A further field that has decided what an event means, under the name that the file gives it."""
+
+    field: str
+    meaning: Meaning
+
+    def describe(self) -> str:
+        return f"the field {self.field!r:.60} was taken to {self.meaning.value}"
+
+
+def reading_of(fields: Mapping[str, Json], names: Iterable[str], meaning: Meaning) -> Reading | None:
+    """Return the first of the normalized `names` that has a value in `fields`, which has the file's own names."""
+    spelled = {plain(name): name for name, value in fields.items() if value is not None}
+    return next((Reading(spelled[name], meaning) for name in names if name in spelled), None)
+
+
+def reading_of_refusal(fields: Mapping[str, Json]) -> Reading | None:
+    """Return the flag which says that a `cas` did not swap."""
+    denials = {name: value for name, value in fields.items() if flag({plain(name): value}, [plain(name)]) is False}
+    return reading_of(denials, (*SWAPPED, *SUCCEEDED, *RETURNED), Meaning.NOT_SWAPPED)
 
 
 @lru_cache(maxsize=1024)

@@ -1,0 +1,80 @@
+"""Explains an anomaly that may come from how its history was written down, and not from the system.
+
+Invariant: a hint only adds to a message. It never changes a verdict.
+"""
+
+from __future__ import annotations
+
+import unicodedata
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import replace
+from typing import Final, NamedTuple
+
+from seatrial.checkers.base import Anomaly
+from seatrial.checkers.formats.records import StoredOp
+from seatrial.checkers.formats.spellings import Reading
+from seatrial.checkers.formats.transaction_values import is_transaction
+from seatrial.history import Json
+
+KEY_SHOWN_MAX: Final = 60
+
+
+class TwinKeys(NamedTuple):
+    """Keys that look the same, such as "é" as one code point and as two."""
+
+    spellings: Sequence[str]
+
+    def describe(self) -> str:
+        first, second = (ascii(key[:KEY_SHOWN_MAX]) for key in self.spellings[:2])
+        return (
+            f"the keys {first} and {second} differ only in their Unicode normalization, and count as different keys; "
+            "if the system treats them as one, write them alike"
+        )
+
+
+def twin_keys(keys: Iterable[Json]) -> list[TwinKeys]:
+    spellings_by_form: defaultdict[str, list[str]] = defaultdict(list)
+    for key in dict.fromkeys(key for key in keys if type(key) is str):
+        spellings_by_form[unicodedata.normalize("NFC", key)].append(key)
+    return [TwinKeys(spellings) for spellings in spellings_by_form.values() if len(spellings) > 1]
+
+
+def keys_in(ops: Iterable[StoredOp]) -> Iterator[Json]:
+    """Yield the key of each event, and those inside its transaction."""
+    for op in ops:
+        yield op.key
+        if op.f == "txn" and is_transaction(op.value):
+            yield from (part[1] for part in op.value)
+
+
+class Hints:
+    """The twin keys of a history, and its events whose meaning a further field has decided."""
+
+    def __init__(self, twins: Sequence[TwinKeys], readings: Sequence[tuple[StoredOp, Reading]]) -> None:
+        self._twins_by_key = {key: one for one in twins for key in one.spellings}
+        self._by_line = {op.line: (op, reading) for op, reading in readings}
+        self._by_written_value: dict[tuple[Json, str], tuple[StoredOp, Reading]] = {}
+        for op, reading in readings:
+            if op.f == "cas" and (arguments := _arguments_of(op)):
+                self._by_written_value.setdefault((op.key, repr(arguments[-1])), (op, reading))
+
+    def added_to(self, anomaly: Anomaly, ops: Sequence[StoredOp]) -> Anomaly:
+        """Return the anomaly with the hints that concern the events that it cites."""
+        cited = [ops[index] for index in anomaly.ops]
+        keys = [key for key in (anomaly.key, *keys_in(cited)) if type(key) is str]
+        twins = [self._twins_by_key[key].describe() for key in keys if key in self._twins_by_key]
+        readings = [f"in {op.place}, {reading.describe()}" for op, reading in self._readings_behind(cited)]
+        return replace(anomaly, message="; ".join([anomaly.message, *readings[:1], *twins[:1]]))
+
+    def _readings_behind(self, cited: Sequence[StoredOp]) -> Iterator[tuple[StoredOp, Reading]]:
+        """Yield the readings of the cited events, and then of each `cas` whose new value one of them has seen."""
+        yield from (self._by_line[op.line] for op in cited if op.line in self._by_line)
+        for op in cited:
+            seen = _arguments_of(op)[:1] if op.f == "cas" else [op.value]
+            places = ((op.key, repr(value)) for value in seen)
+            yield from (self._by_written_value[place] for place in places if place in self._by_written_value)
+
+
+def _arguments_of(cas: StoredOp) -> list[Json]:
+    return cas.value if type(cas.value) is list else []
