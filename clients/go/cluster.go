@@ -9,6 +9,7 @@ import (
 	"runtime"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -26,6 +27,7 @@ type Cluster struct {
 		Nodes     []map[string]any
 		Ports     map[Node]map[string]string
 		Variables map[string]string
+		Notices   []string
 	}
 }
 
@@ -53,6 +55,7 @@ func StartContext(ctx context.Context, t testing.TB, system string, options ...S
 		t.Fatalf("seatrial: cannot start %s: %v", system, err)
 	}
 	c.logOutput()
+	announceOnce(c.ready.Notices)
 	cancelNotice := announceBeforeTimeout(t, settings.values["--out"])
 	t.Cleanup(func() {
 		t.Helper()
@@ -78,6 +81,17 @@ func (c config) arguments(system, test string) []string {
 	}
 	slices.Sort(arguments)
 	return append(arguments, c.flags...)
+}
+
+var announced sync.Map
+
+// announceOnce prints each notice once for all tests. It avoids t.Log, whose text is hidden if the test passes.
+func announceOnce(notices []string) {
+	for _, notice := range notices {
+		if _, repeated := announced.LoadOrStore(notice, true); !repeated {
+			fmt.Fprintf(os.Stderr, "seatrial: warning: %s\n", notice)
+		}
+	}
 }
 
 // announceBeforeTimeout prints where the logs will be, because `go test` runs no cleanup after its timeout.

@@ -102,7 +102,7 @@ VERDICT_KEYS = {
     "deletions": "The trial's `deletions`, which a search finds out once.",
     "doubts": "The reasons why the run is not a pass, such as a fault that had no effect. `caused_by` is the "
     "signature of the anomaly from which a doubt follows, if there is one.",
-    "edition_warnings": "What would be anomalies if the system declared a later edition.",
+    "edition_warnings": "The warnings, such as what would be an anomaly if the system declared a later edition.",
     "not_tested": "The things that the run omitted, each with a `kind`, a `subject` and a `text`.",
     "established": "[How much the run checked](../concepts/how-a-run-works.md#what-a-pass-established), as a `count` "
     "for each `kind` and `subject`.",

@@ -83,6 +83,17 @@ def test_without_the_edition_only_clear_evidence_fails_such_a_test(run_tests):
     result.stdout.fnmatch_lines([f"*::{name} {outcome}*" for name, outcome in OUTCOMES.items()])
     warning = '*test_text was skipped, because it failed after a call of cluster.kv; *add edition = "0.9" to*'
     result.stdout.fnmatch_lines([warning, "*only numbers*"])
+    last_lines = ["*= seatrial =*", "*has no edition*", '*::test_text failed, but counts as skipped; *edition = "0.9"*']
+    result.stdout.fnmatch_lines(last_lines)
+    assert result.stdout.str().count("has no edition") == 1
+
+
+def test_a_skip_and_the_notice_arrive_from_under_the_engine(engine, run_tests, pytester):
+    source = "import pytest\n@pytest.mark.cluster(nodes=1)\nasync def test_it(cluster):\n    pytest.skip('my reason')"
+    result = run_tests(source, "--cluster-env=exact", "--cluster-system=till.toml", "-rs", "--junitxml=report.xml")
+    result.assert_outcomes(skipped=1)
+    result.stdout.fnmatch_lines(["*has no edition*", "SKIPPED*my reason"])
+    assert 'message="my reason"' in (pytester.path / "report.xml").read_text()
 
 
 def test_under_the_edition_it_fails(run_tests, pytester):

@@ -117,7 +117,7 @@ def test_the_example_of_each_key_is_valid_and_sets_that_key(tmp_path):
         text = f"[{'.'.join(tables)}]\n{entry.example}" if tables else entry.example
         assert key in tomllib.loads(entry.example)
         (tmp_path / "system.toml").write_text(text)
-        _, problems = load(tmp_path / "system.toml", needs_peer=False)
+        problems = load(tmp_path / "system.toml", needs_peer=False).problems
         assert not [one for one in problems if re.search("must be|there is no key", one)], entry.name
 
 

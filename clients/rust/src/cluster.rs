@@ -1,4 +1,5 @@
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, Write};
 use std::ops::Deref;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -8,6 +9,7 @@ use std::{env, fmt, thread};
 use serde::Deserialize;
 use serde_json::json;
 
+use crate::handle::Ready;
 use crate::process::Process;
 use crate::{Error, Handle, Result};
 
@@ -86,9 +88,22 @@ impl Builder {
         arguments.extend(self.install.then(|| "--install".to_owned()));
         arguments.extend(self.flags);
         let (process, ready) = Process::start(&arguments)?;
-        let ready = Arc::new(serde_json::from_value(ready)?);
+        let ready: Arc<Ready> = Arc::new(serde_json::from_value(ready)?);
+        announce_once(&ready.notices);
         let handle = Handle { ready, timeout: self.timeout, via: None, retries: true };
         Ok(Cluster { handle, process, last_verdict: Mutex::new(None) })
+    }
+}
+
+/// Prints each notice once for all tests. It avoids `eprintln!`, whose text is hidden if the test passes.
+fn announce_once(notices: &[String]) {
+    static ANNOUNCED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+    let mut announced = ANNOUNCED.lock().unwrap_or_else(PoisonError::into_inner);
+    for notice in notices {
+        if announced.insert(notice.clone()) {
+            let line = format!("seatrial: warning: {notice}\n");
+            let _ = io::stderr().write_all(line.as_bytes()); // A closed stream must not fail the test.
+        }
     }
 }
 

@@ -21,6 +21,8 @@ pub(crate) struct Ready {
     pub ports: BTreeMap<Node, BTreeMap<String, String>>,
     #[serde(default)]
     pub variables: BTreeMap<String, String>,
+    #[serde(default)]
+    pub notices: Vec<String>,
 }
 
 /// The operations on a running cluster. A [`Cluster`](crate::Cluster) dereferences to its handle.

@@ -19,7 +19,9 @@ MAJORITY_STALLS: Final = "majority-stalls"
 STOP_HANGS: Final = "stop-hangs"
 UNDECLARED_HABIT: Final = "undeclared-habit"
 READ_NEEDS_WRITE: Final = "read-needs-write"
-ONLY_WARNINGS: Final = frozenset({UNDECLARED_HABIT, READ_NEEDS_WRITE})  # No edition makes these fail a run.
+EXIT_WHILE_JOINING: Final = "exit-while-joining"
+# No edition makes these fail a run.
+ONLY_WARNINGS: Final = frozenset({UNDECLARED_HABIT, READ_NEEDS_WRITE, EXIT_WHILE_JOINING})
 # Every problem fails a search. Every problem but these also makes a single run or a test INVALID.
 VALIDITY_OF_A_RUN: Final[Mapping[str, Validity]] = {
     NO_RECOVERY: Validity.UNKNOWN,

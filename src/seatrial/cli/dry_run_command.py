@@ -8,6 +8,7 @@ import msgspec
 
 from seatrial.exit_status import print_error
 from seatrial.harness.drivers import registry as systems
+from seatrial.harness.drivers.notices import announce_notices
 from seatrial.harness.faults.plan import SECOND_US, PlannedFault
 from seatrial.harness.trial.settings.model import BadTrial, Trial
 from seatrial.harness.trial.settings.obstacles import obstacles
@@ -21,6 +22,7 @@ from seatrial.text.wording import plural
 def dry_run_command(trial: Trial, *, json: bool) -> int:
     """Return 0 if the trial can run on this host, and 2 otherwise. Raises BadTrial."""
     prepared = Prepared.of(trial)
+    announce_notices(prepared.driver)
     if reason := next(obstacles(prepared), None):
         raise BadTrial(reason)
     if reason := systems.unavailable(prepared.driver):

@@ -259,6 +259,7 @@ def run(
     from seatrial.harness.trial.settings.fallback import for_this_host
     from seatrial.harness.trial.settings.model import Trial
     from seatrial.harness.trial.settings.resolver import compose_system, resolve
+    from seatrial.text.terminal import printable_line
 
     if etcd_version is not None and system not in (None, "etcd"):
         raise BadTrial(f"--etcd-version requires --system etcd, not {shown_name(system)}; use --system-version")
@@ -268,7 +269,12 @@ def run(
     changes |= {} if option is None else {"options": dict(map(key_and_value, option))}
     changes |= {"bundle": False} if no_bundle else {}
     read = Trial.read_fields if repeat or budget else partial(read_trial, changes=changes, allow_code=allow_code)
-    stored = None if trial_file is None else read(trial_file / "trial.toml" if trial_file.is_dir() else trial_file)
+    stored = None
+    if trial_file is not None:
+        path = trial_file / "trial.toml" if trial_file.is_dir() else trial_file
+        stored = read(path)
+        for warning in Trial.warnings_about(path):
+            print(printable_line(f"warning: {warning}"), file=sys.stderr, flush=True)
     trial = resolve(changes, stored, system_binary, upgrade_from)
     if until is not None and not dry_run:
         from seatrial.cli.debug_command import until_command

@@ -14,6 +14,7 @@ from contextlib import AbstractContextManager, ExitStack
 from pathlib import Path
 
 from seatrial.exit_status import EXIT_STATUS, error_object, print_error
+from seatrial.harness.drivers.notices import announce_notices
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.output.report.console import Console
 from seatrial.harness.output.report.junit import junit
@@ -57,6 +58,7 @@ def run_command(
     require_place_for_junit(junit_file)
     require_coverage(lcov, trial.environment)
     prepared = Prepared.of(trial)
+    announce_notices(prepared.driver)
     require_workable_plan(prepared)
     run = RunDirectory(out or fresh_directory(trial))
     console = Console(sys.stderr, quiet=not verbose, every_s=1) if json else Console(sys.stderr)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import re
 from typing import Final
 
@@ -14,11 +15,14 @@ def seconds(text: str) -> float:
     """Parse "90s", "1m30s", "500ms", "2m", "1h" or a bare number into seconds. Raises ValueError with examples."""
     written = text.strip()
     if _NUMBER.fullmatch(written):
-        return float(written)
+        written += "s"
     parts = _PART.findall(written)
     if not parts or _PART.sub("", written):
         raise ValueError(f"{text!r} is not a duration; write for example 30s, 500ms, 2m or 1m30s")
-    return sum(float(number) * _UNITS_S[unit.lower()] for number, unit in parts)
+    total_s = sum(float(number) * _UNITS_S[unit.lower()] for number, unit in parts)
+    if math.isinf(total_s):
+        raise ValueError(f"{text[:20]}… is too long for a duration; write for example 30s, 500ms, 2m or 1m30s")
+    return total_s
 
 
 def format_ms(milliseconds: float) -> str:

@@ -9,7 +9,7 @@ import json
 import os
 import shutil
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 import pytest
 
@@ -58,6 +58,13 @@ def hand_over(config: pytest.Config, reports: list[pytest.TestReport], directory
     return reports
 
 
+def _report_of(config: pytest.Config, data: dict[str, Any]) -> pytest.TestReport:
+    """Restore a report of `hand_over`. JSON has made lists of its place and of the reason for a skip."""
+    tuples = {name: tuple(data[name]) for name in ("location", "longrepr") if isinstance(data[name], list)}
+    report: pytest.TestReport = config.hook.pytest_report_from_serializable(config=config, data=data | tuples)
+    return report
+
+
 def run_outside(
     item: pytest.Item, wanted: ClusterRequest, *, seed: int, directory: Path, keep: bool
 ) -> list[pytest.TestReport]:
@@ -91,7 +98,7 @@ def run_outside(
         raise NoResult(execution.failure or f"the test gave no result ({execution.ending}):\n{printed}")
     text = handed.read_text().replace(str(WORK_DIRECTORY), json.dumps(str(directory.parent))[1:-1])
     handed.unlink()
-    reports = [config.hook.pytest_report_from_serializable(config=config, data=data) for data in json.loads(text)]
+    reports = [_report_of(config, data) for data in json.loads(text)]
     divergence = launcher.divergence(execution)
     for report in reports:
         report.user_properties.append(("trace", execution.digest))

@@ -40,6 +40,10 @@ def skip(report: pytest.TestReport, item: pytest.Item, call: str, error: BaseExc
     return f"{item.name} was skipped, because {reason}\n{failure}"
 
 
+def notice_of(item: pytest.Item) -> str:
+    return f"{item.nodeid} failed, but counts as skipped; to make it count, {ADD_EDITION}"
+
+
 def _is_violation(error: BaseException | None) -> bool:
     if isinstance(error, BaseExceptionGroup):
         return any(map(_is_violation, error.exceptions))

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
+from seatrial.pytest_plugin import notices
 from seatrial.pytest_plugin.options import collisions, release_names
 
 if TYPE_CHECKING:
@@ -173,6 +174,7 @@ def pytest_runtest_makereport(
 
 
 def pytest_terminal_summary(terminalreporter: Any, config: pytest.Config) -> None:
+    notices.show(terminalreporter)
     if collisions(config._parser) or config.option.flake_hunt is None:
         return
     from seatrial.pytest_plugin.flakes import hunted_in, table

@@ -22,7 +22,8 @@ import pytest
 from _pytest.runner import runtestprotocol
 
 from seatrial.harness.cluster.errors import CannotRunHere
-from seatrial.pytest_plugin import former_skips
+from seatrial.harness.drivers.notices import notices_about
+from seatrial.pytest_plugin import former_skips, notices
 from seatrial.pytest_plugin.artifacts import leave_behind
 from seatrial.pytest_plugin.executors import Executor, Running, TestDeadlineExceeded, open_executor
 from seatrial.pytest_plugin.hang_detector import BESIDE, REAL
@@ -150,6 +151,7 @@ def _skip_without_edition(report: pytest.TestReport, item: pytest.Item, error: B
     call = running.new_call or (shared.membership_call if shared else "")
     if call and running.executor and former_skips.needs_edition(running.wanted, running.executor.cluster, error):
         _report_warning(item, printable(former_skips.skip(report, item, call, error)))
+        notices.attach(report, [printable_line(former_skips.notice_of(item))])
         running.executor.cluster.node_checks.have_failed = True  # A shared cluster is then replaced.
 
 
@@ -312,6 +314,9 @@ def complete(report: pytest.TestReport, item: pytest.Item, error: BaseException 
     running = item.stash[RUNNING]
     if report.when == "call" and running.executor is not None and (digest := running.executor.digest()) is not None:
         _add_property(report, item, "trace", digest)
+    if report.when == "setup" and running.executor is not None and not running.wanted.runs_in.is_simulated:
+        cluster = running.executor.cluster
+        notices.attach(report, map(printable_line, [*notices_about(cluster.driver), *cluster.start_notes]))
     if report.failed:
         _skip_without_edition(report, item, error)
     if not report.failed and not (running.keep and report.when == "call" and report.passed):

@@ -9,6 +9,7 @@ from typing import Final
 
 import msgspec
 
+from seatrial.assumptions import ADD_EDITION
 from seatrial.checkers.answers import proposals
 from seatrial.checkers.answers.comparison import Comparison
 from seatrial.checkers.answers.criteria import HabitCost
@@ -93,10 +94,9 @@ def warnings_of(comparison: Comparison, origin_ns: int) -> Iterator[Anomaly]:
     if comparison.settings.criteria.habit_cost is not HabitCost.UNKNOWN:
         for line, text in describe_habits(comparison):
             yield Anomaly(name=UNDECLARED_HABIT, message=text, detail={"error": f"{line.operation}: {line.word}"})
-    for finding, edition in comparison.decisions.tolerated.values():
+    for finding, _ in comparison.decisions.tolerated.values():
         anomaly = _anomaly(finding, origin_ns)
-        advice = f"to fail on this, add {edition.line} to the system's file or driver"
-        yield replace(anomaly, message=f"{anomaly.message}; {advice}")
+        yield replace(anomaly, message=f"{anomaly.message}; to fail on this, {ADD_EDITION}")
 
 
 def _order_of_key(finding: Finding) -> tuple[int, str]:

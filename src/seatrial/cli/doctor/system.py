@@ -44,7 +44,7 @@ from seatrial.harness.cluster.driver_edition import edition_of, takes_one_node
 from seatrial.harness.cluster.errors import ClusterError, NodeExited
 from seatrial.harness.cluster.fatal_errors import fatal_error_in
 from seatrial.harness.cluster.spec import ClusterSpec
-from seatrial.harness.drivers.notices import lacks_newest_edition
+from seatrial.harness.drivers.notices import file_warnings_of, lacks_newest_edition
 from seatrial.harness.drivers.registry import is_named
 from seatrial.harness.drivers.toml_driver import TomlDriver
 from seatrial.harness.environments.local.cluster import ProcessCluster
@@ -166,6 +166,8 @@ def system_command(options: Mapping[str, Any], *, json: bool) -> int:
     report = Report(quiet=json, is_editable=not is_named(trial.system))
     prepared = Prepared.of(trial)
     _report_ignored_level(prepared, report)
+    for text in file_warnings_of(prepared.driver):
+        report.add("note", text)
     for line in _edition_to_add(prepared, report):
         report.suggest(line)
     if "workloads" not in options:

@@ -28,6 +28,7 @@ from seatrial.harness.environments.containers import images
 from seatrial.harness.environments.containers.layers import BadImage
 from seatrial.harness.proxy.messages.format import checked
 from seatrial.inputs import plugins
+from seatrial.inputs.misplaced_keys import with_advice
 from seatrial.inputs.python_packages import install_command
 from seatrial.inputs.structs import parse_struct
 from seatrial.inputs.suggestions import unknown_name_message
@@ -190,7 +191,9 @@ def _create(system: object, version: str | None, options: Mapping[str, Any], *, 
     try:
         _check_declarations(driver)
     except ValueError as error:
-        raise ValueError(f"{system if isinstance(system, str) else driver.name}: {error}") from error
+        misplaced = driver.misplaced_keys if isinstance(driver, TomlDriver) else ()
+        source = system if isinstance(system, str) else driver.name
+        raise ValueError(with_advice(f"{source}: {error}", misplaced)) from error
     return driver
 
 

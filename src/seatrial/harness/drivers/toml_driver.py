@@ -23,13 +23,22 @@ from seatrial.harness.drivers.toml_client import clients_of
 from seatrial.harness.drivers.toml_operations import operations_client
 from seatrial.harness.drivers.toml_placeholders import Placeholders, fill, problems_in
 from seatrial.harness.drivers.toml_recording import sourced_client
-from seatrial.harness.drivers.toml_schema import DRIVER_METHODS, IMAGE_KEYS, ClientTable, Peers, StatusQuery, load
+from seatrial.harness.drivers.toml_schema import (
+    DRIVER_METHODS,
+    IMAGE_KEYS,
+    ClientTable,
+    Peers,
+    StatusQuery,
+    absurd_durations,
+    load,
+)
 from seatrial.harness.drivers.toml_status import StatusReader
 from seatrial.harness.environments.containers.container import join_command
 from seatrial.harness.environments.containers.images import source_of
 from seatrial.harness.proxy.messages.format import MessageFormat, checked
 from seatrial.inputs.durations import seconds
 from seatrial.inputs.files import text_of
+from seatrial.inputs.misplaced_keys import with_advice
 from seatrial.inputs.plugins import beside, file_of
 from seatrial.inputs.suggestions import unknown_name_message
 
@@ -44,7 +53,9 @@ class TomlDriver(Driver):
     def __init__(self, file: Path, options: Mapping[str, Any] | None = None, *, is_companion: bool = False) -> None:
         super().__init__(None, options)
         self._here = file.resolve().parent
-        self._system, problems = load(file, needs_peer=not is_companion)
+        self._system, problems, self.misplaced_keys = load(file, needs_peer=not is_companion)
+        warnings = [*(key.describe() for key in self.misplaced_keys), *absurd_durations(self._system)]
+        self.file_warnings = [f"{file}: {warning}" for warning in warnings]
         self._set_attributes(file)
         self._files = dict(self._read_files(problems))
         defaults = {name: values[0] for name, values in self.tunables.items() if isinstance(values, list) and values}
@@ -76,7 +87,7 @@ class TomlDriver(Driver):
         if not is_companion and (unknown := list(dict.fromkeys(self._unknown_placeholders()))):
             problems += [*unknown[:-1], f"{unknown[-1]} ({PLACEHOLDERS_PAGE})"]
         if problems:
-            raise ValueError(f"{file}: " + "\n  ".join(problems))
+            raise ValueError(with_advice(f"{file}: " + "\n  ".join(problems), self.misplaced_keys))
         for name in self.options:
             if not self.tunables:
                 raise ValueError(f"a system from a file does not accept options; add them to the command in {file}")

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 from functools import cache
 from pathlib import Path
 from types import UnionType
-from typing import Annotated, Any, Final, Literal, get_args, get_origin
+from typing import Annotated, Any, Final, Literal, NamedTuple, get_args, get_origin
 
 import msgspec
 from msgspec import Meta
@@ -20,10 +20,12 @@ from seatrial.harness.operations.resp.commands import NAME
 from seatrial.harness.operations.sources import READ
 from seatrial.harness.proxy.messages.format import MessageFormat
 from seatrial.inputs.durations import seconds
-from seatrial.inputs.files import read_settings, toml_of
+from seatrial.inputs.files import read_settings, text_of, toml_of
+from seatrial.inputs.misplaced_keys import MisplacedKey, misplaced_keys, suits_top_level
 from seatrial.inputs.structs import parse_struct
 from seatrial.inputs.suggestions import nearest, unknown_name_message
 
+DAY_S: Final = 24 * 3600
 IMAGE_KEYS: Final = ("entrypoint", "user", "data", "working_dir", "stop_signal")  # fields of `Container`
 DRIVER_METHODS: Final = tuple(method for methods in OPERATIONS.values() for method in methods)
 
@@ -271,13 +273,19 @@ class SystemFile(Table, frozen=True):
         return self.maintenance | {name: entry for name, entry in entries if not isinstance(entry, OperationTable)}
 
 
-def load(file: Path, *, needs_peer: bool) -> tuple[SystemFile, list[str]]:
-    """Return the valid part of a system's TOML file, and the errors in the rest.
+class LoadedFile(NamedTuple):
+    """The valid part of a system's file, the errors in the rest, and the top-level keys that are in its tables."""
 
-    Raises ValueError if the file cannot be read as TOML.
-    """
+    system: SystemFile
+    problems: list[str]
+    misplaced: list[MisplacedKey]
+
+
+def load(file: Path, *, needs_peer: bool) -> LoadedFile:
+    """Read a system's TOML file. Raises ValueError if it cannot be read as TOML."""
     try:
-        table = toml_of(read_settings(file))
+        data = read_settings(file)
+        table = toml_of(data)
         Edition.parse(table.get("edition", Edition.BASE))  # A later edition would explain any unknown keys.
     except OSError as error:
         meant = nearest(file.name, [other.name for other in file.parent.glob("*.toml")])
@@ -294,10 +302,35 @@ def load(file: Path, *, needs_peer: bool) -> tuple[SystemFile, list[str]]:
         try:
             seconds(str(holder.get(key, 0)))
         except ValueError as error:
-            problems.append(f"{key}: {error}")
+            problems.append(f"{'' if holder is valid else '[client] '}{key}: {error}")
             del holder[key]
     system = parse_struct({"name": "unnamed", **valid}, SystemFile)
-    return system, [*problems, *_mismatched_keys(table, system, needs_peer=needs_peer)]
+    problems += _mismatched_keys(table, system, needs_peer=needs_peer)
+    return LoadedFile(system, problems, _misplaced_in(text_of(data), table))
+
+
+def _misplaced_in(text: str, table: dict[str, Any]) -> list[MisplacedKey]:
+    """Return the top-level keys in tables, except the entries that the file evidently means as such."""
+
+    def is_meant(one: MisplacedKey) -> bool:
+        is_placeholder = f"{{{one.key}}}" in text
+        is_already_set = one.key in ("name", "command") and one.key in table
+        return is_placeholder or is_already_set or not suits_top_level(one, SystemFile)
+
+    return [one for one in misplaced_keys(text, table, SystemFile) if not is_meant(one)]
+
+
+def absurd_durations(system: SystemFile) -> Iterator[str]:
+    """Yield a warning for each duration that outlasts any run. A file may mean "no limit" by it."""
+    durations = {"start_timeout": system.start_timeout, "failover_time": system.failover_time}
+    durations["[client] timeout"] = system.client.timeout if system.client else 0
+    durations_s = {key: seconds(str(duration)) for key, duration in durations.items()}
+    for name, entry in system.operations.items():
+        if isinstance(entry, OperationTable):
+            durations_s[f"[operations.{name}] settles_within"] = entry.settles_within
+    for key, duration_s in durations_s.items():
+        if duration_s > DAY_S:
+            yield f"{key} is {duration_s / DAY_S:.3g} days, which outlasts any run; a bare number is in seconds"
 
 
 def _valid_part(table: Mapping[str, Any], kind: Any, path: str, problems: list[str]) -> dict[str, Any]:

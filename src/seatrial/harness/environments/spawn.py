@@ -29,6 +29,7 @@ from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.cluster.status import REPLICA
 from seatrial.harness.drivers import registry
 from seatrial.harness.drivers.companions import members_of
+from seatrial.harness.drivers.notices import file_warnings_of
 from seatrial.harness.drivers.packages import installer
 from seatrial.harness.environments.local.cluster import ProcessCluster
 from seatrial.harness.environments.local.companions import CompanionCluster
@@ -152,7 +153,8 @@ async def _boot_with_diagnosis(cluster: ProcessCluster) -> None:
     try:
         await _boot(cluster)
     except ClusterError as error:
-        error.args = ("\n".join([with_diagnosis(cluster, error), *cluster.start_notes, *_keep_logs(cluster)]),)
+        notes = [*cluster.start_notes, *file_warnings_of(cluster.driver), *_keep_logs(cluster)]
+        error.args = ("\n".join([with_diagnosis(cluster, error), *notes]),)
         raise
 
 

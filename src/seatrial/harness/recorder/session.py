@@ -56,7 +56,7 @@ class RecordingSession:
             raise ValueError(f"--record {path}: give the name of a new file in an existing directory")
         if obstacle := obstacle_to_output(path):
             raise ValueError(f"--record {path}: {obstacle}")
-        system, problems = load(file, needs_peer=True)
+        system, problems, _ = load(file, needs_peer=True)
         if not (problems or system.speaks_resp or str(system.endpoints.get("http")).startswith("http://")):
             raise ValueError(
                 f'--record requires that {file} has an http:// address under [endpoints], or protocol = "resp" under '

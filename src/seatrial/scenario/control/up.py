@@ -34,6 +34,7 @@ from seatrial.harness.cluster.spec import ENVIRONMENTS
 from seatrial.harness.drivers import registry as drivers
 from seatrial.harness.drivers.etcd import EtcdDriver
 from seatrial.harness.drivers.install_command import install_once, is_needless
+from seatrial.harness.drivers.notices import announce_notices, notices_about
 from seatrial.harness.drivers.packages import installer
 from seatrial.harness.drivers.toml_driver import TomlDriver
 from seatrial.harness.environments.exact.lean_transport import LeanClient, LeanTransport
@@ -60,7 +61,7 @@ from seatrial.scenario.control.api import API_VERSION, ControlApi, describe
 from seatrial.scenario.control.planned_faults import PlannedFaults
 from seatrial.scenario.control.verification import failed_test, new_run_path, unknown
 from seatrial.scenario.reports import describe_system
-from seatrial.text.terminal import printable
+from seatrial.text.terminal import printable, printable_line
 
 LEADER_TIMEOUT_S = 60.0
 TOPIC_TIMEOUT_S = 30.0
@@ -260,6 +261,8 @@ async def _install(options: UpOptions) -> None:
 
 
 async def _prepare(options: UpOptions, cluster: ScenarioCluster) -> None:
+    if not (options.test and options.json):  # A library shows those of the ready line, once for all its tests.
+        announce_notices(cluster.driver)
     for note in cluster.start_notes:
         print(printable(f"note: {note}"), file=sys.stderr, flush=True)
     if options.test:
@@ -468,6 +471,7 @@ def _format_addresses(options: UpOptions, cluster: ScenarioCluster, listening: s
     servers, login = _servers(nodes), cluster.bootstrap_servers.login
     if options.json:
         values: dict[str, Any] = {"control": control, "nodes": nodes, "version": __version__, "api": API_VERSION}
+        values["notices"] = [*map(printable_line, notices_about(cluster.driver))]
         values["ports"] = {node: _ports(cluster, node) for node in cluster.nodes}
         values |= {"url": cluster.url, "variables": cluster.variables} if cluster.variables else {}
         values |= {f"kafka_{name}": value for name, value in _login(login).items()}

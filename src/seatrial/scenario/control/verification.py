@@ -95,10 +95,11 @@ class Verification:
             verdicts = _without_repeats([*self.recorded_verdicts(), *verdicts])
             validity = merge(verdicts)
             warnings = [*self._traffics.take_warnings(0), *remarks.warnings, *self._keys.warnings()]
+            all_warnings = list(dict.fromkeys([*self._cluster.start_notes, *warnings]))
             result = {
                 "validity": validity.name,
                 "summary": self._summary(verdicts),
-                "warnings": list(dict.fromkeys([*self._cluster.start_notes, *warnings])),
+                "warnings": all_warnings,
                 "run_directory": None,
                 "report": None,
             }
@@ -107,7 +108,7 @@ class Verification:
                     written = self.keep(verdicts, replaces_last=validity is Validity.VALID)
                     result |= {name: written.get(name) for name in ("run_directory", "report")}
                 except OSError as error:
-                    result["warnings"] = [*warnings, f"the logs and the report could not be kept: {error}"]
+                    result["warnings"] = [*all_warnings, f"the logs and the report could not be kept: {error}"]
             return result
 
     async def _examine(self, timeout_s: float) -> list[Verdict]:

@@ -5,8 +5,10 @@ import json
 import os
 import sys
 import time
+from pathlib import Path
 
 import pytest
+from tests import warm
 
 from seatrial.harness.cluster.errors import NodeExited
 from seatrial.harness.cluster.spec import ClusterSpec
@@ -24,6 +26,11 @@ with tries.open("a") as file:
 if sys.argv[3:] and len(tries.read_text()) <= {failures}:
     {ending}
 time.sleep(600)
+"""
+EXITS_ONCE = """
+if node == "2" and not os.path.exists(mark := f"{directory}/started"):
+    os.mkdir(mark)
+    sys.exit("no wal")
 """
 
 
@@ -44,6 +51,18 @@ def test_a_refused_node_is_started_again_and_that_is_noted(tmp_path):
     running, exits, (note,) = asyncio.run(boot(spec_of(tmp_path, "sys.exit('no leader yet')")))
     assert (running, exits) == ((1, 2), [])
     assert "node 2 exited 2 times while it joined" in note and "no leader yet" in note
+
+
+def test_the_summary_and_the_verdict_of_a_run_warn_of_it(tmp_path):
+    corpus = Path(__file__).parents[3] / "released" / "corpus"
+    source = (corpus / "till.py").read_text()
+    (tmp_path / "till.py").write_text(source.replace("sys.argv[1:]\n", f"sys.argv[1:]{EXITS_ONCE}"))
+    (tmp_path / "till.toml").write_text("starts_in_order = true\n" + (corpus / "till.toml").read_text())
+    options = ["--system=till.toml", "--nodes=2", "--workload=kv", "--faults=none", "--duration=1s", "--out=run"]
+    done = warm.run([*warm.SEATRIAL, "run", *options], cwd=tmp_path, check=True)
+    assert "node 2 exited 1 time while it joined" in done.stdout
+    (warning,) = json.loads((tmp_path / "run/verdict.json").read_text())["edition_warnings"]
+    assert warning["signature"]["anomaly"] == "exit-while-joining" and "no wal" in warning["message"]
 
 
 @pytest.mark.parametrize(

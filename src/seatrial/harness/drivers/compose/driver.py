@@ -17,6 +17,8 @@ class ComposeDriver(ComposeLayout):
     `ComposeLayout` describes the services.
     """
 
+    _has_place_for_edition = False
+
     _cluster: ComposeCluster
 
     def create_cluster(self, spec: ClusterSpec, run: RunDirectory, lease: AddressLease) -> ComposeCluster:

@@ -192,6 +192,8 @@ def _log(key: str) -> str:
 class MaelstromDriver(RoutedDriver):
     """A Maelstrom node program; options: latency, latency_dist, topology."""
 
+    _has_place_for_edition = False
+
     failover_time = 3.0
     serves = "all"
     clients = {  # noqa: RUF012

@@ -29,6 +29,7 @@ from seatrial.engine.bundle import Bundle
 from seatrial.engine.coverage import Coverage
 from seatrial.env import RealClock
 from seatrial.exit_status import EXIT_STATUS, INTERRUPTED, print_error
+from seatrial.harness.drivers.notices import announce_notices
 from seatrial.harness.environments.local.footprint import Footprint
 from seatrial.harness.output.report.console import Console, Progress
 from seatrial.harness.output.report.summary import RunSummary
@@ -124,7 +125,9 @@ def repeat_command(
     `then` is called at the end with the directory and the verdict of the first INVALID run, if there is one. Raises
     BadTrial.
     """
-    require_workable_plan(Prepared.of(trial))
+    prepared = Prepared.of(trial)
+    announce_notices(prepared.driver)
+    require_workable_plan(prepared)
     require_place_for_junit(junit_file)
     require_coverage(lcov, trial.environment)
     with run_output(out, fresh_directory(trial)) as directory:

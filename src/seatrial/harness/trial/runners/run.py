@@ -15,6 +15,7 @@ from typing import Protocol
 
 from seatrial.checkers.base import Evidence
 from seatrial.checkers.majority import MajorityRecord, has_long_outage, limit_of
+from seatrial.checkers.problems import EXIT_WHILE_JOINING, Problem, Signature
 from seatrial.checkers.registry import by_model
 from seatrial.checkers.stops import Stop, StopKind
 from seatrial.env import RealClock
@@ -198,6 +199,7 @@ def begin(prepared: Prepared, run: RunDirectory) -> str:
     with writing(run.trial):
         run.root.mkdir(parents=True, exist_ok=True)
         stored.keep(run.root)
+        run.start_log.unlink(missing_ok=True)  # of an earlier attempt whose cluster did not start
     return datetime.now(UTC).isoformat(timespec="seconds")
 
 
@@ -278,7 +280,10 @@ def conclude(
         rounds=collected.rounds,
         wait=Wait(convergence_timeout(trial, driver), LONGER_WAIT),
         environment=environment or EnvironmentRecord(),
-        warnings=[warning for workload in auditable(prepared.workloads) for warning in workload.warnings],
+        warnings=[
+            *_exits_while_joining(run),
+            *(warning for workload in auditable(prepared.workloads) for warning in workload.warnings),
+        ],
         tunables=_tunables_in_force(trial, driver),
         host_warning=nearly_full(run) or "",
     )
@@ -293,6 +298,14 @@ def conclude(
         verdict = described(verdict, result.verdicts, evidence)
         of_system = partial(with_system, verdict, driver, run, result, evidence)
         return store_verdict(prepared, run, amended(verdict, "the description of the system", of_system))
+
+
+def _exits_while_joining(run: RunDirectory) -> list[Problem]:
+    """Return one warning for all nodes that were started again. Under the engine, only the file tells of them."""
+    if not run.start_log.exists():
+        return []
+    notes = run.start_log.read_text(errors="replace").splitlines()
+    return [Problem(signature=Signature(EXIT_WHILE_JOINING), message="; ".join(notes))] if notes else []
 
 
 def _tunables_in_force(trial: Trial, driver: Driver) -> dict[str, str]:

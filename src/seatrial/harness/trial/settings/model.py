@@ -25,7 +25,8 @@ from seatrial.harness.trial.settings.table import option_text as option_text
 from seatrial.harness.trial.settings.table import parse_duration as parse_duration
 from seatrial.harness.trial.settings.table import parse_duration_range as parse_duration_range
 from seatrial.harness.trial.settings.table import words as words
-from seatrial.inputs.files import read_settings, toml_of
+from seatrial.inputs.files import read_settings, text_of, toml_of
+from seatrial.inputs.misplaced_keys import MisplacedKey, misplaced_keys, with_advice
 from seatrial.inputs.plugins import beside, file_of, local_imports, with_file
 from seatrial.inputs.structs import parse_struct
 from seatrial.inputs.suggestions import invalid_choice_message
@@ -127,6 +128,8 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
             raise BadTrial(f"read_from: {invalid_choice_message(self.read_from, ('leader', 'followers'))}")
         if self.convergence_timeout_s is not None and not 1 <= self.convergence_timeout_s <= 3600:
             raise BadTrial(f"--convergence-timeout {self.convergence_timeout_s:g}s: give a time from 1s to 1h")
+        if self.unavailability_max_s is not None and not self.unavailability_max_s >= 0:
+            raise BadTrial(f"unavailability_max_s = {self.unavailability_max_s:g}: give a time of 0 s or more")
         self._validate_load()
         if self.planner not in (None, 1, 2):
             raise BadTrial(f"--planner {self.planner}: give 1 or 2")
@@ -203,16 +206,31 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     @classmethod
     def read_fields(cls, path: Path) -> dict[str, Any]:
         """Return only the fields that a trial file sets. Raises BadTrial, which names the file and the field."""
+        misplaced: list[MisplacedKey] = []
         try:
-            table = toml_of(read_settings(path))
+            data = read_settings(path)
+            table = toml_of(data)
+            misplaced = misplaced_keys(text_of(data), table, cls)
+            if stray := next((one for one in misplaced if one.table == ("plan",)), None):
+                raise BadTrial(f"a fault of the plan has no key {stray.key!r}")
             trial = cls.of_table(table, path.resolve().parent)
         except OSError as error:
             raise BadTrial(f"cannot read {path}: {error.strerror}") from error
         except ValueError as error:
-            raise BadTrial(f"{path}: {error}") from error
+            raise BadTrial(with_advice(f"{path}: {error}", misplaced)) from error
         fields = {field: value for field, value in msgspec.structs.asdict(trial).items() if field in table}
         is_recorded = path.name == "trial.toml" and path.with_name(RECORDING).exists()
         return fields | ({"recording": str(path.with_name(RECORDING).absolute())} if is_recorded else {})
+
+    @classmethod
+    def warnings_about(cls, path: Path) -> list[str]:
+        """Return a warning for each top-level key that a valid trial file has in a table, such as [options]."""
+        data = read_settings(path)
+        table = toml_of(data)
+        misplaced = misplaced_keys(text_of(data), table, cls)
+        if "format" in table:  # A run has written it, and it stores each option as text.
+            misplaced = [one for one in misplaced if not isinstance(one.value, str)]
+        return [f"{path}: {one.describe()}" for one in misplaced]
 
     @classmethod
     def of_table(cls, table: dict[str, Any], directory: Path) -> Self:

@@ -14,12 +14,16 @@ class BadTrial(ValueError):
     """The trial is invalid. The message explains how to correct it."""
 
 
+class NotADuration(BadTrial):
+    """A text is no duration. The message does not say which setting has it."""
+
+
 def parse_duration(text: str) -> float:
     """Parse "30s", "500ms", "1m30s" or a bare number into seconds. Raises BadTrial."""
     try:
         return seconds(text)
     except ValueError as error:
-        raise BadTrial(str(error)) from error
+        raise NotADuration(str(error)) from error
 
 
 def parse_duration_range(text: str) -> tuple[float, float]:
@@ -108,12 +112,15 @@ SETTINGS: Final = (
 )
 
 
-def parse_fields(fields: Mapping[str, Any]) -> dict[str, Any]:
+def parse_fields(fields: Mapping[str, Any], *, are_options: bool = False) -> dict[str, Any]:
     """Convert the values that are written as on the command line, such as "30s" or "log,kv". Raises BadTrial."""
     parsed = dict(fields)
     for setting in SETTINGS:
         if isinstance(parsed.get(setting.field), str):
-            parsed[setting.field] = setting.parse(parsed[setting.field])
+            try:
+                parsed[setting.field] = setting.parse(parsed[setting.field])
+            except NotADuration as error:
+                raise BadTrial(f"{f'--{setting.option}' if are_options else setting.field}: {error}") from error
     for key in ("options", "tunables"):
         if isinstance(parsed.get(key), dict):
             parsed[key] = {name: option_text(value) for name, value in parsed[key].items()}
@@ -123,4 +130,4 @@ def parse_fields(fields: Mapping[str, Any]) -> dict[str, Any]:
 def parse_options(arguments: Mapping[str, Any]) -> dict[str, Any]:
     """Return the fields that a command's arguments set. An argument is named after its option. Raises BadTrial."""
     given = {setting.field: arguments.get(setting.option.replace("-", "_")) for setting in SETTINGS}
-    return parse_fields({field: value for field, value in given.items() if value is not None})
+    return parse_fields({field: value for field, value in given.items() if value is not None}, are_options=True)
