@@ -143,6 +143,7 @@ def test_malformed_messages_pass_unchanged(protocol, login):
 @pytest.mark.parametrize(
     ("reader", "sql", "kinds"),
     [
+        (postgres, b"/* ; /* ; */ end; */ INSERT INTO t VALUES (1); COMMIT", ("write", "commit")),
         (postgres, b"/* commit; */ -- x\n Insert into t values ('a;commit')", ("write",)),
         (postgres, b"select $x$; delete$x$, E'\\'; delete'; COMMIT", ("read", "commit")),
         (postgres, b"with a as (update t set x = 1 returning x) select * from a", ("write",)),

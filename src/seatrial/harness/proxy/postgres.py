@@ -36,7 +36,8 @@ ENCRYPTION_REQUESTS: Final = (80877103, 80877104)  # for TLS and for GSSAPI
 STARTUP_BYTES_MAX: Final = 10_000  # the server's own limit
 IDLE, IN_BLOCK, ABORTED = b"I", b"T", b"E"
 DIALECT: Final = tokens(
-    comment=rb"--[^\n\r]*|/\*(?:/\*.*?\*/|(?!\*/).)*+(?:\*/|\Z)",
+    # Before Python 3.11.5, a possessive group keeps what its last, failed attempt has read. An atomic group does not.
+    comment=rb"--[^\n\r]*|/\*(?>(?:/\*.*?\*/|[^*/]++|(?!\*/).)*)(?:\*/|\Z)",
     string=rb"""\b[eE]'(?:[^'\\]++|\\.|'')*+'?|'(?:[^']++|'')*+'?"""
     rb"|(?<![\w$])(?P<tag>\$(?:[a-zA-Z_\x80-\xff][\w\x80-\xff]*)?\$).*?(?:(?P=tag)|\Z)",
     name=rb'"[^"]*"?',

@@ -25,7 +25,7 @@ VALUES_MAX: Final = 200  # of a response
 _JSON_TOKEN: Final = re.compile(
     r'"(?P<string>(?:[^"\\]++|\\.)*+)(?P<end>"(?:\s*+:)?)?'
     r"|(?P<bracket>[][{}])"
-    r"|(?<![\w.+-])-?\d++(?:\.\d++)?+(?:[eE][+-]?\d++)?+(?![\w.])",
+    r"|(?<![\w.+-])-?(?>\d++(?:\.\d++)?(?:[eE][+-]?\d++)?)(?![\w.])",
     re.DOTALL,
 )
 _ENTITY_TAG: Final = re.compile(r'"([^"]+)"')
