@@ -1,38 +1,18 @@
 """The Go module and the Rust crate: their own tests, their linters, and the example suites outside the checkout."""
 
 import json
-import os
 import re
 import shutil
-import subprocess
-import sys
 from pathlib import Path
 
 import pytest
 from tests import warm
-
-from seatrial.cache import cache_directory
+from tests.clients.toolchains import PROGRAMS, run
 
 pytestmark = [pytest.mark.slow, pytest.mark.external, pytest.mark.timeout(1200)]
 ROOT = Path(__file__).resolve().parents[2]
-PROGRAMS = {"go": "go", "rust": "cargo"}
 TEST = {"go": "go test -parallel 2", "rust": "cargo test -- --test-threads 2"}
 languages = pytest.mark.parametrize("language", PROGRAMS)
-
-
-def run(language, command, directory, *, passes=True, **variables):
-    for program in (PROGRAMS[language], "cc"):
-        if shutil.which(program) is None:
-            pytest.skip(f"this test requires {program}")
-    environment = os.environ | {
-        "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}",
-        "CARGO_TARGET_DIR": os.environ.get("CARGO_TARGET_DIR") or str(cache_directory() / "clients-target"),
-        "CARGO_PROFILE_DEV_DEBUG": "0",
-    }
-    done = subprocess.run(command, shell=True, cwd=directory, env=environment | variables, capture_output=True)
-    output = (done.stdout + done.stderr).decode(errors="replace")
-    assert (done.returncode == 0) == passes, f"{command}\n{output}"
-    return output
 
 
 @pytest.fixture

@@ -38,7 +38,7 @@ ROOT = Path(__file__).resolve().parents[2]
 # scripts/readme_story.py runs the commands of the README, the tutorial and the guide to `stress`.
 STORIES = {ROOT / "docs/start/tutorial.md", ROOT / "docs/guides/stress.md"}
 PAGES = sorted({*(ROOT / "docs").rglob("*.md"), *(ROOT / "src").rglob("*.md")} - STORIES)
-LATEST_RELEASE = "9601cd7e"
+LATEST_RELEASE = "0b8c5470"
 COMMAND_S_MAX = 1200  # It ends a hang. The longest search needs over 400 CPU seconds, and shares its cores.
 Page = Path | zipfile.Path
 # The exit statuses that each comment allows. The last two occur in earlier releases, whose pages cannot change.

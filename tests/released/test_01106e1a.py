@@ -13,12 +13,12 @@ from xml.etree import ElementTree
 
 import pytest
 from tests.released.test_later_releases import (
-    ARCHIVES,
     NEEDS_ENGINE,
     assert_replays_exactly,
     injected,
     record_with,
     seatrial,
+    unpack,
 )
 
 from seatrial.harness.environments.local.linux.disk_faults import unavailable
@@ -30,9 +30,7 @@ SEARCH += " --faults kill --jobs 1 --repeat 1 --out again"
 
 @pytest.fixture
 def stored(tmp_path):
-    ARCHIVES["01106e1a"].extractall(tmp_path)
-    for file in (path for path in tmp_path.rglob("*") if path.suffix in (".json", ".jsonl", ".toml", ".txt")):
-        file.write_bytes(file.read_bytes().replace(b"/home/user/store", bytes(tmp_path)))
+    unpack("01106e1a", tmp_path, {})
     if shutil.which("cc") is None:
         pytest.skip("the stored system requires a C compiler")
     # A failed assertion names this path, which a stored signature expects.

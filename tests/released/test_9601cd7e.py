@@ -13,21 +13,15 @@ import tomllib
 
 import pytest
 from tests.released.test_01106e1a import expect, keys_of, records, result_of, run_copy
-from tests.released.test_later_releases import ARCHIVES, NEEDS_ENGINE, assert_replays_exactly, record_with, seatrial
+from tests.released.test_later_releases import NEEDS_ENGINE, assert_replays_exactly, record_with, seatrial, unpack
 
 pytestmark = [pytest.mark.slow, pytest.mark.full]
-SHORT_NAMES = {"ordered/1": "retry-2/seed-200001", "found/1": "retry-7/seed-4000001"}  # An archive has no links.
+SHORT_NAMES = {"ordered/1": "retry-2/seed-200001", "found/1": "retry-7/seed-4000001"}
 
 
 @pytest.fixture
 def stored(tmp_path):
-    archive = ARCHIVES["9601cd7e"]
-    archive.extractall(tmp_path, [name for name in archive.namelist() if not name.startswith("docs/")])
-    for file in (path for path in tmp_path.rglob("*") if path.suffix in (".json", ".jsonl", ".toml", ".txt")):
-        file.write_bytes(file.read_bytes().replace(b"/home/user/store", bytes(tmp_path)))
-    for name, run in SHORT_NAMES.items():
-        (tmp_path / name).symlink_to(run)
-    return tmp_path
+    return unpack("9601cd7e", tmp_path, SHORT_NAMES)
 
 
 @pytest.fixture
@@ -106,16 +100,22 @@ def test_a_verification_prints_the_stored_keys_without_the_recording(stored):
         assert now["findings"][0][key] == before["findings"][0][key]
 
 
-def test_each_route_of_the_control_api_has_its_status_and_its_keys(stored):
+def assert_same_routes(stored):
+    """Compare what control.py has written to again.txt with what it wrote for the release."""
+
     def responses(name):
         lines = (line.removesuffix(")").split(" (") for line in (stored / name).read_text().splitlines())
         return [(route, set(keys.split(",")) - {""}) for route, keys in lines]
 
+    for (route, keys), (route_now, keys_now) in zip(responses("routes.txt"), responses("again.txt"), strict=True):
+        assert (route_now, keys - keys_now) == (route, set())
+
+
+def test_each_route_of_the_control_api_has_its_status_and_its_keys(stored):
     up = ("up", "--topic", "orders", "--control", "127.0.0.1:0")
     status, output = seatrial(stored, *up, "--", sys.executable, "control.py", "again.txt")
     assert status == 0, output
-    for (route, keys), (route_now, keys_now) in zip(responses("routes.txt"), responses("again.txt"), strict=True):
-        assert (route_now, keys - keys_now) == (route, set())
+    assert_same_routes(stored)
 
 
 @NEEDS_ENGINE

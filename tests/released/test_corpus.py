@@ -4,20 +4,19 @@ With SEATRIAL_RELEASE=0.4.0, the users run on that release from the git history 
 fail as those files record, and each search must pass.
 """
 
-import io
 import os
 import re
 import shutil
 import subprocess
 import sys
 import sysconfig
-import tarfile
 import tomllib
 import venv
 from pathlib import Path
 
 import pytest
 from tests import warm
+from tests.released.history import check_out
 
 from seatrial.harness.environments.local.linux.disk_faults import unavailable as without_disk_faults
 from seatrial.harness.environments.registry import EXACT
@@ -26,7 +25,14 @@ CORPUS = Path(__file__).with_name("corpus")
 USERS = tomllib.loads((CORPUS / "users.toml").read_text())
 BROKEN = tomllib.loads((CORPUS / "broken.toml").read_text())
 # The oldest release comes first.
-COMMITS = {"0.4.0": "1268d4fa", "0.5.0": "6c81ff5d", "0.6.0": "ae385a67", "0.7.0": "01106e1a", "0.8.0": "9601cd7e"}
+COMMITS = {
+    "0.4.0": "1268d4fa",
+    "0.5.0": "6c81ff5d",
+    "0.6.0": "ae385a67",
+    "0.7.0": "01106e1a",
+    "0.8.0": "9601cd7e",
+    "0.9.0": "0b8c5470",
+}
 RELEASE = os.environ.get("SEATRIAL_RELEASE")
 COMMANDS = """
 seatrial() { python3 -m seatrial "$@"; }
@@ -42,9 +48,7 @@ def programs(tmp_path_factory):
     if RELEASE is None:
         return Path(sys.executable).parent
     root = tmp_path_factory.mktemp("release")
-    archive = subprocess.check_output(["git", "archive", COMMITS[RELEASE], "src"], cwd=CORPUS.parents[2])
-    with tarfile.open(fileobj=io.BytesIO(archive)) as files:
-        files.extractall(root, filter="data")
+    check_out(COMMITS[RELEASE], ["src"], root)
     venv.create(root, symlinks=True)
     (packages,) = root.glob("lib/python*/site-packages")
     (packages / "release.pth").write_text(f"{root / 'src'}\n{sysconfig.get_path('purelib')}\n")

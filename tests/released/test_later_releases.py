@@ -7,19 +7,17 @@ TOML system, and exact/ an INVALID one. 0.4.0 adds a search, searched/, and an e
 0.5.0 adds stormed/, a VALID run with a storm, and its runs test examples/raftkv.c.
 0.6.0 adds operated/ and scripted/, which are VALID, and found/, a search whose findings are scripts. Its searched/
 tests the declared operations of examples/onekv.c. test_aaf3af6.py checks data/.
-test_01106e1a.py checks the stored runs of 0.7.0, and test_9601cd7e.py those of 0.8.0.
+From 0.7.0 on, a file with the name of the release's commit checks its stored runs.
 """
 
 import enum
 import inspect
-import io
 import json
 import os
 import pkgutil
 import re
 import shutil
 import subprocess
-import tarfile
 import tomllib
 import zipfile
 from functools import partial
@@ -27,12 +25,13 @@ from pathlib import Path
 
 import pytest
 from tests import warm
+from tests.released.history import check_out
 
 from seatrial.cli.parser import command_line, run_arguments
 from seatrial.harness.environments.local.linux.disk_faults import unavailable
 from seatrial.harness.environments.registry import EXACT
 
-RELEASES = ("10572d9d", "f97a83e3", "1268d4fa", "6c81ff5d", "ae385a67", "01106e1a", "9601cd7e")
+RELEASES = ("10572d9d", "f97a83e3", "1268d4fa", "6c81ff5d", "ae385a67", "01106e1a", "9601cd7e", "0b8c5470")
 ARCHIVES = {name: zipfile.ZipFile(Path(__file__).with_name(f"{name}.zip")) for name in RELEASES}
 LINES = {line for archive in ARCHIVES.values() for line in archive.read("api.txt").decode().splitlines()}
 API = [line.split(maxsplit=1) for line in sorted(LINES)]
@@ -42,6 +41,17 @@ def listed(*kinds):
     items = [item for kind, item in API if kind in kinds]
     assert items
     return items
+
+
+def unpack(commit, directory, short_names):
+    """Unpack a release's runs, correct their paths, and restore the links that an archive cannot hold."""
+    archive = ARCHIVES[commit]
+    archive.extractall(directory, [name for name in archive.namelist() if not name.startswith("docs/")])
+    for file in (path for path in directory.rglob("*") if path.suffix in (".json", ".jsonl", ".toml", ".txt")):
+        file.write_bytes(file.read_bytes().replace(b"/home/user/store", bytes(directory)))
+    for name, run in short_names.items():
+        (directory / name).symlink_to(run)
+    return directory
 
 
 def printed_words(capsys, *arguments):
@@ -162,7 +172,7 @@ def test_the_stored_episodes_are_reported_checked_and_replayed_with_the_same_fau
 @pytest.mark.slow
 @pytest.mark.full
 @pytest.mark.skipif(unavailable() is not None, reason=str(unavailable()))
-@pytest.mark.parametrize("release", [name for name in RELEASES if name != "9601cd7e"], indirect=True)
+@pytest.mark.parametrize("release", RELEASES[: RELEASES.index("9601cd7e")], indirect=True)
 def test_the_stored_finding_is_reproduced(release):
     status, output = seatrial(release, "explore", "--replay", "explored/findings/1", "--allow-code")
     assert status == 1, output
@@ -281,15 +291,16 @@ def test_a_resumed_search_keeps_a_fixed_finding_and_what_was_learned(with_raftkv
 
 
 def record_with(commit, directory, words):
-    """Record a failure in `recorded` with a release from the git history, and then delete that release."""
-    archive = subprocess.run(["git", "archive", commit, "src"], cwd=Path(__file__).parents[2], capture_output=True)
-    if archive.returncode:
-        pytest.skip(f"the sources of {commit} are not in this checkout's history")
+    """Record a failed trial in `recorded` with an earlier release."""
+    fail_with(commit, directory, f"run --env exact {words} --out recorded")
+
+
+def fail_with(commit, directory, command):
+    """Run a command that finds a bug with a release from the git history, and then delete that release."""
     old = directory / "old"
-    with tarfile.open(fileobj=io.BytesIO(archive.stdout)) as files:
-        files.extractall(old, filter="data")
+    check_out(commit, ["src"], old)
     environment = {"PYTHONPATH": str(old / "src"), "XDG_CACHE_HOME": str(old / "cache")}
-    status, output = seatrial(directory, "run", "--env", "exact", *words.split(), "--out", "recorded", **environment)
+    status, output = seatrial(directory, *command.split(), **environment)
     assert status == 1, output
     assert (old / "cache").exists(), "it is the release that recorded"
     shutil.rmtree(old)

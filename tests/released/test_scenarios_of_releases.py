@@ -4,14 +4,13 @@ A file counts if it imports only public modules of Seatrial. A directory that di
 once.
 """
 
-import io
 import re
 import subprocess
 import sys
-import tarfile
 from pathlib import Path
 
 import pytest
+from tests.released.history import check_out
 
 ROOT = Path(__file__).parents[2]
 RELEASES = sorted(archive.stem for archive in Path(__file__).parent.glob("*.zip"))
@@ -72,9 +71,7 @@ def distinct_tests():
 @pytest.mark.timeout(DEADLINE_S + 30)
 @pytest.mark.parametrize(("release", "file"), list(distinct_tests()))
 def test_the_scenarios_pass_unchanged(release, file, tmp_path):
-    archive = git("archive", release, "pyproject.toml", "scripts", str(Path(file).parent))
-    with tarfile.open(fileobj=io.BytesIO(archive)) as files:
-        files.extractall(tmp_path, filter="data")
+    check_out(release, ["pyproject.toml", "scripts", str(Path(file).parent)], tmp_path)
     command = [sys.executable, "-m", "pytest", "-q", file]
     command += [f"--deselect={file}::{name}" for name in (CORRECTED | REWORDED).get((release, file), ())]
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=DEADLINE_S)
