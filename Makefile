@@ -6,11 +6,12 @@ STAMP := $(VENV)/.installed
 # Some images set it; here it would have each of the thousands of processes that tests start compile what it imports.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help install demo check lint test suite suites plain lowest-versions scenarios scenarios-sim flakes fuzz bench bench-bugs bench-kafka compiled docs lock clean nightly mutation
+.PHONY: help install demo check lint linters test plain lowest-versions scenarios scenarios-sim flakes fuzz bench bench-bugs bench-kafka compiled docs tutorial lock clean mutation
 
 # The first group has the targets with `##`, and the second those with `###`.
 help:
 	@sed -nE 's/^([a-z-]+):.* ## /\1\t/p' $(MAKEFILE_LIST) | expand -t 18
+	@printf '.ci/run\teverything, in one queue; see .ci/run --help\n' | expand -t 18
 	@printf '\nLess often:\n'
 	@sed -nE 's/^([a-z-]+):.* ### /\1\t/p' $(MAKEFILE_LIST) | expand -t 18
 
@@ -28,28 +29,21 @@ demo: $(STAMP)   ## a sound 3-node cluster passes; then a flaky test and a searc
 	$(BIN)/python scripts/readme_story.py stress
 	$(BIN)/python scripts/readme_story.py
 
-lint: $(STAMP)   ## ruff, clang-format, mypy --strict and the rules for the structure of the source
+lint: linters    ### the linters and the rules for the structure of the source
+	$(BIN)/pytest -q tests/tidy/test_tidy.py
+
+linters: $(STAMP) ### ruff, clang-format and mypy --strict
 	$(BIN)/ruff check --quiet .
 	$(BIN)/ruff format --quiet --check .
 	find src -name '*.[ch]' -exec $(BIN)/clang-format --dry-run --Werror {} +
 	$(BIN)/mypy
-	$(BIN)/pytest -q tests/tidy/test_tidy.py
 
 check: lint      ## lint, types and the tests that start no process
 	$(BIN)/pytest -q -n 2 --dist worksteal -m 'not slow and not full and not external'
 
 # There are more workers than cores, because tests of real processes spend half of their time waiting.
-test: $(STAMP)   ## the quick tests of all suites, real processes included (about 4 minutes on two cores)
-	$(BIN)/pytest -q -n 3 --dist worksteal -m 'not full and not external'
-
-suites: $(STAMP) ## list the suites; with SINCE=COMMIT, those of the files that changed
-	@$(BIN)/python -m tests.suites list $(SINCE)
-
-suite: $(STAMP)  ## run the suites in NAME, and record each test's CPU time; ARGS are passed to pytest
-	$(BIN)/python -m tests.suites run '$(NAME)' $(ARGS)
-
-nightly: lint    ### every suite, one after the other (hours)
-	$(BIN)/python -m tests.suites run '*'
+test: $(STAMP)   ## the quick tests, real processes included (about 4 minutes on two cores)
+	$(BIN)/pytest -q -n 3 --dist worksteal -m 'not full and not external' $(ARGS)
 
 plain: $(STAMP)  ### tests of real processes on what a plain `pip install` of the wheel gives, outside the checkout
 	PYTHON=$(abspath $(BIN)/python) scripts/test-plain-install.sh
@@ -99,6 +93,9 @@ docs:            ### build the manual into site/ with MkDocs, failing on broken 
 	test -x .venv-docs/bin/python || $(PYTHON) -m venv .venv-docs
 	.venv-docs/bin/python -m pip install --quiet --disable-pip-version-check -c requirements.lock mkdocs-material
 	.venv-docs/bin/mkdocs build --strict
+
+tutorial: $(STAMP) ### run the commands of the tutorial
+	$(BIN)/python scripts/readme_story.py tutorial
 
 lock: $(STAMP)   ### resolve requirements.lock again from pyproject.toml
 	$(BIN)/python -m pip install --quiet uv

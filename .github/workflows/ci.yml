@@ -1,4 +1,4 @@
-# Runs .ci/run on each push, and each suite of tests/suites.toml at night.
+# Runs .ci/run on each push, and at night also the long runs that are due.
 # This workflow passes actionlint, but it has not run on GitHub.
 name: ci
 on:
@@ -14,23 +14,23 @@ jobs:
     runs-on: ubuntu-latest
     timeout-minutes: 5
     outputs:
-      suites: ${{ steps.list.outputs.suites || '["ci"]' }}
+      runs: ${{ steps.list.outputs.runs || '["main"]' }}
     steps:
       - uses: actions/checkout@v4
       - id: list
         if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
         run: |
-          names=$(python3 -c 'import json, sys, tomllib; print(json.dumps([*tomllib.load(sys.stdin.buffer)]))' < tests/suites.toml)
-          echo "suites=$names" >> "$GITHUB_OUTPUT"
+          names=$(python3 -c 'import json; from tests.ci.long_runs import due_runs; print(json.dumps(["main", *(run.name for run in due_runs())]))')
+          echo "runs=$names" >> "$GITHUB_OUTPUT"
   test:
-    name: ${{ matrix.suite }}
+    name: ${{ matrix.run }}
     needs: plan
     strategy:
       fail-fast: false
       matrix:
-        suite: ${{ fromJSON(needs.plan.outputs.suites) }}
+        run: ${{ fromJSON(needs.plan.outputs.runs) }}
     runs-on: ubuntu-latest
-    timeout-minutes: 60
+    timeout-minutes: 240
     # The tests use Debian's packages. The engine needs namespaces, mounts and ptrace.
     container:
       image: python:3.11-bookworm
@@ -45,21 +45,19 @@ jobs:
         with:
           go-version: stable
           cache: false
-      - if: matrix.suite == 'ci'
-        run: .ci/run
-      - if: matrix.suite != 'ci'
-        uses: dtolnay/rust-toolchain@stable
-      - if: matrix.suite != 'ci'
+      - uses: dtolnay/rust-toolchain@stable
+      - if: matrix.run == 'main'
         env:
-          SUITE: ${{ matrix.suite }}
-        run: |
-          make install
-          .ci/install all
-          make suite NAME="$SUITE"
+          SEED: ${{ github.event_name == 'schedule' && github.run_number || 1 }}
+        run: .ci/run --seed "$SEED"
+      - if: matrix.run != 'main'
+        env:
+          NAME: ${{ matrix.run }}
+        run: .ci/run --long "$NAME"
       - if: ${{ !cancelled() }}
         uses: actions/upload-artifact@v4
         with:
-          name: times-${{ matrix.suite }}
-          path: .venv/times
+          name: results-${{ matrix.run }}
+          path: .ci/last-run
           include-hidden-files: true
           if-no-files-found: ignore

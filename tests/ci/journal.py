@@ -1,0 +1,78 @@
+"""The record of one run of `.ci/run`, from which it resumes and makes its summary.
+
+Each command and each test appends one line as it ends, so an interruption loses only what was running.
+"""
+
+import dataclasses
+import enum
+import json
+import shutil
+from pathlib import Path
+
+
+class Outcome(enum.StrEnum):
+    PASSED = "passed"
+    FAILED = "failed"
+    SKIPPED = "skipped"
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class Result:
+    name: str  # a command, or pytest's ID of a test
+    outcome: Outcome
+    skip_reason: str = ""
+    cpu_s: float  # A shared fixture counts toward the first test that uses it.
+    wall_s: float
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class Queue:
+    """What pytest has collected for one queue."""
+
+    tests: list[str]
+    unsampled_cases: int
+    skipped_files: dict[str, str]  # the reason for each file that was skipped as a whole
+
+
+class CannotResume(Exception):
+    pass
+
+
+class Journal:
+    def __init__(self, directory: Path):
+        self.directory = directory
+        self._settings = directory / "settings.json"
+        self._results = directory / "results.jsonl"
+
+    def begin(self, settings: dict) -> None:
+        if self.directory.exists():
+            shutil.rmtree(self.directory)
+        self.directory.mkdir(parents=True)
+        self._results.touch()
+        self._settings.write_text(json.dumps(settings))
+
+    def settings(self) -> dict:
+        if not self._settings.exists():
+            raise CannotResume("there is no run to resume")
+        return json.loads(self._settings.read_text())
+
+    def append(self, result: Result) -> None:
+        """Write one line with one system call, because several workers append at once."""
+        with self._results.open("ab", buffering=0) as file:
+            file.write(json.dumps(dataclasses.asdict(result)).encode() + b"\n")
+
+    def results(self) -> dict[str, Result]:
+        """Return the last result of each command and test."""
+        results = {}
+        for line in self._results.read_text().splitlines():
+            fields = json.loads(line)
+            results[fields["name"]] = Result(**fields | {"outcome": Outcome(fields["outcome"])})
+        return results
+
+    def store_queue(self, name: str, queue: Queue) -> None:
+        (self.directory / f"{name}.queue.json").write_text(json.dumps(dataclasses.asdict(queue)))
+
+    def queue(self, name: str) -> Queue | None:
+        """Return None if pytest has not got as far as collecting the tests."""
+        path = self.directory / f"{name}.queue.json"
+        return Queue(**json.loads(path.read_text())) if path.exists() else None

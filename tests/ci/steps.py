@@ -1,0 +1,105 @@
+"""The steps of `.ci/run`, and how one of them is run."""
+
+import dataclasses
+import os
+import shlex
+import signal
+import subprocess
+import sys
+import time
+from pathlib import Path
+
+from tests.ci.cpu_clock import CpuClock
+from tests.ci.journal import Journal, Outcome, Result
+from tests.ci.long_runs import ROOT, LongRun
+
+MAIN_QUEUE = "main"
+MAIN_WORKERS = 3  # Tests of real processes spend half of their time waiting.
+CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "seatrial"
+CLEAN_UP_S = 120  # for an interrupted step to stop its nodes
+NO_TEST_IS_LEFT = 5  # pytest's exit status, if the journal has a result for every test
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class Step:
+    name: str
+    command: str
+    queue: str | None = None  # the name under which pytest stores the list of its tests
+    is_prerequisite: bool = False  # If it fails, the later steps do not run.
+
+
+class Interrupted(Exception):
+    """A signal arrived, or the time limit has passed."""
+
+
+def prerequisite(command: str) -> Step:
+    return Step(name=command, command=command, is_prerequisite=True)
+
+
+def recording_options(journal: Journal) -> list[str]:
+    return ["-p", "tests.ci.plugin", f"--ci-journal={journal.directory}"]
+
+
+def new_user_steps(journal: Journal) -> list[Step]:
+    """Return the two commands of the README. They come first, since leftover packages would hide a missing step."""
+    arguments = shlex.quote(f"ARGS={shlex.join(recording_options(journal))}")
+    return [
+        Step(name="make demo", command="scripts/as-new-user.sh make demo", is_prerequisite=True),
+        Step(name="make test", command=f"scripts/as-new-user.sh make test {arguments}", is_prerequisite=True),
+    ]
+
+
+def queue_step(name: str, journal: Journal, *, workers: int, paths: list[str], seed: int | None) -> Step:
+    words = [".venv/bin/python", "-m", "pytest", "-q", "-n", str(workers), "--dist", "worksteal"]
+    words += [*recording_options(journal), f"--ci-queue={name}"]
+    if seed is not None:
+        words.append(f"--ci-seed={seed}")
+    return Step(name=f"the queue `{name}`", command=shlex.join([*words, *paths]), queue=name)
+
+
+def steps_of_long_run(run: LongRun, journal: Journal) -> list[Step]:
+    steps = [prerequisite(command) for command in run.prepare]
+    if run.tests:
+        paths = sorted({entry.partition("::")[0] for entry in run.tests})
+        steps.append(queue_step(run.name, journal, workers=run.workers, paths=paths, seed=None))
+    return steps + [Step(name=command, command=command) for command in run.commands]
+
+
+def environment() -> dict[str, str]:
+    """Return the variables with which the tests find what .ci/install has installed."""
+    variables = dict(os.environ)
+    # Thousands of nodes start `python3`. A version manager's wrapper would take longer than the interpreter.
+    variables["PATH"] = f"{sys.base_prefix}/bin:{os.environ['PATH']}:{CACHE}/tools/bin"
+    interpreters = [str(program.with_name("python")) for program in sorted(CACHE.glob("python3.*/bin/seatrial"))]
+    if interpreters:
+        variables.setdefault("SEATRIAL_TEST_PYTHONS", ":".join(interpreters))
+    return variables
+
+
+def run_step(step: Step, clock: CpuClock, deadline: float | None) -> Result:
+    """Run a step in a process group of its own. Raises Interrupted, after it has stopped that group."""
+    print(f"== {step.name}", flush=True)
+    cpu_before, began = clock.seconds(), time.monotonic()
+    process = subprocess.Popen(
+        f"exec {step.command}", shell=True, cwd=ROOT, env=environment(), stdin=subprocess.DEVNULL, process_group=0
+    )
+    try:
+        status = process.wait(None if deadline is None else deadline - began)
+    except KeyboardInterrupt:
+        stop(process)
+        raise Interrupted("it was interrupted") from None
+    except subprocess.TimeoutExpired:
+        stop(process)
+        raise Interrupted("it reached its time limit") from None
+    has_passed = status == 0 or (step.queue is not None and status == NO_TEST_IS_LEFT)
+    outcome = Outcome.PASSED if has_passed else Outcome.FAILED
+    return Result(name=step.name, outcome=outcome, cpu_s=clock.seconds() - cpu_before, wall_s=time.monotonic() - began)
+
+
+def stop(process: subprocess.Popen) -> None:
+    os.killpg(process.pid, signal.SIGINT)
+    try:
+        process.wait(CLEAN_UP_S)
+    except (KeyboardInterrupt, subprocess.TimeoutExpired):
+        os.killpg(process.pid, signal.SIGKILL)
+        process.wait(CLEAN_UP_S)

@@ -1,0 +1,188 @@
+"""`.ci/run` on a small project of its own, whose Makefile and tests take no time."""
+
+import json
+import os
+import shutil
+import signal
+import subprocess
+import sys
+import time
+
+import pytest
+from tests.ci import long_runs, skips
+from tests.ci.long_runs import ROOT
+
+MAKEFILE = """
+install:
+demo:
+test:
+\t.venv/bin/python -m pytest -q -m 'not full' $(ARGS)
+"""
+PYTEST_INI = "[pytest]\nmarkers =\n  full\n  sampled\n"
+LONG_RUNS = """
+[rare]
+inputs = ["rare.txt"]
+tests = ["tests/test_rare.py"]
+commands = ["grep -q sound rare.txt"]
+workers = 1
+"""
+SKIPS = """
+skip = [{ reasons = ["needs a *"], when = "true" }, { reasons = ["needs root"], when = "false" }]
+"""
+HEADER = """
+import os, pathlib, time, pytest
+@pytest.fixture(autouse=True)
+def note(request):
+    with open("ran.log", "a") as file: print(request.node.name, file=file)
+"""
+RARE_TESTS = """
+def test_rare_quick(): pass
+@pytest.mark.full
+def test_rare_long(): pass
+"""
+
+
+class Project:
+    def __init__(self, root):
+        self.root = root
+        shutil.copytree(ROOT / "tests/ci", root / "tests/ci", ignore=shutil.ignore_patterns("test_*", "__pycache__"))
+        for script in (".ci/run", "scripts/as-new-user.sh"):
+            self.write(script, (ROOT / script).read_text())
+        self.write(".ci/install", "#!/bin/sh\ntouch installed.log\n")
+        # The plugins of this checkout would take most of the time.
+        python = f'#!/bin/sh\nPYTEST_DISABLE_PLUGIN_AUTOLOAD=1 exec {sys.executable} "$@" -p xdist.plugin\n'
+        self.write(".venv/bin/python", python)
+        self.write(".gitignore", "*.log\n__pycache__\n.pytest_cache\n/.ci/last-run\n")
+        self.write("Makefile", MAKEFILE)
+        self.write("pytest.ini", PYTEST_INI)
+        self.write("rare.txt", "sound")
+        self.write("tests/ci/long_runs.toml", LONG_RUNS)
+        self.write("tests/ci/long_runs_passed.json", "{}")
+        self.write("tests/ci/skips.toml", SKIPS)
+        self.write("tests/test_rare.py", HEADER + RARE_TESTS)
+        subprocess.run(["git", "init", "-q"], cwd=root, check=True)
+
+    def write(self, name, text):
+        path = self.root / name
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_text(text)
+        path.chmod(0o755)
+
+    def start(self, *arguments):
+        (self.root / "ran.log").write_text("")
+        environment = {name: value for name, value in os.environ.items() if not name.startswith("PYTEST_")}
+        environment["PYTHON"] = sys.executable
+        pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.STDOUT, "text": True}
+        return subprocess.Popen([self.root / ".ci/run", *arguments], env=environment, **pipes)
+
+    def run(self, *arguments, status):
+        process = self.start(*arguments)
+        output, _ = process.communicate(timeout=300)
+        assert process.returncode == status, output
+        return output
+
+    def tests_that_ran(self):
+        return sorted((self.root / "ran.log").read_text().split())
+
+
+@pytest.fixture
+def project(tmp_path):
+    return Project(tmp_path)
+
+
+def test_every_entry_of_the_tables_exists():
+    assert skips.read_declared_skips()
+    runs = long_runs.read_long_runs()
+    assert json.loads(long_runs.PASSED.read_text()).keys() <= runs.keys()
+    for run in runs.values():
+        assert [path for path in run.inputs if not any(ROOT.glob(path))] == []
+        for entry in run.tests:
+            path, _, function = entry.partition("::")
+            assert (ROOT / path).exists()
+            assert not function or f"def {function}(" in (ROOT / path).read_text()
+
+
+def test_the_stored_data_of_releases_is_never_sampled():
+    files = set((ROOT / "tests/released").glob("test_*.py")) - {ROOT / "tests/released/test_corpus.py"}
+    assert [file.name for file in files if "mark.sampled" in file.read_text()] == []
+
+
+@pytest.mark.slow
+@pytest.mark.full
+class TestTheCommand:
+    def test_each_function_runs_once_and_the_seed_draws_the_costly_cases(self, project):
+        tests = """
+def test_quick(): pass
+def test_optional():
+    if not os.path.exists("installed.log"): pytest.skip("not installed")
+@pytest.mark.full
+@pytest.mark.parametrize("n", range(2))
+def test_cheap(n): pass
+@pytest.mark.full
+@pytest.mark.sampled(2)
+@pytest.mark.parametrize("n", range(20))
+def test_costly(n): pass
+@pytest.mark.xfail(strict=True)
+def test_known(): assert False
+"""
+        project.write("tests/test_a.py", HEADER + tests)
+        output = project.run(status=0)
+        costly = [name for name in project.tests_that_ran() if "costly" in name]
+        others = [name.removeprefix("test_") for name in project.tests_that_ran() if name not in costly]
+        assert others == ["cheap[0]", "cheap[1]", "known", "optional", "optional", "quick", "rare_quick"]
+        assert len(costly) == 2
+        assert "left out 18 cases" in output
+        assert output.endswith("PASSED: 8 passed, 0 failed, 0 skipped\n")
+
+        project.run("--seed", "2", "tests/test_a.py::test_costly", status=0)
+        assert len(project.tests_that_ran()) == 2
+        assert project.tests_that_ran() != costly
+
+    def test_a_skip_fails_unless_it_is_declared_for_this_host(self, project):
+        project.write("tests/test_a.py", HEADER + 'def test_declared(): pytest.skip("needs a tape drive")')
+        assert "1  needs a tape drive" in project.run("tests/test_a.py", status=0)
+
+        project.write("tests/test_b.py", HEADER + 'def test_of_other_host(): pytest.skip("needs root")')
+        project.write("tests/test_c.py", HEADER + 'pytest.importorskip("absent")')
+        unexpected = project.run("tests", status=1).partition("not declared for this host")[2]
+        assert "test_of_other_host: needs root" in unexpected
+        assert "tests/test_c.py: could not import 'absent'" in unexpected
+        assert "tape" not in unexpected
+
+    def test_an_interrupted_run_names_what_is_left_and_resumes_without_retrying(self, project):
+        tests = """
+def test_fails_once(): assert os.path.exists("resumed.log")
+def test_waits():
+    while not os.path.exists("resumed.log"): time.sleep(0.05)
+"""
+        project.write("tests/test_a.py", HEADER + tests)
+        results = project.root / ".ci/last-run/results.jsonl"
+        process = project.start("tests/test_a.py")
+        deadline = time.monotonic() + 300
+        while not (results.exists() and "test_fails_once" in results.read_text()):
+            assert time.monotonic() < deadline and process.poll() is None, project.tests_that_ran()
+            time.sleep(0.05)
+        process.send_signal(signal.SIGTERM)
+        output, _ = process.communicate(timeout=300)
+        assert process.returncode == 1
+        assert "== Not run\nthe queue `main`\n1 of tests/test_a.py\n" in output
+
+        project.write("resumed.log", "")
+        output = project.run("--resume", status=1)
+        assert project.tests_that_ran() == ["test_waits"]
+        assert "== Failed\ntests/test_a.py::test_fails_once\n" in output
+
+        project.write("rare.txt", "changed")
+        assert "files have changed" in project.run("--resume", status=2)
+
+    def test_a_long_run_is_due_until_it_has_passed_on_its_inputs(self, project):
+        assert "a release requires them: rare" in project.run("--release", status=1)
+        assert "test_rare_long" not in project.tests_that_ran()
+
+        assert "are due" not in project.run("--long", "due", status=0)
+        assert project.tests_that_ran() == ["test_rare_long", "test_rare_quick"]
+        project.write("unrelated.txt", "")
+        assert project.run("--long", "due", status=0) == "No long run is due.\n"
+
+        project.write("rare.txt", "broken")
+        assert "a release requires them: rare" in project.run("--long", "due", status=1)
