@@ -47,7 +47,7 @@ class Doubt(Enum):
 
 
 class Meaning(Enum):
-    """What a further field can decide. Each value completes the sentence "the field was taken to ..."."""
+    """The decisions that a further field can make. Each value completes the sentence "the field was taken to ..."."""
 
     NOT_SWAPPED = "say that the cas did not swap"
     NOT_FOUND = "say that the read found nothing"

@@ -1,4 +1,4 @@
-"""What a user should know about the description of a system, although it is valid. Each entry point says it once."""
+"""The notices about a valid description of a system. Each entry point prints them once."""
 
 from __future__ import annotations
 
