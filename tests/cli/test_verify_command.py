@@ -1,72 +1,191 @@
-"""A fix need not end another finding of the same search, but any other problem shows that it still fails."""
+"""`verify` answers about the finding that was asked, and says what it needs. The runs are simulated."""
 
 import json
+import re
+from dataclasses import replace
 
 import pytest
-from tests.harness.trial.shrinking.pretend import LOST, RuleRunner, planned
+from msgspec import structs
+from tests.harness.trial.shrinking.pretend import LOST, attempt, planned
 
-from seatrial.checkers.problems import Signature
-from seatrial.cli.verify_command import _Subject, _verify_all
+from seatrial.checkers.problems import Problem, Signature
+from seatrial.cli.tested_build import Build
+from seatrial.cli.verify_command import _format, _outcome_of, _verify_all
+from seatrial.cli.verify_subjects import Scope, Subject, subjects_in
 from seatrial.harness.drivers import registry
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.search.record.directory import ListedFinding, Listing
-from seatrial.harness.trial.runners.benches import Benches
 from seatrial.harness.trial.settings.model import BadTrial, Trial
 from seatrial.harness.trial.settings.planned import with_stored_plan
-from seatrial.harness.trial.shrinking.reproduction import Reproduction, store_reproductions
+from seatrial.harness.trial.shrinking.attempts import Bench
+from seatrial.harness.trial.shrinking.reproduction import Reproduction, load_reproductions, store_reproductions
 
-CRASH = Signature("process-crashed", place="compact")
+CRASH = Signature("process-crashed", "panic", "compact")
+STALL, STALE = Signature("majority-stalls"), Signature("nonlinearizable")
+NEW_BUILD = {"unsafe": "stale-reads"}  # Any option tells the two builds apart.
 
 
-@pytest.fixture
-def subject(tmp_path):
-    run, script = RunDirectory(tmp_path), planned(["isolate", "kill"])
+def listed(signature, number=0, related=(), run="seed-1"):
+    parts = tuple(listed(one) for one in related)
+    return ListedFinding(signature.anomaly, run, signature.anomaly, signature.error, signature.place, (), parts, number)
+
+
+def scope_among(others=(), own=LOST, related=(), accepted=()):
+    findings = (listed(own, 1, related), *(listed(one, number) for number, one in enumerate(others, start=2)))
+    return Scope.of(own, findings[0], Listing(findings, tuple(map(listed, accepted))))
+
+
+class Host:
+    """Runs the old and the new build by their rules. Each run takes two seconds of its clock."""
+
+    def __init__(self, new, old=lambda trial, kinds: [LOST]):
+        self.rules, self.runs = {True: new, False: old}, {True: 0, False: 0}
+
+    def now_us(self):
+        return sum(self.runs.values()) * 2_000_000
+
+    def run(self, trials):
+        for trial in trials:
+            self.runs[trial.options == NEW_BUILD] += 1
+        return [attempt(trial, self.rules[trial.options == NEW_BUILD]) for trial in trials]
+
+    def verify(self, *subjects, budget_s=3600):
+        return _verify_all(subjects, Bench(run=self.run), budget_s, self)[0]
+
+    def screen(self, subject, **options):
+        (verified,) = self.verify(subject, **options)
+        outcome = _outcome_of(subject, verified, None)
+        return " ".join(_format(outcome.answer, [outcome], [], Build(["store"], [])).split())
+
+
+def stored(root, scope, measured=None, kinds=("isolate", "kill")):
+    """Return a finding whose old build is still there, as it is with `--option`."""
+    run, script = RunDirectory(root), planned(["isolate", "kill"], ordered=True, episode=0)
+    root.mkdir(exist_ok=True)
+    script.save(run.trial)
     problem = {"signature": {"anomaly": LOST.anomaly}, "message": "m"}
     run.verdict.write_text(json.dumps({"validity": "INVALID", "problems": [problem]}))
-    store_reproductions(run, {LOST: Reproduction(20, 24)})
-    return _Subject(title="lost-write", signature=LOST, run=run, trial=script, kinds=["isolate", "kill"])
+    if measured:
+        store_reproductions(run, {LOST: measured})
+    new = structs.replace(script, options=NEW_BUILD)
+    return Subject(title="lost-write", scope=scope, run=run, trial=new, kinds=kinds)
+
+
+def every(period, *signatures):
+    return lambda trial, kinds: [*signatures] * (trial.seed % period == 0)
+
+
+def never(trial, kinds):
+    return []
+
+
+@pytest.mark.parametrize(
+    ("scope", "seen", "counts"),
+    [
+        (scope_among([STALL]), STALL, False),
+        (scope_among([STALE]), STALE, False),
+        (scope_among(accepted=[STALE]), STALE, False),
+        (scope_among([STALL]), CRASH, True),
+        (scope_among([STALL]), Signature("no-recovery"), True),
+        (scope_among(related=[STALE]), STALE, True),
+        (scope_among([STALE], related=[STALE]), STALE, False),
+        (scope_among([LOST], accepted=[LOST]), LOST, True),
+        (scope_among([CRASH], own=Signature("process-crashed", "panic", "load")), CRASH, True),
+        (scope_among([CRASH]), Signature("process-crashed", "panic", "load"), True),
+        (scope_among([CRASH]), Signature("process-crashed", "out of memory", "compact"), True),
+        (scope_among([Signature("process-crashed", "", "a.c:7")]), Signature("process-crashed", "", "a.c:9"), False),
+        (scope_among([Signature("no-recovery", place="send")]), Signature("no-recovery"), False),
+        (scope_among([Signature("no-recovery", place="send")]), Signature("no-recovery", place="apply"), True),
+    ],
+)
+def test_only_another_finding_of_another_kind_does_not_stand_against_a_fix(scope, seen, counts):
+    assert scope.counts(Problem(signature=seen, message="m")) == counts
+
+
+@pytest.mark.parametrize(
+    ("asked", "titles"),
+    [("", ["lost-write", "majority-stalls"]), ("2", ["majority-stalls"]), ("seed-1", ["lost-write"])],
+)
+def test_findings_that_share_a_run_are_verified_apart(asked, titles, tmp_path):
+    stored(tmp_path / "seed-1", None)
+    entries = [{"anomaly": one, "run_directory": "seed-1"} for one in ("lost-write", "majority-stalls")]
+    findings = [entry | {"number": number} for number, entry in enumerate(entries, start=1)]
+    (tmp_path / "search.json").write_text(json.dumps({"findings": findings}))
+    subjects = subjects_in(tmp_path / asked, None, {}, None)
+    assert [subject.title for subject in subjects] == titles
+    assert all(subject.scope.others.keys() == {LOST, STALL} - {subject.scope.signature} for subject in subjects)
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    ("findings", "answer", "evidence"),
-    [
-        ({LOST: ("isolate", "kill"), CRASH: ("kill",)}, "fixed", "other runs still gave process-crashed in compact"),
-        ({LOST: ("kill",), CRASH: ("kill",)}, "cannot tell", "which may be the same bug"),
-        ({LOST: ("kill",)}, "still fails", "the script gives process-crashed in compact: m"),
-    ],
-)
-def test_a_crash_counts_unless_the_search_has_found_it_in_another_run(findings, answer, evidence, subject, tmp_path):
-    listing = Listing(
-        findings=tuple(
-            ListedFinding(one.anomaly, "seed-1", place=one.place, after=after) for one, after in findings.items()
-        )
-    )
-    crashes_once = RuleRunner(lambda trial, _: [CRASH] * (trial == subject.trial))
-
-    (verification,), _ = _verify_all([subject], Benches(crashes_once, tmp_path), listing, budget_s=3600)
-
-    assert verification.answer == answer
-    assert verification.describe().endswith(evidence)
+def test_a_right_fix_is_fixed_and_the_finding_that_remains_is_named(tmp_path):
+    host = Host(every(3, STALL), old=lambda trial, kinds: [LOST, *every(3, STALL)(trial, kinds)])
+    screen = host.screen(stored(tmp_path, scope_among([STALL])))
+    assert "remains finding 2 (majority-stalls) met in" in screen
+    assert screen.endswith("FIXED 1 of 1 finding fixed, 1 other finding seen again")
 
 
-def test_an_interrupt_leaves_the_evidence_so_far(subject, tmp_path):
+@pytest.mark.slow
+@pytest.mark.parametrize("measured", [None, Reproduction(4, 4)], ids=["unmeasured", "by release 0.9"])
+def test_a_fix_that_makes_another_finding_frequent_is_not_fixed(measured, tmp_path):
+    screen = Host(every(3, STALL)).screen(stored(tmp_path, scope_among([STALL]), measured))
+    assert "finding 2 (majority-stalls) has become more frequent" in screen and "0 of 30 times before" in screen
+    assert "CANNOT TELL" in screen
+
+
+@pytest.mark.slow
+def test_a_rate_of_release_0_9_is_measured_again_if_it_may_include_a_similar_finding(tmp_path):
+    """The user has fixed only the frequent finding. Ten passes would hide the rare one."""
+    host = Host(every(15, LOST), old=lambda trial, kinds: [LOST if trial.seed % 15 == 0 else STALE])
+    subject = stored(tmp_path, scope_among([STALE]), Reproduction(4, 4), kinds=())
+    subject = replace(subject, trial=structs.replace(subject.trial, seed=1))
+    assert host.verify(subject)[0].evidence.answer == "still fails"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("budget_s", [5, 15, 41])
+def test_a_short_budget_names_one_that_is_enough(budget_s, tmp_path, capsys):
+    subject = stored(tmp_path, scope_among())
+    screen = Host(never).screen(subject, budget_s=budget_s)
+    notes = capsys.readouterr().err.splitlines()
+    assert notes[1].startswith("about 4 runs must measure the old program, and about 10 runs of the script and 12 ")
+    assert f"that takes about 52 s, but --budget leaves it only {budget_s} s" in notes
+    assert "CANNOT TELL" in screen and "1000" not in screen and load_reproductions(subject.run)[LOST].runs
+    assert "FIXED" in Host(never).screen(subject, budget_s=int(re.search(r"use --budget (\d+)s", screen)[1]))
+
+
+@pytest.mark.slow
+def test_progress_is_shown_at_intervals(tmp_path, capsys):
+    Host(never).verify(stored(tmp_path, scope_among(), Reproduction(4, 4)))
+    assert capsys.readouterr().err.splitlines()[1:4] == [
+        "10 runs of the script and 12 variations must pass",
+        "that takes about 44 s",
+        "6 of 22 runs have passed; about 32 s left",
+    ]
+
+
+def test_a_build_that_fails_at_once_needs_no_run_of_the_old_one(tmp_path):
+    host = Host(every(1, LOST))
+    assert host.verify(stored(tmp_path, scope_among()))[0].evidence.answer == "still fails"
+    assert host.runs == {True: 1, False: 0}
+
+
+def test_an_interrupt_leaves_the_evidence_so_far(tmp_path):
     def interrupts(trial, kinds):
         if trial.seed == 3:
             raise KeyboardInterrupt
         return []
 
-    results, was_interrupted = _verify_all([subject] * 2, Benches(RuleRunner(interrupts), tmp_path), Listing(), 3600)
-    assert was_interrupted and [(one.answer, one.passes) for one in results] == [("cannot tell", 3), ("cannot tell", 0)]
+    results = Host(interrupts).verify(*[stored(tmp_path, scope_among(), Reproduction(20, 24), kinds=())] * 2)
+    assert [(one.answer, one.passes) for one, _ in results] == [("cannot tell", 3), ("cannot tell", 0)]
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("problem", "answer", "new"), [(CRASH, "fixed", [CRASH]), (Signature("G1a"), "still fails", [])]
 )
-def test_another_harm_in_a_drawn_trial_is_a_problem_of_its_own(problem, answer, new, subject, tmp_path):
-    runner = RuleRunner(lambda trial, kinds: [problem] * ("pause" in kinds))
-    (result,), _ = _verify_all([subject], Benches(runner, tmp_path), Listing(requested_faults=("pause",)), 3600)
+def test_another_harm_in_a_drawn_trial_is_a_problem_of_its_own(problem, answer, new, tmp_path):
+    host = Host(lambda trial, kinds: [problem] * ("pause" in kinds))
+    ((result, _),) = host.verify(stored(tmp_path, scope_among(), Reproduction(20, 24), kinds=("pause",)))
     assert (result.answer, [*result.discoveries]) == (answer, new)
 
 

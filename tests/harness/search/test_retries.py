@@ -48,17 +48,17 @@ def test_a_busy_host_gives_a_retry_under_the_engine_as_many_runs_as_an_idle_one(
     assert retried(entry, sound, tmp_path / "busy", seconds=50).verified[0].answer == "fixed"
 
 
-@pytest.mark.parametrize(("needed", "is_fixed"), [("kill", False), ("pause", True)])
-def test_an_entry_is_not_fixed_while_its_script_shows_another_that_needs_its_faults(needed, is_fixed, tmp_path):
+@pytest.mark.parametrize(("was_stuck", "period", "is_fixed"), [(True, 1, False), (True, 4, True), (False, 2, False)])
+def test_an_entry_is_not_fixed_while_another_problem_may_stand_in_for_it(was_stuck, period, is_fixed, tmp_path):
     def sticks_at_times(trial, kinds):
-        return [Signature("replica-stuck")] * (needed in kinds and trial.seed % 4 == 1)
+        return [Signature("replica-stuck")] * ("kill" in kinds and trial.seed % period == 0)
 
-    def both(trial, kinds):
-        return loses_after_kill(trial, kinds) + [Signature("replica-stuck")] * (needed in kinds)
+    def before(trial, kinds):
+        return loses_after_kill(trial, kinds) + [Signature("replica-stuck")] * ("kill" in kinds and was_stuck)
 
-    assert len(search_in(tmp_path / "first", SimulatedPool(both), runs=2).findings) == 2
+    search_in(tmp_path / "first", SimulatedPool(before), runs=2)
     pool = SimulatedPool(sticks_at_times)
     pool.seconds_of = lambda job: 0.1
     loss = search_in(tmp_path / "later", pool, runs=1, findings=tmp_path / "first/findings.toml").verified[0]
     assert (loss.title, loss.answer == "fixed") == ("lost-write after kill", is_fixed)
-    assert ("the script still gives replica-stuck" in loss.evidence) != is_fixed
+    assert "other runs still gave replica-stuck" in loss.evidence

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from functools import partial
 from typing import Final
 
 from msgspec import structs
@@ -18,7 +17,7 @@ from seatrial.harness.search.work.tasks import Effort, Inquiry, Phase, Task
 from seatrial.harness.trial.runners.benches import Budget
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.trial.shrinking.attempts import Limits, Steps
-from seatrial.harness.trial.shrinking.verification import verifying
+from seatrial.harness.trial.shrinking.verifying import verifying
 
 MEASURED: Final = Budget(RETRY_S, runs_min=5)
 UNMEASURED: Final = Budget(RETRY_S, runs_min=3, runs_max=5)  # No number of passes shows that such an entry is fixed.
@@ -59,14 +58,15 @@ class Retries:
             spent_s = min(effort.seconds, effort.cpu_s) if trial.runs_in.has_engine else effort.seconds
             return budget.allows(effort.runs, spent_s) and effort.seconds < state.accounts.retry_s_max
 
-        is_alike = partial(recurs_as, state.campaign.findings.stored, entry.signature)
+        def counts(problem: Problem) -> bool:
+            return entry.describes(problem) or recurs_as(state.campaign.findings.stored, entry.signature, problem)
+
         verification = yield from verifying(
             trial,
-            entry.reproduction,
+            entry.reproduction.without(lambda signature: not counts(Problem(signature=signature, message=""))),
             Limits(width=self._width, has_time=has_time),
-            counts=lambda problem: entry.describes(problem) or is_alike(problem),
+            counts=counts,
             anomalies=[signature.anomaly for signature in (entry.signature, *entry.also)],
-            beside=_beside(entry, state.campaign.findings.stored),
             draw=similar_trials(trial, entry.cause.faults),
         )
         verification.obstacle = verification.obstacle or _why_not_comparable(entry, trial)
@@ -77,12 +77,6 @@ def recurs_as(stored: Sequence[StoredFinding], signature: Signature, other: Prob
     """Return whether a problem counts as a recurrence. An accepted one does not."""
     is_accepted = any(entry.accepted and entry.describes(other) for entry in stored)
     return other.signature == signature or (other.signature.resembles(signature) and not is_accepted)
-
-
-def _beside(entry: StoredFinding, stored: Sequence[StoredFinding]) -> set[Signature]:
-    """Return the signatures of the entries that need all faults of this one."""
-    others = (other for other in stored if other.known.effects >= entry.known.effects)
-    return {signature for other in others for signature in (other.signature, *other.also)}
 
 
 def _why_not_comparable(entry: StoredFinding, trial: Trial) -> str:

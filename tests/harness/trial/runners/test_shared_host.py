@@ -15,7 +15,7 @@ from seatrial.harness.trial.runners.repeat import Job
 from seatrial.harness.trial.runners.shared_host import SharedHost
 from seatrial.harness.trial.shrinking.attempts import Attempt, Bench
 from seatrial.harness.trial.shrinking.reproduction import Reproduction
-from seatrial.harness.trial.shrinking.verification import verify
+from seatrial.harness.trial.shrinking.verifying import verify
 
 TRIAL = structs.replace(PAUSES, environment="local")
 HANG, LOSS = Signature("no-recovery"), Signature("lost-write")

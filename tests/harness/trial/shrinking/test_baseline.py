@@ -1,5 +1,7 @@
 """A passing run must establish about as much as the least of the failing ones."""
 
+from functools import partial
+
 import pytest
 
 from seatrial.checkers.counts import Count, CountKind
@@ -32,9 +34,11 @@ def test_the_effects_of_the_bug_are_not_required():
         (CountKind.LAST_STATUSES, 3, 3, 3),
         (CountKind.CUES, 2, 1, 2),
         (CountKind.ANSWER_FIELDS, 5, 0, 5),
+        (CountKind.FAULTS, 2, 2, 2),
+        (CountKind.FAULTS, 12, 3, 12),
     ],
 )
 def test_the_least_that_is_enough(kind, before, in_run, in_all):
-    for shortfalls, least in ((shortfalls_of_run, in_run), (shortfalls_of_all, in_all)):
+    for shortfalls, least in ((partial(shortfalls_of_run, planned={"a": 3}), in_run), (shortfalls_of_all, in_all)):
         enough = (now for now in range(200) if not shortfalls([Count(kind, "a", now)], {kind: {"a": before}}))
         assert next(enough) == least

@@ -1,7 +1,7 @@
 """The control repeats a run under its own seed and under others, with only the harsh faults replaced."""
 
 import pytest
-from tests.harness.trial.shrinking.test_verification import bench_of, loses_at_any_crash, planned, storming
+from tests.harness.trial.shrinking.test_verifying import bench_of, loses_at_any_crash, planned, storming
 
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.trial.shrinking.milder_faults import milder_trials

@@ -51,6 +51,24 @@ def test_a_vague_measurement_is_continued_under_other_seeds():
     assert not {one.trial.seed for one in first} & {one.trial.seed for one in later}
 
 
+def test_runs_that_failed_only_as_another_finding_can_be_taken_out_of_the_rate():
+    stale = Signature("nonlinearizable")
+    problems = {0: [LOST, stale], 1: [stale], 2: [], 3: [LOST]}
+    measured = measure(
+        planned(["kill"]), LOST.recurs_as, bench_of(lambda trial, _: problems[trial.seed % 4], runs=8)[0]
+    )
+    assert measured.rate == Reproduction(6, 8)
+    assert measured.without(stale.__eq__).rate == Reproduction(4, 8)
+    assert measured.without(stale.__eq__).without(stale.__eq__) == measured.without(stale.__eq__)
+
+
+@pytest.mark.parametrize(
+    ("so_far", "expected"), [((0, 0), (4, 4)), ((1, 1), (4, 4)), ((2, 6), (8, 23)), ((8, 9), (8, 9))]
+)
+def test_a_vague_rate_is_extrapolated(so_far, expected):
+    assert Reproduction(*so_far).when_measured == Reproduction(*expected)
+
+
 def test_a_held_site_becomes_any_site_because_another_build_has_other_sites():
     trial = planned(["kill"], when={"site": "file:0000beef"}, ordered=True, episode=0)
     assert [fault["when"]["site"] for fault in next(with_new_seeds(trial)).plan] == ["file"] * 4

@@ -11,7 +11,7 @@ from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.faults.storm import Aim, Step, Struck
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.trial.shrinking.script import Fidelity, Script, TermEnds, without_kinds
-from seatrial.harness.trial.shrinking.verification import vary
+from seatrial.harness.trial.shrinking.variations import vary
 
 
 def script_of(*strikes):

@@ -14,7 +14,8 @@ from seatrial.harness.trial.settings.sizing import omitted_minorities
 from seatrial.harness.trial.shrinking.attempts import Bench
 from seatrial.harness.trial.shrinking.reproduction import Reproduction
 from seatrial.harness.trial.shrinking.script import Fidelity, Script
-from seatrial.harness.trial.shrinking.verification import FOR_LOOSE_FAULTS, VARIED_SEEDS, Answer, verify
+from seatrial.harness.trial.shrinking.verification import Answer
+from seatrial.harness.trial.shrinking.verifying import VARIED_SEEDS, verify
 
 OFTEN = Reproduction(8, 24)
 RECORDED = Script.of(storming(["isolate", "kill"]), list(injections_of(storming(["isolate", "kill"]))))
@@ -36,18 +37,6 @@ def test_an_unchanged_program_still_fails_even_if_its_stored_seed_passes():
     assert (verification.answer, verification.describe()) == (Answer.STILL_FAILS, "the script gives lost-write: m")
 
 
-def longest_ms(trial):
-    steps = [step for fault in trial.plan for step in fault.get("settings", {}).get("script", ())]
-    return max([step["duration_ms"] for step in steps] or [fault["duration_us"] / 1000 for fault in trial.plan])
-
-
-@pytest.mark.parametrize("script", [SCRIPT, planned(["isolate", "kill"])])
-def test_a_fix_that_only_moves_the_window_fails_a_variation(script):
-    bench, _ = bench_of(lambda trial, _: [LOST] * (longest_ms(trial) > 2 * longest_ms(script)))
-    verification = verify(script, OFTEN, bench)
-    assert verification.answer is Answer.STILL_FAILS and "a variation" in verification.describe()
-
-
 def test_a_fix_that_changes_the_symptom_still_fails_unless_that_one_is_accepted():
     def diverges(trial, kinds):
         return [Signature("replica-divergence")]
@@ -66,18 +55,14 @@ def test_a_fix_that_changes_the_symptom_still_fails_unless_that_one_is_accepted(
         (OFTEN, {"validity": "UNKNOWN"}, "had no verdict"),
         (Reproduction(0, 150), {}, "proves nothing"),
         (Reproduction(1, 150), {}, "proves nothing"),
+        (Reproduction(1, 1), {}, "proves nothing"),
+        (Reproduction(2, 9), {"runs": 20}, "too few runs to tell how often it failed"),
         (Reproduction(), {}, "not measured"),
     ],
 )
 def test_too_little_evidence_is_no_fix(before, bench, reason):
     verification = verify(SCRIPT, before, bench_of(never, **bench)[0])
     assert verification.answer is Answer.CANNOT_TELL and reason in verification.describe()
-
-
-def test_a_fix_that_only_the_script_does_not_get_past_fails_a_new_trial():
-    bench, _ = bench_of(lambda trial, kinds: [LOST] * ("pause" in kinds))
-    assert verify(SCRIPT, OFTEN, bench).answer is Answer.FIXED
-    assert verify(SCRIPT, OFTEN, bench, draw=lambda number: planned(["pause"])).answer is Answer.STILL_FAILS
 
 
 def test_a_problem_that_does_not_count_is_still_named():
@@ -132,6 +117,21 @@ def test_a_build_that_refuses_requests_is_not_fixed(now, answer, evidence):
     assert verification.answer == answer and evidence in verification.describe()
 
 
+@pytest.mark.parametrize(
+    ("kind", "subject", "now", "answer"),
+    [
+        (CountKind.FAULTS, "kill", 2, "fixed"),
+        (CountKind.FAULTS, "kill", 1, "cannot tell"),
+        (CountKind.SNAPSHOTS, "", 1, "fixed"),
+        (CountKind.SNAPSHOTS, "", 0, "cannot tell"),
+    ],
+)
+def test_a_pass_must_come_as_far_in_the_script_as_the_failures_did(kind, subject, now, answer):
+    before = Reproduction(4, 4).including(RunSummary(established=(Count(kind, subject, 2),)))
+    bench = passing_with(lambda seed: {"established": (Count(kind, subject, 2 if seed >= VARIED_SEEDS else now),)})
+    assert verify(planned(["kill", "kill"]), before, bench).answer == answer
+
+
 @pytest.mark.parametrize("kills", [1, 0])
 def test_only_a_drawn_trial_counts_with_a_fault_that_had_no_effect(kills):
     doubt = Doubt(DoubtKind.FAULT_WITHOUT_EFFECT, "no pause had an effect")
@@ -167,65 +167,6 @@ def test_repeating_a_short_script_does_not_make_up_for_refused_requests(acknowle
     before = Reproduction(4, 4, {CountKind.ACKNOWLEDGED: {"write": 8}, CountKind.REQUESTED: {"write": 8}})
     counts = Count(CountKind.ACKNOWLEDGED, "write", acknowledged), Count(CountKind.REQUESTED, "write", sent)
     assert verify(SCRIPT, before, passing_with(lambda _: {"established": counts})).answer == answer
-
-
-@pytest.mark.parametrize(
-    ("script", "needed", "answer", "discoveries"),
-    [
-        (["kill"], {"power-failure"}, "fixed", [LOST]),
-        (["kill"], {"pause"}, "still fails", []),
-        (["power-failure"], {"power-failure", "pause"}, "still fails", []),
-    ],
-)
-def test_a_loss_that_needs_a_power_failure_is_new_unless_the_script_has_one(script, needed, answer, discoveries):
-    bench, _ = bench_of(lambda trial, kinds: [LOST] * (needed <= set(kinds)))
-
-    def draw(number):
-        return planned(["pause", "power-failure"] if number == 0 else ["kill"])
-
-    verification = verify(planned(script), OFTEN, bench, draw=draw)
-    assert (verification.answer, [*verification.discoveries]) == (answer, discoveries)
-
-
-def loses_at_any_crash(trial, kinds):
-    return [LOST] * bool({"kill", "power-failure"} & set(kinds))
-
-
-def crashes_before_the_loss_shows(trial, kinds):
-    return [LOST] * ("power-failure" in kinds) + [Signature("crash")] * ("kill" in kinds)
-
-
-def loses_under_one_seed(trial, kinds):
-    return loses_at_any_crash(trial, kinds) * (trial.seed == VARIED_SEEDS + FOR_LOOSE_FAULTS.drawn_period - 1)
-
-
-def loses_too_rarely_for_the_controls(trial, kinds):
-    return loses_under_one_seed(trial, kinds) * ("power-failure" in kinds)
-
-
-def loses_in_only_some_repetitions(trial, kinds):
-    return [LOST] * ("power-failure" in kinds and trial.seed % 2 == (FOR_LOOSE_FAULTS.drawn_period - 1) % 2)
-
-
-@pytest.mark.parametrize(
-    "rule",
-    [
-        loses_at_any_crash,
-        crashes_before_the_loss_shows,
-        loses_under_one_seed,
-        loses_too_rarely_for_the_controls,
-        loses_in_only_some_repetitions,
-    ],
-)
-@pytest.mark.parametrize("kinds", [["power-failure"], ["pause", "power-failure"]])
-@pytest.mark.parametrize("form", [planned, storming])
-def test_a_loss_stands_against_the_fix_unless_it_is_shown_to_need_the_power_failure(form, kinds, rule):
-    def draw(number):
-        return form(kinds) if number == 0 else planned(["pause"])
-
-    script = structs.replace(planned(["terminate"]), seed=0)
-    verification = verify(script, OFTEN, bench_of(rule)[0], is_related=lambda one: one.signature == LOST, draw=draw)
-    assert verification.answer is Answer.STILL_FAILS
 
 
 def test_episodes_that_need_an_edition_do_not_stand_against_the_fix_of_an_older_finding():

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import shlex
 import shutil
-from collections.abc import Collection
 from contextlib import suppress
 from pathlib import Path, PurePath
 from typing import Final
@@ -94,20 +93,6 @@ class Listing(msgspec.Struct, frozen=True):
     @property
     def reported(self) -> list[ListedFinding]:
         return [finding for first in self.findings for finding in (first, *first.related)]
-
-    def excused_beside(self, signature: Signature, of_its_run: Collection[Signature]) -> set[Signature]:
-        """Return the signatures that a fix need not end: the accepted ones, and the unlike findings of other runs."""
-        others = {finding.signature for finding in self.reported} - set(of_its_run)
-        unlike = {other for other in others if not other.resembles(signature)}
-        return ({finding.signature for finding in self.accepted} | unlike) - {signature}
-
-    def needing_faults_of(self, signature: Signature, nodes: int) -> set[Signature]:
-        """Return the signatures of the reported findings that need all the faults of one with this signature."""
-        from seatrial.harness.search.findings.effects import effects_of  # `seatrial check` needs no faults or clients.
-
-        needs = [(finding.signature, effects_of(finding.after, nodes)) for finding in self.reported]
-        own = [effects for other, effects in needs if other == signature]
-        return {other for other, effects in needs if any(map(effects.issuperset, own))}
 
     def runs_in(self, root: Path) -> dict[Path, ListedFinding]:
         """Return the directory of each run that shows a reported finding, with the most harmful such finding."""

@@ -6,7 +6,7 @@ A build that refuses most writes, or no longer reports its term, passes without 
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Annotated, Final, NamedTuple
 
 import msgspec
@@ -30,12 +30,14 @@ NOUNS: Final = {
     CountKind.STATUS_FIELDS: "comparison{s} of the status field `{}`",
     CountKind.LAST_STATUSES: "node{s} whose last status had `{}`",
     CountKind.FAULTS: "`{}` fault{s} that took effect",
+    CountKind.SNAPSHOTS: "fault{s} that lasted until a snapshot",
     CountKind.CHECKS: "completed `{}` check{s}",
     CountKind.ANSWER_FIELDS: "comparison{s} of the answer field `{}`",
     CountKind.ANSWERS_COMPARED: "answer{s} to `{}` compared between nodes",
     CountKind.ANSWERS_RECALLED: "answer{s} to `{}` compared across a restart",
 }
-IN_EACH_RUN: Final = (CountKind.CUES, CountKind.STATUS_FIELDS)  # Whether a run has the others depends on its seed.
+# Whether a run has the other kinds depends on its seed.
+IN_EACH_RUN: Final = (CountKind.CUES, CountKind.STATUS_FIELDS, CountKind.SNAPSHOTS)
 
 
 class Shortfall(NamedTuple):
@@ -75,9 +77,9 @@ def omissions_of(run: RunSummary, baseline: Baseline) -> dict[str, str]:
     return {one.subject: one.text for one in run.not_tested if one.subject and one.kind in kinds}
 
 
-def shortfalls_of_run(established: Sequence[Count], baseline: Baseline) -> list[Shortfall]:
-    """Return the reasons why one passing run is no evidence of a fix."""
-    return [one for one in _compared(established, baseline) if one.now < _needed_in_run(one.before)]
+def shortfalls_of_run(established: Sequence[Count], baseline: Baseline, planned: Mapping[str, int]) -> list[Shortfall]:
+    """Return the reasons why one passing run is no evidence of a fix. `planned` counts the script's faults by kind."""
+    return [one for one in _compared(established, baseline) if one.now < _needed_in_run(one.before, planned)]
 
 
 def shortfalls_of_all(established: Sequence[Count], baseline: Baseline) -> list[Shortfall]:
@@ -99,7 +101,9 @@ def refusals_in(established: Sequence[Count], baseline: Baseline, scripts: int) 
             yield f"only {now} of {requested} `{name}` operations succeeded ({before} of {requested_before} before)"
 
 
-def _needed_in_run(before: Count) -> float:
+def _needed_in_run(before: Count, planned: Mapping[str, int]) -> float:
+    if before.kind is CountKind.FAULTS:  # The run must have come as far in the script as every failing run did.
+        return min(before.count, planned.get(before.subject, 0))
     if before.kind is CountKind.ACKNOWLEDGED:
         return SHARE_MIN * before.count - math.sqrt(before.count)  # The root is the deviation of a random count.
     if before.kind is CountKind.LAST_STATUSES:

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
+from functools import cache
 from itertools import count, islice
 from typing import Annotated, Final
 
@@ -25,6 +27,7 @@ from seatrial.inputs.structs import parse_struct_json
 from seatrial.text.surrogates import encode_json
 
 FORMAT: Final = 1
+FAILURES_MIN: Final = 2  # A single failure says almost nothing about its rate.
 FAILURES_ENOUGH: Final = 8
 FEW_PASSES: Final = 10  # A further run of the old build would save at most one run of the new one.
 RUNS_MIN: Final = 4  # If all of them fail, `FEW_PASSES` suffice.
@@ -38,17 +41,26 @@ REPEATED_FAULTS: Final = 16
 Count = Annotated[int, msgspec.Meta(ge=0, le=1_000_000)]
 
 
+class Outcome(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_unknown_fields=True):
+    """The runs of a script that had the same problems. Its `recurrences` counted as the failure, and `others` not."""
+
+    recurrences: tuple[Signature, ...] = ()
+    others: tuple[Signature, ...] = ()
+    runs: Count
+
+
 class Reproduction(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """The number of runs with new seeds in which a script has failed alike, and the number of all such runs.
 
     `established` is the least that every failing run established, and `omitted` has the subjects of their omissions.
-    Releases before 0.7.0 stored neither.
+    Releases before 0.7.0 stored neither. `outcomes` omits the runs that releases before 0.10.0 have measured.
     """
 
     failed: Count = 0
     runs: Count = 0
     established: Baseline | msgspec.UnsetType = msgspec.UNSET
     omitted: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
+    outcomes: tuple[Outcome, ...] | msgspec.UnsetType = msgspec.UNSET
 
     def __post_init__(self) -> None:
         if self.failed > self.runs:
@@ -73,6 +85,40 @@ class Reproduction(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         return structs.replace(self, established=baseline, omitted=tuple(sorted(omitted)))
 
     @property
+    def known_outcomes(self) -> tuple[Outcome, ...]:
+        return () if self.outcomes is msgspec.UNSET else self.outcomes
+
+    @property
+    def known_runs(self) -> int:
+        """The number of runs whose outcomes are known."""
+        return sum(outcome.runs for outcome in self.known_outcomes)
+
+    def with_run(self, run: Attempt, counts: Callable[[Problem], bool]) -> Reproduction:
+        """Add a run of the script. It has failed if it has a problem that `counts`."""
+        if not run.summary.was_checked:
+            return self
+        recurrences = {problem.signature for problem in run.problems if counts(problem)}
+        others = {problem.signature for problem in run.summary.problems} - recurrences
+        outcome = Outcome(recurrences=tuple(sorted(recurrences)), others=tuple(sorted(others)), runs=1)
+        outcomes = _merged([*self.known_outcomes, outcome])
+        added = structs.replace(self, runs=self.runs + 1, outcomes=outcomes)
+        if not recurrences:
+            return added
+        return structs.replace(added.including(run.summary), failed=self.failed + 1)
+
+    def without(self, is_other: Callable[[Signature], bool]) -> Reproduction:
+        """Return the rate without the runs that failed only with signatures which now belong to other findings."""
+        failed = self.failed
+        outcomes = []
+        for outcome in self.known_outcomes:
+            recurrences = tuple(signature for signature in outcome.recurrences if not is_other(signature))
+            others = sorted({*outcome.recurrences, *outcome.others}.difference(recurrences))
+            outcomes.append(Outcome(recurrences=recurrences, others=tuple(others), runs=outcome.runs))
+            if outcome.recurrences and not recurrences:
+                failed -= outcome.runs
+        return structs.replace(self, failed=max(0, failed), outcomes=_merged(outcomes) or msgspec.UNSET)
+
+    @property
     def omissions(self) -> tuple[str, ...]:
         return () if self.omitted is msgspec.UNSET else self.omitted
 
@@ -83,7 +129,7 @@ class Reproduction(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         This is Fisher's exact test: if nothing has changed, the failures are as likely among the new runs as the old.
         """
         chance = 1.0
-        for passes in range(1, PASSES_MAX + 1) if self.failed else ():
+        for passes in range(1, PASSES_MAX + 1) if self.failed >= FAILURES_MIN else ():
             chance *= (self.runs + passes - self.failed) / (self.runs + passes)
             if chance <= SIGNIFICANCE:
                 return passes
@@ -93,13 +139,35 @@ class Reproduction(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     def is_too_vague(self) -> bool:
         """Whether more runs of the old build are needed, or would save many runs of the new one."""
         is_cut_short = self.failed < FAILURES_ENOUGH and self.runs < RUNS_MAX
-        return is_cut_short and (self.passes_needed or PASSES_MAX) > PASSES_AFFORDABLE
+        return self.runs < RUNS_MIN or (is_cut_short and (self.passes_needed or PASSES_MAX) > PASSES_AFFORDABLE)
+
+    @property
+    def when_measured(self) -> Reproduction:
+        """The rate to expect once it is no longer too vague, if the script goes on failing as it has."""
+        return _when_measured(self.failed, self.runs)
 
     def describe(self) -> str:
         return f"failed {self.failed} of {self.runs} times"
 
 
 UNMEASURED: Final = Reproduction()
+
+
+def _merged(outcomes: Sequence[Outcome]) -> tuple[Outcome, ...]:
+    totals: Counter[tuple[tuple[Signature, ...], tuple[Signature, ...]]] = Counter()
+    for outcome in outcomes:
+        totals[outcome.recurrences, outcome.others] += outcome.runs
+    return tuple(Outcome(recurrences=own, others=others, runs=runs) for (own, others), runs in totals.items())
+
+
+@cache
+def _when_measured(failed: int, runs: int) -> Reproduction:
+    share = failed / runs if failed else 1 / (runs + 1)  # Without a failure so far, the next run is taken to be one.
+    expected = Reproduction(failed, runs)
+    while expected.is_too_vague:
+        further_runs = expected.runs + 1 - runs
+        expected = Reproduction(failed + round(share * further_runs), runs + further_runs)
+    return expected
 
 
 def measure(
@@ -119,21 +187,23 @@ def measuring(
 
     A run fails if it has a problem that `counts`. Its verification must count those too.
     """
-    after_used_seeds = structs.replace(trial, seed=trial.seed + RUNS_MAX * so_far.runs)
 
     def needed() -> int:
         return RUNS_MIN - so_far.runs if so_far.failed == so_far.runs else RUNS_MAX
 
-    for batch in limits.batches(islice(with_new_seeds(after_used_seeds), RUNS_MAX), needed):
+    for batch in limits.batches(islice(with_unused_seeds(trial, so_far), RUNS_MAX), needed):
         for attempt in (yield batch):
-            so_far = structs.replace(so_far, runs=so_far.runs + attempt.summary.was_checked)
-            if any(map(counts, attempt.problems)):
-                so_far = structs.replace(so_far.including(attempt.summary), failed=so_far.failed + 1)
+            so_far = so_far.with_run(attempt, counts)
             on_run(so_far, attempt)
             is_known = (so_far.passes_needed or PASSES_MAX) <= FEW_PASSES
             if is_known or so_far.failed >= FAILURES_ENOUGH:
                 return so_far
     return so_far
+
+
+def with_unused_seeds(trial: Trial, so_far: Reproduction) -> Iterator[Trial]:
+    """Yield the runs that continue a measurement."""
+    return with_new_seeds(structs.replace(trial, seed=trial.seed + RUNS_MAX * so_far.runs))
 
 
 def with_new_seeds(trial: Trial) -> Iterator[Trial]:

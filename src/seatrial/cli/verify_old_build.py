@@ -1,0 +1,104 @@
+"""Measures how often a finding's script fails with the program that had the finding, if this host still has it."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from functools import cached_property
+from itertools import islice
+from typing import Final, NamedTuple
+
+from msgspec import UNSET, structs
+
+from seatrial.cli.tested_build import with_old_program
+from seatrial.cli.verify_subjects import Subject
+from seatrial.exit_status import print_error
+from seatrial.harness.output.report.summary import RunSummary, load_summary
+from seatrial.harness.output.rundir import RunDirectory
+from seatrial.harness.trial.judge.stored_run import check_run
+from seatrial.harness.trial.runners.exact.replay import bench_of_bundle
+from seatrial.harness.trial.settings.fallback import on_real_processes
+from seatrial.harness.trial.settings.model import BadTrial, Trial
+from seatrial.harness.trial.settings.planned import with_stored_plan
+from seatrial.harness.trial.shrinking.attempts import Bench
+from seatrial.harness.trial.shrinking.reproduction import Reproduction, store_reproductions, with_unused_seeds
+
+TRIES: Final = 3  # If so many batches in a row cannot be checked, the old program no longer runs here.
+
+
+class _OldScript(NamedTuple):
+    trial: Trial
+    bench: Bench
+
+
+class OldBuild:
+    """The program that had a finding. `bench` runs it, unless it comes from the finding's bundle."""
+
+    def __init__(self, subject: Subject, bench: Bench, note: Callable[[str], None]) -> None:
+        self._subject = subject
+        self._bench = bench
+        self._note = note
+        self._trials: Iterator[Trial] | None = None
+        self._can_store = not subject.fallback
+
+    def measured_so_far(self) -> Reproduction:
+        """Return what is known without a further run. Raises BadTrial."""
+        subject = self._subject
+        measured = subject.measured
+        if subject.fallback:
+            return measured
+        # A release before 0.10.0 has counted the runs that had only a similar finding too, without saying which.
+        has_unknown_runs = measured.known_runs < measured.runs
+        if has_unknown_runs and subject.scope.resembles_other_finding and self._script is not None:
+            measured = structs.replace(measured, failed=0, runs=0, outcomes=UNSET)
+        return measured.including(_with_counts(subject.run))
+
+    def run_further(self, so_far: Reproduction) -> Reproduction:
+        """Add a batch of runs to a measurement and store it. Without the program, nothing changes. Raises BadTrial."""
+        if self._script is None:
+            return so_far
+        trial, bench = self._script
+        if self._trials is None:
+            self._note(f"measuring how often the old program fails with --env {trial.environment}")
+            self._trials = with_unused_seeds(trial, so_far)
+        measured = so_far
+        for _ in range(TRIES):
+            for attempt in bench.run(list(islice(self._trials, bench.width()))):
+                measured = measured.with_run(attempt, self._subject.scope.is_recurrence)
+            if measured.runs > so_far.runs:
+                self._store(measured)
+                return measured
+        self._note(f"the old program could not be run: {attempt.summary.reason}")
+        return so_far
+
+    @cached_property
+    def _script(self) -> _OldScript | None:
+        subject = self._subject
+        if subject.fallback:
+            trial = with_old_program(subject.run)
+            trial = trial and on_real_processes(trial)
+        elif bundled := bench_of_bundle(subject.run):
+            return _OldScript(with_stored_plan(subject.run.trial), bundled)
+        else:  # With --system-binary or --option, the stored trial still names the old program.
+            has_other_options = Trial.load(subject.run.trial).options != subject.trial.options
+            trial = with_old_program(subject.run) if has_other_options else None
+        return None if trial is None else _OldScript(trial, self._bench)
+
+    def _store(self, measured: Reproduction) -> None:
+        if not (self._can_store and measured.failed):
+            return
+        try:
+            store_reproductions(self._subject.run, {self._subject.scope.signature: measured})
+        except OSError as error:
+            print_error(f"the measurement could not be stored: {error}")
+            self._can_store = False
+
+
+def _with_counts(run: RunDirectory) -> RunSummary:
+    """Return the result of a run. Releases before 0.7.0 stored no counts, so they are taken from its records."""
+    summary = load_summary(run.verdict)
+    if summary.established or not summary.acknowledged:
+        return summary
+    counted = RunSummary.of(check_run(run, allow_code=True))  # `verify` runs the directory's code anyway.
+    if counted.acknowledged < summary.acknowledged:
+        raise BadTrial(f"{run.history} is incomplete, so it is unknown what the failing run established")
+    return counted

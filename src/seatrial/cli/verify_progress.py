@@ -1,0 +1,96 @@
+"""Tells the user of `seatrial verify` how many runs and how much time a finding needs, and how far it has come."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable
+from typing import Final
+
+from seatrial.env import Clock
+from seatrial.harness.search.work.accounts import duration
+from seatrial.harness.trial.shrinking.verification import Verification
+from seatrial.text.wording import plural
+
+LINE_EVERY_S: Final = 10.0
+BUDGET_MARGIN: Final = 1.3  # The times of runs vary.
+ASSUMED_PASSES: Final = 2  # A few runs say little, so the share that passes is taken as if so many more had passed.
+
+
+class VerifyProgress:
+    """The progress on one finding, which may take `budget_s`. `width` returns the number of runs in a batch."""
+
+    def __init__(self, clock: Clock, budget_s: float, width: Callable[[], int], note: Callable[[str], None]) -> None:
+        self.so_far: Verification | None = None
+        self._clock = clock
+        self._budget_s = budget_s
+        self._width = width
+        self._note = note
+        self._began_s = self._printed_s = self._updated_s = clock.now_us() / 1e6
+        self._old_runs_at_start = 0
+        self._has_estimated = False
+
+    def has_time(self) -> bool:
+        return self._clock.now_us() / 1e6 < self._began_s + self._budget_s
+
+    def update(self, so_far: Verification) -> None:
+        is_start = self.so_far is None
+        self.so_far = so_far
+        self._updated_s = self._clock.now_us() / 1e6
+        if is_start:
+            self._old_runs_at_start = so_far.before.runs
+            self._note(_describe_plan(so_far))
+        elif any(so_far.missing) and (not self._has_estimated or self._updated_s >= self._printed_s + LINE_EVERY_S):
+            self._note(self._describe_progress(so_far) if self._has_estimated else self._describe_estimate(so_far))
+            self._has_estimated = True
+            self._printed_s = self._updated_s
+
+    @property
+    def needed_s(self) -> float:
+        """The budget with which a new attempt would reach an answer, or 0 if no run has shown that yet."""
+        if self.so_far is None or not self._has_estimated:
+            return 0
+        return BUDGET_MARGIN * (self._spent_s + self._left_s(self.so_far))
+
+    @property
+    def _spent_s(self) -> float:
+        return self._updated_s - self._began_s
+
+    def _left_s(self, so_far: Verification) -> float:
+        """Extrapolate from the batches so far. A run of the old build is usually alone in its batch."""
+        missing = so_far.missing
+        passed = so_far.passes + so_far.variations
+        new_runs = passed + so_far.inconclusive
+        runs_per_pass = (new_runs + ASSUMED_PASSES) / (passed + ASSUMED_PASSES)
+        batches = math.ceil(new_runs / self._width()) + so_far.before.runs - self._old_runs_at_start
+        batches_left = math.ceil((missing.scripts + missing.variations) * runs_per_pass / self._width()) + missing.old
+        return self._spent_s / max(1, batches) * batches_left
+
+    def _describe_estimate(self, so_far: Verification) -> str:
+        total_s = self._spent_s + self._left_s(so_far)
+        beyond = f", but --budget leaves it only {duration(self._budget_s)}" if total_s > self._budget_s else ""
+        return f"that takes about {duration(total_s)}{beyond}"
+
+    def _describe_progress(self, so_far: Verification) -> str:
+        missing = so_far.missing
+        passed = so_far.passes + so_far.variations
+        parts = [f"{passed} of {passed + missing.scripts + missing.variations} runs have passed"]
+        if diverted := so_far.diverted.total():
+            parts.append(f"{diverted} met another finding")
+        if others := so_far.undecided + so_far.weak:
+            parts.append(f"{others} did not count")
+        if missing.old:
+            parts.append(f"the old program needs {missing.old} more")
+        return f"{', '.join(parts)}; about {duration(self._left_s(so_far))} left"
+
+
+def _describe_plan(start: Verification) -> str:
+    missing = start.missing
+    runs = f"{plural(missing.scripts, 'run')} of the script and {plural(missing.variations, 'variation')} must pass"
+    if not missing.old:
+        return runs
+    return f"about {plural(missing.old, 'run')} must measure the old program, and about {runs}"
+
+
+def budget_option(seconds: float) -> str:
+    """Return the option for a time, rounded up."""
+    return f"--budget {math.ceil(seconds / 10) * 10}s" if seconds < 110 else f"--budget {math.ceil(seconds / 60)}m"
