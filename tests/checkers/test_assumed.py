@@ -63,6 +63,17 @@ def judged_in(edition, found, anomalies=("outage",), declared=True):
     return judge(record, Checks(cluster=[Reports(found, check)]))
 
 
+@pytest.mark.parametrize("declared", [True, False])
+@pytest.mark.parametrize("is_named", [True, False])
+def test_a_named_system_gets_no_advice_on_its_description(is_named, declared):
+    assumption = Assumption(statement="a quorum", otherwise="it has none", advice="set quorum", declared=declared)
+    check = Check("service", assumption, edition=Edition.BASE, switch="set quorum = false")
+    record = RunRecord(Evidence(history=History()), observed=Observations(is_named=is_named))
+    result = judge(record, Checks(cluster=[Reports(["outage"], check)]))
+    (text,) = [*(one.message for one in result.problems.values()), *(one.text for one in result.not_tested)]
+    assert ("set quorum" in text) is not is_named
+
+
 @pytest.mark.parametrize("anomalies", [(), ("outage",)])
 def test_a_check_of_a_later_edition_only_warns_and_names_the_line(anomalies):
     result = judged_in(Edition.BASE, ["outage", "outage"], anomalies)

@@ -64,9 +64,14 @@ class Checked(NamedTuple):
     warnings: Sequence[Anomaly] = ()
 
 
-def check_if_assumed(checker: Checker, evidence: Evidence, edition: Edition) -> Checked:
-    """Run a checker, except for its checks whose assumption does not hold. Those of later editions only warn."""
+def check_if_assumed(checker: Checker, evidence: Evidence, edition: Edition, *, is_editable: bool = True) -> Checked:
+    """Run a checker, except for its checks whose assumption does not hold. Those of later editions only warn.
+
+    Unless the system's description `is_editable` by the user, the messages name none of its keys.
+    """
     checks = checker.checks(evidence) if isinstance(checker, ClusterChecker) else ()
+    if not is_editable:
+        checks = [replace(check, assumes=replace(check.assumes, advice="")) for check in checks]
     objections = [(check, check.objection()) for check in checks]
     omissions = [Omission(NOT_TESTED + why, OmissionKind.ASSUMPTION, check.summary) for check, why in objections if why]
     for check, objection in objections:
@@ -80,12 +85,12 @@ def check_if_assumed(checker: Checker, evidence: Evidence, edition: Edition) -> 
             continue
         if objection:
             verdict = _with_note(_without(verdict, found), f"{found[0].message}; {NOT_TESTED}{objection}")
-        elif check.applies_in(edition):
-            advised = (_advised(one, check, edition) if _reports(check, one) else one for one in verdict.anomalies)
-            verdict = replace(verdict, anomalies=tuple(advised))
-        else:
+        elif not check.applies_in(edition):
             verdict = _without(verdict, found)
             warnings += [_advised(anomaly, check, edition) for anomaly in found]
+        elif is_editable:
+            advised = (_advised(one, check, edition) if _reports(check, one) else one for one in verdict.anomalies)
+            verdict = replace(verdict, anomalies=tuple(advised))
     return Checked(verdict, omissions, warnings)
 
 

@@ -109,7 +109,7 @@ class Problem(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         former: The signature that release 0.6 gave it, if that differs. It did not follow an error to its root cause.
-            For a hang, release 0.7 gave the same signature.
+            For a hang, it is that of release 0.9 if that blamed a lock which was still being taken, or else of 0.7.
         location: The source file and line of the signature's place, if they are known.
         time_ns: The time at which the problem was seen, if it has one.
         written_ns: The time at which the write that it misses was acknowledged.

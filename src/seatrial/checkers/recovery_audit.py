@@ -57,7 +57,7 @@ class AuditRecord:
         refusals: A sentence for each step at which requests failed until the timeout.
         acknowledged_by: The nodes that acknowledged a write themselves, instead of refusing or redirecting it.
         retries: The late retries, or None if the system has no sessions.
-        advice: The words that tell the user how to raise the timeout.
+        advice: The words that tell the user how to raise the timeout, if that could help.
         events: If a read was stale, the operations of the audit. They serve only to explain it.
     """
 
@@ -91,7 +91,8 @@ def verdict_of_audit(record: AuditRecord) -> Verdict:
 
 def _invisible_write(stale: StaleRead, advice: str) -> Anomaly:
     seen = "no value" if stale.read is None else repr(stale.read)
-    when = f"{stale.waited_s:g} s later ({advice})" if stale.waited_s else "afterwards"
+    remark = f" ({advice})" if advice else ""
+    when = f"{stale.waited_s:g} s later{remark}" if stale.waited_s else "afterwards"
     return Anomaly(
         name=INVISIBLE_WRITE,
         message=f"while no fault was active, {_named(stale.writer)} acknowledged the value {stale.written} for key "

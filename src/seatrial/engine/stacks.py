@@ -148,18 +148,48 @@ def waiters_of(stacks: Sequence[Stack], symbols: Symbols) -> list[Waiters]:
     """Group the threads by the place at which they waited during an outage. The likeliest cause is first."""
     at_start = [symbols.thread_of(stack) for stack in stacks if stack.occasion is Occasion.START]
     idle = {thread.frames for thread in at_start}
-    threads = [symbols.thread_of(stack) for stack in stacks if stack.occasion is Occasion.OUTAGE]
-    threads = [thread for thread in threads if thread.frames]
-    stuck = {thread for thread in threads if _is_stuck(thread, idle)}
-    blamed = _blamed(stuck, threads)
+    threads, *later_looks = _looks_at_outage(stacks, symbols) or [[]]
+    waiting = {thread for thread in threads if _is_stuck(thread, idle)}
+    stuck = waiting - _moved_on(threads, later_looks)
+    blamed, formerly_blamed = _blamed(stuck, threads), _blamed(waiting, threads)
 
     def group_of(thread: Thread) -> Waiters:
         frames = thread.frames[:FRAMES_KEPT]
-        is_stuck = thread in stuck or thread in blamed
-        return Waiters(thread.stack.node, frames, thread.waits_for, is_stuck=is_stuck, is_blamed=thread in blamed)
+        return Waiters(
+            thread.stack.node,
+            frames,
+            thread.waits_for,
+            is_stuck=thread in stuck or thread in blamed,
+            is_blamed=thread in blamed,
+            was_blamed=None if blamed == formerly_blamed else thread in formerly_blamed,
+        )
 
     groups = [group._replace(count_of_threads=count) for group, count in Counter(map(group_of, threads)).items()]
     return sorted(groups, key=lambda group: (not group.is_blamed, not group.is_stuck, group.frames, group.node))
+
+
+def _looks_at_outage(stacks: Sequence[Stack], symbols: Symbols) -> list[list[Thread]]:
+    """Return the threads that are in the program's own code, for each time at which the harness asked for them."""
+    looks: dict[int, list[Thread]] = {}
+    for stack in stacks:
+        if stack.occasion is Occasion.OUTAGE:
+            looks.setdefault(stack.time_ns, []).append(symbols.thread_of(stack))
+    return [[thread for thread in threads if thread.frames] for threads in looks.values()]
+
+
+def _moved_on(threads: Sequence[Thread], later_looks: Sequence[Sequence[Thread]]) -> set[Thread]:
+    """Return the threads at a lock that somebody has taken since, or at a channel that has been read since.
+
+    A goroutine has no ID, but the queue at a lock that nobody takes never becomes shorter.
+    """
+
+    def place_of(thread: Thread) -> tuple[int, int, tuple[Frame, ...], str]:
+        return thread.stack.node, thread.stack.thread, thread.frames, thread.waits_for
+
+    queued = [thread for thread in threads if thread.waits_for == LOCK or thread.is_sending]
+    lengths = Counter(map(place_of, queued))
+    shortened = {place for look in later_looks for place in lengths - Counter(map(place_of, look))}
+    return {thread for thread in queued if place_of(thread) in shortened}
 
 
 def _is_stuck(thread: Thread, idle: set[tuple[Frame, ...]]) -> bool:

@@ -22,7 +22,7 @@ import httpx
 from seatrial.harness.cluster.driver import operations_lack, options_lack
 from seatrial.harness.cluster.driver_edition import has_members_api
 from seatrial.harness.faults.base import start_again
-from seatrial.harness.faults.operations import add_member, change_members
+from seatrial.harness.faults.membership import add_member, change_members
 from seatrial.harness.scripted.errors import NotSupported, Refused, Unavailable
 from seatrial.scenario.recording_cluster import RecordedCluster
 from seatrial.scenario.retries import NotDone, until_done

@@ -121,7 +121,7 @@ class NodeChecks:
         # The checkers take `duration_ns` as the end of the faults and the load. From then on, replicas must catch up.
         healed_ns = collected.faults_ns if run.is_healed() else None
         evidence = replace(evidence, statuses=statuses, duration_ns=healed_ns or evidence.duration_ns)
-        wait = Wait(run.timeout, run.advice)
+        wait = Wait(run.timeout, run.advice_if_slow())
         observed = Observations(claims=collected.observed, stops=collected.stops, rounds=collected.rounds, wait=wait)
         observed = replace(
             observed, warnings=[one for workload in auditable(run.workloads) for one in workload.warnings]

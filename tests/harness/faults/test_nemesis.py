@@ -25,9 +25,10 @@ from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.environments.spawn import spawn_cluster
 from seatrial.harness.faults import registry
 from seatrial.harness.faults.base import NoTarget, choose_nodes, injected, start_again
-from seatrial.harness.faults.nemesis import run_plan
-from seatrial.harness.faults.plan import FaultPlan, PlannedFault
+from seatrial.harness.faults.nemesis import Observer, run_plan
+from seatrial.harness.faults.plan import FaultPlan, Load, PlannedFault
 from seatrial.harness.faults.targets import Target
+from seatrial.harness.faults.triggers import Trigger
 from seatrial.harness.scripted.waiting import eventually
 from seatrial.history import FaultEvent, to_json
 
@@ -476,6 +477,28 @@ def test_a_plan_with_a_wrong_setting_is_refused_before_anything_is_done() -> Non
         assert [cluster.node_state(node) for node in cluster.nodes] == before
 
     run_simulated(scenario)
+
+
+@pytest.mark.parametrize(
+    ("load", "has_recovered", "waited_s"), [(Load.SERVED, False, 3), (Load.SERVED, True, 15), (Load.STEADY, False, 15)]
+)
+def test_writes_are_not_awaited_again_while_an_established_stall_lasts(load, has_recovered, waited_s) -> None:
+    writes = Trigger(writes=1, patient=True, within_us=15_000_000, otherwise="inject")
+    stalling = planned("kill", duration_ms=8000, until=writes, ordered=True, load=load)
+    following = planned("kill", at_ms=8001, when=writes, ordered=True, load=load)
+    events: list[FaultEvent] = []
+
+    class Clients(Observer):
+        def has_written_since(self, time_ns: int) -> bool:
+            return has_recovered and len(events) > 1
+
+    async def scenario(cluster: Cluster) -> None:
+        plan = FaultPlan((stalling, following))
+        await run_plan(plan, cluster, events.append, rng=Rng(7), now_ns=stopwatch(), observer=Clients())
+
+    run_simulated(scenario)
+    assert [event.type for event in events] == ["inject", "heal", "inject", "heal"]
+    assert (events[2].time_ns - events[1].time_ns) / 1e9 == pytest.approx(waited_s, abs=0.5)
 
 
 def test_the_same_seed_hits_the_same_nodes() -> None:

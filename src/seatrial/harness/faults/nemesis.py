@@ -32,8 +32,9 @@ from seatrial.harness.cluster.snapshots import has_snapshot
 from seatrial.harness.cluster.sole_writer import SeveralWriters
 from seatrial.harness.cluster.survival import NOT_TESTED
 from seatrial.harness.faults.base import Fault, FaultFailed, Injection, choose_nodes, injected
+from seatrial.harness.faults.membership import NOT_A_MEMBER, MembershipUnchanged
 from seatrial.harness.faults.outages import Never, Outages, Stopped, Unassumed
-from seatrial.harness.faults.plan import BACKLOGS, FaultPlan, Load, PlannedFault
+from seatrial.harness.faults.plan import BACKLOGS, SERVED_LOADS, FaultPlan, Load, PlannedFault
 from seatrial.harness.faults.registry import by_name
 from seatrial.harness.faults.storm import Storm
 from seatrial.harness.faults.storm_runner import StormRunner, Strike
@@ -74,6 +75,10 @@ class Observer:
 
     def is_serving(self, node: int) -> bool:
         """Return false if the node is known to have served no requests recently."""
+        return True
+
+    def has_written_since(self, time_ns: int) -> bool:
+        """Return false if it is known that no write has been acknowledged since this time."""
         return True
 
     def were_clients_idle(self, begin_ns: int, end_ns: int) -> bool:
@@ -220,6 +225,7 @@ class _Nemesis:
         self._aiming = asyncio.Lock()  # Faults choose their targets one at a time, in arrival order.
         self._heals = 0
         self._stalls_us: dict[int | None, int] = {}  # by series: its longest fault that waited for writes in vain
+        self._stalled_ns: int | None = None  # the end of the last fault that established a stall of the majority
         self._past: list[_Healed] = []
         self._bit: dict[str, bool] = {}  # fault kind -> whether any injection took effect
         self._late_ns: dict[int, asyncio.Future[int]] = {}  # by node: the delay of the last fault that names it
@@ -347,7 +353,7 @@ class _Nemesis:
             nodes = tuple(self._cluster.others(*self._outages.previous))
         try:
             nodes = await self._watched(trigger, turn, nodes)
-            wait = await turn.trigger.enter_async_context(armed(trigger, self._cluster, nodes))
+            wait = await turn.trigger.enter_async_context(armed(self._as_expected(trigger), self._cluster, nodes))
             self._timetable.reach(start_of(turn.number, turn.planned))
             self._observer.on_armed(turn.planned)
             event = await self._timetable.event_before(wait, self._now_ns() + trigger.within_us * 1000)
@@ -368,6 +374,12 @@ class _Nemesis:
         if turn.target is Target.TRIGGER:
             turn.target = (event.node,) if event else nodes if len(nodes) == 1 else Target.ONE
         return True
+
+    def _as_expected(self, trigger: Trigger) -> Trigger:
+        """Take the patience from a wait for writes, if the cluster has accepted none since a stall was established."""
+        if self._stalled_ns is None or self._observer.has_written_since(self._stalled_ns):
+            return trigger
+        return msgspec.structs.replace(trigger, patient=False)
 
     def _untested(self, turn: _Turn, missed: Trigger) -> dict[str, str]:
         """Return the evidence that a generated episode has not observed the event that it needed."""
@@ -483,7 +495,9 @@ class _Nemesis:
                 if planned.until is not None:
                     nodes = self._cluster.others(*targets) if planned.until.elsewhere else self._cluster.nodes
                     nodes = await self._watched(planned.until, turn, tuple(nodes))
-                    ending = await stack.enter_async_context(armed(planned.until, self._cluster, nodes))
+                    ending = await stack.enter_async_context(
+                        armed(self._as_expected(planned.until), self._cluster, nodes)
+                    )
                 begun = asyncio.Event()
                 if planned.when is not None:
                     stack.push_async_callback(_completed, asyncio.ensure_future(_release(turn, begun)))
@@ -507,6 +521,7 @@ class _Nemesis:
                     elif planned.until is not None:
                         turn.evidence |= self._untested(turn, planned.until)
                         self._stalls_us[_series_of(planned)] = max(planned.duration_us, self._stall_us(planned))
+                        self._note_stall(turn)
                     halt = self._halt_evidence(number, fault, before)
                     if planned.ordered:
                         stack.callback(asyncio.get_running_loop().call_later(BLOCKED_S, self._unblock, turn).cancel)
@@ -516,6 +531,8 @@ class _Nemesis:
             reason = str(error)
             if not isinstance(error, NodeExited | StartTimedOut):  # The checkers judge a node that does not restart.
                 turn.evidence["undo_failed"] = True
+            if isinstance(error, MembershipUnchanged):
+                turn.evidence[NOT_A_MEMBER] = error.node
         except asyncio.CancelledError:
             reason = "the run was ended"
             raise
@@ -523,6 +540,12 @@ class _Nemesis:
             if injection is not None:
                 injection.evidence = {**turn.evidence, **injection.evidence, **halt}
                 self._healed(turn, injection, reason)
+
+    def _note_stall(self, turn: _Turn) -> None:
+        """Remember a fault under which a majority had to serve, if it has not done so in the fault's second half."""
+        now_ns = self._now_ns()
+        if turn.planned.load in SERVED_LOADS and not self._observer.has_written_since((turn.began_ns + now_ns) // 2):
+            self._stalled_ns = now_ns
 
     def _stall_us(self, planned: PlannedFault) -> int:
         return self._stalls_us.get(_series_of(planned), 0)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Collection
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager
 from typing import Any, ClassVar
 
 import httpx
@@ -17,8 +17,9 @@ from seatrial.env import Rng
 from seatrial.fault_traits import Trait
 from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.driver import NoAnswer
-from seatrial.harness.cluster.errors import ClusterError, DeadlineExceeded, NodeExited
+from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.faults.base import LEADER_TIMEOUT_S, Effect, Fault, Period, choose_group, start_again
+from seatrial.harness.faults.membership import add_member, change_members
 from seatrial.harness.faults.targets import Target
 from seatrial.inputs.suggestions import unknown_name_message
 from seatrial.inputs.system_names import shown_name
@@ -26,11 +27,6 @@ from seatrial.lifetimes.cancellation import cancel_and_wait
 from seatrial.text.wording import node_names
 
 OPERATION_S = 10.0
-# The timeout of a membership change. A system may reject one until it has been healthy for a while.
-MEMBERSHIP_S = 40.0
-# A new member starts once it has been added, or else after this time. etcd refuses to add one for up to 5 s.
-ADDED_FIRST_S = 7.0
-RETRY_S = 0.2
 TRANSFER_S = 5.0
 UNANSWERED = "unanswered"  # In the evidence, this maps each operation that has timed out to its node.
 REFUSED = "refused_operations"  # This maps each operation that has failed in another way to its last error.
@@ -218,34 +214,3 @@ class ReplaceNode(Wipe):
 
     async def join(self, cluster: Cluster, node: int) -> None:
         await add_member(cluster, node)
-
-
-async def add_member(cluster: Cluster, node: int, timeout: float = MEMBERSHIP_S) -> None:
-    """Add a stopped node. Some systems must know it before it starts, and others add it only once it has caught up."""
-    adding = asyncio.ensure_future(change_members(cluster, "add_member", node, timeout))
-    try:
-        await asyncio.wait([adding], timeout=ADDED_FIRST_S)
-        cluster.on_older_build -= {node}  # Only the newer build's driver knows that the node must join.
-        if not adding.done():
-            with suppress(NodeExited):  # It may refuse to run until it is a member, and is then started again.
-                await start_again(cluster, [node])
-        await adding
-    finally:
-        await cancel_and_wait([adding])
-
-
-async def change_members(cluster: Cluster, operation: str, node: int, timeout: float = MEMBERSHIP_S) -> None:
-    """Send a membership change to the current leader until it is accepted. Raises DeadlineExceeded."""
-    last = "no response"
-    seconds = timeout + (cluster.driver.start_timeout or 0)  # The change may need a node that is still starting.
-    try:
-        async with asyncio.timeout(seconds):
-            while True:
-                try:
-                    leader = await cluster.wait_for_leader(LEADER_TIMEOUT_S)
-                    return await asyncio.wait_for(cluster.operate(operation, node, leader), OPERATION_S)
-                except (NoAnswer, TimeoutError) as error:
-                    last = str(error) or last
-                await asyncio.sleep(RETRY_S)
-    except TimeoutError:
-        raise DeadlineExceeded(f"successful {operation} of node {node}", seconds, {node: last}) from None

@@ -64,6 +64,7 @@ class Load(StrEnum):
 CHECKLIST_PURPOSE = "checklist"
 LARGE_VALUE_BYTES = 2 << 20
 BACKLOGS = (Load.BACKLOG, Load.BACKLOG_THEN_QUIET)
+SERVED_LOADS = (Load.SERVED, Load.SERVED_SINGLE_WRITES)  # A majority must acknowledge writes during such an episode.
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -21,11 +21,14 @@ class Lines(dict):
     thread_of = dict.__getitem__
 
 
-def outage_with(functions):
+def outage_with(*looks, are_goroutines=False):
+    """Return the problem of an outage. Each look lists the function in which each thread was at that time."""
     lines = Lines()
-    for number, function in enumerate(functions, 1):
-        stack = Stack(Occasion.OUTAGE, 1, 0, number, True, 0, ())
-        lines[stack] = Thread(stack, (Frame(function, "main.go", "7"),), WAITS[function], False, function == "send")
+    for time_ns, functions in enumerate(looks):
+        for number, function in enumerate(functions, 1):
+            stack = Stack(Occasion.OUTAGE, 1, time_ns, 0 if are_goroutines else number, True, 0, (number,))
+            frames = (Frame(function, "main.go", "7"),)
+            lines[stack] = Thread(stack, frames, WAITS[function], False, function == "send")
     environment = EnvironmentRecord(waiters=waiters_of(list(lines), lines))
     observed = Observations(claims=Claims(outage="no write was accepted"), environment=environment)
     (problem,) = judge(RunRecord(Evidence(history=History()), observed=observed), Checks()).problems.values()
@@ -51,3 +54,21 @@ def test_the_title_names_no_idle_thread_and_a_released_entry_still_fits(function
 
     assert is_described(place_in_0_7) and not is_described("receive")
     assert is_described("await_work") == (place_in_0_7 == "await_work")
+
+
+@pytest.mark.parametrize(
+    ("looks", "are_goroutines", "is_blamed"),
+    [
+        ([["update"], ["update"], ["update", "update"]], True, True),
+        ([["update", "update"], ["update", "receive"], ["update", "update"]], True, False),
+        ([["update"], ["update"], ["receive"]], True, False),
+        ([["update", "receive"], ["update", "receive"]], False, True),
+        ([["update", "receive"], ["receive", "update"]], False, False),
+    ],
+)
+def test_a_lock_is_blamed_only_if_nobody_takes_it_but_the_entry_of_0_9_still_fits(looks, are_goroutines, is_blamed):
+    problem = outage_with(*looks, are_goroutines=are_goroutines)
+    assert problem.signature.describe() == ("no-recovery in update" if is_blamed else "no-recovery")
+    assert any("a lock" in text for text in problem.threads) is is_blamed
+    cause = StoredCause(harm=Harm.OUTAGE, anomaly="no-recovery", place="update", is_root_cause=True)
+    assert StoredFinding(title="known", cause=cause, trial={}).describes(problem)

@@ -46,6 +46,7 @@ class Bench:
     nodes = (1, 2, 3)
     driver = SimpleNamespace(gives_digests=True, sharded=False)
     answers_at_once = False
+    has_engine = False
     probe_write = None
     stacks_recorded = 0
     silent = ()

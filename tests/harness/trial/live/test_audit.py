@@ -79,7 +79,9 @@ def audited(store=None, *, consistency="linearizable", hides_nodes=False, keys=4
         vars(store).update(later, written=[], read=[], healed_at=now())
         if act is not None and (result := await act(workload)) is not None:
             return result
-        record = await audit_recovery([workload], NODES, rng=Rng(1), timeout=TIMEOUT, advice="wait", shards=shards)
+        record = await audit_recovery(
+            [workload], NODES, rng=Rng(1), timeout=TIMEOUT, advise=lambda: "wait", shards=shards
+        )
         verdict = verdict_of_audit(record)
         return replace(verdict, stats={**verdict.stats, "seconds": now() - store.healed_at})
 
@@ -152,7 +154,7 @@ def audit_after_failures(workloads):
     async def act(workload):
         for _ in range(400):
             workload.registers.completed(workload.registers.single_write(None), Completion(type=OpType.INFO, node=2))
-        how = {"rng": Rng(1), "timeout": TIMEOUT, "advice": "wait", "shards": 1}
+        how = {"rng": Rng(1), "timeout": TIMEOUT, "advise": lambda: "wait", "shards": 1}
         return verdict_of_audit(await audit_recovery([workload] * workloads, NODES, **how))
 
     return act
@@ -186,7 +188,7 @@ def test_one_node_is_enough_only_in_a_system_with_a_single_writer(writers, valid
 def test_only_the_nodes_that_have_accepted_writes_must_accept_them_again(writers, validity):
     async def find_writers(workload):
         store.accepts = lambda node, key: node != 3
-        await Audit(workload, NODES, Rng(1), TIMEOUT, "wait").find_writers()
+        await Audit(workload, NODES, Rng(1), TIMEOUT, lambda: "wait").find_writers()
         workload.registers.has_several_writers = True
         store.accepts = lambda node, key: node in writers
 
@@ -232,7 +234,7 @@ def test_a_write_with_an_unknown_outcome_may_overtake_the_fresh_value_once(outco
 @pytest.mark.parametrize("refusing", [(), (2,)])
 def test_the_audit_between_episodes_leaves_the_keys_in_use_alone(refusing):
     async def check(workload):
-        audit = Audit(workload, NODES, Rng(1), TIMEOUT, "wait")
+        audit = Audit(workload, NODES, Rng(1), TIMEOUT, lambda: "wait")
         await audit.check_spare_keys()
         return audit.refusals, set(workload.registers.keys)
 
@@ -245,6 +247,6 @@ def test_the_audit_between_episodes_leaves_the_keys_in_use_alone(refusing):
 @pytest.mark.parametrize(("accepts", "keys"), [(True, 8), (False, 4)])
 def test_the_workloads_are_audited_until_one_fails(accepts, keys):
     def twice(workload):
-        return audit_recovery([workload, workload], NODES, rng=Rng(1), timeout=TIMEOUT, advice="wait", shards=1)
+        return audit_recovery([workload, workload], NODES, rng=Rng(1), timeout=TIMEOUT, advise=lambda: "wait", shards=1)
 
     assert audited(act=twice, accepts=lambda node, key: accepts).keys == keys

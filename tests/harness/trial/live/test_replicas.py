@@ -4,11 +4,12 @@ import asyncio
 from types import SimpleNamespace
 
 import pytest
-from tests.harness.trial.live.in_memory import TIMEOUT, Bench, in_virtual_time, seconds_of
+from tests.harness.trial.live.in_memory import TIMEOUT, Bench, in_virtual_time, now, seconds_of
 
 from seatrial.api import Workload
 from seatrial.checkers.base import Evidence, Validity
 from seatrial.checkers.replica_equality import ReplicaEquality
+from seatrial.checkers.stops import StopKind
 from seatrial.harness.cluster.errors import DeadlineExceeded
 from seatrial.harness.cluster.status import NodeStatus
 from seatrial.harness.trial.live.serving import drained
@@ -52,7 +53,7 @@ async def test_replicas_that_differ_end_the_run_and_are_left_alone(state, is_rec
         assert seconds <= await seconds_of(bench.live.after_episode()) < seconds + 2
         (reason,) = bench.reasons()
         assert "did not converge while the clients were idle after the fault 'last'" in reason
-        assert ("--convergence-timeout" in reason) is bool(seconds), "no wait ends a difference at one applied index"
+        assert "--convergence-timeout" not in reason, "no replica was making progress"
         assert bench.collected.have_replicas_differed and bench.collected.stop_faults.is_set() and bench.shape.is_held
         assert bench.run.poll.is_recording is is_recording
         assert bench.digests == (9 if is_recording else 3)
@@ -130,3 +131,43 @@ async def test_replicas_are_compared_although_background_work_spoiled_their_firs
         await bench.live.finish()
     evidence = Evidence(history=bench.recorder.history, statuses=bench.samples)
     assert ReplicaEquality().check(evidence).validity is validity
+
+
+def crawling(node):
+    """Return the state of a cluster in which node 3 is far behind, but applies an entry every second."""
+    return (int(now()) % 10**6 if node == 3 else 10**7), "same"
+
+
+@pytest.mark.parametrize(("state", "is_slow"), [(crawling, True), (lambda node: (node, "same"), False)])
+@in_virtual_time
+async def test_only_a_replica_that_advances_gets_a_second_wait_and_the_advice_to_wait_longer(state, is_slow):
+    async with Bench() as bench:
+        assert bench.run.timeout_for_stale_reads() == bench.run.timeout_for_statuses() == TIMEOUT
+        bench.heal(state=state)
+        await bench.live.after_episode()
+        assert ("--convergence-timeout" in bench.reasons()[0]) is is_slow
+        assert bench.run.timeout_for_stale_reads() == (TIMEOUT if is_slow else 1)
+
+
+@in_virtual_time
+async def test_after_an_outage_the_statuses_are_not_awaited_again_but_stale_reads_are():
+    async with Bench() as bench:
+        bench.heal(accepts=lambda node, key: False, state=lambda node: (node, "same"))
+        await bench.checks.replicas.statuses()
+        await bench.live.after_episode()
+        assert bench.outage()
+        assert await seconds_of(bench.checks.replicas.record_last_statuses()) < 2
+        assert bench.run.timeout_for_stale_reads() == TIMEOUT
+
+
+@pytest.mark.parametrize("tells_leader", [True, False])
+@in_virtual_time
+async def test_a_known_outage_shortens_the_wait_for_a_leader_but_not_for_a_replica_that_lags(tells_leader):
+    bench = Bench()
+    bench.driver = SimpleNamespace(tells_leader=tells_leader, gives_digests=True)
+    bench.run.outage_wait_s = 2
+    async with bench:
+        bench.heal(state=lambda node: (node, "same"))
+        seconds = await seconds_of(bench.checks.replicas.require_agreement())
+        assert seconds == pytest.approx(2 if tells_leader else TIMEOUT, abs=1.5)
+        assert bool(bench.collected.stops_of(StopKind.OUTAGE_CUT_SHORT)) is tells_leader

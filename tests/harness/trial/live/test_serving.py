@@ -34,3 +34,24 @@ async def test_after_the_last_fault_only_refused_writes_are_an_outage(refused):
         bench.heal(**{refused: lambda node, key: False})
         assert TIMEOUT <= await seconds_of(await_final_recovery(bench.run)) < TIMEOUT + 1
         assert bench.outage().startswith("no write of kv was acknowledged") is (refused == "accepts")
+
+
+@pytest.mark.parametrize("refused", ["accepts", "answers"])
+@in_virtual_time
+async def test_a_known_outage_shortens_only_the_wait_for_writes_and_the_run_says_so(refused):
+    async with Bench() as bench:
+        bench.run.outage_wait_s = 2
+        bench.heal(**{refused: lambda node, key: False})
+        is_outage = refused == "accepts"
+        assert await seconds_of(await_final_recovery(bench.run)) == pytest.approx(2 if is_outage else TIMEOUT, abs=1)
+        assert bench.reasons() == ["an outage was given 2 s instead of 8 s, so it is not proven"] * is_outage
+        assert ("within 2 s" in bench.outage()) is is_outage
+
+
+@in_virtual_time
+async def test_the_engine_looks_at_the_threads_of_an_outage_three_times():
+    async with Bench() as bench:
+        bench.has_engine = True
+        bench.run.note_outage("no write")
+        await bench.run.await_stacks()
+        assert bench.stacks_recorded == 3

@@ -7,9 +7,11 @@ from __future__ import annotations
 
 import json
 import math
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import groupby, takewhile
 from typing import Final, NamedTuple
+
+from msgspec import structs
 
 from seatrial.checkers.access import DECLARED_CHANGE, DECLARED_READ, is_particular
 from seatrial.checkers.answers.drawn import describe
@@ -17,10 +19,12 @@ from seatrial.checkers.answers.log import PREFIX
 from seatrial.checkers.base import Anomaly, Evidence, Verdict
 from seatrial.checkers.problems import NO_RECOVERY, Problem
 from seatrial.harness.output.explain.affected import Affected, Fate, affected_groups, cited_operations
+from seatrial.harness.output.explain.complaint import LoggedErrors, harmed_nodes
 from seatrial.harness.output.explain.divergence import REPLICA_DIVERGENCE, divergence_of
 from seatrial.harness.output.explain.elections import Election, Elections
 from seatrial.harness.output.explain.hangs import first_hung_request
 from seatrial.harness.output.explain.timing import FaultSpan, spans_of
+from seatrial.harness.output.log_lines import LogLine
 from seatrial.harness.output.report.summary import Step, Story
 from seatrial.history import History, Op, OpType, StatusSample
 from seatrial.text.wording import node_names
@@ -47,14 +51,24 @@ class Onset(NamedTuple):
 
 
 def stories_of(
-    problems: Sequence[Problem], verdicts: Sequence[Verdict], evidence: Evidence, logged: Iterable[Election] = ()
+    problems: Sequence[Problem],
+    verdicts: Sequence[Verdict],
+    evidence: Evidence,
+    logged: Iterable[Election] = (),
+    read_logs: Callable[[], Sequence[LogLine]] = tuple,
 ) -> list[Story]:
     """Return a story for each problem. `logged` holds the elections that the nodes' logs show."""
     if not problems:
         return []
     elections = Elections(evidence, logged)
     spans = [span for span in spans_of(evidence.faults) if span.injected.targets]  # A storm itself has no targets.
-    return [_story_of(problem, problems, verdicts, evidence, spans, elections) for problem in problems]
+    errors = LoggedErrors(read_logs(), evidence)
+    stories = []
+    for problem in problems:
+        story = _story_of(problem, problems, verdicts, evidence, spans, elections)
+        complaint = errors.complaint_of(harmed_nodes(problem, verdicts, evidence))
+        stories.append(structs.replace(story, complaint=complaint))
+    return stories
 
 
 def _story_of(

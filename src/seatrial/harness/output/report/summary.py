@@ -21,6 +21,7 @@ from seatrial.history import STORM, Json
 from seatrial.inputs.system_names import BUILTIN, system_name
 from seatrial.text.names import registry
 from seatrial.text.surrogates import decode_json
+from seatrial.text.wording import node_names
 from seatrial.text.wording import plural as plural
 
 UNFINISHED = "UNFINISHED"
@@ -200,6 +201,26 @@ class StoryLine(msgspec.Struct, frozen=True):
         return self.text if self.time_ns is None else f"{self.time_ns / 1e9:.3f} s: {self.text}"
 
 
+class Complaint(msgspec.Struct, frozen=True):
+    """The error that a harmed node logged most often, and no healthy node did.
+
+    Attributes:
+        spared: The other nodes that never logged it.
+        source: The file and the line that logged it, if the log says so.
+    """
+
+    node: int
+    text: str
+    count: int
+    spared: tuple[int, ...]
+    source: str = ""
+
+    def describe(self) -> str:
+        source = f" at {self.source}" if self.source else ""
+        times = "once" if self.count == 1 else f"{self.count:,} times"
+        return f'node {self.node} logged "{self.text}"{source} {times}, and {node_names(self.spared)} never did'
+
+
 class Story(msgspec.Struct, frozen=True, kw_only=True):
     """The events that led to a problem, in order.
 
@@ -211,6 +232,7 @@ class Story(msgspec.Struct, frozen=True, kw_only=True):
         seen_ns: The time at which the problem was seen, unless that is the end of the run.
         omitted_faults: The number of earlier faults that have no step, because there are too many.
         suspects: The functions that may have caused it, each with its source line.
+        complaint: The telling error of the node that is stuck, has diverged or lacks data, if it logged one.
         life: What a traced replay shows about the value or the term, and the rule that was broken.
     """
 
@@ -223,6 +245,7 @@ class Story(msgspec.Struct, frozen=True, kw_only=True):
     steps: tuple[Step, ...] = ()
     omitted_faults: int = 0
     suspects: tuple[str, ...] = ()
+    complaint: Complaint | None = None
     life: Life | None = None
 
     @property
@@ -241,9 +264,10 @@ class Story(msgspec.Struct, frozen=True, kw_only=True):
         return [omitted, *lines] if self.omitted_faults else lines
 
     def lines_of_end(self, problem: Problem) -> list[StoryLine]:
-        """Return the problem, and the places in the code that it points to."""
+        """Return the problem, the harmed node's error, and the places in the code that it points to."""
+        logged = [StoryLine(self.complaint.describe(), kind="logged")] if self.complaint else []
         threads = [StoryLine(text, kind="remark") for text in problem.threads]
-        return [StoryLine(problem.describe(), self.seen_ns, "problem"), *threads]
+        return [StoryLine(problem.describe(), self.seen_ns, "problem"), *logged, *threads]
 
     def describe_steps(self) -> list[str]:
         return [line.describe() for line in self.lines_of_steps()]

@@ -87,7 +87,8 @@ def _causes(summary: RunSummary, anomaly: str, verbose: bool) -> list[Paragraph]
     """Return the broken rule, or else what the operations behind the anomaly have in common."""
     story = summary.leading_story
     life = story.life if story and story.life else Life()
-    parts = [
+    parts = _complaint(summary)
+    parts += [
         Paragraph(label, text, "bold") for label, text in zip(("why", "where"), life.describe_breach(), strict=False)
     ]
     explanations = summary.ranked_explanations
@@ -101,6 +102,11 @@ def _causes(summary: RunSummary, anomaly: str, verbose: bool) -> list[Paragraph]
     return parts + [Paragraph("note", limit, keep=2) for limit in life.limits]
 
 
+def _complaint(summary: RunSummary) -> list[Paragraph]:
+    story = summary.leading_story
+    return [Paragraph("logged", story.complaint.describe(), "bold", keep=4)] if story and story.complaint else []
+
+
 def _findings(summary: RunSummary, verbose: bool) -> list[Paragraph]:
     found = summary.anomalies if summary.validity == "INVALID" else ()
     parts = [part for pair in (found if verbose else found[:1]) for part in _example(*pair)]
@@ -112,6 +118,7 @@ def _findings(summary: RunSummary, verbose: bool) -> list[Paragraph]:
         why += [
             Paragraph("outage", one.message, keep=4) for one in summary.problems if one.signature.anomaly == NO_RECOVERY
         ]
+        why += _complaint(summary)
         why += [Paragraph("stuck", text, "bold") for problem in summary.problems for text in problem.threads]
         why += [Paragraph("remedy", summary.remedy)] if summary.remedy else []
         return [*(Paragraph("", reason) for reason in reasons), *why, Paragraph("", "This is not a pass.")]

@@ -13,7 +13,7 @@ from msgspec import structs
 
 from seatrial.checkers.availability import Availability
 from seatrial.checkers.catch_up import CatchUp
-from seatrial.checkers.problems import NO_RECOVERY, PROCESS_CRASHED, Doubt, DoubtKind, Harm, Signature
+from seatrial.checkers.problems import MAJORITY_STALLS, NO_RECOVERY, PROCESS_CRASHED, Doubt, DoubtKind, Harm, Signature
 from seatrial.checkers.raft_invariants import RaftInvariants
 from seatrial.checkers.recovery_audit import AUDIT
 from seatrial.checkers.replica_equality import ReplicaEquality
@@ -27,10 +27,12 @@ DIVERGENCES: Final = ("replica-divergence", "diverged", "replica-stuck")
 ANOMALIES_BY_STOP: Final[Mapping[StopKind, Collection[str]]] = {
     StopKind.NODE_LOST: STALLS,
     StopKind.OUTAGE: STALLS,
+    StopKind.OUTAGE_CUT_SHORT: (*STALLS, MAJORITY_STALLS),
     StopKind.NO_CONSENSUS: STALLS,
     StopKind.NOT_CONVERGED: STALLS,
     StopKind.READS_UNANSWERED: STALLS,
     StopKind.FAULT_FAILED: STALLS,
+    StopKind.MEMBER_NOT_ADDED: STALLS,
     StopKind.PLAN_UNFINISHED: (),
     StopKind.DIVERGED: DIVERGENCES,
 }

@@ -8,6 +8,7 @@ from __future__ import annotations
 import signal
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 
 from seatrial.checkers.assertions import Assertions
 from seatrial.checkers.assumed import ClusterChecker, account_of, check_if_assumed, require_assumption
@@ -47,7 +48,7 @@ from seatrial.harness.trial.judge.cross_check import (
     causes_of_harness_outages,
     discount_harness_outages,
     find_contradictions,
-    find_failed_undos,
+    stops_of_failed_undos,
 )
 from seatrial.harness.trial.judge.dead_threads import under_edition
 from seatrial.harness.trial.judge.departures import ENGINE, review
@@ -123,8 +124,9 @@ def judge(record: RunRecord, checks: Checks) -> Result:
     """Run the checkers, discount failures that the harness may have caused, and check that the run tested enough."""
     evidence, observed = record.evidence, record.observed
     cluster_checkers = (*checks.cluster, *_checkers_of(observed.claims))
-    of_history = [check_if_assumed(checker, evidence, observed.edition) for checker in checks.history]
-    of_cluster = [check_if_assumed(checker, evidence, observed.edition) for checker in cluster_checkers]
+    check = partial(check_if_assumed, evidence=evidence, edition=observed.edition, is_editable=not observed.is_named)
+    of_history = [check(checker) for checker in checks.history]
+    of_cluster = [check(checker) for checker in cluster_checkers]
     history_verdicts = [checked.verdict for checked in of_history]
     cluster_verdicts = [record.expected.review(checked.verdict) for checked in of_cluster]
     skipped = [omission for checked in (*of_history, *of_cluster) for omission in checked.omissions]
@@ -132,7 +134,7 @@ def judge(record: RunRecord, checks: Checks) -> Result:
     large_values = large_value_events(evidence.history)
     verdicts = [*history_verdicts, *cluster_verdicts, *_verdicts_of_observations(record, large_values)]
     verdicts, spin_checkers = without_idle_spins(verdicts, record)
-    for checked in (check_if_assumed(checker, evidence, observed.edition) for checker in spin_checkers):
+    for checked in map(check, spin_checkers):
         verdicts.append(checked.verdict)
         warnings += checked.warnings
     verdicts = discount_harness_outages(verdicts, evidence)
@@ -173,8 +175,8 @@ def judge(record: RunRecord, checks: Checks) -> Result:
 
 
 def with_wait_named(verdict: Verdict, timeout: float, advice: str) -> Verdict:
-    """Add the length of the wait for convergence, and the `advice` on raising it, to the anomalies that rest on it."""
-    remark = f" (the wait was {timeout:g} s: {advice})"
+    """Add the length of the wait for convergence, and any `advice` on raising it, to the anomalies that rest on it."""
+    remark = f" (the wait was {timeout:g} s: {advice})" if advice else f" (the wait was {timeout:g} s)"
     anomalies = [
         replace(anomaly, message=anomaly.message + remark) if anomaly.name in AFTER_A_WAIT else anomaly
         for anomaly in verdict.anomalies
@@ -269,7 +271,7 @@ def _hang(message: str, waiters: Sequence[Waiters]) -> Problem:
     stuck = [group for group in waiters if group.is_stuck]
     blamed = next((group for group in stuck if group.is_blamed), None)
     signature = Signature(NO_RECOVERY, place=blamed.frames[0].place if blamed else "")
-    former = _former_hang(stuck)
+    former = _hang_at_first_look(waiters) or _former_hang(stuck)
     return Problem(
         signature=signature,
         former=None if former == signature else former,
@@ -278,6 +280,12 @@ def _hang(message: str, waiters: Sequence[Waiters]) -> Problem:
         node=blamed.node if blamed else None,
         threads=tuple(group.describe() for group in stuck[:WAITERS_LISTED]),
     )
+
+
+def _hang_at_first_look(waiters: Sequence[Waiters]) -> Signature | None:
+    """Return the signature of releases up to 0.9, if they blamed threads that later moved on."""
+    blamed = [group.frames for group in waiters if group.was_blamed]
+    return Signature(NO_RECOVERY, place=min(blamed)[0].place) if blamed else None
 
 
 def _former_hang(stuck: Sequence[Waiters]) -> Signature | None:
@@ -318,9 +326,10 @@ def _unproven_stores(checkers: Sequence[Checker], verdicts: Sequence[Verdict]) -
 def _stops_of(record: RunRecord) -> list[Stop]:
     """Return the stops that the run has recorded, and those that only its records show."""
     evidence, observed = record.evidence, record.observed
-    failed_faults = [*find_contradictions(evidence), *find_failed_undos(evidence)]
-    stops = [*observed.all_stops, *(Stop(StopKind.FAULT_FAILED, text) for text in failed_faults)]
-    return stops or unreported_stops(observed.rounds)
+    contradictions = [Stop(StopKind.FAULT_FAILED, text) for text in find_contradictions(evidence)]
+    recorded = {stop.text for stop in observed.all_stops}
+    failed_undos = [stop for stop in stops_of_failed_undos(evidence.faults) if stop.text not in recorded]
+    return [*observed.all_stops, *contradictions, *failed_undos] or unreported_stops(observed.rounds)
 
 
 def _assess(record: RunRecord, stops: Sequence[Stop], unproven_stores: Mapping[str, str]) -> Assessment | None:

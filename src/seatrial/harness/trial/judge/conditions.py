@@ -32,7 +32,8 @@ from seatrial.harness.trial.judge.fault_effects import (
 )
 from seatrial.harness.trial.judge.idleness import Idleness
 from seatrial.harness.trial.judge.participation import Participation
-from seatrial.harness.trial.judge.recovery import LONGER_WAIT, Recovery
+from seatrial.harness.trial.judge.progress import ReplicaProgress
+from seatrial.harness.trial.judge.recovery import LONGER_WAIT, Recovery, next_steps
 from seatrial.harness.workloads.unreadable import unparsable_reads
 from seatrial.history import FaultEvent, Json, Op, OpType, ProbePause, Standstill, StatusSample
 from seatrial.text.wording import node_names, plural
@@ -143,8 +144,9 @@ def system_recovered(claims: Claims, evidence: Evidence) -> Iterator[str]:
         elif error is None:
             yield f"{what} sent{when}: keep the workload sending until the run ends"
         else:
-            slow = f", and {LONGER_WAIT}" if when else ""
-            yield f"{what} acknowledged{when} (last error: {error}): see the system's logs{slow}"
+            waited_s = (recovery.parts[part].failed_ns - recovery.since_ns) / 1e9
+            may_be_slow = bool(when) and ReplicaProgress(evidence.statuses).may_be_slow(waited_s)
+            yield f"{what} acknowledged{when} (last error: {error}): {next_steps(LONGER_WAIT if may_be_slow else '')}"
 
 
 def writes_were_applied(claims: Claims, evidence: Evidence) -> Iterator[str]:

@@ -5,11 +5,13 @@ This detects faults that did not work as intended, so that they do not lead to a
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 
 from seatrial.checkers.base import Evidence, Validity, Verdict
 from seatrial.checkers.problems import Harm
+from seatrial.checkers.stops import Stop, StopKind
+from seatrial.harness.faults.membership import NOT_A_MEMBER
 from seatrial.harness.trial.judge.result import signature_of
 from seatrial.history import FaultEvent, Op, OpType
 
@@ -66,11 +68,17 @@ def _describe(heal: FaultEvent, completed: Sequence[Op], nodes: Sequence[int]) -
 
 def find_failed_undos(evidence: Evidence) -> list[str]:
     """Return a message for each fault that may have stayed active, because undoing it failed."""
-    return [
-        f"the fault '{event.description}' could not be undone: {event.reason}"
-        for event in evidence.faults
-        if (event.evidence or {}).get("undo_failed")
-    ]
+    return [stop.text for stop in stops_of_failed_undos(evidence.faults)]
+
+
+def stops_of_failed_undos(events: Iterable[FaultEvent]) -> Iterator[Stop]:
+    """Yield a stop for each fault that could not be undone."""
+    for event in events:
+        facts = event.evidence or {}
+        if NOT_A_MEMBER in facts:
+            yield Stop(StopKind.MEMBER_NOT_ADDED, str(event.reason))
+        elif facts.get("undo_failed"):
+            yield Stop(StopKind.FAULT_FAILED, f"the fault '{event.description}' could not be undone: {event.reason}")
 
 
 def assisted_recovery(evidence: Evidence) -> str | None:

@@ -24,6 +24,11 @@ _PARTITION: Final = re.compile(r".+/\d+")
 _WORKLOAD_END: Final = re.compile(r"[./]")
 
 
+def next_steps(advice: str) -> str:
+    """Return what the user can do about a wait that was in vain. `advice` is on waiting longer, and may be empty."""
+    return f"see the system's logs, and {advice}" if advice else "see the system's logs"
+
+
 class Part(NamedTuple):
     """The reads or the writes of a workload or of a topic's partition, at one node or at any."""
 

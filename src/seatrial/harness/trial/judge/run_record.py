@@ -52,7 +52,7 @@ class StatusTraits:
 
 @dataclass(frozen=True, slots=True)
 class Wait:
-    """The time that the replicas had to converge, and the words that tell the user how to raise it."""
+    """The time that the replicas had to converge, and the words on how to raise it if that could help."""
 
     seconds: float
     advice: str
@@ -81,6 +81,7 @@ class Observations:
     """The facts that only the live cluster could show. A run directory stores them as observations.json.
 
     Attributes:
+        is_named: Whether Seatrial has the system's driver, so that advice on its settings is of no use.
         events: The number of events that the clients added to the history.
         faults_ns: The time at which the phase with faults ended.
         claims: What a VALID would claim, with the results of the probes and the audit. If there are claims, the
@@ -98,6 +99,7 @@ class Observations:
 
     format: int = 1
     edition: Edition = Edition.BASE
+    is_named: bool = False
     stops_promptly: bool = True
     omissions: Sequence[Omission] = ()  # what the settings of the run have ruled out
     nodes: tuple[int, ...] = ()

@@ -32,7 +32,9 @@ from seatrial.harness.faults.registry import by_name
 from seatrial.harness.output.explain.sentence import explanations
 from seatrial.harness.output.explain.story import stories_of
 from seatrial.harness.output.explain.timing import crashes_between_states, crashes_within, kinds_at
+from seatrial.harness.output.log_lines import read_logs
 from seatrial.harness.output.report.client_errors import most_common_errors
+from seatrial.harness.output.report.summary import Story
 from seatrial.harness.output.rundir import RunDirectory, write_whole
 from seatrial.harness.trial.judge.conditions import ASSUMPTIONS, Claims
 from seatrial.harness.trial.judge.logged_elections import logged_elections
@@ -165,10 +167,17 @@ def described(verdict: dict[str, Json], verdicts: Sequence[Verdict], evidence: E
     These are the explanations of the anomalies, the clients' errors, and the situations that the run reached. Each is
     computed separately, so that an error in one loses only that field.
     """
-    logged = logged_elections(RunDirectory(Path(verdict["run_directory"]))) if verdict.get("run_directory") else ()
+    run = RunDirectory(Path(verdict["run_directory"])) if verdict.get("run_directory") else None
+
+    def stories() -> list[Story]:
+        problems = msgspec.convert(verdict["problems"], list[Problem])
+        if run is None:
+            return stories_of(problems, verdicts, evidence)
+        return stories_of(problems, verdicts, evidence, logged_elections(run), partial(read_logs, run))
+
     compute_by_field: dict[str, Callable[[], object]] = {
         "explanations": lambda: explanations(verdicts, evidence),
-        "stories": lambda: stories_of(msgspec.convert(verdict["problems"], list[Problem]), verdicts, evidence, logged),
+        "stories": stories,
         "client_errors": lambda: most_common_errors(evidence.history),
         "reached": lambda: reached(evidence, verdicts),
     }

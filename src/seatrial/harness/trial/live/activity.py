@@ -30,6 +30,7 @@ class Activity:
 
     def __init__(self) -> None:
         self.has_written = False  # whether any write has been acknowledged
+        self.written_ns = 0  # the time of the last such acknowledgement
         self.idleness = Idleness()
         self._writing: set[int] = set()  # the clients that have a write in flight
         self._interrupted: set[int] = set()  # those of them whose write began before a fault
@@ -53,6 +54,7 @@ class Activity:
             self._last_keys.append(op.key or "")
             self._written.set()
             self.has_written = True
+            self.written_ns = op.time_ns
         elif op.client in self._writing:
             self._refused_keys.append(op.key or "")
         if op.type is OpType.INFO and op.client in self._interrupted:

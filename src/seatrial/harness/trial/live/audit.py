@@ -16,6 +16,7 @@ from typing import Final
 
 from seatrial.checkers.recovery_audit import AuditRecord, StaleRead
 from seatrial.env import Rng
+from seatrial.harness.trial.judge.recovery import next_steps
 from seatrial.harness.trial.live.retries import RetryCheck
 from seatrial.harness.workloads.base import Client, Completion, Endpoint, Request, Workload
 from seatrial.harness.workloads.kv_register import KvWorkload
@@ -53,7 +54,7 @@ async def audit_recovery(
     *,
     rng: Rng,
     timeout: float,
-    advice: str,
+    advise: Callable[[], str],
     shards: int,
     retries: RetryCheck | None = None,
     recorder: Recorder | None = None,
@@ -62,12 +63,12 @@ async def audit_recovery(
 
     Args:
         timeout: The seconds for which requests are repeated while none of them succeeds.
-        advice: The words that tell the user how to raise the timeout.
+        advise: Returns the words that tell the user how to raise the timeout, if that could help.
         shards: The number of groups that the nodes report.
         retries: The retries between the episodes, whose results are added.
         recorder: A recorder for the audit's own operations.
     """
-    audits = [Audit(one, endpoints, rng.child(one.name), timeout, advice, recorder) for one in auditable(workloads)]
+    audits = [Audit(one, endpoints, rng.child(one.name), timeout, advise, recorder) for one in auditable(workloads)]
     size = min(max(KEYS_MIN, KEYS_PER_SHARD * shards), KEYS_MAX)
     for audit in audits:
         await audit.check_keys_in_use(size)
@@ -87,7 +88,7 @@ async def audit_recovery(
         read_only_nodes=sorted(read_only),
         acknowledged_by=sorted({node for audit in audits for node in audit.acknowledged_by if node is not None}),
         retries=None if retries is None else tuple(retries.observed),
-        advice=advice,
+        advice=advise(),
         events=tuple(recorder.history) if recorder and stale_reads else (),
     )
 
@@ -101,7 +102,7 @@ class Audit:
         endpoints: Sequence[Endpoint],
         rng: Rng,
         timeout: float,
-        advice: str,
+        advise: Callable[[], str],
         recorder: Recorder | None = None,
     ) -> None:
         self.stale_reads: list[StaleRead] = []
@@ -116,7 +117,7 @@ class Audit:
         self._endpoints = endpoints
         self._rng = rng
         self._timeout = timeout
-        self._advice = advice
+        self._advise = advise
         self._recorder = recorder
         self._nodes = workload.addressed_nodes(endpoints)
         self._sent: defaultdict[str | None, list[Json]] = defaultdict(list)  # the fresh values of each key
@@ -366,7 +367,7 @@ class Audit:
         error = " ".join(str(next(iter(refused.values())).error).split())[:120]
         self.refusals.append(
             f"{what} of {', '.join(keys[:NAMED_KEYS_MAX])}{more} for {self._timeout:g} s while no fault was active "
-            f"(last error: {error}): see the system's logs, and {self._advice}"
+            f"(last error: {error}): {next_steps(self._advise())}"
         )
 
     def _stale_read(self, read: Request, outcome: Completion) -> StaleRead:

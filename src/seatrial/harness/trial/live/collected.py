@@ -152,6 +152,11 @@ class Collected:
         return self._claims.outage
 
     @property
+    def majority(self) -> MajorityRecord | None:
+        """The faults during which a majority must serve, if there have been any."""
+        return self._claims.majority
+
+    @property
     def _claims(self) -> Claims:
         return self.observed or Claims()
 

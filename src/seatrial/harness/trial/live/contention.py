@@ -15,7 +15,6 @@ from seatrial.fault_traits import Trait
 from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.cues import Cue, CueKind
 from seatrial.harness.faults.plan import FaultPlan, Load, PlannedFault
-from seatrial.harness.trial.judge.recovery import LONGER_WAIT
 from seatrial.harness.trial.live.audit import linearizable
 from seatrial.harness.trial.live.collected import Collected
 from seatrial.harness.workloads.base import Endpoint, Workload
@@ -128,6 +127,5 @@ class Contention:
             node = "" if request.node is None else f" at node {request.node}"
             self._report(
                 f"a {request.f} of {request.key}{node} got no response for {self._timeout:g} s, although no node or "
-                "link had failed, so a thread may be deadlocked or have missed a wake-up: see the system's logs, and "
-                f"{LONGER_WAIT}"
+                "link had failed, so a thread may be deadlocked or have missed a wake-up: see the system's logs"
             )

@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import Enum, auto
 
 from seatrial.checkers.stops import StopKind
 from seatrial.env import Rng
 from seatrial.harness.cluster.cluster import Cluster
-from seatrial.harness.trial.judge.recovery import LONGER_WAIT
+from seatrial.harness.trial.judge.recovery import LONGER_WAIT, next_steps
 from seatrial.harness.trial.judge.rounds import ENDED_EARLY
 from seatrial.harness.trial.live.audit import auditable
 from seatrial.harness.trial.live.collected import Collected
@@ -18,6 +19,9 @@ from seatrial.harness.workloads.base import Endpoint, Workload
 
 # The timeout for final reads and statuses in a run that has already failed, whose cluster may never respond.
 AFTER_FAILURE_S = 10.0
+LAST_LOOK_S = 1.0  # the wait for replicas that have already had their time
+# The threads are also looked at this long after an outage is established, to see whether those at a lock move on.
+LATER_STACKS_S = (0.7, 1.9)
 NO_FAULT = "the start of the load"
 
 
@@ -33,8 +37,10 @@ class RunContext:
 
     Attributes:
         timeout: The seconds that a healed cluster gets to serve requests again, and to converge.
+        outage_wait_s: A shorter time after which an outage ends the run, without being proven.
         advice: The words that tell the user how to raise the timeout.
         announce: A function that receives the name of each phase.
+        has_waited_for_replicas: Whether the replicas have had the whole timeout while the clients were idle, in vain.
     """
 
     cluster: Cluster
@@ -44,8 +50,54 @@ class RunContext:
     poll: StatusPoll
     rng: Rng
     timeout: float
+    outage_wait_s: float | None = None
     advice: str = LONGER_WAIT
     announce: Callable[[str], None] = lambda phase: None
+    has_waited_for_replicas: bool = False
+    _later_stacks: list[asyncio.TimerHandle] = field(default_factory=list)
+
+    @property
+    def outage_timeout(self) -> float:
+        """The seconds for which the run waits for a cluster that accepts no write. See `stop_if_wait_was_cut`."""
+        return min(self.timeout, self.outage_wait_s or self.timeout)
+
+    @property
+    def shortens_outages(self) -> bool:
+        return self.outage_timeout < self.timeout
+
+    def stop_if_wait_was_cut(self) -> None:
+        """Record that an outage is not proven, if the `outage_timeout` that has just expired is not the whole wait."""
+        if self.shortens_outages:
+            text = f"an outage was given {self.outage_timeout:g} s instead of {self.timeout:g} s, so it is not proven"
+            self.collected.stop(StopKind.OUTAGE_CUT_SHORT, text)
+
+    def may_be_slow(self) -> bool:
+        """Return whether a longer wait than the one that has just ended could help."""
+        return self.poll.progress.may_be_slow(self.timeout)
+
+    def advice_if_slow(self) -> str:
+        """Return the advice to wait longer if that could help, or else ""."""
+        return self.advice if self.may_be_slow() else ""
+
+    def next_steps(self) -> str:
+        """Return what the user can do about a wait that has just ended in vain."""
+        return next_steps(self.advice_if_slow())
+
+    def timeout_for_statuses(self) -> float:
+        """Return the seconds that the statuses get to agree. Replicas that stand still get their time only once."""
+        has_had_time = self.has_waited_for_replicas or self.collected.outage
+        is_pointless = has_had_time and (is_cut_short(self) or not self.may_be_slow())
+        return min(LAST_LOOK_S, self.timeout) if is_pointless else self.timeout
+
+    def timeout_for_stale_reads(self) -> float:
+        """Return the seconds that reads get to agree. An outage is no part of that, because writes were sent."""
+        is_pointless = self.has_waited_for_replicas and not self.may_be_slow()
+        return min(LAST_LOOK_S, self.timeout) if is_pointless else self.timeout
+
+    def exclude(self, node: int) -> None:
+        """Stop reading and comparing a node that is no longer a member."""
+        self.endpoints = [endpoint for endpoint in self.endpoints if endpoint.id != node]
+        self.poll.non_members.add(node)
 
     def is_healed(self) -> bool:
         """Return whether no fault is active, and the nodes that the clients address are the running members."""
@@ -79,7 +131,19 @@ class RunContext:
         has_written = any(workload.registers.writers for workload in auditable(self.workloads))
         if has_written or self.collected.activity.has_written:
             self.collected.note_outage(outage)
-            self.cluster.record_stacks()
+            self._record_stacks()
+
+    def _record_stacks(self) -> None:
+        self.cluster.record_stacks()
+        if self.cluster.has_engine:  # No other environment can record them.
+            call_later = asyncio.get_running_loop().call_later
+            self._later_stacks = [call_later(delay_s, self.cluster.record_stacks) for delay_s in LATER_STACKS_S]
+
+    async def await_stacks(self) -> None:
+        """Wait until the threads have been looked at for the last time, if there was an outage."""
+        now = asyncio.get_running_loop().time
+        while self._later_stacks and now() <= self._later_stacks[-1].when():
+            await asyncio.sleep(LATER_STACKS_S[0])
 
     def stop_at_outage(self, outage: str) -> None:
         """End the run early, because the healed cluster does not serve requests. `outage` describes that."""
@@ -97,6 +161,14 @@ def stopped(run: RunContext) -> str:
 
 def node_lost(run: RunContext) -> str:
     return "a node had crashed" if run.collected.lost_nodes() else ""
+
+
+def is_cut_short(run: RunContext) -> bool:
+    return bool(run.collected.stops_of(StopKind.OUTAGE_CUT_SHORT))
+
+
+def member_missing(run: RunContext) -> str:
+    return "a node was no longer a member" if run.poll.non_members else ""
 
 
 def broken(run: RunContext) -> str:

@@ -82,7 +82,7 @@ async def _require_write(run: RunContext, workload: KvWorkload) -> None:
         if is_last_attempt:  # Stopping makes the run `broken`, which ends the loop.
             run.stop_at_outage(
                 f"after a write of {LARGE_VALUE_BYTES >> 20} MiB, no node accepted a small value for {run.timeout:g} s "
-                f"while no fault was active (last error: {completion.error}): see the system's logs, and {run.advice}"
+                f"while no fault was active (last error: {completion.error}): {run.next_steps()}"
             )
         await asyncio.sleep(PAUSE_S)
 

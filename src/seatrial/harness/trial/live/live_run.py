@@ -21,8 +21,9 @@ from seatrial.harness.cluster.cues import Cue, CueKind
 from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.cluster.machine_faults import WRITTEN_BACK_S
 from seatrial.harness.faults.generators.obligations import IDLE_S
+from seatrial.harness.faults.membership import NOT_A_MEMBER
 from seatrial.harness.faults.nemesis import Observer
-from seatrial.harness.faults.plan import CHECKLIST_PURPOSE, Load, PlannedFault
+from seatrial.harness.faults.plan import CHECKLIST_PURPOSE, SERVED_LOADS, Load, PlannedFault
 from seatrial.harness.faults.targets import Target
 from seatrial.harness.trial.live.audit import auditable, linearizable
 from seatrial.harness.trial.live.checks import LiveChecks, When
@@ -112,8 +113,7 @@ class LiveRun(Observer):
         if event.type == "heal":
             if self._do_checks_follow and not collected.is_episode_unchecked:
                 self.checks.plan(When.EPISODE)
-            if (event.evidence or {}).get("undo_failed"):  # The later faults would hit a cluster in an unknown state.
-                collected.give_up(StopKind.FAULT_FAILED, "a fault was left active")
+            self._stop_if_undo_failed(event)
         if event.type == "inject" and self._must_serve:
             self._faults_to_serve.append(event.id)
             driver = self.cluster.driver
@@ -124,6 +124,15 @@ class LiveRun(Observer):
                 declared=majority_serves(driver),
             )
             collected.note_majority(record)
+
+    def _stop_if_undo_failed(self, heal: FaultEvent) -> None:
+        """End the faults, because the later ones would hit a cluster in an unknown state."""
+        facts = heal.evidence or {}
+        if NOT_A_MEMBER in facts:
+            self.run.exclude(facts[NOT_A_MEMBER])
+            self.collected.stop(StopKind.MEMBER_NOT_ADDED, str(heal.reason))
+        elif facts.get("undo_failed"):
+            self.collected.give_up(StopKind.FAULT_FAILED, "a fault was left active")
 
     def on_armed(self, fault: PlannedFault) -> None:
         if fault.load is Load.AT_TRIGGERS:
@@ -152,6 +161,9 @@ class LiveRun(Observer):
 
     def is_serving(self, node: int) -> bool:
         return self.collected.activity.is_serving(node, self.collected.recorder.now_ns())
+
+    def has_written_since(self, time_ns: int) -> bool:
+        return self.collected.activity.written_ns >= time_ns
 
     def were_clients_idle(self, begin_ns: int, end_ns: int) -> bool:
         return self.collected.activity.idleness.covers_most_of(begin_ns, end_ns)
@@ -186,7 +198,7 @@ class LiveRun(Observer):
         checks, shape = self.checks, self.collected.shape
         self._do_checks_follow = self._stops_load
         checks.reads.are_all_due = first.load is Load.READ_BACK
-        self._must_serve = first.load in (Load.SERVED, Load.SERVED_SINGLE_WRITES)
+        self._must_serve = first.load in SERVED_LOADS
         if first.flood and first.purpose == CHECKLIST_PURPOSE:  # The item is about each of these few writes.
             for workload in auditable(self.run.workloads):
                 workload.samples = False

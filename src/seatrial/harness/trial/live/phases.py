@@ -32,6 +32,7 @@ from seatrial.harness.trial.live.audit import auditable
 from seatrial.harness.trial.live.checks import LiveChecks, When
 from seatrial.harness.trial.live.collected import Collected as Collected
 from seatrial.harness.trial.live.context import RunContext
+from seatrial.harness.trial.live.known_outage import end_at_stalled_majority
 from seatrial.harness.trial.live.live_run import LiveRun
 from seatrial.harness.trial.live.loop_watchdog import take_users_method
 from seatrial.harness.trial.live.serving import await_final_recovery
@@ -187,6 +188,7 @@ async def carry_out(
             poll=poll,
             rng=rng,
             timeout=convergence_timeout(trial, cluster.driver),
+            outage_wait_s=trial.outage_wait_s,
             announce=audience.phase,
         )
         retrying = next((one for one in auditable(workloads) if one.retries_across_failovers(endpoints)), None)
@@ -196,6 +198,8 @@ async def carry_out(
         live.start_load(trial.value_size)
         stack.push_async_callback(cancel_and_wait, live.load)
         stack.push_async_callback(live.checks.operations.close)
+        if run.shortens_outages:
+            background.append(asyncio.ensure_future(end_at_stalled_majority(run)))
         if probes is not None:
             background.append(asyncio.ensure_future(probes.run(collected.faults)))
         if violation is not None:
@@ -220,6 +224,7 @@ async def _recover_and_finish(live: LiveRun, probes: Probes | None) -> None:
     await _unless_node_lost(live.finish(), collected, "the final reads")
     if not _is_blocked(collected):
         await look_for_outage(live.run)
+    await live.run.await_stacks()
     collected.note_crashes(live.cluster.crashes())
     for missed in _missed_traffic(live.cluster, collected.faults):
         collected.add_stop(StopKind.PLAN_UNFINISHED, missed)

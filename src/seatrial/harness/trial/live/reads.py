@@ -9,7 +9,7 @@ from typing import Final
 from seatrial.checkers.stops import StopKind
 from seatrial.harness.trial.judge.recovery import Part
 from seatrial.harness.trial.live.audit import linearizable
-from seatrial.harness.trial.live.context import AFTER_FAILURE_S, Nothing, RunContext
+from seatrial.harness.trial.live.context import AFTER_FAILURE_S, Nothing, RunContext, is_cut_short
 from seatrial.harness.workloads.base import Converging, Request, Workload
 from seatrial.harness.workloads.kv_register import KvWorkload
 from seatrial.harness.workloads.runner import FinalOutcome, run_final
@@ -77,8 +77,10 @@ class Reads:
         self._have_disagreed = False
         for workload in run.workloads:
             timeout = min(AFTER_FAILURE_S, run.timeout) if run.collected.stops else run.timeout + extra_s
+            timeout = min(timeout, run.outage_timeout) if is_cut_short(run) else timeout
             with run.collected.stopping_at_bad_extension():
                 await self._read_finally(workload, timeout)
+        run.has_waited_for_replicas |= self._have_disagreed
 
     def disagreement(self, run: RunContext) -> str:
         """Object to further writes if the final reads have shown that weakly consistent replicas differ."""
@@ -92,7 +94,7 @@ class Reads:
             record=run.collected.recorder,
             rng=run.rng.child(f"final {workload.name}"),
             timeout=timeout,
-            convergence_timeout=run.timeout,
+            convergence_timeout=run.timeout_for_stale_reads(),
         )
         if isinstance(workload, KvWorkload) and workload.needs_quiet:
             self._have_disagreed |= outcome.disagree

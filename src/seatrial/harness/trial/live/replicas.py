@@ -50,14 +50,15 @@ class Replicas:
             return None
         if self.were_busy:
             return BUSY
-        self._note_silent_nodes(began_ns)
+        self._note_wait_in_vain(began_ns)
         # In many systems, the final reads add to the log, which can free a stuck replica.
         run.poll.is_recording = difference.in_state
         try:
             if not auditable(run.workloads) and self._has_lost_its_leader():  # Registers are tried at the end.
                 await self._try_the_load()
         finally:
-            advice = "" if difference.is_proven else f": the limit is {run.timeout:g} s, so {run.advice}"
+            could_wait_longer = run.may_be_slow() and not difference.is_proven
+            advice = f": the limit is {run.timeout:g} s, so {run.advice}" if could_wait_longer else ""
             run.collected.stop(
                 StopKind.DIVERGED if difference.in_state else StopKind.NOT_CONVERGED,
                 f"the replicas did not converge while the clients were idle after {run.last_fault()} "
@@ -75,9 +76,9 @@ class Replicas:
         overdue = run.cluster.overdue_nodes()
         began_ns = collected.recorder.now_ns()
         try:
-            await run.cluster.wait_for_consensus(OVERDUE_NODE_S if overdue else run.timeout)
+            await run.cluster.wait_for_consensus(OVERDUE_NODE_S if overdue else run.timeout_for_statuses())
         except DeadlineExceeded as error:
-            self._note_silent_nodes(began_ns)
+            self._note_wait_in_vain(began_ns)
             collected.write_off(overdue)
             kind = StopKind.NO_CONSENSUS
             if keeps_difference and not overdue and have_unequal_indexes(await self.statuses(digests=False)):
@@ -87,7 +88,7 @@ class Replicas:
     async def record_last_statuses(self) -> None:
         """Record the last statuses. If the replicas do not converge, the checkers will see that these differ."""
         collected = self._run.collected
-        timeout = AFTER_FAILURE_S if collected.stops_of(StopKind.VIOLATION) else self._run.timeout
+        timeout = AFTER_FAILURE_S if collected.stops_of(StopKind.VIOLATION) else self._run.timeout_for_statuses()
         await self._compare(0 if collected.have_replicas_differed else timeout, requests_follow=False)
 
     async def record_unless_busy(self) -> str | None:
@@ -101,8 +102,8 @@ class Replicas:
         return len(groups) if self._run.cluster.driver.sharded else 1
 
     async def statuses(self, *, digests: bool = True) -> StatusByNode:
-        """Record and return every node's statuses."""
-        nodes = self._run.cluster.nodes
+        """Record and return every member's statuses."""
+        nodes = [node for node in self._run.cluster.nodes if node not in self._run.poll.non_members]
         statuses = await asyncio.gather(*(self._run.poll.ask(node, last=digests) for node in nodes))
         self._last_statuses = dict(zip(nodes, statuses, strict=True))
         return self._last_statuses
@@ -113,6 +114,7 @@ class Replicas:
 
     async def _try_the_load(self) -> None:
         """Let the idle clients send until a write succeeds, and record an outage if none does."""
+        self._run.has_waited_for_replicas = False  # These writes need time to spread.
         shape = self._run.collected.shape
         shape.resume()
         shape.ease()
@@ -121,10 +123,11 @@ class Replicas:
         finally:
             shape.hold()
 
-    def _note_silent_nodes(self, since_ns: int) -> None:
-        """Record an outage if a node of the healed cluster has given no status during a whole wait since this time."""
+    def _note_wait_in_vain(self, since_ns: int) -> None:
+        """If the whole timeout has passed since this time, record that, and an outage if a node has given no status."""
         run = self._run
         has_waited = run.collected.recorder.now_ns() - since_ns >= run.timeout * 1e9
+        run.has_waited_for_replicas |= has_waited
         silent = run.poll.silent_since(since_ns)
         if silent and has_waited and run.is_healed():
             run.note_outage(f"{node_names(silent)} gave no status within {run.timeout:g} s{run.after_last_fault()}")
@@ -134,8 +137,14 @@ class Replicas:
         if self._has_other_clients:
             return await self._difference_with_other_clients()
         # Digests can be expensive, so they are requested only once the indexes agree.
-        difference = await converged(partial(self.statuses, digests=False), self._run.timeout)
-        return await self._compare(0 if difference else self._run.timeout)
+        run, ask = self._run, partial(self.statuses, digests=False)
+        difference = await converged(ask, run.outage_timeout)
+        if difference and run.shortens_outages:
+            if self._has_lost_its_leader():
+                run.stop_if_wait_was_cut()
+            else:  # A replica that lags is no outage of the cluster.
+                difference = await converged(ask, run.timeout - run.outage_timeout)
+        return await self._compare(0 if difference else run.timeout)
 
     async def _compare(self, timeout: float, *, requests_follow: bool = True) -> Difference | None:
         """Wait until the replicas have equal indexes and digests, and return how they still differ."""

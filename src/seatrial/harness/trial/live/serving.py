@@ -19,15 +19,18 @@ POLL_S: Final = 0.05
 
 async def require_writes(run: RunContext) -> None:
     """Wait for an acknowledged write of each service, and end the run if there is none."""
-    for part, error in (await await_recovery(run, between_episodes=True)).items():
+    still_failing = await await_recovery(run, between_episodes=True)
+    for part, error in still_failing.items():
         keys = ", ".join(run.collected.activity.refused_keys(f"{part.service}."))
         outage = (
-            f"no write of {keys or part.service} was acknowledged within {run.timeout:g} s after "
+            f"no write of {keys or part.service} was acknowledged within {run.outage_timeout:g} s after "
             f"{run.last_fault()} (last error: {error})"
         )
-        run.collected.give_up(StopKind.OUTAGE, f"{outage}: see the system's logs, and {run.advice}")
+        run.collected.give_up(StopKind.OUTAGE, f"{outage}: {run.next_steps()}")
         if _has_acknowledged_write(run, part):
             run.note_outage(outage)
+    if still_failing:
+        run.stop_if_wait_was_cut()
 
 
 def _has_acknowledged_write(run: RunContext, part: Part) -> bool:
@@ -46,10 +49,16 @@ async def await_final_recovery(run: RunContext) -> None:
     """
     still_failing = await await_recovery(run)
     for part, error in still_failing.items():
-        writes_fail_everywhere = part.access == "write" and part.node is None  # not just at one node
-        if writes_fail_everywhere and _has_acknowledged_write(run, part):
-            within = f"within {run.timeout:g} s after {run.last_fault()}"
+        if _is_every_write(part) and _has_acknowledged_write(run, part):
+            within = f"within {run.outage_timeout:g} s after {run.last_fault()}"
             run.note_outage(f"no write of {part.service} was acknowledged {within} (last error: {error})")
+    if any(map(_is_every_write, still_failing)):
+        run.stop_if_wait_was_cut()
+
+
+def _is_every_write(part: Part) -> bool:
+    """Return whether the part stands for all writes of its service, and not only for those at one node."""
+    return part.access == "write" and part.node is None
 
 
 async def await_recovery(run: RunContext, *, between_episodes: bool = False) -> dict[Part, str]:
@@ -65,7 +74,8 @@ async def await_recovery(run: RunContext, *, between_episodes: bool = False) -> 
             missing = run.collected.recovery.missing(only_writes=between_episodes)
             failing = {part: error for part, error in missing.items() if error is not None}
             waited_s = now() - began
-            if not missing or waited_s >= (run.timeout if failing else SILENT_S):
+            timeout = run.outage_timeout if any(map(_is_every_write, failing)) else run.timeout
+            if not missing or waited_s >= (timeout if failing else SILENT_S):
                 return failing
             shape.directed = [(f"{part.service}.", part.node) for part in missing if part.node is not None]
             if waited_s >= EASE_AFTER_S:

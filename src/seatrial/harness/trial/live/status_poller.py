@@ -15,6 +15,7 @@ from seatrial.fault_traits import Trait
 from seatrial.harness.cluster.cluster import Cluster
 from seatrial.harness.cluster.cues import Cue, CueKind
 from seatrial.harness.cluster.status import NodeStatus
+from seatrial.harness.trial.judge.progress import ReplicaProgress
 from seatrial.history import FaultEvent, StatusSample
 
 INTERVAL_S = 0.1
@@ -43,6 +44,8 @@ class StatusPoll:
     ) -> None:
         self.is_recording = True
         self.is_costly = False  # A status may list hundreds of objects, or cost more than the light load beside it.
+        self.progress = ReplicaProgress()
+        self.non_members: set[int] = set()  # Their statuses are not recorded.
         self._keep = keep
         self.samples: list[StatusSample] = []
         self._cluster = cluster
@@ -136,7 +139,7 @@ class StatusPoll:
             statuses = await self._cluster.status(node, digest=last, timeout=answer_s)
             if any(status.error is None for status in statuses):
                 self._answered_ns[node] = self._now_ns()
-            if not self.is_recording:
+            if not self.is_recording or node in self.non_members:
                 return statuses
             for status in statuses:
                 self._note(status)
@@ -157,6 +160,7 @@ class StatusPoll:
             return
         self._last[status.node, status.group] = status, now_ns
         sample = StatusSample(time_ns=now_ns, **{name: getattr(status, name) for name in FIELDS})
+        self.progress.add(sample)
         if self._keep:
             self.samples.append(sample)
         self._sink(sample)

@@ -9,7 +9,7 @@ from typing import Final
 from seatrial.checkers.stops import StopKind
 from seatrial.env import Rng
 from seatrial.harness.trial.live.audit import Audit, audit_recovery, auditable, linearizable
-from seatrial.harness.trial.live.context import AFTER_FAILURE_S, RunContext, broken
+from seatrial.harness.trial.live.context import AFTER_FAILURE_S, RunContext, broken, is_cut_short
 from seatrial.harness.trial.live.retries import RetryCheck
 from seatrial.harness.workloads.base import Request
 from seatrial.harness.workloads.kv_register import KvWorkload
@@ -79,19 +79,20 @@ class Writes:
         else:
             self._run.collected.give_up(StopKind.LARGE_VALUES_REFUSED, large.refusals[0])
 
-    def _audit(self, workload: KvWorkload) -> Audit:
+    def _audit(self, workload: KvWorkload, timeout: float | None = None) -> Audit:
         """Create an audit of the workload, with a random stream that is specific to this point of the run."""
         run = self._run
         rng = run.rng.child(f"audit {len(run.collected.faults)} {run.collected.recorder.events}")
-        return Audit(workload, run.endpoints, rng, run.timeout, run.advice)
+        return Audit(workload, run.endpoints, rng, timeout or run.timeout, run.advice_if_slow)
 
     async def write_through_each_node(self) -> None:
         run = self._run
         for workload in auditable(run.workloads)[:1]:
-            audit = self._audit(workload)
+            audit = self._audit(workload, run.outage_timeout)
             await audit.check_spare_keys()
             for refusal in audit.refusals:
                 run.stop_at_outage(f"after {run.last_fault()}, {refusal}")
+                run.stop_if_wait_was_cut()
 
     async def write_keys_in_use(self) -> None:
         """Write to the last doubtful keys and to a sample of the used keys, to show that none stays locked.
@@ -114,7 +115,7 @@ class Writes:
                 read, error = done.missing[0]
                 run.stop_at_outage(
                     f"after {run.last_fault()}, a read of {read.key} got no response for {run.timeout:g} s while no "
-                    f"fault was active (last error: {error}): see the system's logs, and {run.advice}"
+                    f"fault was active (last error: {error}): {run.next_steps()}"
                 )
             for key in keys:
                 await self._rewrite(workload, key, rng.child(key))
@@ -138,7 +139,7 @@ class Writes:
             if is_last_attempt:  # Stopping makes the run `broken`, which ends the loop.
                 run.stop_at_outage(
                     f"after {run.last_fault()}, no node accepted a write of {key} for {run.timeout:g} s while no "
-                    f"fault was active (last error: {completion.error}): see the system's logs, and {run.advice}"
+                    f"fault was active (last error: {completion.error}): {run.next_steps()}"
                 )
             await asyncio.sleep(REWRITE_PAUSE_S)
 
@@ -150,7 +151,7 @@ class Writes:
             run.endpoints,
             rng=run.rng.child("audit"),
             timeout=run.timeout,
-            advice=run.advice,
+            advise=run.advice_if_slow,
             shards=shards,
             retries=retries,
             recorder=run.collected.recorder.aside(),
@@ -172,9 +173,11 @@ async def look_for_outage(run: RunContext) -> None:
         return
     run.poll.is_recording = False  # The checkers must see the replicas as the faults left them.
     timeout = round(max(min(AFTER_FAILURE_S, run.timeout), run.timeout - healed_s), 1)
+    is_cut = is_cut_short(run)  # Otherwise the run is incomplete for another reason, which deserves the whole wait.
+    timeout = min(timeout, run.outage_timeout) if is_cut else timeout
     with collected.stopping_at_bad_extension():
         for workload in auditable(run.workloads)[:1]:
-            audit = Audit(workload, run.endpoints, run.rng.child("outage"), timeout, run.advice)
+            audit = Audit(workload, run.endpoints, run.rng.child("outage"), timeout, run.advice_if_slow)
             await audit.check_any_write()
             for refusal in audit.refusals:
                 run.note_outage(f"after {run.last_fault()}, {refusal}")

@@ -26,6 +26,7 @@ from seatrial.harness.cluster.errors import ClusterError, DeadlineExceeded, Node
 from seatrial.harness.cluster.fatal_errors import has_panicked
 from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.cluster.survival import objection_on_only_node
+from seatrial.harness.drivers.registry import is_named
 from seatrial.harness.environments.local.cluster import ProcessCluster
 from seatrial.harness.environments.local.diagnosis import with_diagnosis
 from seatrial.harness.environments.local.machine_faults import needed_at_start
@@ -41,6 +42,7 @@ from seatrial.harness.output.report.console import Console
 from seatrial.harness.output.rundir import RecordWriter, RunDirectory, client_log_of, writing
 from seatrial.harness.trial.judge.checking import Checks
 from seatrial.harness.trial.judge.fault_effects import PlanPart, objection_to, parts_of
+from seatrial.harness.trial.judge.progress import ReplicaProgress
 from seatrial.harness.trial.judge.recovery import LONGER_WAIT
 from seatrial.harness.trial.judge.run_record import EnvironmentRecord, Observations, RunRecord, StatusTraits, Wait
 from seatrial.harness.trial.judge.verdict import (
@@ -258,6 +260,8 @@ def conclude(
     trial, driver = prepared.trial, cluster.driver
     evidence = _evidence(run, collected, cluster)
     ended_early = bool(collected.stops) and collected.faults_ns < trial.duration_s * 1e9
+    # These end the faults, also in a plan of episodes that outlasts the trial's duration by design.
+    ended_early |= bool(collected.stops_of(StopKind.MEMBER_NOT_ADDED, StopKind.OUTAGE_CUT_SHORT))
     claims = claims_of(trial, ended_early=ended_early, observed=collected.observed)
     claims = replace(claims, majority=claims.majority or _majority_record(prepared, evidence))
     observed = Observations(
@@ -265,6 +269,7 @@ def conclude(
             *omitted_deletions(prepared.workloads, trial, driver, evidence.history),
             *omitted_minorities(trial, driver),
         ],
+        is_named=is_named(trial.system),
         nodes=tuple(cluster.nodes),
         events=collected.recorder.events,
         faults_ns=collected.faults_ns,
@@ -278,7 +283,7 @@ def conclude(
         stops=collected.stops,
         unfinished=[stop.text for stop in collected.stops],
         rounds=collected.rounds,
-        wait=Wait(convergence_timeout(trial, driver), LONGER_WAIT),
+        wait=_wait_of(convergence_timeout(trial, driver), evidence),
         environment=environment or EnvironmentRecord(),
         warnings=[
             *_exits_while_joining(run),
@@ -306,6 +311,11 @@ def _exits_while_joining(run: RunDirectory) -> list[Problem]:
         return []
     notes = run.start_log.read_text(errors="replace").splitlines()
     return [Problem(signature=Signature(EXIT_WHILE_JOINING), message="; ".join(notes))] if notes else []
+
+
+def _wait_of(seconds: float, evidence: Evidence) -> Wait:
+    may_be_slow = ReplicaProgress(evidence.statuses).may_be_slow(seconds)
+    return Wait(seconds, LONGER_WAIT if may_be_slow else "")
 
 
 def _tunables_in_force(trial: Trial, driver: Driver) -> dict[str, str]:

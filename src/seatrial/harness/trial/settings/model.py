@@ -102,6 +102,7 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     avoided_sequences: tuple[ChangeSequence, ...] | None = None  # None of the `objects` gets all changes of one.
     skips_late_data: bool | None = None  # written by a search: an earlier cohort has waited for data that shows late
     is_hasty: bool | None = None  # written by the shrinker: the nodes get too little time to agree for a finding
+    outage_wait_s: float | None = None  # written by a search: an outage that lasts this long ends the trial, unproven
     fault_duration_s: tuple[float, float] | None = None  # shortest and longest; None: at most 3 s
     planner: Literal[1, 2] | None = None  # 1: one fault after another; 2: episodes (the default)
     tunables: dict[str, str] | None = None  # the options that the seed picked; `options` override them
@@ -130,6 +131,8 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
             raise BadTrial(f"--convergence-timeout {self.convergence_timeout_s:g}s: give a time from 1s to 1h")
         if self.unavailability_max_s is not None and not self.unavailability_max_s >= 0:
             raise BadTrial(f"unavailability_max_s = {self.unavailability_max_s:g}: give a time of 0 s or more")
+        if self.outage_wait_s is not None and not 1 <= self.outage_wait_s <= 3600:
+            raise BadTrial(f"outage_wait_s = {self.outage_wait_s:g}: give a number of seconds from 1 to 3600")
         self._validate_load()
         if self.planner not in (None, 1, 2):
             raise BadTrial(f"--planner {self.planner}: give 1 or 2")
@@ -316,7 +319,7 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         A handwritten or stored plan cannot be expressed as options, so for such a trial the command names the
         trial file `stored`.
         """
-        has_script = self.plan or self.stored_plan or self.has_cohort or self.is_searched
+        has_script = self.plan or self.stored_plan or self.has_cohort or self.is_searched or self.outage_wait_s
         # The engine's recording is beside the file, and no option chooses the edition of the operations.
         if has_script or self.runs_in.has_engine or self.has_earlier_operations:
             return shlex.join(["seatrial", "run", str(stored)])
