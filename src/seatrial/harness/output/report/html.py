@@ -25,6 +25,7 @@ import msgspec
 from seatrial.checkers import verdict_text
 from seatrial.checkers.availability import PAUSE_NS_MAX
 from seatrial.checkers.counts import Count, describe_counts
+from seatrial.checkers.problems import NO_RECOVERY
 from seatrial.harness.environments.registry import EXACT
 from seatrial.harness.output.report.charts import (
     WAITS_FOR_DATA,
@@ -219,6 +220,8 @@ def _context(records: RunRecords) -> dict[str, Any]:
         "summary": summary,
         "validity": summary.validity,
         "sentence": one_sentence(summary, acknowledged=acknowledged),
+        "reasons": _reasons(summary),
+        "is_failure": bool(anomalies or summary.problems),
         "figures": _figures(records, bins, faults),
         "end_ns": end_ns,
         "faults": faults,
@@ -268,6 +271,28 @@ def _context(records: RunRecords) -> dict[str, Any]:
     return context | {"sections": _sections(context)}
 
 
+def _reasons(summary: RunSummary) -> list[tuple[str, str]]:
+    """Return what is known about why the run failed, each with a label. The page begins with these."""
+    story = summary.leading_story
+    first = next((anomaly.name for _, anomaly in summary.anomalies), None)
+    reasons = []
+    if story and story.life and story.breach:
+        reasons += zip(("Why", "Where"), story.life.describe_breach(), strict=False)
+    if story and story.complaint:
+        reasons.append(("Logged", story.complaint.describe()))
+    if summary.explanations and not (story and story.breach):
+        explanation = summary.ranked_explanations[0]
+        is_about_first = first in (None, explanation.anomaly)
+        reasons.append(("Why" if is_about_first else f"Why ({explanation.anomaly})", explanation.sentence))
+    if summary.validity == "UNKNOWN":
+        outages = [problem for problem in summary.problems if problem.signature.anomaly == NO_RECOVERY]
+        reasons += [
+            ("Stuck", threads) for outage in outages if outage.signature.place for threads in outage.threads[:1]
+        ]
+        reasons += [("Outage", outage.message) for outage in outages]
+    return reasons
+
+
 def _names_in(summary: RunSummary) -> list[str]:
     """Return the run's anomalies and its broken rule."""
     story = summary.leading_story
@@ -279,8 +304,8 @@ def _names_in(summary: RunSummary) -> list[str]:
 def _sections(context: Mapping[str, Any]) -> list[tuple[str, str]]:
     """Return the id and the title of each section to which the page's navigation links."""
     sections = [
-        ("life", "Value", context["life_lanes"]),
         ("timeline-card", "Timeline", context["has_times"]),
+        ("life", "Value", context["life_lanes"]),
         ("story", "Story", context["story"]),
         ("anomalies", "Anomalies", context["anomalies"]),
         ("bug-report", "Bug report", context["incident"]),
@@ -319,13 +344,16 @@ def _link_to(run: Path) -> Path | None:
 def _focus(records: RunRecords, faults: Sequence[FaultRow]) -> tuple[int, int] | None:
     """Return the interval that the timeline shows at first, or None for the whole run.
 
-    It covers the first anomaly, and the start and the first fault of each of its explanations. An interval that would
-    fill much of the run is not worth a zoom.
+    It covers the first anomaly, its onset, and the start and the first fault of each of its explanations. An interval
+    that would fill much of the run is not worth a zoom.
     """
     first = next((anomaly for _, anomaly in records.summary.anomalies), None)
     if first is None or first.time_ns is None:
         return None
     times = [first.time_ns]
+    story = records.summary.leading_story
+    if story is not None and story.onset_ns is not None:
+        times.append(story.onset_ns)
     for explanation in records.summary.explanations:
         if explanation.anomaly == first.name:
             times.append(explanation.begin_ns)
