@@ -86,6 +86,30 @@ def test_the_verdict_comes_first_with_its_reason_the_seed_and_the_replay_command
     assert "seed 7" in page.text
 
 
+@pytest.mark.parametrize("validity", ["INVALID", "UNKNOWN"])
+def test_a_failure_begins_with_its_reason_and_then_has_its_timeline(synthetic: Synthetic, validity: str) -> None:
+    run = synthetic().write(validity)
+    signature = {"anomaly": "no-recovery"}
+    fact = {"rule": "sync-before-acknowledging", "text": "node 3 did not sync", "node": 3, "time_ns": 1}
+    life = {"facts": [fact | {"is_breach": True}]}
+    story = {
+        "signature": signature,
+        "complaint": {"node": 3, "text": "<torn>", "count": 2, "spared": [1]},
+        "life": life,
+    }
+    changes = {"problems": [{"signature": signature, "message": "no write"}], "stories": [story], "node_ids": [3]}
+    html = render(run, json.loads(run.verdict.read_text()) | changes).read_text()
+    in_order = [
+        "<b>Why:</b> node 3 did not sync",
+        "&lt;torn&gt;&#34; 2 times",
+        'id="timeline"',
+        'id="life"',
+        'id="story"',
+    ]
+    assert sorted(in_order, key=html.index) == in_order
+    assert html.index('<p class="why') == html.index('<p class="why lead"><b>Why:')
+
+
 def test_an_unknown_verdict_says_why_and_that_it_is_no_pass(synthetic: Synthetic) -> None:
     page = Page(render(synthetic(seconds=6.0, rate=60.0).write("UNKNOWN")))
     assert "No pause had an observable effect. This is not a pass." in page.text

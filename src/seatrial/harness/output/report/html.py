@@ -275,7 +275,7 @@ def _reasons(summary: RunSummary) -> list[tuple[str, str]]:
     """Return what is known about why the run failed, each with a label. The page begins with these."""
     story = summary.leading_story
     first = next((anomaly.name for _, anomaly in summary.anomalies), None)
-    reasons = []
+    reasons: list[tuple[str, str]] = []
     if story and story.life and story.breach:
         reasons += zip(("Why", "Where"), story.life.describe_breach(), strict=False)
     if story and story.complaint:

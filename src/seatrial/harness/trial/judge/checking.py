@@ -327,8 +327,8 @@ def _stops_of(record: RunRecord) -> list[Stop]:
     """Return the stops that the run has recorded, and those that only its records show."""
     evidence, observed = record.evidence, record.observed
     contradictions = [Stop(StopKind.FAULT_FAILED, text) for text in find_contradictions(evidence)]
-    recorded = {stop.text for stop in observed.all_stops}
-    failed_undos = [stop for stop in stops_of_failed_undos(evidence.faults) if stop.text not in recorded]
+    recorded = [Stop(stop.kind, stop.text) for stop in observed.all_stops]  # without their lost nodes
+    failed_undos = [stop for stop in stops_of_failed_undos(evidence.faults) if stop not in recorded]
     return [*observed.all_stops, *contradictions, *failed_undos] or unreported_stops(observed.rounds)
 
 

@@ -84,7 +84,7 @@ class RunContext:
         return next_steps(self.advice_if_slow())
 
     def timeout_for_statuses(self) -> float:
-        """Return the seconds that the statuses get to agree. Replicas that stand still get their time only once."""
+        """Return the seconds that the statuses get to agree. Stalled replicas get their time only once."""
         has_had_time = self.has_waited_for_replicas or self.collected.outage
         is_pointless = has_had_time and (is_cut_short(self) or not self.may_be_slow())
         return min(LAST_LOOK_S, self.timeout) if is_pointless else self.timeout

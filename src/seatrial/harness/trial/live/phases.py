@@ -198,8 +198,6 @@ async def carry_out(
         live.start_load(trial.value_size)
         stack.push_async_callback(cancel_and_wait, live.load)
         stack.push_async_callback(live.checks.operations.close)
-        if run.shortens_outages:
-            background.append(asyncio.ensure_future(end_at_stalled_majority(run)))
         if probes is not None:
             background.append(asyncio.ensure_future(probes.run(collected.faults)))
         if violation is not None:
@@ -259,7 +257,9 @@ async def _nemesis(prepared: Prepared, live: LiveRun, sinks: Sinks) -> None:
     collected.recorder.on_write = cluster.cues.observe_write
     cluster.survival.majority_assumed_by = prepared.majority_assumed_by()
     contending = live.contention.run(prepared.plan, run.workloads, run.endpoints, run.rng.child("volleys"))
-    volleys = asyncio.ensure_future(contending)
+    beside_faults = [asyncio.ensure_future(contending)]
+    if run.shortens_outages:
+        beside_faults.append(asyncio.ensure_future(end_at_stalled_majority(run)))
     try:
         with collected.stopping_at_bad_extension():
             await live.checks.operations.prepare_plan(prepared.plan)
@@ -278,7 +278,7 @@ async def _nemesis(prepared: Prepared, live: LiveRun, sinks: Sinks) -> None:
             )
         await _repeat_episodes(prepared, live, sinks)
     finally:
-        await cancel_and_wait([volleys])
+        await cancel_and_wait(beside_faults)
     if not collected.stops:
         for missed in _missed_upgrades(prepared, cluster):
             collected.add_stop(StopKind.PLAN_UNFINISHED, missed)
