@@ -1,10 +1,13 @@
+import shutil
+import subprocess
+
 import pytest
 from msgspec.structs import replace
 from tests.engine.short_races import build, command_of, first_failure, has_failed, line_of, schedules
 
 from seatrial.engine.command import run
 from seatrial.engine.explanation import Explanation
-from seatrial.engine.schedules import Hold, Place, Planner, Schedule, Where
+from seatrial.engine.schedules import Hold, Place, Planner, Schedule, Survey, Where
 
 pytestmark = pytest.mark.full
 
@@ -22,7 +25,9 @@ def test_neither_a_survey_nor_a_hold_that_is_not_reached_changes_a_run(races):
     command = command_of(races, "third_round")
     for schedule, outcome in schedules(command, 12):
         late = tuple(replace(hold, visit=1000) for hold in schedule.holds)
-        other = run(command, Schedule(schedule.seed, outcome.holds + late, surveys=not schedule.surveys))
+        other = run(
+            command, Schedule(schedule.seed, outcome.holds + late, Survey.NONE if schedule.survey.value else Survey.ALL)
+        )
         assert (other.digest, other.holds) == (outcome.digest, outcome.holds)
 
 
@@ -55,3 +60,28 @@ def test_a_rebuilt_program_is_held_near_the_line_of_an_earlier_hold(races, tmp_p
         assert {each.frame.function for outcome in outcomes for each in Explanation(outcome).holds} == {"add"}
         assert any(map(has_failed, outcomes)) == is_buggy
         assert planner.near(held.frame._replace(function="removed"), held.hold) is None
+
+
+def test_a_hold_has_its_callers_up_to_the_test(races):
+    _, outcome = first_failure(command_of(races, "gap"))
+    held = next(held for held in Explanation(outcome).holds if held.frame and held.frame.function == "add")
+    assert len(held.frames) > 1 and held.frames[0] == held.frame
+
+
+GO_TESTS = """package one
+import ("sync"; "testing")
+func TestAlone(t *testing.T) { var lock sync.Mutex; t.Run("inner", func(*testing.T) { lock.Lock(); lock.Unlock() }) }
+func TestBeside(t *testing.T) { done := make(chan bool); go func() { done <- true }(); <-done }
+"""
+
+
+@pytest.mark.external
+@pytest.mark.skipif(not shutil.which("go"), reason="Go is not installed")
+def test_a_go_test_is_concurrent_only_if_it_starts_a_goroutine(engine, tmp_path):
+    (tmp_path / "go.mod").write_text("module one\n")
+    (tmp_path / "one_test.go").write_text(GO_TESTS)
+    subprocess.run(["go", "test", "-c", "-o", "tests"], cwd=tmp_path, check=True)
+    for name, is_concurrent in (("Alone", False), ("Beside", True)):
+        planner = Planner(1)
+        list(schedules(command_of(tmp_path / "tests", f"-test.run={name}"), 1, planner))
+        assert planner.is_concurrent == is_concurrent

@@ -9,7 +9,8 @@ from tests.engine.short_races import build, command_of, first_failure, line_of
 
 from seatrial.engine.command import Command, Ending
 from seatrial.engine.schedules import Schedule
-from seatrial.engine.stored import ENVIRONMENT, RECORD, Stored
+from seatrial.engine.stored import ENVIRONMENT, RECORD, Record, Stored
+from seatrial.text.surrogates import decode_json, encode_json
 
 pytestmark = pytest.mark.full
 
@@ -95,3 +96,15 @@ def test_a_changed_record_is_foreign_and_a_damaged_one_is_named(races, tmp_path)
     (tmp_path / RECORD).write_text("{")
     with pytest.raises(ValueError, match=f"cannot read .*{RECORD}"):
         Stored.open(tmp_path)
+
+
+RECORD_OF_0_9 = (
+    '{"format":1,"command":{"arguments":["./test"],"directory":"/project","environment":{},"date_ns":1,"writable":[],'
+    '"limit_s":600.0,"spin_s":10,"user":1000,"group":1000},"schedule":{"seed":1,"holds":[{"place":{"where":"block",'
+    '"name":"ab","offset":2},"visit":1,"duration_ns":3,"is_slow":false}],"surveys":false},"program":"/project/test",'
+    '"layers":["/project"],"tables":"/tables","ending":"exited","elapsed_ns":4,"digest":"cd","held":[2]}'
+)
+
+
+def test_a_record_of_0_9_keeps_the_encoding_by_which_it_is_trusted():
+    assert encode_json(decode_json(RECORD_OF_0_9, Record)).decode() == RECORD_OF_0_9

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import fnmatch
+import math
 import os
 import re
 import shutil
@@ -20,7 +21,7 @@ from typing import Any, Final, Self
 
 import msgspec
 
-from seatrial.engine import contacts, layers
+from seatrial.engine import contacts, layers, polling
 from seatrial.engine.blocks.cache import disassembling, table_directory
 from seatrial.engine.blocks.marks import has_any_mark
 from seatrial.engine.denials import DenialCause, Denials, denials_of
@@ -82,6 +83,7 @@ class Ending(StrEnum):
     DEADLOCK = "deadlock"  # Every thread waits without a timeout.
     TIMEOUT = "timeout"
     LIMIT = "limit"  # The engine could not go on.
+    COSTLY = "costly"  # It has used up the work that the caller allowed.
     CANCELLED = "cancelled"
 
 
@@ -90,6 +92,7 @@ _ENDINGS: Final = {
     "deadlock": Ending.DEADLOCK,
     "until": Ending.TIMEOUT,
     "failed": Ending.LIMIT,
+    "costly": Ending.COSTLY,
     "interrupted": Ending.CANCELLED,
 }
 
@@ -102,6 +105,7 @@ class Outcome:
         status: The exit status, or the negated signal that ended the command.
         output: Both streams, in the order of their writes.
         holds: Those that took place, in that order.
+        released: Those that made another thread poll, so that the run went on without them.
         contacts: The services that it tried to reach, on this host or on others.
     """
 
@@ -111,6 +115,7 @@ class Outcome:
     stdout: bytes = b""
     stderr: bytes = b""
     holds: tuple[Hold, ...] = ()
+    released: tuple[Hold, ...] = ()
     contacts: tuple[str, ...] = ()
     denials: Denials = field(default_factory=Denials)
     execution: Execution = field(default_factory=Execution, repr=False)
@@ -150,6 +155,11 @@ class Outcome:
         return self.execution.elapsed_ns
 
     @property
+    def work_s(self) -> float:
+        """The work that the engine has counted. It is about the CPU time of the run, whatever the host's load."""
+        return self.execution.work_ns / 1e9
+
+    @property
     def digest(self) -> str:
         return self.execution.digest
 
@@ -166,7 +176,7 @@ def _has_leak_check(path: str) -> bool:
     return False
 
 
-def settings_of(command: Command, schedule: Schedule, program: str) -> Settings:
+def settings_of(command: Command, schedule: Schedule, program: str, work_s_max: float = math.inf) -> Settings:
     """Return the settings of a run, apart from its files."""
     return Settings(
         seed=schedule.seed,
@@ -179,7 +189,8 @@ def settings_of(command: Command, schedule: Schedule, program: str) -> Settings:
         until_ns=int(command.limit_s * 1e9),
         spin_s=command.spin_s,
         holds=[hold.encode() for hold in schedule.holds],
-        surveys=schedule.surveys,
+        surveys=schedule.survey.value,
+        work_max_ns=None if work_s_max == math.inf else max(1, round(work_s_max * 1e9)),
         omits_paths=True,
     )
 
@@ -211,20 +222,27 @@ def on_this_host(command: Command, settings: Settings) -> Iterator[Settings]:
 
 
 def run(
-    command: Command, schedule: Schedule, *, keep: Sequence[str] = (), cancel: threading.Event | None = None
+    command: Command,
+    schedule: Schedule,
+    *,
+    keep: Sequence[str] = (),
+    cancel: threading.Event | None = None,
+    work_s_max: float = math.inf,
 ) -> Outcome:
     """Run a command under a schedule. Raises CannotRunHere.
 
     Args:
         keep: Files and directories, or patterns for them. What the run writes there is copied to the host.
         cancel: An event that ends the run.
+        work_s_max: The `Outcome.work_s` at which it ends as `Ending.COSTLY`. Until then, that changes nothing.
     """
     program = command.program()
     if failure := cannot_start(command, program):
         return failure
     while True:
         with ExitStack() as stack:
-            settings = stack.enter_context(on_this_host(command, settings_of(command, schedule, str(program))))
+            settings = settings_of(command, schedule, str(program), work_s_max)
+            settings = stack.enter_context(on_this_host(command, settings))
             if keep:
                 changes = stack.enter_context(tempfile.TemporaryDirectory(prefix="seatrial-changes-"))
                 settings = replace(settings, files_out=Path(changes))
@@ -253,13 +271,23 @@ def run_with(
     cancel: threading.Event | None = None,
     engine: Path | None = None,
 ) -> Outcome:
-    """Run a command with complete settings."""
-    execution, output, _ = execute_until(command.arguments, settings, cancel.is_set if cancel else bool, engine)
+    """Run a command with complete settings. A bundle's `engine` gets only holds that are known to cause no polling."""
+
+    def attempt(holds: Sequence[Hold], polling_max_ns: int | None) -> polling.Attempt:
+        changed = replace(settings, holds=[hold.encode() for hold in holds], polling_max_ns=polling_max_ns)
+        execution, output, _ = execute_until(command.arguments, changed, cancel.is_set if cancel else bool, engine)
+        return polling.Attempt(tuple(holds), execution, output)
+
+    if engine:
+        holds, execution, output = attempt(schedule.holds, None)
+    else:
+        holds, execution, output = polling.without_polling(attempt, schedule.holds, command.arguments)
     for path, reason in execution.read_only.items():
         is_needed = path in layers.TEMPORARY or Path(str(settings.directory)).is_relative_to(path)
         departures = execution.departures.refused if is_needed else execution.departures.absent
         departures.append(f"writes to {path}, on which Linux mounts no overlay ({reason})")
-    return Outcome.of(execution, schedule, output)
+    released = tuple(hold for hold in schedule.holds if hold not in holds) if holds != schedule.holds else ()
+    return replace(Outcome.of(execution, Schedule(schedule.seed, holds), output), released=released)
 
 
 def run_natively(

@@ -61,7 +61,9 @@ class Settings:
         stand_ins: The paths in layers that are replaced by copies which the user owns.
         tables: The directory of the tables of blocks.
         holds: Each is the result of `schedules.Hold.encode`.
-        surveys: Whether the visits to all blocks are counted.
+        surveys: The blocks whose visits are counted, as a `schedules.Survey`.
+        work_max_ns: The work after which the run is stopped, as `native/pace.c` counts that.
+        polling_max_ns: The CPU time after which a thread that makes no system call during a hold ends the run.
         stop_at_hold: The number of holds after which the `inspector` takes over.
         is_unscheduled: Whether the command only gets the sandbox, and runs natively in it.
         ends_at_deadlock: Whether such a run ends when every thread has waited for some time without a timeout.
@@ -103,7 +105,9 @@ class Settings:
     stand_ins: Set[Path] = frozenset()
     tables: Path | None = None
     holds: Sequence[str] = ()
-    surveys: bool = False
+    surveys: int | None = None
+    work_max_ns: int | None = None
+    polling_max_ns: int | None = None
     stop_at_hold: int | None = None
     is_unscheduled: bool = False
     ends_at_deadlock: bool = False
@@ -155,7 +159,8 @@ class Execution:
     """The engine's report.
 
     Attributes:
-        ending: "exited", "until", "parked", "deadlock", "interrupted" or "failed", in which case `failure` says why.
+        ending: "exited", "until", "parked", "deadlock", "costly", "polling", "interrupted" or "failed", in which case
+            `failure` says why.
         status: The command's exit status, if it exited.
         signal: The signal that has ended it, or 0.
         has_begun: Whether the harness has begun the part of the execution that is recorded.
@@ -165,6 +170,10 @@ class Execution:
         paths: Each use ("named", "listed" or "opened") of a path of the host, whether or not the path exists.
         computing_at: Where a thread was when it had used up `spin_s` or `restless_calls`.
         lag_ns: The furthest that the run has been behind its virtual time.
+        work_ns: A fixed price for each stop of a thread, plus `computing_ns`, the CPU time of the programs' own code.
+        messages: The number of messages that a command has sent on loopback.
+        is_concurrent: Whether a command has run a second thread or process. For a goroutine, that takes a survey.
+        polled_for: The positions in `Settings.holds` of the holds that were active at the ending "polling".
         stream_changes: The positions in the output at which stderr takes over from stdout, or stdout from stderr.
         waiting: The system call of each thread at a deadlock or at `until_ns`.
         read_only: The layers that could not be mounted, each with the reason.
@@ -189,6 +198,11 @@ class Execution:
     stacks: list[Stack] = field(default_factory=list)
     computing_at: Block | None = None
     lag_ns: int = 0
+    work_ns: int = 0
+    computing_ns: int = 0
+    messages: int = 0
+    is_concurrent: bool = False
+    polled_for: list[int] = field(default_factory=list)
     held: list[Held] = field(default_factory=list)
     block_visits: list[BlockVisits] = field(default_factory=list)
     call_visits: dict[str, int] = field(default_factory=dict)
@@ -370,6 +384,14 @@ def _parse_of_command(execution: Execution, kind: str, rest: str) -> None:
         execution.call_visits[first] = int(second)
     elif kind == "held":
         execution.held.append(Held(*map(int, rest.split())))
+    elif kind == "work":
+        execution.work_ns, execution.computing_ns = int(first), int(second)
+    elif kind == "messages":
+        execution.messages = int(rest)
+    elif kind == "concurrent":
+        execution.is_concurrent = True
+    elif kind == "polled_for":
+        execution.polled_for.append(int(rest))
     elif kind == "stream":
         execution.stream_changes.append(int(rest))
     elif kind == "waiting":

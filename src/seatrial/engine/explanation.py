@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from seatrial.engine.command import Ending, Outcome
-from seatrial.engine.schedules import Hold, Where
+from seatrial.engine.schedules import LOOPBACK, Hold, Where
 from seatrial.engine.stacks import Occasion, Symbols, crashed_frame
 from seatrial.frames import LOCK, Frame
 
@@ -22,17 +22,24 @@ def _name(frame: Frame) -> str:
 
 
 class HeldAt(NamedTuple):
-    """A hold, with the innermost frame of the program's own code. An interpreted program has no frames."""
+    """A hold, with the calls in the program's own code. The innermost is first, and that of the test is last."""
 
     hold: Hold
-    frame: Frame | None
+    frames: tuple[Frame, ...]
+
+    @property
+    def frame(self) -> Frame | None:
+        return self.frames[0] if self.frames else None
 
     @property
     def call(self) -> str:
-        return "" if self.hold.place.where is Where.BLOCK else self.hold.place.name
+        is_at_call = self.hold.place.where in (Where.BEFORE_CALL, Where.AFTER_CALL)
+        return self.hold.place.name if is_at_call else ""
 
     @property
     def text(self) -> str:
+        if self.hold.place.where is Where.LOOPBACK:
+            return "in the delivery of data on loopback"
         if not self.call:
             return f"at {_name(self.frame)}" if self.frame else "in a library"
         when = self.hold.place.where.value
@@ -75,7 +82,7 @@ class Explanation:
     def holds(self) -> list[HeldAt]:
         threads = [self._symbols.thread_of(stack) for stack in self._stacks if stack.occasion is Occasion.HOLD]
         pairs = zip(self._outcome.holds, threads, strict=True)
-        return [HeldAt(hold, next(iter(thread.frames), None)) for hold, thread in pairs]
+        return [HeldAt(hold, () if hold.place == LOOPBACK else thread.frames) for hold, thread in pairs]
 
     @cached_property
     def stuck(self) -> list[Stuck]:

@@ -11,7 +11,7 @@ import random
 from collections import Counter
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
-from enum import StrEnum
+from enum import Enum, StrEnum
 from itertools import accumulate
 from pathlib import Path
 from typing import Final, Protocol
@@ -27,12 +27,15 @@ from seatrial.frames import Frame
 
 PLAIN_PERIOD: Final = 8  # One schedule in this many has no holds.
 SURVEYED_PLACES: Final = 100  # A test with this many places is surveyed in every run, and a larger one less often.
+FIRST_FULL_SURVEY: Final = 8  # the number of that schedule, unless the test has few places next to locks
 HOLDS_MAX: Final = 64
 VISITS_PER_HOLD: Final = 3
 # A hold that only changes the order ends after the other threads have worked for this long.
 ORDER_NS: Final = (20_000, 4_000_000)
-SLOW_NS: Final = (1_000_000, 500_000_000)
+DELAYS_NS: Final = tuple(ms * 1_000_000 for ms in (1, 4, 15, 50, 150, 500))  # the steps in which delays grow
 SLOW_HOLDS_MAX: Final = 4
+DELAY_SPREAD: Final = 8  # The delays of a schedule are between this fraction of the longest one allowed, and that.
+LOOPBACK_SHARE: Final = 1 / 4  # of the schedules with a delay, if threads can be held too
 GROWTH: Final = 3  # If the engine stopped counting a block's visits, a hold may wait for this many times as many.
 # The share of the holds that goes to each kind of block.
 BLOCK_SHARES: Final = {Trait.OWN_CODE | Trait.NEAR_SYNC: 12, Trait.OWN_CODE: 4, Trait.NEAR_SYNC: 2, Trait(0): 1}
@@ -56,20 +59,25 @@ class Where(StrEnum):
     BLOCK = "block"
     BEFORE_CALL = "before"
     AFTER_CALL = "after"
+    LOOPBACK = "loopback"
 
 
 class Place(msgspec.Struct, frozen=True):
-    """A basic block or a system call. `name` is the hash of the block's program, or the name of the call."""
+    """A basic block, a system call or loopback. `name` is the hash of the block's program, or the call's name."""
 
     where: Where
     name: str
     offset: int = 0
 
 
+LOOPBACK: Final = Place(Where.LOOPBACK, "loopback")
+
+
 class Hold(msgspec.Struct, frozen=True):
     """The pause of the thread that makes a visit to a place. The first visit has the number 1.
 
     A hold that `is_slow` lasts for its duration. Any other ends sooner if the other threads only wait for timers.
+    A slow hold on loopback pauses no thread. From that message on, data is late by at least half of the duration.
     """
 
     place: Place
@@ -82,15 +90,28 @@ class Hold(msgspec.Struct, frozen=True):
         return f"{where} {place.name} {place.offset} {self.visit} {self.duration_ns} {self.is_slow:d}"
 
 
+class Survey(Enum):
+    """The blocks whose visits a run counts, with their numbers in the engine."""
+
+    NONE = None
+    ALL = 1
+    LOCKS = 2  # Only those next to a lock, or to the start of a goroutine.
+
+
 class Schedule(msgspec.Struct, frozen=True):
     """Everything that decides the order of a command's threads.
 
-    A hold that is not reached has no effect. Neither has a survey, which counts the visits to every block.
+    A hold that is not reached has no effect. Neither has a survey, which counts the visits to blocks.
     """
 
     seed: int
     holds: tuple[Hold, ...] = ()
-    surveys: bool = False
+    survey: Survey = Survey.NONE
+
+    @property
+    def delay_ns(self) -> int:
+        """Its longest delay, or 0 if it only changes the order."""
+        return max((hold.duration_ns for hold in self.holds if hold.is_slow), default=0)
 
 
 class Observed(Protocol):
@@ -99,6 +120,9 @@ class Observed(Protocol):
 
     @property
     def holds(self) -> tuple[Hold, ...]: ...
+
+    @property
+    def released(self) -> tuple[Hold, ...]: ...
 
 
 @dataclass(slots=True)
@@ -112,12 +136,20 @@ class _Candidate:
 
 
 class Planner:
-    """Draws the schedules of one test. With `slow`, timers expire during its holds."""
+    """Draws the schedules of one test. With `slow`, timers expire during its holds.
+
+    Attributes:
+        is_concurrent: Whether the test has started a thread, goroutine or process that ran beside another.
+    """
 
     def __init__(self, seed: int, *, slow: bool = False) -> None:
         self._random = random.Random(seed)
         self._is_slow = slow
         self._count = 0
+        self._has_surveyed_all = False
+        self._messages = 0
+        self.is_concurrent = False
+        self._avoided: set[Place] = set()
         self._candidates: dict[Place, _Candidate] = {}
         self._tries: Counter[Place] = Counter()
         self._programs: dict[str, ProgramCoverage] = {}
@@ -128,6 +160,12 @@ class Planner:
         execution = outcome.execution
         self._programs |= {program.hash: program for program in execution.coverage.programs}
         self._tries.update({hold.place for hold in outcome.holds})
+        self._messages = max(self._messages, execution.messages)
+        self.is_concurrent |= execution.is_concurrent
+        for hold in outcome.released:
+            if hold.place.where is Where.BLOCK:  # To notice polling is costly, so it must not recur.
+                self._avoided.add(hold.place)
+                self._candidates.pop(hold.place, None)
         for block, traits, visits, may_have_more in execution.block_visits:
             is_installed = self._programs[block.program].path.startswith(INSTALLED)
             group = Trait(0 if is_installed else traits & (Trait.OWN_CODE | Trait.NEAR_SYNC))
@@ -137,21 +175,58 @@ class Planner:
                 self._add(Place(where, call), _Candidate(None, CALL_WEIGHTS[call], visits))
 
     def _add(self, place: Place, seen: _Candidate) -> None:
+        if place in self._avoided:
+            return
         known = self._candidates.setdefault(place, seen)
         if seen.visits >= known.visits:
             known.visits, known.may_have_more = seen.visits, seen.may_have_more
 
+    @property
+    def has_places(self) -> bool:
+        """Whether a thread can be held. Otherwise, the schedules that vary the order differ only in their seeds."""
+        return bool(self._candidates)
+
     def next(self) -> Schedule:
-        """Return a new schedule. Until a place is known, it has no holds."""
+        """Return a new schedule that varies the order. Until a place is known, it has no holds."""
+        if self._count % PLAIN_PERIOD == 0:
+            return self._new_schedule(())
+        delay_ns = self._log_uniform(DELAYS_NS[0], DELAYS_NS[-1]) if self._is_slow else 0
+        return self._new_schedule(self._holds(delay_ns))
+
+    def next_delayed(self, longest_ns: int) -> Schedule | None:
+        """Return a new schedule with delays, or None if the test has neither a place nor a message on loopback."""
+        holds = self._holds(longest_ns)
+        return self._new_schedule(holds) if holds else None
+
+    def _new_schedule(self, holds: tuple[Hold, ...]) -> Schedule:
         self._count += 1
-        # A survey costs a stop at each block, and later ones find little. Some places are reached only after a hold.
-        is_cheap = self._random.random() * len(self._candidates) < SURVEYED_PLACES
-        surveys = is_cheap or (self._count > PLAIN_PERIOD and self._count.bit_count() == 1)
-        if not self._candidates or self._count % PLAIN_PERIOD == 1:
-            return Schedule(self._seed(), surveys=surveys)
+        survey = self._survey()
+        self._has_surveyed_all |= survey is Survey.ALL
+        return Schedule(self._seed(), holds, survey)
+
+    def _survey(self) -> Survey:
+        """A survey costs a stop at each block, and later ones find little. Some places follow only a hold."""
+        if self._count == 1:
+            return Survey.LOCKS
+        if not self.has_places:  # Visits count only beside another thread, and then calls are places too.
+            return Survey.NONE
+        is_due = self._count >= FIRST_FULL_SURVEY and self._count.bit_count() == 1
+        if self._has_surveyed_all:
+            is_cheap = self._random.random() * len(self._candidates) < SURVEYED_PLACES
+        else:
+            is_cheap = self.is_concurrent and len(self._candidates) < SURVEYED_PLACES
+        return Survey.ALL if is_due or is_cheap else Survey.NONE
+
+    def _holds(self, delay_ns: int) -> tuple[Hold, ...]:
+        may_be_late = delay_ns > 0 and self._messages > 0
+        if may_be_late and (not self.has_places or self._random.random() < LOOPBACK_SHARE):
+            first_message = self._log_uniform(1, self._messages)
+            return (Hold(LOOPBACK, first_message, self._duration(delay_ns), is_slow=True),)
+        if not self.has_places:
+            return ()
         visits = sum(candidate.visits for candidate in self._candidates.values())
-        most = min(SLOW_HOLDS_MAX if self._is_slow else HOLDS_MAX, visits // VISITS_PER_HOLD + 1)
-        return Schedule(self._seed(), self._draw(self._chances(), self._log_uniform(1, most)), surveys)
+        most = min(SLOW_HOLDS_MAX if delay_ns else HOLDS_MAX, visits // VISITS_PER_HOLD + 1)
+        return self._draw(self._chances(), self._log_uniform(1, most), delay_ns)
 
     def near(self, frame: Frame | None, hold: Hold) -> Schedule | None:
         """Return a schedule with a hold like one of an earlier build, which took place at `frame`.
@@ -159,15 +234,18 @@ class Planner:
         Lines move with a fix, so it is at one of the nearest lines in the same function. Return None if no run has
         reached that function.
         """
+        if hold.place == LOOPBACK:
+            return Schedule(self._seed(), (hold,)) if self._messages else None
         if hold.place.where is not Where.BLOCK:
             chances = {hold.place: 1.0} if hold.place in self._candidates else {}
         elif frame is None:
             return None
         else:
-            chances = self._near.get(frame) or self._near.setdefault(frame, self._blocks_near(frame))
+            known = self._near.get(frame) or self._near.setdefault(frame, self._blocks_near(frame))
+            chances = {place: chance for place, chance in known.items() if place in self._candidates}
         if not chances:
             return None
-        drawn = self._draw(chances, 1)[0]
+        drawn = self._draw(chances, 1, hold.duration_ns)[0]
         visit = self._random.choice([hold.visit, drawn.visit])
         return Schedule(self._seed(), (msgspec.structs.replace(hold, place=drawn.place, visit=visit),))
 
@@ -200,9 +278,9 @@ class Planner:
         }
         return {place: weight * scales[self._candidates[place].group] for place, weight in weights.items()}
 
-    def _draw(self, chances: Mapping[Place, float], count: int) -> tuple[Hold, ...]:
+    def _draw(self, chances: Mapping[Place, float], count: int, delay_ns: int) -> tuple[Hold, ...]:
         places = self._random.choices(list(chances), cum_weights=list(accumulate(chances.values())), k=count)
-        return _distinct(Hold(place, self._visit(place), self._duration(), self._is_slow) for place in places)
+        return _distinct(Hold(place, self._visit(place), self._duration(delay_ns), delay_ns > 0) for place in places)
 
     def _visit(self, place: Place) -> int:
         candidate = self._candidates[place]
@@ -210,9 +288,9 @@ class Planner:
             return self._log_uniform(1, GROWTH * candidate.visits)
         return self._random.randint(1, candidate.visits)
 
-    def _duration(self) -> int:
-        if self._is_slow:
-            return self._log_uniform(*SLOW_NS)
+    def _duration(self, delay_ns: int) -> int:
+        if delay_ns:
+            return self._log_uniform(max(1, delay_ns // DELAY_SPREAD), delay_ns)
         # Most holds last until the other threads can do no more. The others end in the middle of their work.
         is_long = self._random.random() < 2 / 3
         return self._random.randint(ORDER_NS[1] // 2, ORDER_NS[1]) if is_long else self._log_uniform(*ORDER_NS)

@@ -10,6 +10,7 @@ Invariant: no other file of the directory holds the value of a variable.
 from __future__ import annotations
 
 import json
+import math
 import os
 import shutil
 import signal
@@ -33,7 +34,7 @@ from seatrial.engine.command import Command, Ending, Outcome, cannot_start, on_t
 from seatrial.engine.execution import Settings
 from seatrial.engine.explanation import COMMAND_NODE, Explanation
 from seatrial.engine.inspector import CannotInspect, Inspector, gdb_command, inspecting
-from seatrial.engine.schedules import Schedule
+from seatrial.engine.schedules import Hold, Schedule
 from seatrial.engine.sharing import Sharing
 
 RECORD: Final = "command.json"
@@ -41,8 +42,18 @@ ENVIRONMENT: Final = "environment.json"
 QUIT_TIMEOUT_S: Final = 5
 
 
+class RecordedSchedule(msgspec.Struct, frozen=True):
+    """A schedule in the form of command.json. `surveys` is always false."""
+
+    seed: int
+    holds: tuple[Hold, ...] = ()
+    surveys: bool = False
+
+
 class Record(msgspec.Struct, frozen=True, kw_only=True):
     """The content of command.json.
+
+    `trust` hashes its encoding, so a new field of it or of its parts must default to `msgspec.UNSET`.
 
     Attributes:
         command: It has no environment.
@@ -53,7 +64,7 @@ class Record(msgspec.Struct, frozen=True, kw_only=True):
 
     format: Literal[1] = 1
     command: Command
-    schedule: Schedule
+    schedule: RecordedSchedule
     program: str
     layers: list[str]
     tables: str
@@ -92,7 +103,7 @@ class Stored:
         )
         record = Record(
             command=msgspec.structs.replace(command, environment={}),
-            schedule=msgspec.structs.replace(schedule, holds=outcome.holds, surveys=False),
+            schedule=RecordedSchedule(schedule.seed, outcome.holds),
             program=str(program),
             layers=sorted(settings.layers),
             tables=str(settings.tables),
@@ -130,7 +141,7 @@ class Stored:
 
     @property
     def schedule(self) -> Schedule:
-        return self.record.schedule
+        return Schedule(self.record.schedule.seed, self.record.schedule.holds)
 
     @property
     def is_own(self) -> bool:
@@ -144,6 +155,23 @@ class Stored:
     def replay(self, cancel: threading.Event | None = None) -> Outcome:
         """Repeat the run with the stored files. Raises CannotRunHere or ValueError."""
         return self._run(self._settings(), cancel)
+
+    def run(
+        self,
+        schedule: Schedule,
+        *,
+        limit_s: float = math.inf,
+        cancel: threading.Event | None = None,
+        work_s_max: float = math.inf,
+    ) -> Outcome:
+        """Run the stored files under any schedule. Raises CannotRunHere or ValueError.
+
+        It takes today's engine, so that its results can be compared with those of a new build. The bundle has only the
+        files that the stored run has used.
+        """
+        command = msgspec.structs.replace(self.command, limit_s=min(limit_s, self.command.limit_s))
+        settings = settings_of(command, schedule, self.record.program, work_s_max)
+        return run_with(command, schedule, self._with_stored_files(settings), cancel=cancel)
 
     def is_exact(self, outcome: Outcome) -> bool:
         return (outcome.ending, outcome.digest) == (self.record.ending, self.record.digest)
@@ -191,11 +219,14 @@ class Stored:
         return inspector.start_gdb(process, gdb_command(program, scratch / "root"), arguments)
 
     def _settings(self) -> Settings:
+        return self._with_stored_files(settings_of(self.command, self.schedule, self.record.program))
+
+    def _with_stored_files(self, settings: Settings) -> Settings:
         require_platform()
         self.bundle.require_matching_cpu()
         record, mounts = self.record, self.bundle.mounts()
         return replace(
-            settings_of(self.command, record.schedule, record.program),
+            settings,
             directory=Path(self.command.directory),
             mounts={path: mounts[path] for path in sorted(mounts)},
             layers=frozenset(record.layers),

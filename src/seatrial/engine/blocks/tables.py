@@ -13,7 +13,7 @@ from seatrial.engine.blocks.elf import MALFORMED, Elf, Function
 from seatrial.engine.blocks.functions import Origin, Program
 from seatrial.engine.blocks.traits import Trait
 
-HEADER: Final = struct.Struct("16s")
+HEADER: Final = struct.Struct("15s?")
 ENTRY: Final = struct.Struct("<II8s")
 STUB_BYTES: Final = 16
 WRAPPER_BYTES_MAX: Final = 200  # A function this small that synchronizes counts as a lock operation itself.
@@ -22,6 +22,9 @@ SYNCHRONIZING_NAMES: Final = re.compile(
     r"(?i:mutex|rwlock|condvar|atomic)|lock_guard|(unique|scoped|shared)_lock|condition_variable|4mpsc"
     r"|^__aarch64_(cas|swp|ld)"
     r"|^(pthread_(cond|spin)|sem|mtx|cnd)_|^(internal/)?sync\.|^runtime\.(chansend|chanrecv|closechan|select)"
+)
+GOROUTINE_STARTERS: Final = re.compile(
+    r"(runtime\.newproc|(time|context)\.AfterFunc|sync\.\(\*WaitGroup\)\.Go|testing\.\(\*T\)\.Parallel)$"
 )
 SELF_CHECK: Final = b"FIPS integrity test failed"  # BoringSSL and AWS-LC then compare a hash of their code in memory.
 
@@ -35,15 +38,16 @@ def table_of(content: bytes) -> bytes:
     try:
         program = Program(content)
         if language := program.interpreted_language:
-            return HEADER.pack(language.encode())
+            return HEADER.pack(language.encode(), False)
         entries = []
         for address, traits in sorted(find_blocks(program).items()):
             offset = program.elf.offset_of(address)
             original_code = content[offset : offset + 8]
             entries.append(ENTRY.pack(offset, traits, original_code))
     except MALFORMED:
-        entries = []
-    return HEADER.pack(b"") + b"".join(entries)
+        return HEADER.pack(b"", False)
+    is_go = bool(program.go.functions)
+    return HEADER.pack(b"", is_go) + b"".join(entries)
 
 
 def find_blocks(program: Program) -> dict[int, int]:
@@ -68,12 +72,16 @@ def find_blocks(program: Program) -> dict[int, int]:
             disassembly.instructions.clear()  # They are not needed, and would take gigabytes for a large program.
             decoded[function] = disassembly
     synchronizing = _synchronizing_targets(program, decoded)
+    starters = {function.start for function in program.go.functions if GOROUTINE_STARTERS.match(function.name)}
     for function, disassembly in decoded.items():
         is_users_code = program.origin_of(function) is Origin.OWN  # as opposed to a library's
         origin_flag = Trait.OWN_CODE.value if is_users_code else 0
         traits = dict.fromkeys(disassembly.blocks, origin_flag)
         traits |= dict.fromkeys(_near_sync(disassembly, synchronizing), origin_flag | Trait.NEAR_SYNC.value)
         traits |= dict.fromkeys(disassembly.pauses, Trait.PAUSE.value)
+        for call in disassembly.calls:
+            if call.target in starters and call.next_address in traits:
+                traits[call.next_address] |= Trait.STARTS_GOROUTINE.value
         # An emulated instruction keeps EMULATED as its only trait.
         blocks |= {address: flags for address, flags in traits.items() if address not in disassembly.host_instructions}
     return blocks

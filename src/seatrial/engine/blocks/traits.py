@@ -8,3 +8,4 @@ class Trait(IntFlag):
     OWN_CODE = 2
     EMULATED = 4
     PAUSE = 8
+    STARTS_GOROUTINE = 16

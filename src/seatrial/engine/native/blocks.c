@@ -110,11 +110,13 @@ void instrument_image(Thread *t) {
     Process *process = t->process;
     process->code = NULL;
     process->image = NULL;
+    process->is_python = false;
     if (!process->node || process->is_subreaper || !has_tables()) return;
     char link[64], path[PATH_BYTES] = {0};
     snprintf(link, sizeof link, "/proc/%d/exe", t->tid);
     MUST(readlink(link, path, sizeof path - 1) > 0);
     Program *image = program_at(link, path);
+    process->is_python = image && !strcmp(image->table->runtime, "Python");
     if (!image || is_interpreter(image)) return;
     process->image = image;
     FILE *maps = open_of_process(t->tid, "maps");
@@ -187,6 +189,10 @@ static void count_visit(Block *block) {
     if (block->visits < UINT32_MAX) block->visits++;
 }
 
+static bool spins_during_hold(Thread *t) {
+    return is_command() ? await_planned_holds(t) : await_held_threads(t);
+}
+
 /* Called at a SIGTRAP. Unless the result is NO_BLOCK, the program must not receive the signal. */
 Visit visit_block(Thread *t) {
     if (!t->process->code) return NO_BLOCK;
@@ -195,10 +201,10 @@ Visit visit_block(Thread *t) {
     if (!block) return NO_BLOCK;
     const Entry *entry = entry_of(block);
     size_t pause_bytes = entry->traits & PAUSE ? pause_size(entry->code) : 0;
-    if (pause_bytes && replace_opcode(t, address, entry, BREAKPOINT, BREAKPOINT) && await_held_threads(t)) {
+    if (pause_bytes && replace_opcode(t, address, entry, BREAKPOINT, BREAKPOINT) && spins_during_hold(t)) {
         count_visit(block);
         set_pc(t->tid, address + pause_bytes);
-        return HELD_AT_BLOCK;
+        return is_delayed(t, SPINNING_IDLY) ? HELD_AT_BLOCK : PASSED_BLOCK;
     }
     bool is_emulated = entry->traits & EMULATED;
     if (!replace_opcode(t, address, entry, BREAKPOINT, is_emulated ? BREAKPOINT : opcode_at(entry->code)))

@@ -8,7 +8,7 @@
 #include "engine.h"
 
 /* These three definitions are those of blocks/tables.py. */
-enum { NEAR_SYNC = 1, OWN_CODE = 2, EMULATED = 4, PAUSE = 8 };
+enum { NEAR_SYNC = 1, OWN_CODE = 2, EMULATED = 4, PAUSE = 8, STARTS_GOROUTINE = 16 };
 
 typedef struct {
     uint32_t offset, traits; /* The offset is in the file. */
@@ -16,7 +16,8 @@ typedef struct {
 } Entry;
 
 typedef struct {
-    char runtime[16]; /* The name of the language, if the program is an interpreter. */
+    char runtime[15]; /* The name of the language, if the program is an interpreter. */
+    bool is_go;
     Entry entries[];
 } Table;
 
@@ -73,6 +74,6 @@ void arm_by_key(uint32_t key);
 bool has_preemption_started(void);
 void queue_block(Block *block);
 bool preempt(Thread *t, Block *block);
-void begin_hold(Thread *t, Block *block);
+void arm_pauses(void);
 bool await_held_threads(Thread *t);
 void end_preemptions(int node);

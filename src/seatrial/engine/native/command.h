@@ -16,6 +16,16 @@
 struct Block;
 struct Program;
 
+typedef enum { AT_BLOCK, BEFORE_CALL, AFTER_CALL, ON_LOOPBACK } Where;
+
+typedef struct Hold {
+    Where where;
+    char name[32]; /* That of the call, or the hash of the program. */
+    u64 offset, visit, duration;
+    bool is_slow;
+    const struct Block *block;
+} Hold;
+
 /* command.c */
 void enter_namespaces_as_user(int namespaces);
 void prepare_command(void);
@@ -33,6 +43,12 @@ void report_contacts(void);
 /* ethernet.c */
 void add_ethernet_device(void);
 
+/* hurrying.c */
+void allow_hurrying(void);
+void note_end_of_turn(Thread *t);
+bool await_planned_holds(Thread *t);
+bool advance_without_waiting(void);
+
 /* layers.c */
 bool mount_layer(int lower, const char *path, size_t number);
 bool is_in_layer(const struct stat *status);
@@ -46,7 +62,9 @@ void plan_blocks(struct Program *program, u64 hash);
 void wake_dormant_blocks(const Thread *t);
 bool visit_planned_block(Thread *t, struct Block *block);
 bool hold_at_call(Thread *t, bool has_returned);
-bool advance_without_waiting(void);
+u64 delay_on_loopback(void);
+bool is_any_thread_held(void);
+_Noreturn void abandon_for_polling(void);
 void stop_at_chosen_hold(void);
 void report_visits(void);
 

@@ -86,8 +86,9 @@ typedef struct {
     u64 cpu_time;
     int job_signal; /* The last SIGSTOP or SIGCONT, until the parent has waited for it. */
     bool paused;
-    bool leader_first;     /* Linux offers a process's signal to the main thread first. */
-    bool is_subreaper;     /* The harness has started it, as the parent of a node's program. */
+    bool leader_first; /* Linux offers a process's signal to the main thread first. */
+    bool is_subreaper; /* The harness has started it, as the parent of a node's program. */
+    bool is_python;
     struct Program *image; /* Its program, if that has breakpoints (blocks.h). */
     const struct Code *code;
     u64 hold_debt_until;
@@ -129,6 +130,7 @@ typedef struct {
     const struct Socket *lingering;
     u64 held_until, rule; /* The call does not begin before this time, because of this rule or of a site. */
     int error;            /* The error with which a rule fails the call. */
+    bool expires_early;   /* Whether its timeout counts as passed, although the clock has not moved. */
     bool is_cut_short;    /* Whether a rule lets the call write only half of its data. */
 } Call;
 
@@ -163,7 +165,10 @@ typedef struct Thread {
     u64 hold_debt_until;
     const struct Hold *hold;  /* The planned hold that has ended its latest step, if any. */
     struct Block *resumes_at; /* The block of that hold, whose visit has been counted already. */
-    int hurried_naps;         /* The number of its naps that were cut short since a planned hold began. */
+    int hurried_naps;         /* The number of its waits that were cut short since a planned hold began. */
+    int pauses;               /* The number of `pause` instructions that it has passed in this turn during a hold. */
+    u64 seen_turns;           /* The number of other threads' turns whose effects it has seen while it spins. */
+    u64 cycle_steps;          /* If its latest turn ended in a cycle of states, the steps that it took to find that. */
     struct Block *held_at;    /* The block at which its latest turn has ended, if any. */
     struct pollfd *watched;   /* The engine's duplicates of the descriptors that the thread waits for. */
     size_t watched_count, watched_capacity;
@@ -198,6 +203,7 @@ typedef struct {
     const char *report, *trace, *capture, *flow, *import, *export;
     const char *directory, *program, *tables; /* These and the next line are for a command (command.h). */
     u64 date, user, group, surveys, stop_at_hold, is_unscheduled, ends_at_deadlock, omits_paths;
+    u64 work_max, polling_max; /* See pace.c and spin.c. Each is in nanoseconds, or 0. */
     char **shares, **sources, **stand_ins, **command;
     bool *is_layer; /* For each share. */
     size_t share_count, stand_in_count;
@@ -293,6 +299,7 @@ u64 allow_only_faults(Thread *t);
 void start_watchdog(void);
 void check_progress(Thread *t, u64 ticks);
 int probe(Thread *t, u64 *ticks);
+int resume_spinning(Thread *t);
 bool step_instruction(Thread *t);
 
 /* loops.c */
@@ -307,6 +314,8 @@ void report_loops(const Process *process);
 /* pace.c */
 extern volatile sig_atomic_t has_ticked;
 void begin_pace(void);
+void charge_stop(void);
+void check_work(void);
 void charge_turn(void);
 void credit_response(void);
 void report_pace(void);

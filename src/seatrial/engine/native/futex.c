@@ -52,6 +52,7 @@ static long wait_on_futex(Thread *t, bool absolute) {
     Call *call = &t->call;
     u64 *args = call->args, time;
     if (call->retrying && !call->futex) return 0;
+    if (call->expires_early) return -ETIMEDOUT;
     TRY(peek_time(t, args[3], 1, &time));
     if (!call->retrying) {
         uint32_t value;

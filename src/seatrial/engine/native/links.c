@@ -1,4 +1,5 @@
 /* The state of the links between nodes, and the time that data takes on them. */
+#include "command.h"
 #include "network.h"
 
 #define LATENCY_NS_MIN (100 * MICROSECOND)
@@ -29,7 +30,7 @@ u64 arrival_time(Link *link, size_t size) {
     }
     link->counters[BYTES_SENT] += size;
     if (delay || sent > NOW) link->counters[BYTES_DELAYED] += size;
-    if (is_command()) return sent; /* As on a loopback device, the data is there when the sender returns. */
+    if (is_command()) return sent + delay_on_loopback(); /* Usually, the data is there when the sender returns. */
     return sent + delay + LATENCY_NS_MIN + draw(NETWORK, LATENCY_NS_SPREAD);
 }
 

@@ -84,6 +84,8 @@ static void parse(int argc, char **argv) {
         {"is_unscheduled", 1, NULL, 'n'},
         {"ends_at_deadlock", 1, NULL, 'K'},
         {"omits_paths", 1, NULL, 'm'},
+        {"work_max_ns", 1, NULL, 'W'},
+        {"polling_max_ns", 1, NULL, 'X'},
         {"hold", 1, NULL, 'o'},
         {"layer", 1, NULL, 'l'},
         {"stand_in", 1, NULL, 'N'},
@@ -133,6 +135,8 @@ static void parse(int argc, char **argv) {
         case 'n': options.is_unscheduled = number(optarg); break;
         case 'K': options.ends_at_deadlock = number(optarg); break;
         case 'm': options.omits_paths = number(optarg); break;
+        case 'W': options.work_max = number(optarg); break;
+        case 'X': options.polling_max = number(optarg); break;
         case 'o': add_hold(optarg); break;
         case 'l': add_layer(optarg); break;
         case 'N': options.stand_ins[options.stand_in_count++] = optarg; break;

@@ -5,8 +5,9 @@
  * 2. Counting changes nothing. A run is therefore the same with or without the holds that it does not reach, and with
  *    or without a survey, which counts the first visits to every block.
  * 3. A slow hold lasts for its duration, and timers expire meanwhile.
- * 4. Any other hold only changes the order. While it lasts, the engine drops its own delays. It ends before the clock
- *    would jump to a timer, or when the other threads have worked for its duration.
+ * 4. Any other hold only changes the order. It ends before the clock would jump to a timer (hurrying.c), or when the
+ *    other threads have worked for its duration.
+ * 5. A slow hold on loopback stops no thread. From the message with its number on, data arrives late.
  */
 #include "blocks.h"
 #include "command.h"
@@ -15,19 +16,10 @@
 #define CALLS 512
 #define SURVEYED_NEAR_SYNC 6
 #define SURVEYED_IN_OWN_CODE 2
-#define NAP_NS_MAX (160 * MICROSECOND) /* A shorter wait does not measure time: it lets other threads run. */
-#define NAPS_PER_HOLD 4                /* Go takes a goroutine from a held thread only after a nap. */
-#define AFTER_RELEASE_NS (20 * MICROSECOND)
+#define SURVEYED_BRIEFLY 3
+#define SURVEYED_IN_INTERPRETER 500 /* One block stands for all locks of the interpreted program. */
 
-typedef enum { AT_BLOCK, BEFORE_CALL, AFTER_CALL } Where;
-
-typedef struct Hold {
-    Where where;
-    char name[32]; /* That of the call, or the hash of the program. */
-    u64 offset, visit, duration;
-    bool is_slow;
-    const Block *block;
-} Hold;
+typedef enum { NO_SURVEY, SURVEY_OF_ALL, SURVEY_OF_LOCKS } Survey;
 
 typedef struct {
     Block **blocks;
@@ -38,7 +30,9 @@ static Hold *holds;
 static size_t hold_count, begun_count;
 static Blocks dormant, visited; /* A dormant block gets its breakpoint back before the next turn that counts. */
 static u64 call_visits[AFTER_CALL + 1][CALLS];
-static pid_t inspected;
+static u64 message_count;
+static bool is_concurrent;
+static pid_t inspected, latest_caller;
 
 /* Parse "WHERE NAME OFFSET VISIT DURATION IS_SLOW". */
 bool add_planned_hold(const char *text) {
@@ -46,7 +40,7 @@ bool add_planned_hold(const char *text) {
     unsigned where, is_slow;
     int fields =
         sscanf(text, "%u %31s %lu %lu %lu %u", &where, hold.name, &hold.offset, &hold.visit, &hold.duration, &is_slow);
-    if (fields != 6 || where > AFTER_CALL) return false;
+    if (fields != 6 || where > ON_LOOPBACK) return false;
     hold.where = where;
     hold.is_slow = is_slow;
     holds = resize(holds, hold_count + 1, sizeof *holds);
@@ -59,8 +53,10 @@ static void append(Blocks *list, Block *block) {
     list->blocks[list->count++] = block;
 }
 
-static uint32_t surveyed_visits(uint32_t traits) {
-    if (!options.surveys) return 0;
+static uint32_t surveyed_visits(const Program *program, uint32_t traits) {
+    if (options.surveys == NO_SURVEY) return 0;
+    if (*program->table->runtime) return SURVEYED_IN_INTERPRETER;
+    if (options.surveys == SURVEY_OF_LOCKS) return traits & (NEAR_SYNC | STARTS_GOROUTINE) ? SURVEYED_BRIEFLY : 0;
     if (traits & NEAR_SYNC) return SURVEYED_NEAR_SYNC;
     return traits & OWN_CODE ? SURVEYED_IN_OWN_CODE : 1;
 }
@@ -69,8 +65,9 @@ static uint32_t surveyed_visits(uint32_t traits) {
 void plan_blocks(Program *program, u64 hash) {
     for (size_t i = 0; i < program->count; i++) {
         uint32_t traits = program->table->entries[i].traits;
-        program->blocks[i].last_visit = surveyed_visits(traits);
-        program->blocks[i].disarmed = !options.surveys && !(traits & (EMULATED | PAUSE));
+        Block *block = &program->blocks[i];
+        block->last_visit = surveyed_visits(program, traits);
+        block->disarmed = !block->last_visit && !(traits & (EMULATED | PAUSE));
     }
     for (Hold *hold = holds; hold < holds + hold_count; hold++) {
         if (hold->where != AT_BLOCK || strtoull(hold->name, NULL, 16) != hash) continue;
@@ -83,11 +80,25 @@ void plan_blocks(Program *program, u64 hash) {
 }
 
 /* A parent that waits for its child, such as a shell, gains nothing if the child is held. */
+static bool could_overtake(const Thread *other, const Thread *t) {
+    if (other == t || other->dead || other->retired || other->vfork_child) return false;
+    bool awaits_child = other->in_call && (other->call.number == SYS_wait4 || other->call.number == SYS_waitid);
+    return !awaits_child || other->process == t->process;
+}
+
 static bool could_be_overtaken(const Thread *t) {
     EACH_THREAD(other) {
-        if (other == t || other->dead || other->retired || other->vfork_child) continue;
-        bool awaits_child = other->in_call && (other->call.number == SYS_wait4 || other->call.number == SYS_waitid);
-        if (!awaits_child || other->process == t->process) return true;
+        if (could_overtake(other, t)) return true;
+    }
+    return false;
+}
+
+/* Go always has threads, so its programs count only if they start a goroutine, or accept a connection in one. */
+static bool shows_concurrency(const Thread *t) {
+    const Program *image = t->process->image;
+    if (!image || !image->table->is_go || t->call.number == SYS_accept4) return true;
+    EACH_THREAD(other) {
+        if (other->process != t->process && could_overtake(other, t)) return true;
     }
     return false;
 }
@@ -103,13 +114,46 @@ static void make_dormant(Block *block) {
     append(&dormant, block);
 }
 
-static void begin(Thread *t, const Hold *hold) {
-    t->hold = hold;
-    delay_thread(t, PLANNED_HOLD, NOW + hold->duration);
-    EACH_THREAD(other) other->hurried_naps = 0;
+static void announce(const Thread *t, const Hold *hold) {
     report("held %zu %d %d %lu", (size_t)(hold - holds), t->process->pid, t->tid, NOW);
     report_stack_of(t, "hold");
     if (++begun_count == options.stop_at_hold) inspected = t->tid;
+}
+
+static void begin(Thread *t, const Hold *hold) {
+    t->hold = hold;
+    delay_thread(t, PLANNED_HOLD, NOW + hold->duration);
+    arm_pauses();
+    allow_hurrying();
+    announce(t, hold);
+}
+
+/* Return how late the next message arrives. A busy Linux leaves that work to a kernel thread, which takes several at
+ * once, so the delays vary. */
+u64 delay_on_loopback(void) {
+    u64 longest = 0;
+    message_count++;
+    for (const Hold *hold = holds; hold < holds + hold_count; hold++) {
+        if (hold->where != ON_LOOPBACK || !hold->is_slow || hold->visit > message_count) continue;
+        if (hold->visit == message_count) announce(find_thread(latest_caller) ?: threads, hold);
+        longest = MAX(longest, hold->duration);
+    }
+    return longest ? longest - draw(NETWORK, longest / 2) : 0;
+}
+
+bool is_any_thread_held(void) {
+    EACH_THREAD(t) {
+        if (t->hold && !t->dead) return true;
+    }
+    return false;
+}
+
+/* End the run, because a thread polls without a call for what a held thread would do (polling.py). */
+_Noreturn void abandon_for_polling(void) {
+    EACH_THREAD(t) {
+        if (t->hold && !t->dead) report("polled_for %zu", (size_t)(t->hold - holds));
+    }
+    finish("polling", 0);
 }
 
 static const Hold *find_at_block(const Block *block) {
@@ -128,13 +172,14 @@ bool visit_planned_block(Thread *t, Block *block) {
         return false;
     }
     if (!is_resuming && !block->visits++) append(&visited, block);
+    is_concurrent |= entry_of(block)->traits & STARTS_GOROUTINE;
     const Hold *hold = is_resuming ? NULL : find_at_block(block);
     if (block->visits >= block->last_visit) block->disarmed = true;
     else if (hold || step_instruction(t)) rearm(block);
     else make_dormant(block);
     if (!hold) return false;
     t->resumes_at = block;
-    begin_hold(t, block);
+    t->held_at = block;
     begin(t, hold);
     return true;
 }
@@ -142,7 +187,9 @@ bool visit_planned_block(Thread *t, Block *block) {
 /* Called when a thread has arrived at a call, and when that has returned. Return whether the thread is held. */
 bool hold_at_call(Thread *t, bool has_returned) {
     long number = t->call.number;
+    latest_caller = t->tid;
     if (!is_command() || number < 0 || number >= CALLS || !could_be_overtaken(t)) return false;
+    is_concurrent = is_concurrent || shows_concurrency(t);
     Where where = has_returned ? AFTER_CALL : BEFORE_CALL;
     u64 visit = ++call_visits[where][number];
     for (const Hold *hold = holds; hold < holds + hold_count; hold++) {
@@ -151,58 +198,6 @@ bool hold_at_call(Thread *t, bool has_returned) {
         return true;
     }
     return false;
-}
-
-static bool is_held_for_order(const Thread *t) {
-    return t->hold && !t->hold->is_slow && is_delayed(t, PLANNED_HOLD);
-}
-
-/* Return the earliest time at which the thread's call may end if it is only a nap, and otherwise NEVER. */
-static u64 end_of_nap(const Thread *t) {
-    const Call *call = &t->call;
-    if (!t->blocked || t->dead || t->process->paused || t->hurried_naps == NAPS_PER_HOLD) return NEVER;
-    u64 duration = call->deadline - call->began;
-    if (call->number == SYS_nanosleep) peek_time(t, call->args[0], 1, &duration); /* The engine prolongs this one. */
-    return duration <= NAP_NS_MAX ? call->began + duration : NEVER;
-}
-
-/* Let the thread that is next to wake up, or to end a nap, do so now. Return whether there is one. */
-static bool hurry_thread(void) {
-    Thread *waking = NULL, *napping = NULL;
-    EACH_THREAD(t) {
-        bool is_waking = !t->blocked && is_delayed(t, WAKING_UP);
-        if (is_waking && (!waking || t->delayed_until < waking->delayed_until)) waking = t;
-    }
-    if (waking) {
-        end_delay(waking);
-        return true;
-    }
-    u64 first = NEVER;
-    EACH_THREAD(t) {
-        u64 end = end_of_nap(t);
-        if (end < first) napping = t;
-        first = MIN(first, end);
-    }
-    if (!napping) return false;
-    napping->hurried_naps++;
-    napping->call.deadline = NOW = MAX(NOW, first);
-    return true;
-}
-
-/* Called when no thread can run. Return whether one can now, in which case the clock must not jump. */
-bool advance_without_waiting(void) {
-    Thread *first = NULL;
-    EACH_THREAD(t) {
-        if (is_held_for_order(t) && (!first || t->delayed_until < first->delayed_until)) first = t;
-    }
-    if (!first) return false;
-    if (hurry_thread()) return true;
-    end_delay(first);
-    EACH_THREAD(spinning) {
-        if (spinning->in_call || spinning->hold) continue;
-        delay_thread(spinning, SPINNING_IDLY, MIN(spinning->delayed_until, NOW + AFTER_RELEASE_NS));
-    }
-    return true;
 }
 
 /* Called between two steps. */
@@ -224,4 +219,6 @@ void report_visits(void) {
         u64 count = call_visits[BEFORE_CALL][number];
         if (count) report("call_visits %s %lu", call_name(number), count);
     }
+    if (message_count) report("messages %lu", message_count);
+    if (is_concurrent) report("concurrent");
 }

@@ -188,9 +188,13 @@ void preempt_call(Thread *t) {
     delay_thread(t, STALLED, MAX(t->delayed_until, NOW + duration));
 }
 
-void begin_hold(Thread *t, Block *block) {
-    t->held_at = block;
+void arm_pauses(void) {
     while (passed_pauses.count) arm_queued(&passed_pauses, 0);
+}
+
+static void begin_hold(Thread *t, Block *block) {
+    t->held_at = block;
+    arm_pauses();
 }
 
 /* Called at a `pause`. If a thread of the node stands at a block, let this one sleep, and return true.

@@ -79,7 +79,7 @@ void record_call(const Thread *t, const Call *call, long result) {
     log_call(t, call, result);
 }
 
-/* End the run. `how` is "exited", "until", "deadlock", "interrupted" or "failed". */
+/* End the run. `how` is "exited", "until", "deadlock", "costly", "polling", "interrupted" or "failed". */
 _Noreturn void finish(const char *how, int status) {
     signal(SIGALRM, SIG_IGN);
     end_debugging();

@@ -155,6 +155,7 @@ static void take_turn(Thread *t) {
     t->process->cpu_time += CALL_NS + NOW - began;
     count_clock_reads(node);
     charge_turn();
+    note_end_of_turn(t);
     if (t->in_call && !t->dead) {
         apply_rules(t);
         visit_site(t);

@@ -5,6 +5,7 @@
  * does not depend on when the timer fired. Any other thread continues until it reaches the limit on CPU time.
  */
 #include "blocks.h"
+#include "command.h"
 #include "debugger.h"
 
 #include <sys/time.h>
@@ -21,6 +22,8 @@ typedef struct {
     Vectors vectors;
     char stack[STACK_BYTES];
 } State;
+
+static u64 cpu_at_start; /* That of the running thread's process, shortly after the start of a long turn. */
 
 static void tick(int number) {
     (void)number;
@@ -42,7 +45,6 @@ static u64 cpu_time(const Process *process) {
 
 /* End the run if the engine has waited too long for the thread. `ticks` counts from 1 during each wait. */
 void check_progress(Thread *t, u64 ticks) {
-    static u64 cpu_at_start;
     if (t->in_call) {
         if (ticks > BLOCKED_PATIENCE * options.spin_seconds * TICKS_PER_SECOND)
             fail("%s is blocked in the system call %s, which the engine cannot wait for", program_name(t),
@@ -90,7 +92,10 @@ static int find_cycle(Thread *t, u64 limit) {
         } else {
             cyclic |= !memcmp(&state, &first, sizeof state);
             int order = memcmp(&state, &least, sizeof state);
-            if (cyclic && !order) return SPINNING;
+            if (cyclic && !order) {
+                t->cycle_steps = steps;
+                return SPINNING;
+            }
             if (order < 0) least = state;
         }
         if (emulate_step(t, &state.regs)) continue;
@@ -123,14 +128,32 @@ bool step_instruction(Thread *t) {
     return stop == SIGTRAP; /* A fault recurs when the thread continues. */
 }
 
+/* Called when a thread is about to run its own code. If it was spinning, it probably still is, so look at once and
+ * spare the wait for the timer. The result is that of `probe`. */
+int resume_spinning(Thread *t) {
+    u64 steps = t->cycle_steps;
+    t->cycle_steps = 0;
+    if (!steps || !is_command() || options.inspector || pending_signals(t, true)) return 0;
+    return step_through(t, MIN(2 * steps, STEPS_MAX));
+}
+
+/* Return whether the thread has computed for so long during a planned hold that it may be polling. */
+static bool may_poll_for_hold(const Thread *t, u64 ticks) {
+    if (!options.polling_max || ticks <= 2 || !is_any_thread_held()) return false;
+    return cpu_time(t->process) > cpu_at_start + options.polling_max;
+}
+
 /* Examine a thread that is overdue. Return SPINNING, a stop that the caller must handle, or 0 if it makes progress.
  *
  * Most such threads only compute, and stepping is slow. So the probes become rarer, and longer, as `ticks` grows. */
 int probe(Thread *t, u64 *ticks) {
+    bool may_poll;
     for (;;) {
         *ticks += 1;
         check_progress(t, *ticks);
-        if (!(*ticks & (*ticks - 1))) break;
+        check_work();
+        may_poll = may_poll_for_hold(t, *ticks);
+        if (may_poll || !(*ticks & (*ticks - 1))) break;
         int stop = next_stop(t, true);
         if (stop != OVERDUE) return stop;
     }
@@ -142,5 +165,8 @@ int probe(Thread *t, u64 *ticks) {
         return next_stop(t, false);
     }
     if (pending_signals(t, false) & SIGNAL_BIT(SIGTRAP) && has_passed_breakpoint(t)) return 0;
-    return step_through(t, MIN(*ticks * STEPS_PER_TICK, STEPS_MAX));
+    if (!may_poll) return step_through(t, MIN(*ticks * STEPS_PER_TICK, STEPS_MAX));
+    stop = step_through(t, STEPS_MAX); /* It must not depend on the host's load whether a cycle is found first. */
+    if (!stop && is_steppable(t, get_pc(t->tid))) abandon_for_polling();
+    return stop;
 }

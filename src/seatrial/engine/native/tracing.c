@@ -45,6 +45,7 @@ int next_stop(Thread *t, bool may_be_overdue) {
         early_child = 0;
         return SIGTRAP | PTRACE_EVENT_STOP << 8;
     }
+    charge_stop();
     /* Waiting for any thread takes time in proportion to their number, but a death or exec may be reported only so. */
     pid_t awaited = is_ordinary(t) ? t->tid : -1;
     for (u64 ticks = 0; !t->dead;) {
@@ -123,8 +124,12 @@ static void begin_call(Thread *t) {
 
 /* Run the thread's own code, and return its next stop. A thread at a call is `in_call` afterwards. */
 static int run_to_stop(Thread *t, int signal, u64 *ticks) {
-    continue_thread(t, signal);
-    int stop = next_stop(t, true);
+    check_work();
+    int stop = signal ? 0 : resume_spinning(t);
+    if (!stop) {
+        continue_thread(t, signal);
+        stop = next_stop(t, true);
+    }
     if (stop == OVERDUE) stop = probe(t, ticks);
     if (is_debuggers_stop(t, stop) || is_flows_stop(t, stop)) return 0;
     if (event_of(stop) != PTRACE_EVENT_SECCOMP) return stop;
@@ -159,6 +164,7 @@ void resume(Thread *t) {
     u64 ticks = 0;
     t->signalled = false;
     t->held_at = NULL;
+    t->pauses = 0;
     for (int signal = 0; !t->dead;) {
         int stop = run_to_stop(t, signal, &ticks);
         if (stop == SPINNING) park(t);
@@ -195,6 +201,7 @@ static void adopt_child(Thread *t, int event) {
     if (!(flags & CLONE_THREAD)) {
         child->process->is_subreaper = t->next_node;
         child->process->subreaper = t->process->is_subreaper ? t->process->pid : t->process->subreaper;
+        child->process->is_python = t->process->is_python;
         child->process->image = t->process->image;
         child->process->code = t->process->code;
         child->process->exec_time = t->process->exec_time;

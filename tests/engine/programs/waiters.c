@@ -1,0 +1,88 @@
+/* Ways to wait for another thread, or for data on loopback. Each case has a bug, unless a second argument is given. */
+#include "processor.h"
+
+#include <arpa/inet.h>
+#include <poll.h>
+#include <pthread.h>
+#include <semaphore.h>
+#include <stdatomic.h>
+#include <stdlib.h>
+#include <string.h>
+#include <unistd.h>
+
+static int is_sound;
+static atomic_int is_ready, value, announced, queued;
+static sem_t work;
+
+static void *publish(void *unused) {
+    usleep(1000);
+    if (is_sound) value++;
+    is_ready++;
+    if (!is_sound) value++; /* the late store */
+    return unused;
+}
+
+static int spin(int pauses) {
+    pthread_t thread;
+    pthread_create(&thread, NULL, publish, NULL);
+    while (!is_ready)
+        for (int i = 0; i < pauses; i++) pause_cpu();
+    return !value;
+}
+
+static void *poll_queue(void *unused) {
+    sem_wait(&work);
+    for (long rounds = 0; announced > queued; rounds++) continue;
+    return unused;
+}
+
+/* The worker polls only if it runs between the two steps. Without the second, it polls forever. */
+static int count_rounds(void) {
+    pthread_t thread;
+    sem_init(&work, 0, 1);
+    pthread_create(&thread, NULL, poll_queue, NULL);
+    announced++;
+    if (is_sound) queued++; /* the second step */
+    return pthread_join(thread, NULL);
+}
+
+static void *compute(void *unused) {
+    usleep(1);
+    for (volatile long i = 0; i < 300000000; i++) continue;
+    return unused;
+}
+
+static int await_computation(void) {
+    pthread_t thread;
+    pthread_create(&thread, NULL, compute, NULL);
+    getpgid(0);
+    return pthread_join(thread, NULL);
+}
+
+static int loop_back(int type) {
+    struct sockaddr_in address = {.sin_family = AF_INET, .sin_addr.s_addr = htonl(INADDR_LOOPBACK)};
+    socklen_t size = sizeof address;
+    int receiver = socket(AF_INET, type, 0), sender = socket(AF_INET, type, 0);
+    if (bind(receiver, (void *)&address, size) || getsockname(receiver, (void *)&address, &size)) abort();
+    if (type == SOCK_STREAM) listen(receiver, 1);
+    if (connect(sender, (void *)&address, size)) abort();
+    if (type == SOCK_STREAM) receiver = accept(receiver, NULL, NULL);
+    for (char sent = 0; sent < 20; sent++) send(sender, &sent, 1, 0);
+    for (char expected = 0, received; expected < 20; expected++) {
+        poll(&(struct pollfd){receiver, POLLIN, 0}, 1, is_sound ? -1 : 3);
+        if (recv(receiver, &received, 1, MSG_DONTWAIT) != 1 || received != expected) return 1;
+    }
+    return 0;
+}
+
+int main(int argc, char **argv) {
+    is_sound = argc > 2;
+    if (!strcmp(argv[1], "spin")) return spin(0);
+    if (!strcmp(argv[1], "back_off")) return spin(40);
+    if (!strcmp(argv[1], "count_rounds")) return count_rounds();
+    if (!strcmp(argv[1], "compute")) return await_computation();
+    if (!strcmp(argv[1], "udp")) return loop_back(SOCK_DGRAM);
+    if (!strcmp(argv[1], "tcp")) return loop_back(SOCK_STREAM);
+    while (!strcmp(argv[1], "calls")) getpgid(0);
+    return 0;
+}
