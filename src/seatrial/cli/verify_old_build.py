@@ -47,8 +47,7 @@ class OldBuild:
         if subject.fallback:
             return measured
         # A release before 0.10.0 has counted the runs that had only a similar finding too, without saying which.
-        has_unknown_runs = measured.known_runs < measured.runs
-        if has_unknown_runs and subject.scope.resembles_other_finding and self._script is not None:
+        if measured.has_unknown_runs and subject.scope.resembles_other_finding and self._script is not None:
             measured = structs.replace(measured, failed=0, runs=0, outcomes=UNSET)
         return measured.including(_with_counts(subject.run))
 

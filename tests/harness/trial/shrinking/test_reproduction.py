@@ -82,6 +82,13 @@ def test_a_run_repeats_a_short_script_but_no_long_one_and_no_random_storm():
     assert [*map(planned_faults, episodes), planned_faults(storming(["kill"]))] == [8, 16, 9, 1]
 
 
+def test_a_script_that_waits_for_a_snapshot_is_repeated_only_if_its_rate_was_measured_so():
+    trial = planned(["kill"], ordered=True, episode=0, until={"writes": 200, "snapshot": {"writes_max": 1200}})
+    measured = measure(trial, LOST.recurs_as, bench_of(lambda *_: [LOST])[0])
+    assert len(next(with_new_seeds(trial, measured)).plan) == 1
+    assert len(next(with_new_seeds(trial, measured.rate)).plan) == 4
+
+
 def test_measurements_are_stored_and_a_damaged_file_is_named(tmp_path):
     run = RunDirectory(tmp_path)
     store_reproductions(run, {LOST: Reproduction(3, 9)})

@@ -84,6 +84,15 @@ def test_a_storm_that_its_script_lengthens_stays_an_episode_of_its_own(fidelity)
     assert {len(episode) for one in variations for episode in FaultPlan.from_data(one.plan).episodes()} == {1}
 
 
+@pytest.mark.parametrize(("name", "faults"), [("promotion", 2), ("chain", 1)])
+def test_a_part_has_all_of_a_promotion_or_none_of_it(name, faults):
+    first, *others = planned(["pause", "kill", "kill"], ordered=True, episode=1, episode_name=name).plan
+    trial = Trial(plan=(first | {"episode": 0, "episode_name": "snapshot"}, *others))
+    script = Script.of(trial, list(injections_of(trial)))
+    assert len(script.part(script.faults[:2], Fidelity()).plan) == 1 + faults
+    assert len(script.part(script.faults[:1], Fidelity()).plan) == 1
+
+
 def test_a_script_survives_its_file(tmp_path):
     trial = SCRIPT.part(SCRIPT.faults, Fidelity())
     trial.save(tmp_path / "trial.toml")

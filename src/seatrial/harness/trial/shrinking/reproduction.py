@@ -93,6 +93,11 @@ class Reproduction(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         """The number of runs whose outcomes are known."""
         return sum(outcome.runs for outcome in self.known_outcomes)
 
+    @property
+    def has_unknown_runs(self) -> bool:
+        """Whether a release before 0.10.0 has begun the measurement."""
+        return self.known_runs < self.runs
+
     def with_run(self, run: Attempt, counts: Callable[[Problem], bool]) -> Reproduction:
         """Add a run of the script. It has failed if it has a problem that `counts`."""
         if not run.summary.was_checked:
@@ -203,16 +208,16 @@ def measuring(
 
 def with_unused_seeds(trial: Trial, so_far: Reproduction) -> Iterator[Trial]:
     """Yield the runs that continue a measurement."""
-    return with_new_seeds(structs.replace(trial, seed=trial.seed + RUNS_MAX * so_far.runs))
+    return with_new_seeds(structs.replace(trial, seed=trial.seed + RUNS_MAX * so_far.runs), so_far)
 
 
-def with_new_seeds(trial: Trial) -> Iterator[Trial]:
+def with_new_seeds(trial: Trial, measured: Reproduction = UNMEASURED) -> Iterator[Trial]:
     """Yield the script under ever new seeds, in a form that also works for another build of the program.
 
     Each run repeats a short script, so that even a rare failure shows in most.
     """
     script = portable(trial)
-    script = in_one_run([script] * repeats_of(script))
+    script = in_one_run([script] * repeats_of(script, measured))
     return (structs.replace(script, seed=trial.seed + step) for step in count(1))
 
 
@@ -223,10 +228,13 @@ def portable(trial: Trial) -> Trial:
     return trial if at_any_site == plan else with_plan(trial, at_any_site)
 
 
-def repeats_of(trial: Trial) -> int:
-    """Return how often one run can afford the script."""
+def repeats_of(trial: Trial, measured: Reproduction = UNMEASURED) -> int:
+    """Return how often one run can afford the script. A rate holds only for runs like those that were `measured`."""
     plan = FaultPlan.from_data(trial.plan)
     if has_many_writes(plan):
+        return 1
+    # The hundreds of writes before a snapshot cost more than a run's start. Release 0.9 repeated them nevertheless.
+    if any(fault.snapshot_wait for fault in plan.faults) and not measured.has_unknown_runs:
         return 1
     built = [fault.build() for fault in plan.faults]
     storms = [fault for fault in built if isinstance(fault, Storm)]

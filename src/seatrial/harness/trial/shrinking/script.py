@@ -18,6 +18,7 @@ from msgspec import structs
 from seatrial.fault_traits import Trait
 from seatrial.harness.cluster.cues import CueKind
 from seatrial.harness.faults.episodes import FAILOVERS, PAUSE_US, end_us
+from seatrial.harness.faults.generators.plain import PROMOTION
 from seatrial.harness.faults.generators.storm_patterns import only_slows_down
 from seatrial.harness.faults.network import Isolate
 from seatrial.harness.faults.plan import FaultPlan, Load, PlannedFault
@@ -152,7 +153,10 @@ class Script:
     def part(self, kept: Sequence[Injected], fidelity: Fidelity) -> Trial:
         """Return a trial with only some of the removable faults."""
         plan = FaultPlan.from_data(self.trial.plan).faults
-        omitted = {fault.event.id for fault in self.removable} - {fault.event.id for fault in kept}
+        # Half of a promotion leaves the next leader to chance, so its script would fail only under a lucky seed.
+        promotions = {plan[one.number].episode for one in kept if plan[one.number].episode_name == PROMOTION}
+        optional = [fault for fault in self.removable if plan[fault.number].episode not in promotions]
+        omitted = {fault.event.id for fault in optional} - {fault.event.id for fault in kept}
         chosen = [fault for fault in self.faults if fault.event.id not in omitted]
         chosen.sort(key=lambda fault: fault.number)
         by_number = {

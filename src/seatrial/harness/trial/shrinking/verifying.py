@@ -82,7 +82,7 @@ def verifying(
         variations_needed=_effort_for(trial).variations,
         can_run_old=run_old is not None,
         name_of=name_of,
-        repeats=repeats_of(trial),
+        repeats=repeats_of(trial, before),
         planned=_planned_faults(trial),
     )
     on_progress(evidence)
@@ -193,7 +193,7 @@ def _runs(
     A batch lasts as long as its longest run, so each turn fills a batch with runs of one kind.
     """
     yield _Run(trial, Form.STORED)
-    scripts = (_Run(one, Form.SCRIPT) for one in with_new_seeds(trial))
+    scripts = (_Run(one, Form.SCRIPT) for one in with_new_seeds(trial, evidence.before))
     variations = _variations(trial, draw)
     yield from islice(scripts, min(width() - 1, evidence.missing.scripts))
     while True:
