@@ -31,7 +31,7 @@ from seatrial.harness.trial.settings.output_directory import fresh_directory, ne
 from seatrial.harness.trial.settings.prepared import Prepared
 from seatrial.harness.trial.shrinking.attempts import Bench
 from seatrial.harness.trial.shrinking.reproduction import Reproduction
-from seatrial.harness.trial.shrinking.verification import LONGER_BUDGET, Answer, Verification
+from seatrial.harness.trial.shrinking.verification import Answer, Verification
 from seatrial.harness.trial.shrinking.verifying import verify
 from seatrial.text.ending import GAP, Step, next_steps, row
 from seatrial.text.screen import as_text
@@ -170,11 +170,11 @@ def _outcome_of(subject: Subject, verified: _Verified, place: Path) -> _Outcome:
     """Return the result for one finding. A run that still fails is moved to `place`."""
     verification = verified.evidence
     kept = verification.failure and keep_run(verification.failure, place)
-    budget = budget_option(verified.needed_s) if verified.needed_s else LONGER_BUDGET
+    budget = budget_option(verified.needed_s) if verified.needed_s else "a longer --budget"
     return _Outcome(
         title=subject.title,
         answer=verification.answer,
-        evidence=verification.describe(with_other_findings=False, budget=budget),
+        evidence=verification.describe(with_other_findings=False, more_time=budget),
         fallback=subject.fallback,
         before=verification.before.rate,
         passes=verification.passes,

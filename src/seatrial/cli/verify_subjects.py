@@ -18,7 +18,7 @@ from seatrial.harness.trial.settings.fallback import for_this_host
 from seatrial.harness.trial.settings.model import BadTrial, Trial
 from seatrial.harness.trial.settings.planned import with_stored_plan
 from seatrial.harness.trial.settings.prepared import Prepared
-from seatrial.harness.trial.shrinking.reproduction import Reproduction, load_reproductions
+from seatrial.harness.trial.shrinking.reproduction import Reproduction, load_reproductions, with_full_waits
 
 _LINE_NUMBER: Final = re.compile(r":\d+$")
 
@@ -139,6 +139,7 @@ def subjects_in(directory: Path, anomaly: str | None, changes: Mapping[str, Any]
         run: RunDirectory, signatures: Sequence[Signature], title: str, finding: ListedFinding | None, listing: Listing
     ) -> Subject:
         trial, fallback = for_this_host(with_stored_plan(run.trial, changes, binary))
+        trial = with_full_waits(trial)
         kinds = dict.fromkeys(kind for fault in Prepared.of(trial).plan.faults for kind in fault.kinds)
         return Subject(
             title=title or signatures[0].describe(),

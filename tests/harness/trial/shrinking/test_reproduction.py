@@ -3,6 +3,7 @@
 from itertools import combinations
 
 import pytest
+from msgspec import structs
 from tests.harness.trial.shrinking.pretend import LOST, bench_of, planned, storming
 
 from seatrial.checkers.problems import Signature
@@ -72,6 +73,10 @@ def test_a_vague_rate_is_extrapolated(so_far, expected):
 def test_a_held_site_becomes_any_site_because_another_build_has_other_sites():
     trial = planned(["kill"], when={"site": "file:0000beef"}, ordered=True, episode=0)
     assert [fault["when"]["site"] for fault in next(with_new_seeds(trial)).plan] == ["file"] * 4
+
+
+def test_a_measured_run_waits_for_an_outage_in_full():
+    assert next(with_new_seeds(structs.replace(planned(["kill"]), outage_wait_s=4))).outage_wait_s is None
 
 
 def test_a_run_repeats_a_short_script_but_no_long_one_and_no_random_storm():

@@ -51,7 +51,7 @@ def test_a_fix_that_changes_the_symptom_still_fails_unless_that_one_is_accepted(
 @pytest.mark.parametrize(
     ("before", "bench", "reason"),
     [
-        (OFTEN, {"runs": 20}, "use a longer --budget"),
+        (OFTEN, {"runs": 20}, "28 passes and 12 variations are needed"),
         (OFTEN, {"validity": "UNKNOWN"}, "had no verdict"),
         (Reproduction(0, 150), {}, "proves nothing"),
         (Reproduction(1, 150), {}, "proves nothing"),

@@ -216,9 +216,14 @@ def with_new_seeds(trial: Trial, measured: Reproduction = UNMEASURED) -> Iterato
 
     Each run repeats a short script, so that even a rare failure shows in most.
     """
-    script = portable(trial)
+    script = portable(with_full_waits(trial))
     script = in_one_run([script] * repeats_of(script, measured))
     return (structs.replace(script, seed=trial.seed + step) for step in count(1))
+
+
+def with_full_waits(trial: Trial) -> Trial:
+    """Return the trial without a search's short wait for known outages. An outage that it cuts short proves nothing."""
+    return structs.replace(trial, outage_wait_s=None)
 
 
 def portable(trial: Trial) -> Trial:

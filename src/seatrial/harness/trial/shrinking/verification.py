@@ -31,7 +31,7 @@ INCONCLUSIVE_RUNS_MAX: Final = 10  # more than the passing ones
 OTHER_FINDINGS_PER_PASS: Final = 6  # Runs that meet another finding are drawn again while so few of them pass.
 UNDECIDED_SHARE_MAX: Final = 0.2  # of the runs that met no other finding
 SHORTFALLS_SHOWN: Final = 4
-LONGER_BUDGET: Final = "a longer --budget"
+VERIFY_COMMAND: Final = "`seatrial verify`"  # No option gives a search more time for a stored finding.
 
 
 class Answer(StrEnum):
@@ -197,8 +197,8 @@ class Verification:
         self.unfinished += is_unfinished(run) and not form.is_variation
         self.reason = run.reason or run.validity
 
-    def describe(self, *, with_other_findings: bool = True, budget: str = LONGER_BUDGET) -> str:
-        """Return the evidence for the answer as a sentence. `budget` is the option that would give it enough time."""
+    def describe(self, *, with_other_findings: bool = True, more_time: str = VERIFY_COMMAND) -> str:
+        """Return the evidence for the answer as a sentence. `more_time` is what to use if its runs were too few."""
         if self.problem is not None:
             what = "a variation of the script" if self.is_failure_a_variation else "the script"
             return f"{what} gives {self.problem.signature.describe()}: {self.problem.message}"
@@ -210,7 +210,7 @@ class Verification:
         if self.met and with_other_findings:
             parts.append(f"other runs still gave {', '.join(sorted(self.met))}")
         if objection := self._objection():
-            parts.append(f"{objection}, so use {budget}" if self.needs_only_time else objection)
+            parts.append(f"{objection}, so use {more_time}" if self.needs_only_time else objection)
         return "; ".join(parts)
 
     def _counts(self) -> str:
