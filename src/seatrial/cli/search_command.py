@@ -20,7 +20,7 @@ from seatrial.env import RealClock
 from seatrial.exit_status import EXIT_STATUS, INTERRUPTED, error_object, explain, print_error
 from seatrial.harness.cluster.errors import CannotRunHere
 from seatrial.harness.drivers import registry as systems
-from seatrial.harness.drivers.notices import notices_about
+from seatrial.harness.drivers.notices import announce_notices
 from seatrial.harness.search.coordinator import CannotSearch, Coordinator
 from seatrial.harness.search.draw.trials import Space
 from seatrial.harness.search.merging import journals_to_merge, merge
@@ -97,8 +97,7 @@ def search_command(
                 f"searching with --env {space.base.environment} --seed {space.base.seed} {how_long}, in {root}"
             )
             _note_circumstances(progress, search, earlier, resume)
-            for notice in notices_about(space.driver):
-                progress.note(notice)
+            announce_notices(space.driver)
             with closing(progress):
                 ended = search.run()
         except KeyboardInterrupt as error:

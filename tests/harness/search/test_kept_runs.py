@@ -6,8 +6,10 @@ from itertools import count
 from types import SimpleNamespace
 
 import pytest
+from tests.harness.search.simulated import SimulatedPool, WithWholeChecklist, begun
 from tests.harness.trial.runners.exact.test_life import RAFT, fault
 
+from seatrial.checkers.problems import Signature
 from seatrial.harness.output.report.summary import load_summary
 from seatrial.harness.search.findings.examination import examine
 from seatrial.harness.search.kept_runs import KeptRuns
@@ -56,3 +58,15 @@ def test_the_worst_finding_is_traced_and_the_others_while_there_is_time(campaign
     stories = [load_summary(directory / "verdict.json").leading_story for directory in directories]
     assert [bool(story.life) for story in stories] == [traced > 0, traced == 2]
     assert all((directory / "report.html").exists() for directory in directories)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("anomaly", "run_s", "left_s"),
+    [("lost-write", 5, 10 + 20), ("lost-write", 20, 10 + 30), ("process-crashed", 5, 10)],
+)
+def test_the_runs_end_early_enough_to_trace_a_finding_of_wrong_data(tmp_path, anomaly, run_s, left_s):
+    pool = SimulatedPool(lambda trial, kinds: [Signature(anomaly)] * ("kill" in kinds))
+    pool.driver, pool.seconds_of = WithWholeChecklist(), lambda job: run_s if job.seed == 2_000_000 else 25
+    begun(tmp_path / "out", pool, budget_s=100, limit_s=100).run()
+    assert pool.now_s == 100 - left_s

@@ -12,6 +12,7 @@ from seatrial.harness.search.checklist.opening import ItemTrial, Opening
 from seatrial.harness.search.checklist.table import ItemName
 from seatrial.harness.search.controls import Controls
 from seatrial.harness.search.follow_up import FollowUp
+from seatrial.harness.search.known_outages import KnownOutages
 from seatrial.harness.search.probes import Probes
 from seatrial.harness.search.record.memory import Memory
 from seatrial.harness.search.retries import Retries
@@ -25,6 +26,7 @@ from seatrial.harness.trial.settings.facts import Topic
 
 COHORT_PERIOD: Final = 3  # One in so many of the trials that `--repeat` counts is a cohort.
 FOLLOWING_WORKERS: Final = (2, 8)  # Within these limits, findings get half of the workers while trials are drawn.
+DRAWING_BEFORE_FULL_WAITS_S: Final = 300.0
 
 Source = Callable[[], Task | None]
 
@@ -37,6 +39,7 @@ class Agenda:
     ) -> None:
         self.probes, self.controls = Probes(state), Controls(state)
         self._retries, self._follow_up = Retries(state, self._width), FollowUp(state, self._width)
+        self.known_outages = KnownOutages(state)
         self._state, self._accounts = state, state.accounts
         campaign = state.campaign
         self._opening = Opening(
@@ -66,7 +69,7 @@ class Agenda:
             return []
         # Editions differ only in the checklist's share of the time, within which an item is early.
         opening: list[Source] = [self._early_item, self._first_cohort, self._first_trial, self._late_item]
-        further: list[Source] = [self._cohort_with_replicas, self._item_again, self._trial]
+        further: list[Source] = [self._cohort_with_replicas, self._item_again, self._item_with_full_wait, self._trial]
         return [self._retry, *opening, self._finding, *further]
 
     @property
@@ -151,7 +154,14 @@ class Agenda:
         if item is None:
             return None
         trial = structs.replace(item.trial, deletions=item.trial.deletions or self._state.campaign.facts.deletions)
-        return Task(trial, Item(item.name), phase)
+        return Task(self.known_outages.with_short_wait(trial), Item(item.name), phase)
+
+    def _item_with_full_wait(self) -> Task | None:
+        """It will most likely show the known stall again, so the random trials come first, at least for a while."""
+        have_had_turn = not self._can_draw or self._accounts.spent_s(Phase.DRAWING) >= DRAWING_BEFORE_FULL_WAITS_S
+        if have_had_turn and self._accounts.left_in_all_s > 0:
+            return self.known_outages.next_item_with_full_wait()
+        return None
 
     def _first_cohort(self) -> Task | None:
         if self._runs is not None or self._cohort_sizes:
@@ -206,5 +216,5 @@ class Agenda:
         space, campaign = self._state.space, self._state.campaign
         if decides and not campaign.has_hit_usual_size:  # The first seed of a resumed search may have another size.
             space = replace(space, fixed={*space.fixed, "nodes"})
-        trial = next_trial(space, campaign, self._memory)
+        trial = self.known_outages.with_short_wait(next_trial(space, campaign, self._memory))
         return Task(trial, Drawn(number), Phase.DRAWING, decides=decides)

@@ -10,7 +10,10 @@ from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import Final, NamedTuple
 
+from msgspec import structs
+
 from seatrial.checkers.problems import DoubtKind, Signature
+from seatrial.checkers.stops import StopKind
 from seatrial.harness.faults.targets import Target
 from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.search.findings.examination import Failure, doubts_of
@@ -156,6 +159,14 @@ class Controls:
             return trial.nodes == self._state.space.base.nodes or self._state.campaign.facts.checked[trial.nodes] > 0
         return any(doubt.kind is DoubtKind.HOST or doubt.subject in (HOST, PROCESSES) for doubt in run.summary.doubts)
 
+    def with_full_wait(self, task: Task, run: Finished) -> Iterator[Variant]:
+        """Repeat a run that ended early at an outage, unless that outage is already a finding."""
+        if not run.summary.has_stopped_for(StopKind.OUTAGE_CUT_SHORT):
+            return
+        outages = examination_of(run).unproven_outages
+        if not (outages and all(self._findings.known_outage_like(one, task.trial.nodes) for one in outages)):
+            yield Variant([structs.replace(task.trial, outage_wait_s=None)])
+
     def without_accepted_faults(self, task: Task, run: Finished) -> Iterator[Variant]:
         """Repeat a run without the faults under which its problems were accepted. If they recur, they are new."""
         if counts_as_trial(task.purpose, run.summary) or task.purpose == Comparison(Control.WITH_MILDER_FAULTS):
@@ -188,6 +199,7 @@ CONTROLS: Final = (
     Row(Control.ALONE, Controls.alone, stands_in=True),
     Row(Control.ON_REAL_PROCESSES, Controls.on_real_processes, stands_in=True),
     Row(Control.AGAIN, Controls.again, stands_in=True),
+    Row(Control.WITH_FULL_WAIT, Controls.with_full_wait, stands_in=True),
     Row(Control.WITHOUT_ACCEPTED_FAULTS, Controls.without_accepted_faults),
     _MILDER,
     Row(Control.WITHOUT_REPORTED_FAULTS, Controls.without_reported_faults, decides=False),

@@ -224,6 +224,8 @@ class Coordinator:
             agenda.controls.queue_comparisons(task, run)
         if not (is_probe or replaced_by):
             task.answer(attempt, run.cpu_s)
+            agenda.known_outages.note_end(task, run)
+        self._kept_runs.note_run(attempt.directory, seconds)
         self._has_new_explanations |= isinstance(task.purpose, Study)
         self._announce(task)
         self._require_progress()

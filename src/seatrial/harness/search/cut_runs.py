@@ -53,6 +53,8 @@ def unconfirmed_failure(task: Task, stored: Sequence[StoredFinding]) -> str:
         doubted = stand_in.doubted
         if stand_in.control is Control.ON_REAL_PROCESSES and doubted.was_checked:
             return "a trial failed under the engine, and --time-limit left no time to repeat it on real processes"
+        if stand_in.control is Control.WITH_FULL_WAIT:
+            return "a trial ended early at a new outage, and --time-limit left no time to repeat it with the full wait"
         if stand_in.control is Control.ALONE and (new := _new_problems(task.trial, doubted, stored)):
             return (
                 f"the run in {doubted.run_directory} failed beside other clusters, and --time-limit left no time to "

@@ -10,8 +10,10 @@ import shlex
 import shutil
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from pathlib import Path
 from typing import Final
 
+from seatrial.checkers.problems import Harm
 from seatrial.engine.template import templates
 from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.output.rundir import RunDirectory
@@ -25,6 +27,7 @@ from seatrial.harness.trial.runners.dispatch import complete_run
 from seatrial.harness.trial.runners.exact.run import has_postponed, lacks_tracing
 
 REPORTS_S: Final = 1.0  # beyond the limit, for the reports of runs that get no bundle
+TRACING_RUNS: Final = 4  # A trace replays a run up to three times, and each replay is slower than the run.
 
 
 class KeptRuns:
@@ -35,6 +38,20 @@ class KeptRuns:
         self._limit = limit
         self._accounts = accounts
         self._note = note
+        self._untraced_s: dict[Path, float] = {}  # the duration of each kept run that has not been traced
+
+    def note_run(self, directory: Path, seconds: float) -> None:
+        durations_s = self._untraced_s | {directory: seconds}
+        self._untraced_s = {root: run_s for root, run_s in durations_s.items() if root in self._campaign.directories}
+        self._keep_time_for_tracing()
+
+    def _keep_time_for_tracing(self) -> None:
+        """Keep enough for the first finding. Only wrong data in a run under the engine has a broken rule."""
+        run_s = 0.0
+        for first, *_ in self._campaign.findings.grouped()[:1]:
+            if first.signature.harm is Harm.DATA and first.example.trial.runs_in.has_engine:
+                run_s = self._untraced_s.get(first.example.directory, 0)
+        self._limit.keep_for_tracing(TRACING_RUNS * run_s)
 
     def complete_at_end(self, *, traces: bool = True) -> None:
         """Ctrl-C ends the tracing, but keeps the verdict."""
@@ -56,7 +73,10 @@ class KeptRuns:
                     if shown and lacks_tracing(run) and (number == 0 or self._accounts.has_time(Phase.FOLLOWING_UP)):
                         self._note(f"tracing {shown[0].signature.describe()}")
                         self._complete(run, shown, traces=True)
+                    if not lacks_tracing(run):
+                        self._untraced_s.pop(run.root, None)
                 self._accounts.charge_tracing()
+            self._keep_time_for_tracing()
         except OutOfTime:
             with suppress(OutOfTime), self._limit.enforced(REPORTS_S):  # `seatrial report` writes a missing one.
                 for run, _ in kept:

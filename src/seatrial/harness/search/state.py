@@ -44,7 +44,7 @@ class SearchState:
             self.note(f"continuing with --workload {','.join(served)}, because the system has no keys")
 
     def follow_writes(self, trial: Trial, run: RunSummary) -> None:
-        """Resume a checklist that was skipped for want of writes. A single node says nothing about a cluster."""
+        """Resume a checklist that was skipped for lack of writes. A single node says nothing about a cluster."""
         is_comparable = trial.nodes > 1 or self.space.base.nodes == 1
         if is_comparable and has_acknowledged_write(run) and self.campaign.checklist.accepts_no_write:
             self.campaign.record(ChecklistResumed())

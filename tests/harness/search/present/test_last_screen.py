@@ -149,3 +149,12 @@ def test_a_long_script_that_was_not_shrunk_to_its_end_gets_the_command_that_cont
     (found,) = searched(finished(failure(" ".join(["kill"] * faults)))).result().findings
     text = shown(result_with(structs.replace(found, number=1, short_name="found/1")))
     assert ("seatrial run found/1 --shrink # try fewer faults" in text) == (faults == 9)
+
+
+@pytest.mark.parametrize("life", [None, Life(facts=(BREACH,))])
+def test_the_scenario_and_the_error_of_the_faulty_node_stay_on_a_full_screen(life):
+    texts = {"scenario": "the item snapshot keeps a follower away", "complaint": "node 3 logged 605 times: bad chunk"}
+    result = crowded(30)
+    result.findings[0] = finding(1, item="snapshot", life=life, **texts)
+    words = shown(result)
+    assert all(text in words for text in ("lost-write after kill, in the item snapshot", *texts.values()))

@@ -5,6 +5,7 @@ import time
 import pytest
 from tests.harness.search.simulated import SimulatedPool, accepted_loss, loses_after_kill, search_in
 
+from seatrial.harness.search.kept_runs import TRACING_RUNS
 from seatrial.harness.search.work.time_limit import OutOfTime, TimeLimit, reporting_s, sufficient_limit_s
 
 
@@ -20,7 +21,8 @@ from seatrial.harness.search.work.time_limit import OutOfTime, TimeLimit, report
 def test_the_limit_holds_and_leaves_only_the_runs_that_are_reported(pool, validity, tmp_path):
     pool = SimulatedPool(width=2, **pool)
     result = search_in(tmp_path / "out", pool, runs=999, budget_s=3600, limit_s=50)
-    assert result.validity == validity and pool.now_s == pytest.approx(45) and not pool.running
+    tracing_s = TRACING_RUNS * pool.seconds_of(pool.started[1]) if result.findings else 0
+    assert result.validity == validity and pool.now_s == pytest.approx(45 - tracing_s) and not pool.running
     assert any("--time-limit" in text for text in result.not_tested)
     assert {*map(str, tmp_path.rglob("seed-*"))} == {one.run_directory for one in (*result.findings, *result.unknown)}
 

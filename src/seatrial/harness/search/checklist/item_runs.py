@@ -28,6 +28,7 @@ class ItemRun:
     Attributes:
         effects: Those of the faults that it injected.
         failures: The problems that a search counts.
+        known_outages: The findings that it has met without waiting them out.
         documented: The problems that the system's manual permits.
         warnings: What would be problems under a later edition.
         doubts: Why it is no pass, apart from `ineffective_faults`.
@@ -37,6 +38,7 @@ class ItemRun:
     evidence: ItemEvidence
     effects: frozenset[str] = frozenset()
     failures: Sequence[Problem] = ()
+    known_outages: Sequence[Signature] = ()
     documented: Sequence[Problem] = ()
     warnings: Sequence[Problem] = ()
     doubts: Sequence[Doubt] = ()
@@ -52,6 +54,7 @@ class ItemRun:
             evidence=examination.item or NO_RECORDS,
             effects=effects_of(injected, nodes),
             failures=[failure.problem for failure in examination.failures],
+            known_outages=[outage.problem.signature for outage in examination.unproven_outages],
             documented=[problem for problem in summary.problems if problem.documented],
             warnings=[one for one in summary.edition_warnings if one.signature.anomaly not in ONLY_WARNINGS],
             doubts=doubts_of(summary),
@@ -71,6 +74,7 @@ class Gap:
 
     reason: str
     lack: Lack | None = None
+    has_met_finding: bool = False
 
 
 def why_size_is_unusable(summary: RunSummary, nodes: int) -> str:

@@ -44,6 +44,7 @@ class ShownItem(msgspec.Struct, frozen=True, kw_only=True):
     is_accepted: bool = False  # whether it has failed only with accepted findings
     has_stalled: bool = False  # whether writes stopped while a node was away, which the system may intend
     had_no_time: bool = False
+    has_met_finding: bool = False  # whether its trial ended early at an outage that was already a finding
     replay: str = ""  # of the finding that has failed it, or else of one that it refers to
     cpu_s: float = 0.0
 
@@ -127,6 +128,7 @@ class Checklist:
                     is_accepted=result.state is ItemState.FAILED and not own,
                     has_stalled=result.has_stalled,
                     had_no_time=result.lack is Lack.TIME,
+                    has_met_finding=result.has_met_finding,
                     replay=reported[worst] if worst else "",
                     cpu_s=round(self.cpu_s[name], 1),
                 )

@@ -42,6 +42,7 @@ class ItemResult:
     detail: str = ""
     lack: Lack | None = None
     signatures: frozenset[Signature] = frozenset()
+    has_met_finding: bool = False
 
     @property
     def has_stalled(self) -> bool:
@@ -84,7 +85,9 @@ def judge_item(name: str, runs_by_item: RunsByItem, faultless: Collection[Signat
     if passes:
         return ItemResult(ItemState.PASSED, passes[-1])
     if gaps:
-        return ItemResult(ItemState.NOT_TESTED, gaps[-1].reason, gaps[-1].lack)
+        return ItemResult(
+            ItemState.NOT_TESTED, gaps[-1].reason, gaps[-1].lack, has_met_finding=gaps[-1].has_met_finding
+        )
     return ItemResult(ItemState.PENDING)
 
 
@@ -152,6 +155,9 @@ def _gap_in(record: _Attributed) -> Gap | None:
     run, evidence = record.run, record.run.evidence
     objections = [] if evidence.lack is Lack.OWN_FAULT else [*_objections_to(run)]
     lack = _lack_despite_objections(run) if objections else evidence.lack
+    if run.known_outages:
+        reason = f"its trial met the finding {_listed(run.known_outages)}, and ended without the full wait"
+        return Gap(reason, lack, has_met_finding=True)
     ended_by = {doubt.caused_by for doubt in run.doubts}
     if obstacles := [signature for signature in record.foreign if signature in ended_by or _is_loss(signature)]:
         return Gap(f"its evidence is incomplete because of {_listed(obstacles)}, {ELSEWHERE}", lack)

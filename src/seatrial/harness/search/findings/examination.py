@@ -8,7 +8,9 @@ from typing import Final
 
 import msgspec
 
+from seatrial.checkers.base import Evidence
 from seatrial.checkers.problems import Doubt, DoubtKind, Harm, Problem
+from seatrial.checkers.stops import StopKind
 from seatrial.engine.coverage import Coverage
 from seatrial.harness.cluster.logs import LINE_MAX, message_of
 from seatrial.harness.faults.plan import FaultPlan
@@ -24,7 +26,9 @@ from seatrial.harness.output.report.summary import RunSummary, Story
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.search.findings.effects import fatal_kinds, has_deposed_leader, majority_stops
 from seatrial.harness.search.findings.item_evidence import ItemEvidence
+from seatrial.harness.search.findings.stalls import STALLS, Stall, stall_between
 from seatrial.harness.trial.judge.departures import ENGINE
+from seatrial.harness.trial.judge.timeline import Timeline
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.history import FaultEvent, StatusSample
 
@@ -41,6 +45,7 @@ class Failure(msgspec.Struct, frozen=True, kw_only=True):
         explanation: What the run's verdict says about the affected operations, or "".
         majority_stops: The kinds of fault that have stopped most of the nodes at once.
         fatal_kinds: The kinds of fault, such as a disk error, that have ended a process abruptly in its run.
+        stall: What the nodes did while no write succeeded, if its problem is of that kind and the statuses tell.
     """
 
     problem: Problem
@@ -51,6 +56,7 @@ class Failure(msgspec.Struct, frozen=True, kw_only=True):
     has_deposed_leader: bool = False
     majority_stops: tuple[str, ...] = ()
     fatal_kinds: tuple[str, ...] = ()
+    stall: Stall | None = None
 
     @property
     def faults(self) -> list[FaultEvent]:
@@ -67,6 +73,7 @@ class Examination(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         failures: One for each problem that the system does not document.
+        unproven_outages: Those that did not get the full wait. They are no failures.
         events: Those of its faults, if it has failures.
         routine: The templates of the log lines that it had before any failure.
         exceptions: The programming errors that nodes have caught and logged. They do not affect the verdict.
@@ -74,6 +81,7 @@ class Examination(msgspec.Struct, frozen=True, kw_only=True):
     """
 
     failures: list[Failure] = []
+    unproven_outages: list[Failure] = []
     events: list[FaultEvent] = []
     episodes: int = 0
     situations: list[str] = []
@@ -98,12 +106,17 @@ def examine(run: RunDirectory, summary: RunSummary) -> Examination:
     first_lines = first_of_each_template(logs)
     problems = counted_problems(trial, summary)
     failures = [_with_context(failure_of(problem, plan, events), first_lines, summary) for problem in problems]
-    statuses = run.load_statuses() if failures and trial.nodes > 1 else []
-    failures = [with_effects(failure, trial.nodes, events, statuses) for failure in failures]
+    unproven = [failure_of(problem, plan, events) for problem in unproven_outages(summary)]
+    statuses = run.load_statuses() if (failures or unproven) and trial.nodes > 1 else []
+
+    def with_observations(failure: Failure) -> Failure:
+        return _with_stall(with_effects(failure, trial.nodes, events, statuses), run, statuses)
+
     is_inconclusive = len(problems) < len(summary.problems) or bool(doubts_of(summary) and not problems)
     coverage = Coverage.of_run(run.root)
     return Examination(
-        failures=failures,
+        failures=[*map(with_observations, failures)],
+        unproven_outages=[*map(with_observations, unproven)],
         events=events if failures else [],
         episodes=_count_started_episodes(plan, events),
         situations=sorted({*fault_situations(events), *(f"log {template}" for template in first_lines)}),
@@ -115,8 +128,16 @@ def examine(run: RunDirectory, summary: RunSummary) -> Examination:
 
 def counted_problems(trial: Trial, summary: RunSummary) -> list[Problem]:
     """Return the problems of a run that a search takes for failures."""
-    problems = [problem for problem in summary.problems if not problem.documented]
+    unproven = unproven_outages(summary)
+    problems = [problem for problem in summary.problems if not problem.documented and problem not in unproven]
     return [problem for problem in problems if problem.signature.harm is Harm.CRASH or not trial.is_hasty]
+
+
+def unproven_outages(summary: RunSummary) -> list[Problem]:
+    """Return the outages of a run that ended early at one. A longer wait might have ended them."""
+    if not summary.has_stopped_for(StopKind.OUTAGE_CUT_SHORT):
+        return []
+    return [problem for problem in summary.problems if problem.signature.harm is Harm.OUTAGE]
 
 
 def doubts_of(summary: RunSummary) -> list[Doubt]:
@@ -188,6 +209,16 @@ def with_effects(
         majority_stops=majority_stops(failure.faults, nodes),
         fatal_kinds=fatal_kinds(events),
     )
+
+
+def _with_stall(failure: Failure, run: RunDirectory, statuses: Sequence[StatusSample]) -> Failure:
+    """Add what the nodes did since the last acknowledged write. A problem without a time lasted until the end."""
+    if failure.problem.signature.anomaly not in STALLS or not statuses:
+        return failure
+    end_ns = failure.problem.time_ns or statuses[-1].time_ns
+    writes = Timeline(Evidence(history=run.load_history())).writes
+    begin_ns = max((write.request.time_ns for write in writes if write.response.time_ns < end_ns), default=0)
+    return msgspec.structs.replace(failure, stall=stall_between(begin_ns, end_ns, statuses))
 
 
 def _with_context(failure: Failure, lines: Mapping[str, LogLine], summary: RunSummary) -> Failure:

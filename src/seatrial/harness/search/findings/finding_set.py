@@ -16,6 +16,7 @@ from msgspec import structs
 
 from seatrial.checkers.answers.rules import ANSWER_CHANGED
 from seatrial.checkers.problems import LOSSES, OF_STATUSES, Harm, Signature
+from seatrial.harness.output.log_lines import template_of
 from seatrial.harness.output.report.summary import Story
 from seatrial.harness.search.findings.examination import Failure
 from seatrial.harness.search.findings.identity import (
@@ -346,11 +347,35 @@ class FindingSet:
         candidates = [one for one in fits if one.signature == seen.signature or fits[one] is Fit.YES]
         return min(candidates, key=fits.__getitem__, default=None)
 
+    def known_outage_like(self, unproven: Failure, nodes: int) -> Finding | None:
+        """Return the finding that an outage without the full wait has met. No accepted entry may fit that outage."""
+        seen = Cause.of(unproven, nodes)
+        if self._acceptance_of(seen)[1] is not None:
+            return None
+        for finding in self:
+            if finding.signature != seen.signature or finding.entry is not None:
+                continue
+            has_same_stall = unproven.stall is not None and unproven.stall is finding.failure.stall
+            if has_same_stall or explains(finding.cause, seen) is not Fit.NO:
+                return finding
+        return None
+
     def grouped(self, *, if_minimal: bool = False) -> list[list[Finding]]:
         """Return the reported problems of each bug. A group begins with its most harmful one with a short script.
 
         `if_minimal` assumes that a script which is not yet shrunk needs all its faults.
         """
+        groups: list[list[Finding]] = []
+        for of_script in self._grouped_by_script(if_minimal=if_minimal):
+            group = next((group for group in groups if _is_same_stall(group[0].failure, of_script[0].failure)), None)
+            if group is None:
+                groups.append(of_script)
+            else:
+                group += of_script
+        return groups
+
+    def _grouped_by_script(self, *, if_minimal: bool = False) -> list[list[Finding]]:
+        """Return the problems that one script shows. Each such group needs an entry of its own."""
         groups: list[list[Finding]] = []
         for finding in self.reported():
             group = next((group for group in groups if _are_one(group[0], finding, if_minimal=if_minimal)), None)
@@ -362,7 +387,7 @@ class FindingSet:
 
     def new_entries(self) -> Iterator[tuple[Finding, list[Finding]]]:
         """Yield the first problem of each group that has no entry, with the others that its new entry also names."""
-        for group in self.grouped():
+        for group in self._grouped_by_script():
             if new := [finding for finding in group if self.entry_of(finding) is None]:
                 yield new[0], new[1:]
 
@@ -383,6 +408,16 @@ def _are_one(first: Finding, second: Finding, *, if_minimal: bool) -> bool:
     if not (if_minimal or any(one.is_minimal or len(one.cause.effects) <= 1 for one in (first, second))):
         return False  # Each may need another of their faults.
     return _needs_the_same(first, second) or _needs_the_same(second, first)
+
+
+def _is_same_stall(first: Failure, second: Failure) -> bool:
+    """Return whether the nodes behaved alike in two stalls, and neither is blamed on a place or an error of its own."""
+    return first.stall is not None and first.stall is second.stall and _blame_for(first) == _blame_for(second)
+
+
+def _blame_for(failure: Failure) -> tuple[str, str]:
+    complaint = failure.story.complaint if failure.story else None
+    return failure.problem.signature.place, template_of(complaint.text) if complaint else ""
 
 
 def _may_explain(worse: Signature, other: Signature) -> bool:

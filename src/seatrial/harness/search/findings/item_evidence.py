@@ -1,4 +1,4 @@
-"""What one run has shown of an item of the checklist. It is part of that run's examination, and decides nothing."""
+"""The evidence of one run for an item of the checklist. It is part of that run's examination, and decides nothing."""
 
 from __future__ import annotations
 

@@ -125,6 +125,7 @@ class StoredFinding(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fi
     def of(cls, title: str, cause: StoredCause, trial: Trial, base: Trial, reproduction: Reproduction) -> StoredFinding:
         """Describe a finding for storage. Only the settings in which its trial differs from `base` are kept."""
         base_settings = msgspec.to_builtins(base)
+        trial = msgspec.structs.replace(trial, outage_wait_s=None)  # A later search does not know that outage.
         settings = {name: value for name, value in msgspec.to_builtins(trial).items() if value is not None}
         differing = {
             name: value for name, value in settings.items() if value != base_settings[name] or name in ALWAYS_STORED

@@ -36,7 +36,8 @@ def lines_of_story(failure: Failure, routine: Collection[str]) -> list[StoryLine
     life = story.life or Life()
     is_unexplained = failure.story is not None and not life.breach
     explanation = [failure.explanation] if failure.explanation and is_unexplained else []
-    remarks = [StoryLine(text, kind="remark") for text in (*explanation, *life.limits)]
+    stall = [failure.stall.describe()] if failure.stall else []
+    remarks = [StoryLine(text, kind="remark") for text in (*stall, *explanation, *life.limits)]
     return [*story.lines_of_steps(), *logged, *story.lines_of_end(failure.problem), *remarks]
 
 

@@ -14,6 +14,7 @@ from typing import Final
 
 from seatrial.checkers.counts import describe_counts
 from seatrial.checkers.problems import Harm
+from seatrial.harness.search.checklist.items import ShownItem
 from seatrial.harness.search.checklist.judging import ItemState
 from seatrial.harness.search.present.gaps import (
     best_setting,
@@ -112,23 +113,40 @@ def _explanation(finding: ShownFinding) -> Iterator[Paragraph]:
     """Yield the broken rule with its place, or else the end of the story: the problem and what explains it."""
     if finding.scenario:
         yield _line(finding.scenario, keep=2)
-    if breach := finding.life and finding.life.breach:
+    breach = finding.life and finding.life.breach
+    problem, *further = _end_of_story(finding)
+    if breach:
         yield _line(f"{breach.text}, which breaks the rule {breach.rule}")
         yield from [_line(breach.describe_place(), keep=2)] if breach.stack else ()
     else:
-        start = next((place for place, line in enumerate(finding.story) if finding.message in line), None)
-        problem, *further = [finding.message] if start is None else finding.story[start:]
         yield _line(_abridged(problem), keep=3)
-        yield from (_line(_abridged(text), keep=0, rank=FURTHER_FINDINGS) for text in further[:1])
-    others = [name for name in dict.fromkeys(finding.also) if name != finding.anomaly]
-    if others:
+    if finding.complaint:
+        yield _line(_abridged(finding.complaint), keep=3)
+    remarks = [] if breach else [text for text in further if text != finding.complaint]
+    yield from (_line(_abridged(text), keep=0, rank=FURTHER_FINDINGS) for text in remarks[:1])
+    if others := _other_names(finding):
         yield _line(f"also seen as {', '.join(others)}", keep=0, rank=EXTRAS)
+
+
+def _end_of_story(finding: ShownFinding) -> Sequence[str]:
+    """Return the line with the problem, and those that follow it."""
+    start = next((place for place, line in enumerate(finding.story) if finding.message in line), None)
+    return [finding.message] if start is None else finding.story[start:]
+
+
+def _other_names(finding: ShownFinding) -> list[str]:
+    """Return the further anomalies of a finding. One that followed other faults is named with those."""
+    titles = {other.anomaly: other.title for other in finding.related if other.after != finding.after}
+    anomalies = [name for name in finding.also if name != finding.anomaly or name in titles]
+    return list(dict.fromkeys(titles.get(name, name) for name in anomalies))
 
 
 def _brief_explanation(finding: ShownFinding) -> Iterator[Paragraph]:
     breach = finding.life and finding.life.breach
     text = shorten(breach.text if breach else finding.message, terminal_columns() - NUMBER_WIDTH, placeholder=" …")
     yield _line(text, keep=0, rank=FURTHER_FINDINGS)
+    if finding.complaint:
+        yield _line(_abridged(finding.complaint), keep=0, rank=ENTRIES)
 
 
 def _abridged(text: str) -> str:
@@ -188,20 +206,32 @@ def _counts(result: SearchResult) -> Iterator[Paragraph]:
 
 
 def _tally_of_checklist(result: SearchResult) -> str:
-    """Return text such as "6 passed, 2 failed (finding 1), 1 not tested"."""
-    states = Counter("accepted" if item.is_accepted else str(item.state) for item in result.checklist)
-    replays = {item.replay for item in result.checklist if item.state is ItemState.FAILED}
+    """Return text such as "6 passed, 2 failed (finding 1), 1 met finding 1, 1 not tested"."""
+    failed = [item for item in result.checklist if item.state is ItemState.FAILED and not item.is_accepted]
+    ended_early = [item for item in result.checklist if item.has_met_finding]
+    states = Counter(item.state for item in result.checklist if not item.has_met_finding)
+    of_failed = _findings_behind(failed, result)
+    counts = [
+        (states[ItemState.PASSED], "passed"),
+        (len(failed), f"failed ({of_failed})" if of_failed else "failed"),
+        (len(ended_early), f"met {_findings_behind(ended_early, result) or 'a finding'}"),
+        (states[ItemState.FAILED] - len(failed), "accepted"),
+        (states[ItemState.NOT_TESTED], "not tested"),
+        (states[ItemState.PENDING], "pending"),
+        (len(result.withheld_items), "need a newer edition"),
+    ]
+    return ", ".join(f"{count} {words}" for count, words in counts if count)
+
+
+def _findings_behind(items: Sequence[ShownItem], result: SearchResult) -> str:
+    """Return text such as "findings 1, 2", or "" if the items refer to none."""
+    replays = {item.replay for item in items}
     numbers = sorted(
         first.number or place
         for place, first in enumerate(result.findings, 1)
         if any(one.replay in replays for one in (first, *first.related))
     )
-    which = f" (finding{'s' * (len(numbers) > 1)} {', '.join(map(str, numbers))})" if numbers else ""
-    order = (ItemState.PASSED, ItemState.FAILED, "accepted", ItemState.NOT_TESTED, ItemState.PENDING)
-    counts = [f"{states[one]} {one}{which if one is ItemState.FAILED else ''}" for one in order if states[one]]
-    if result.withheld_items:
-        counts.append(f"{len(result.withheld_items)} need a newer edition")
-    return ", ".join(counts)
+    return f"finding{'s' * (len(numbers) > 1)} {', '.join(map(str, numbers))}" if numbers else ""
 
 
 def _established(result: SearchResult) -> Iterator[Paragraph]:

@@ -115,6 +115,7 @@ class ItemFailure(NamedTuple):
     name: str
     trial: Trial
     cause: Cause
+    is_proven: bool = True
 
     def describe_scenario(self) -> str:
         scenario = CHECKLIST[ItemName(self.name)].scenario_of(FaultPlan.from_data(self.trial.plan))
@@ -168,6 +169,7 @@ class Campaign:
     exceptions: dict[str, Group] = field(default_factory=dict)
     _doubts: dict[tuple[int | None, Hashable], Group] = field(default_factory=dict)  # with any unusual size
     has_hit_usual_size: bool = False  # whether a fault has taken effect in a finished trial of that size
+    _ended_at_known_outage: int = 0  # the number of trials
     _has_drawn_trial: bool = False
     _has_served_at_usual_size: bool = False
     _failed_starts: dict[int, Ran] = field(default_factory=dict)  # by size: the first, whose failures do not count yet
@@ -323,8 +325,9 @@ class Campaign:
             of_item = ItemRun.of(ran.summary, ran.examination, ran.trial.nodes)
             self.checklist.add(ran.purpose.name, of_item, ran.cpu_s)
             self.facts.add_failover(of_item.evidence.failover_s)
-            causes = [Cause.of(failure, ran.trial.nodes) for failure in failures]
-            self._failures_of_items += [ItemFailure(ran.purpose.name, ran.trial, cause) for cause in causes]
+            for failure in (*failures, *ran.examination.unproven_outages):
+                cause = Cause.of(failure, ran.trial.nodes)
+                self._failures_of_items.append(ItemFailure(ran.purpose.name, ran.trial, cause, failure in failures))
         if not example.faults:
             self.checklist.add_faultless(failure.problem.signature for failure in failures)
         if ran.is_attempt:
@@ -337,8 +340,16 @@ class Campaign:
                 self._has_served_at_usual_size |= has_reached_load(ran.summary)
                 self.has_hit_usual_size |= any(ran.summary.faults.bit.values())
             self._record_outcome(example, ran, may_be_unusable=may_be_unusable)
+            self._count_known_outages(ran)
         self._add_failures(ran)
         self._count_failed_starts([nodes for nodes in self._failed_starts if self.facts.checked[nodes]])
+
+    def _count_known_outages(self, ran: Ran) -> None:
+        """A trial that has met a finding counts for it, so that later trials avoid the cause of a frequent one."""
+        self._ended_at_known_outage += bool(ran.examination.unproven_outages)
+        for outage in ran.examination.unproven_outages:
+            if finding := self.findings.known_outage_like(outage, ran.trial.nodes):
+                finding.seeds.add(ran.trial.seed)
 
     def _count_failed_starts(self, sizes: Sequence[int]) -> None:
         """Make findings of the failures that a wrong number of nodes does not explain after all."""
@@ -377,7 +388,7 @@ class Campaign:
         trial, doubts = example.trial, doubts_of(run.summary)
         documented = [problem for problem in run.summary.problems if problem.documented]
         self.documented.update({problem.documented for problem in documented})
-        failed = {failure.problem.signature for failure in run.examination.failures}
+        failed = {one.problem.signature for one in (*run.examination.failures, *run.examination.unproven_outages)}
         if any(doubt.caused_by in failed for doubt in doubts):
             self.cut_short += 1
         else:
@@ -541,6 +552,8 @@ class Campaign:
             yield f"the rest of {plural(self.cut_short, 'trial')} that an accepted finding ended early"
             if only_there := [kind for kind in self.kinds if kind in self.effective.keys() - self.effective_until_end]:
                 yield f"{', '.join(only_there)} took effect only in such trials"
+        if self._ended_at_known_outage:
+            yield f"the rest of {plural(self._ended_at_known_outage, 'trial')} that met a finding and ended early"
         if self.has_failed_fast:
             yield f"the remaining trials, because {FAILED_FAST}"
         if avoided := sorted(self._avoided_for_accepted().intersection(self.kinds) - self.effective.keys()):
@@ -585,6 +598,7 @@ class Campaign:
         can_shrink = example.summary.is_invalid and not (finding.is_short or finding.is_minimal)
         trial_file = str(RunDirectory(example.directory).trial)
         shown = structs.replace(group.shown(), after=list(failure.kinds))
+        complaint = failure.story.complaint if failure.story else None
         of_item = self._item_failure_of([finding, *related])
         return ShownFinding(
             **structs.asdict(shown),
@@ -601,6 +615,7 @@ class Campaign:
             story_lines=lines_of_story(failure, self.routine),
             life=failure.story.life if failure.story else None,
             suspects=failure.story.suspects if failure.story else (),
+            complaint=complaint.describe() if complaint else "",
             item=of_item.name if of_item else "",
             scenario=of_item.describe_scenario() if of_item else "",
             debug=shlex.join(["seatrial", "debug", str(example.directory)]) if can_debug else "",
@@ -611,13 +626,14 @@ class Campaign:
 
     def _item_failure_of(self, group: Sequence[Finding]) -> ItemFailure | None:
         """Return the item whose run is a finding's example or was shrunk to it, or else the first that has shown it."""
-        showing = [one for one in self._failures_of_items if self.findings.reported_for(one.cause) in group]
+        proven = [one for one in self._failures_of_items if one.is_proven]
+        showing = [one for one in proven if self.findings.reported_for(one.cause) in group]
         origins = [one for one in showing if one.trial.seed == group[0].example.trial.seed]
         return next(iter(origins or showing), None)
 
     def shown_checklist(self) -> list[ShownItem]:
         replays: dict[str, dict[Signature, str]] = {}
-        for name, _, seen in self._failures_of_items:
+        for name, _, seen, _ in self._failures_of_items:
             if finding := self.findings.reported_for(seen):
                 replays.setdefault(name, {})[seen.signature] = finding.example.summary.replay
         return self.checklist.shown(replays)

@@ -47,6 +47,7 @@ class ShownFinding(ShownGroup, frozen=True, kw_only=True):
     story_lines: list[StoryLine] = []  # `story` without its broken rule, and with the time and the kind of each line
     life: Life | None = None
     suspects: tuple[str, ...] = ()
+    complaint: str = ""  # a sentence that quotes the error which only the faulty node logged
     item: str = ""  # the item of the checklist that has shown it, if any
     scenario: str = ""  # a sentence on what that item does
     known_bug: str = ""  # a sentence on the entry of `seatrial zoo` that it resembles

@@ -13,6 +13,7 @@ class Control(StrEnum):
     ALONE = "alone"
     ON_REAL_PROCESSES = "on real processes"
     AGAIN = "again"
+    WITH_FULL_WAIT = "with the full wait"
     WITHOUT_ACCEPTED_FAULTS = "without the accepted faults"
     WITH_MILDER_FAULTS = "with milder faults"
     WITHOUT_REPORTED_FAULTS = "without the reported faults"

@@ -14,6 +14,7 @@ from seatrial.env import Clock
 # The runs end this much earlier, so that the kept ones can get their reports and bundles.
 REPORTING_SHARE: Final = 0.1
 REPORTING_S_MAX: Final = 60.0
+TRACING_SHARE_MAX: Final = 0.3  # They end earlier by this share at most, if a finding still has to be traced.
 AFTER_INTERRUPT_S: Final = 2.0  # for those reports and bundles. The summary follows them.
 # These estimate a sufficient limit.
 FEW_ITEMS: Final = 4
@@ -55,6 +56,7 @@ class TimeLimit:
         self._clock = clock
         self._began_us = clock.now_us()
         self._seconds = seconds
+        self._tracing_s = 0.0
 
     @property
     def is_set(self) -> bool:
@@ -70,7 +72,11 @@ class TimeLimit:
 
     @property
     def left_for_runs_s(self) -> float:
-        return self.left_s - reporting_s(self._seconds)
+        return self.left_s - reporting_s(self._seconds) - self._tracing_s
+
+    def keep_for_tracing(self, seconds: float) -> None:
+        """End the runs this much earlier. Each call replaces the previous one."""
+        self._tracing_s = min(seconds, TRACING_SHARE_MAX * self._seconds)
 
     def hurry(self) -> None:
         """Leave only a moment, because the user has interrupted the command."""
