@@ -14,6 +14,7 @@ from seatrial.cli.verify_command import _format, _outcome_of, _verify_all
 from seatrial.cli.verify_subjects import Scope, Subject, subjects_in
 from seatrial.harness.drivers import registry
 from seatrial.harness.output.rundir import RunDirectory
+from seatrial.harness.search.findings.stored_findings import StoredCause, StoredFinding, encode_findings
 from seatrial.harness.search.record.directory import ListedFinding, Listing
 from seatrial.harness.trial.settings.model import BadTrial, Trial
 from seatrial.harness.trial.settings.planned import with_stored_plan
@@ -114,6 +115,17 @@ def test_findings_that_share_a_run_are_verified_apart(asked, titles, tmp_path):
     subjects = subjects_in(tmp_path / asked, None, {}, None)
     assert [subject.title for subject in subjects] == titles
     assert all(subject.scope.others.keys() == {LOST, STALL} - {subject.scope.signature} for subject in subjects)
+
+
+@pytest.mark.parametrize(("accepted", "counts"), [("known", False), ("", True)])
+def test_an_accepted_entry_is_another_finding_even_if_the_search_has_not_met_it(accepted, counts, tmp_path):
+    stored(tmp_path / "seed-1", None)
+    (tmp_path / "search.json").write_text('{"findings": [{"anomaly": "lost-write", "run_directory": "seed-1"}]}')
+    cause = StoredCause(harm=STALL.harm, anomaly=STALL.anomaly, is_root_cause=True)
+    entry = StoredFinding(title="a stall", accepted=accepted, also=(STALE,), cause=cause, trial={})
+    (tmp_path / "findings.toml").write_text(encode_findings([entry]))
+    (subject,) = subjects_in(tmp_path, None, {}, None)
+    assert [subject.scope.counts(Problem(signature=one, message="m")) for one in (STALL, STALE)] == [counts] * 2
 
 
 @pytest.mark.slow

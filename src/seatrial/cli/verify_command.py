@@ -17,7 +17,7 @@ import msgspec
 from seatrial.cli.tested_build import Build, build_of
 from seatrial.cli.verify_old_build import OldBuild
 from seatrial.cli.verify_progress import VerifyProgress, budget_option
-from seatrial.cli.verify_subjects import Subject, subjects_in
+from seatrial.cli.verify_subjects import Scope, Subject, subjects_in
 from seatrial.engine.template import templates
 from seatrial.env import Clock, RealClock
 from seatrial.exit_status import EXIT_STATUS, INTERRUPTED, error_object, print_error
@@ -182,15 +182,16 @@ def _outcome_of(subject: Subject, verified: _Verified, place: Path) -> _Outcome:
         without_verdict=verification.undecided,
         tested_too_little=verification.weak,
         other_problems=[signature.describe() for signature in sorted(verification.others)],
-        other_findings=_other_findings(verification),
+        other_findings=_other_findings(verification, subject.scope),
         replay=shlex.join(["seatrial", "run", str(kept.trial)]) if kept else "",
         report=str(kept.report) if kept else "",
     )
 
 
-def _other_findings(verification: Verification) -> list[_OtherFinding]:
+def _other_findings(verification: Verification, scope: Scope) -> list[_OtherFinding]:
     """Return the findings that runs have met, apart from the new ones, which are reported by themselves."""
-    new = {verification.name_of(signature) for signature in verification.discoveries}
+    discovered = {signature for run in verification.discoveries.values() for signature in run.signatures}
+    new = {scope.name_of(signature) for signature in discovered if not scope.is_of_other_finding(signature)}
     compared = {other.name: other.describe() for other in verification.comparison.findings}
     findings = []
     for name, runs in verification.met.most_common():

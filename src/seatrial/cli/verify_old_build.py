@@ -23,6 +23,10 @@ from seatrial.harness.trial.shrinking.attempts import Bench
 from seatrial.harness.trial.shrinking.reproduction import Reproduction, store_reproductions, with_unused_seeds
 
 TRIES: Final = 3  # If so many batches in a row cannot be checked, the old program no longer runs here.
+NO_OLD_PROGRAM: Final = (
+    "the old program cannot be measured, because the finding has no copy of it; "
+    "leave that program in place, and pass the new one with --system-binary"
+)
 
 
 class _OldScript(NamedTuple):
@@ -54,6 +58,7 @@ class OldBuild:
     def run_further(self, so_far: Reproduction) -> Reproduction:
         """Add a batch of runs to a measurement and store it. Without the program, nothing changes. Raises BadTrial."""
         if self._script is None:
+            self._note(NO_OLD_PROGRAM)
             return so_far
         trial, bench = self._script
         if self._trials is None:

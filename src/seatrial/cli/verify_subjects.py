@@ -9,10 +9,13 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
 
+from msgspec import structs
+
 from seatrial.checkers.problems import OF_STATUSES, Harm, Problem, Signature
 from seatrial.harness.output.report.summary import MalformedVerdict, load_summary
 from seatrial.harness.output.rundir import RunDirectory
-from seatrial.harness.search.record.directory import ListedFinding, Listing
+from seatrial.harness.search.findings.stored_findings import read_findings
+from seatrial.harness.search.record.directory import DEPTH_MAX, FINDINGS, ListedFinding, Listing
 from seatrial.harness.trial.runners.shrink_command import SMALLEST
 from seatrial.harness.trial.settings.fallback import for_this_host
 from seatrial.harness.trial.settings.model import BadTrial, Trial
@@ -152,18 +155,35 @@ def subjects_in(directory: Path, anomaly: str | None, changes: Mapping[str, Any]
 
     named = Listing.finding_called(directory)
     root = directory.parent if named else directory
-    if listing := Listing.of(root):
+    if listing := _listing_in(root):
         return [
             subject(parts[0].run_in(root), [one.signature for one in parts], parts[0].title, finding, listing)
             for finding, parts in _scripts_in(listing, root, named, anomaly)
         ]
     run = RunDirectory(directory.parent if directory.name == "trial.toml" else directory)
-    listing = Listing.around(run) or Listing()
+    listings_around = map(_listing_in, run.root.absolute().parents[:DEPTH_MAX])
+    listing = next(filter(None, listings_around), Listing())
     if (run.root / SMALLEST).is_dir():
         run = RunDirectory(run.root / SMALLEST)
     measured = [] if anomaly else [*load_reproductions(run)]
-    signatures = measured or _with_anomaly(_signatures_of(run), anomaly)[:1]
-    return [subject(run, signatures, "", _finding_of(run, signatures[0], listing), listing)]
+    by_finding: dict[ListedFinding | None, list[Signature]] = {}
+    for signature in measured or _with_anomaly(_signatures_of(run), anomaly)[:1]:
+        by_finding.setdefault(_finding_of(run, signature, listing), []).append(signature)
+    return [subject(run, signatures, "", finding, listing) for finding, signatures in by_finding.items()]
+
+
+def _listing_in(root: Path) -> Listing | None:
+    """Return the findings of a search, with the accepted entries that it has not met too. Raises BadTrial."""
+    listing = Listing.of(root)
+    if listing is None or not (root / FINDINGS).is_file():
+        return listing
+    accepted = [
+        ListedFinding(signature.anomaly, "", entry.title, signature.error, signature.place)
+        for entry in read_findings(root / FINDINGS)
+        if entry.accepted and entry.title not in {finding.title for finding in listing.reported}
+        for signature in (entry.signature, *entry.also)
+    ]
+    return structs.replace(listing, accepted=(*accepted, *listing.accepted))
 
 
 def _scripts_in(
@@ -188,7 +208,7 @@ def _scripts_in(
 def _finding_of(run: RunDirectory, signature: Signature, listing: Listing) -> ListedFinding | None:
     """Return the finding with a signature. Among several, it is the one whose run has the same name."""
     candidates = [
-        (Path(part.run_directory).name != run.root.name, finding)
+        (Path(part.run_directory).name != run.root.resolve().name, finding)
         for finding in (*listing.findings, *listing.accepted)
         for part in (finding, *finding.related)
         if part.signature == signature

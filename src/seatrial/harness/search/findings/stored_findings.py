@@ -192,11 +192,8 @@ class _File(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     finding: list[StoredFinding] = []
 
 
-def load_findings(path: Path, base: Trial) -> list[StoredFinding]:
-    """Read a file of findings for a search with these settings, and warn of each acceptance without a reason.
-
-    Raises BadTrial, which names the file.
-    """
+def read_findings(path: Path) -> list[StoredFinding]:
+    """Read a file of findings, and warn of each acceptance without a reason. Raises BadTrial, which names the file."""
     try:
         file = parse_struct(toml_of(path.read_bytes()), _File)
     except OSError as error:
@@ -217,11 +214,18 @@ def load_findings(path: Path, base: Trial) -> list[StoredFinding]:
                 'write the reason, or "" to let it fail the search'
             )
             print(printable(warning), file=sys.stderr, flush=True)
+    return file.finding
+
+
+def load_findings(path: Path, base: Trial) -> list[StoredFinding]:
+    """Read a file of findings for a search with these settings. Raises BadTrial, which names the file."""
+    findings = read_findings(path)
+    for finding in findings:
         try:
             Prepared.of(finding.trial_for(base))
         except ValueError as error:
             raise BadTrial(f"{path}: the finding '{finding.title}' cannot be tried: {error}") from error
-    return file.finding
+    return findings
 
 
 def joined(*files: Sequence[StoredFinding]) -> list[StoredFinding]:

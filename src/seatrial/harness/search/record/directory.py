@@ -76,11 +76,6 @@ class Listing(msgspec.Struct, frozen=True):
             raise BadTrial(f"{root / RESULT}: {error}") from error
 
     @classmethod
-    def around(cls, run: RunDirectory) -> Listing | None:
-        """Return the listing of the search that has made a run, if there is one. Raises BadTrial."""
-        return next(filter(None, map(cls.of, run.root.absolute().parents[:DEPTH_MAX])), None)
-
-    @classmethod
     def finding_called(cls, path: Path) -> ListedFinding | None:
         """Return the finding whose short name is `path`, even if its link was lost in a copy. Raises BadTrial."""
         listing = cls.of(path.parent) if path.name.isdecimal() and not (path / RESULT).exists() else None

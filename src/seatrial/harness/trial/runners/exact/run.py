@@ -133,6 +133,8 @@ class ExactRun:
         """Run this trial with the programs of another execution, whose trial had the same system."""
         order = decode_json(recorded.launch.order, dict)  # The bundle's harness rejects the fields of later releases.
         order["trial"] |= {name: getattr(self.trial, name) for name in PLAN_FIELDS}
+        if self.trial.outage_wait_s is None:
+            order["trial"].pop("outage_wait_s", None)
         launch = msgspec.structs.replace(recorded.launch, order=encode_json(order).decode())
         self.launcher = bundle_launcher(self.driver, msgspec.structs.replace(recorded, launch=launch), bundle)
 
