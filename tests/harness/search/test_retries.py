@@ -21,9 +21,9 @@ def entry(tmp_path):
     return stored
 
 
-def retried(entry, rule, root, seconds=0.1):
+def retried(entry, rule, root, seconds=0.1, cpu_s=0.5):
     (file := root.with_suffix(".toml")).write_text(encode_findings([entry]))
-    pool = SimulatedPool(rule, spoils=lambda job, run: replace(run, cpu_s=0.5))
+    pool = SimulatedPool(rule, spoils=lambda job, run: replace(run, cpu_s=cpu_s))
     pool.seconds_of = lambda job: seconds
     return search_in(root, pool, runs=1, findings=file)
 
@@ -46,6 +46,11 @@ def test_an_entry_without_a_baseline_is_not_called_fixed_until_it_has_recurred(e
 
 def test_a_busy_host_gives_a_retry_under_the_engine_as_many_runs_as_an_idle_one(entry, tmp_path):
     assert retried(entry, sound, tmp_path / "busy", seconds=50).verified[0].answer == "fixed"
+
+
+@pytest.mark.parametrize(("cpu_s", "answer"), [(2, "fixed"), (3, "cannot tell")])
+def test_a_retry_that_is_half_done_at_the_end_of_its_time_may_finish(cpu_s, answer, entry, tmp_path):
+    assert retried(entry, sound, tmp_path / "later", seconds=cpu_s, cpu_s=cpu_s).verified[0].answer == answer
 
 
 @pytest.mark.parametrize(("was_stuck", "period", "is_fixed"), [(True, 1, False), (True, 4, True), (False, 2, False)])

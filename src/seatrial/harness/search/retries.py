@@ -17,9 +17,11 @@ from seatrial.harness.search.work.tasks import Effort, Inquiry, Phase, Task
 from seatrial.harness.trial.runners.benches import Budget
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.trial.shrinking.attempts import Limits, Steps
+from seatrial.harness.trial.shrinking.verification import Verification
 from seatrial.harness.trial.shrinking.verifying import verifying
 
 MEASURED: Final = Budget(RETRY_S, runs_min=5)
+HALF_DONE: Final = Budget(2 * RETRY_S)  # The runs so far would prove nothing without the others.
 UNMEASURED: Final = Budget(RETRY_S, runs_min=3, runs_max=5)  # No number of passes shows that such an entry is fixed.
 NO_BASELINE: Final = (
     "the entry does not record what its failing runs established, so run `seatrial verify` on the directory of "
@@ -53,6 +55,13 @@ class Retries:
         trial = entry.trial_for(structs.replace(base, deletions=state.campaign.facts.deletions))
         budget = MEASURED if entry.reproduction.failed else UNMEASURED
 
+        def note_progress(so_far: Verification) -> None:
+            nonlocal budget
+            missing = so_far.missing.scripts + so_far.missing.variations
+            is_half_done = so_far.needs_only_time and missing <= so_far.passes + so_far.variations
+            if is_half_done and trial.runs_in.has_engine:
+                budget = HALF_DONE
+
         def has_time() -> bool:
             """Under the engine, CPU time counts, so that a busy host gives the same verdict as an idle one."""
             spent_s = min(effort.seconds, effort.cpu_s) if trial.runs_in.has_engine else effort.seconds
@@ -68,6 +77,7 @@ class Retries:
             counts=counts,
             anomalies=[signature.anomaly for signature in (entry.signature, *entry.also)],
             draw=similar_trials(trial, entry.cause.faults),
+            on_progress=note_progress,
         )
         verification.obstacle = verification.obstacle or _why_not_comparable(entry, trial)
         state.campaign.add_verification(entry, verification)
