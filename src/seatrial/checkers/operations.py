@@ -14,7 +14,7 @@ from seatrial.checkers.answers import account
 from seatrial.checkers.answers.anomalies import anomalies_of, warnings_of
 from seatrial.checkers.answers.comparison import Comparison
 from seatrial.checkers.answers.criteria import CRITERIA, Criteria, Policy
-from seatrial.checkers.answers.log import Declaration, Repetition, RunSettings, StoredEntry
+from seatrial.checkers.answers.log import Change, Declaration, Repetition, RunSettings, StoredEntry
 from seatrial.checkers.answers.rules import (
     ANSWER_CHANGED,
     DIFFERENT_ANSWERS,
@@ -34,6 +34,7 @@ from seatrial.fault_traits import Trait
 from seatrial.history import OpType
 
 ENDLESS_S: Final = 600.0  # A request without a response for this long never ends. Only virtual time affords the wait.
+QUEUED_CHANGES: Final = "queued-changes"  # the name of a checker, and so the subject of its doubt
 FAILURES_MIN: Final = 3  # Fewer rejections in a row are usual for a change that needs another one first.
 ENDING: Final = Check(
     "that every request ends", given_by("a declared operation ends"), [REQUEST_HANGS], edition=Edition.BASE
@@ -91,6 +92,10 @@ class OperationsRecord:
     def criteria(self) -> Criteria:
         return CRITERIA[self.policy]
 
+    @property
+    def has_queued_changes(self) -> bool:
+        return any(isinstance(entry, Change) and entry.is_queued for entry in self.log)
+
 
 @dataclass(frozen=True)
 class Operations:
@@ -116,7 +121,7 @@ class Operations:
         replication = REPLICATION if may_ignore else replace(REPLICATION, switch="accept the finding")
         checks = [self._ending(), AGREEMENT, replication]
         if self.record.recalled or account.lasting_reads(self.comparison):
-            checks.append(self._survival(evidence))
+            checks.append(self.survival(evidence))
         return checks
 
     def _ending(self) -> Check:
@@ -132,7 +137,7 @@ class Operations:
         edition = Edition.BASE if max(waits_s) >= ENDLESS_S else Edition.V0_7
         return replace(ENDING, assumes=assumption, edition=edition, switch="set allows_slow_operations = true")
 
-    def _survival(self, evidence: Evidence) -> Check:
+    def survival(self, evidence: Evidence) -> Check:
         loses_unsynced_data = any(event.has(Trait.LOSES_UNSYNCED_DATA) for event in evidence.faults)
         crash = "power-failure" if loses_unsynced_data else "kill"
         durability = Assumption(
@@ -165,7 +170,7 @@ class Operations:
         return verdict
 
     def warnings(self, evidence: Evidence) -> Iterator[Anomaly]:
-        may_lose_data = self._survival(evidence).objection()
+        may_lose_data = self.survival(evidence).objection()
         found = warnings_of(self.comparison, self.record.origin_ns)
         return (one for one in found if not (may_lose_data and one.name == ANSWER_CHANGED))
 
@@ -176,7 +181,7 @@ class Operations:
 
     def _allowed(self, evidence: Evidence) -> set[str]:
         """Return the anomalies that are no damage, because the system does not claim to survive the run's faults."""
-        return {ANSWER_CHANGED} if self._survival(evidence).objection() else set()
+        return {ANSWER_CHANGED} if self.survival(evidence).objection() else set()
 
     def _hang(self, repetition: Repetition) -> Anomaly:
         node, operation = repetition.node, repetition.operation
@@ -191,7 +196,7 @@ class Operations:
         for sentence in self.record.ignored:
             yield Omission(f"not compared: {sentence}", OmissionKind.FIELD)
         yield from account.of_fields(self.comparison)
-        if not self._survival(evidence).objection():
+        if not self.survival(evidence).objection():
             yield from account.across_faults(self.comparison, evidence.faults, self.record.origin_ns)
         yield from account.undecided(self.comparison)
         yield from self._unrepeated()
@@ -237,6 +242,28 @@ def _was_accepted_again(operation: str, evidence: Evidence) -> bool:
     outcomes = [op.type for op in evidence.history if op.f == DECLARED_CHANGE + operation]
     unrefused = [outcome for outcome in outcomes if outcome in (OpType.OK, OpType.INFO)]
     return OpType.INFO in unrefused and unrefused[-1] is OpType.OK
+
+
+@dataclass(frozen=True)
+class ComparedDespiteQueue:
+    """Requires that a run whose changes were answered with 202 has compared some object across its faults.
+
+    This is a checker of its own, because a search needs that only of all its runs together.
+    """
+
+    operations: Operations
+    name = QUEUED_CHANGES
+
+    def checks(self, evidence: Evidence) -> list[Check]:
+        return []
+
+    def check(self, evidence: Evidence) -> Verdict:
+        operations, findings = self.operations, Findings(self.name)
+        doubt = account.doubt_of_queue(operations.comparison, evidence.faults, operations.record.origin_ns)
+        if doubt and not operations.survival(evidence).objection():
+            findings.undecided.append(doubt)
+        _, recalled = account.totals(operations.comparison)
+        return replace(findings.verdict({"recalled": recalled}), examined=recalled)
 
 
 class AcceptedChanges:

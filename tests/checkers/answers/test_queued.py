@@ -1,91 +1,190 @@
-"""An object whose change was answered with 202 is compared across a fault only if that change was done before."""
+"""A change that was answered with 202 is pending until a read has shown it, or `settles_within` has passed."""
 
 import pytest
-from tests.harness.trial.live.generated_store import now, record_of
-from tests.harness.trial.live.http_store import Documents
-from tests.harness.trial.live.test_declared_stores import case_of, verdict_of
+from tests.checkers.answers.logs import Log, rows
 
-from seatrial.assumptions import Edition
-from seatrial.checkers.counts import CountKind, total
-from seatrial.checkers.problems import OmissionKind
-from seatrial.harness.trial.judge.checking import Checks, judge
+from seatrial.checkers.answers.log import UNUSED_KEY, Declaration, Failure
 
-pytestmark = [pytest.mark.slow, pytest.mark.parametrize("edition", [Edition.V0_7, Edition.V0_9])]
+SETTLING = Declaration(name="get", reads=True, settles_within=2)
+NAMES = Declaration(name="names", reads=True, has_key=False)
 
 
-class Serial(Documents):
-    """Applies one change in 0.1 s. Each adds the same row, or with `stamps` changes only a time."""
-
-    stamps = counts_reads = False
-    reads = 0
-
-    async def change(self, name, client, key, value):
-        due = max([now(), *(entry[0] for entry in self.queue[-1:])]) + 0.1
-        self.queue.append((due, key, None if self.stamps else "row"))
-        return {"http_status": 202}
-
-    async def describe(self, client, key):
-        answer, self.reads = await super().describe(client, key), self.reads + 1
-        if key in self.documents:
-            answer["updated"] = f"second {self.documents[key]['version']}"
-            answer |= {"request": f"number {self.reads}"} if self.counts_reads else {}
-        return answer
+def pending(log, answer, key="n2"):
+    """Return the names of the changes that are pending after two readings, the first of which may show them."""
+    log.read({key: answer})
+    replies, queued = log.read({key: answer}), log.comparison.pairs.queued
+    names = [change.operation for change in queued.pending(key, replies)]
+    assert queued.is_done(key, replies) or names
+    return names
 
 
-def result_of(edition, queue_s, damage="", **settings):
-    return judge(record_of(Documents(case_of(damage, edition=edition, objects=6), queue_s, **settings)), Checks())
+def created(*declared, answer=None):
+    log = Log(*declared)
+    log.change("create", "n2")
+    log.read({"n2": answer or rows()})
+    return log
 
 
-def omitted(result):
-    return {one.subject for one in result.not_tested if one.kind is OmissionKind.READ or "202" in one.text}
+@pytest.mark.parametrize(("answer", "expected"), [(None, ["create"]), (Failure.REFUSED, ["create"]), (rows(), [])])
+def test_a_first_change_is_shown_by_the_existence_of_its_object(answer, expected):
+    log = Log()
+    log.queue("create", "n2")
+    log.change("look", "n2")
+    assert pending(log, answer) == expected
 
 
-def compared(result):
-    return total(result.established, CountKind.READS_COMPARED, "describe")
+def test_an_object_s_existence_does_not_show_its_second_change():
+    log = Log()
+    log.queue("create", "n2")
+    log.queue("pop", "n2")
+    assert pending(log, rows()) == ["create", "pop"]
 
 
-@pytest.mark.parametrize("queue_s", [0.26, 0.7, 1000])
-@pytest.mark.parametrize("text", ["text 20..20", "1..2"])
-def test_a_queue_that_a_restart_drains_is_no_damage_and_no_habit(edition, queue_s, text):
-    result = result_of(edition, queue_s, text=text)
-    assert (verdict_of(result), result.warnings) == ("VALID", [])
-    assert "queued changes" in omitted(result)
+@pytest.mark.parametrize(("answer", "expected"), [(rows(1), ["pop"]), (rows(), []), ((rows(), rows(1)), ["pop"])])
+def test_a_single_change_is_shown_by_any_difference_on_all_nodes(answer, expected):
+    log = created(answer=rows(1))
+    log.queue("pop", "n2")
+    assert pending(log, answer) == expected
 
 
-def test_a_run_says_that_it_compared_nothing_if_no_read_has_shown_a_change(edition):
-    case = case_of("loses-row", edition=edition, objects=6)
-
-    class Stalled(Documents):
-        def restart(self, episode):
-            """Leave the queue as it is."""
-
-    result = judge(record_of(Stalled(case, 1000)), Checks())
-    assert (compared(result), omitted(result)) == (0, {"describe", "queued changes"})
+def test_a_difference_does_not_show_the_last_of_two_changes():
+    log = created(answer=rows(1, 2))
+    log.queue("pop", "n2")
+    log.queue("pop", "n2")
+    assert pending(log, rows(1)) == ["pop", "pop"]
 
 
-@pytest.mark.parametrize(("damage", "verdict"), [("", "VALID"), ("loses-row", "INVALID")])
-@pytest.mark.parametrize(
-    "settings",
-    [{"queue_s": 0.01}, {"queue_s": 4}, {"queue_s": 3, "text": "1..2", "settles_within": 4}],
-    ids=["a read has shown it", "the run has waited for that", "its time has passed"],
-)
-def test_an_object_is_compared_once_its_change_is_done(edition, settings, damage, verdict):
-    result = result_of(edition, damage=damage, **settings)
-    assert verdict_of(result) == verdict
-    assert compared(result) >= 3
+def test_an_object_is_awaited_only_until_its_answer_changes():
+    log = created(answer=rows(1, 2, 3))
+    is_awaited = log.comparison.pairs.queued.is_worth_awaiting
+    assert not is_awaited("n2")
+    for before, after in [(rows(1, 2, 3), rows(1)), (rows(1), rows())]:
+        log.queue("pop", "n2")
+        log.queue("pop", "n2")
+        log.read({"n2": before})
+        assert is_awaited("n2")
+        log.read({"n2": after})
+        assert not is_awaited("n2")
 
 
-@pytest.mark.parametrize(("damage", "verdict"), [("", "VALID"), ("loses-row", "INVALID")])
-def test_a_cohort_keeps_in_step_with_a_slow_queue_whose_changes_have_no_value_of_their_own(edition, damage, verdict):
-    result = judge(record_of(Serial(case_of(damage, edition=edition, objects=6))), Checks())
-    assert (verdict_of(result), compared(result) >= 6) == (verdict, True)
+def test_a_change_that_was_shown_is_not_pending_again_with_the_next():
+    log = created(answer=rows(1))
+    log.queue("pop", "n2")
+    assert pending(log, rows()) == []
+    log.queue("tidy", "n2")
+    assert pending(log, rows()) == ["tidy"]
 
 
-@pytest.mark.parametrize("counts_reads", [False, True])
-def test_a_time_that_queued_changes_set_is_no_habit_unlike_a_field_that_varies(edition, counts_reads):
-    store = Serial(case_of("", edition=edition, objects=2))
-    store.stamps, store.counts_reads = True, counts_reads
-    result = judge(record_of(store), Checks())
-    text = str([result.warnings, result.doubts])
-    assert '"request"' in text if counts_reads else "updated" not in text
-    assert verdict_of(result) == ("UNKNOWN" if counts_reads and edition is Edition.V0_9 else "VALID")
+def add_text(log, text, send=Log.queue):
+    send(log, "add", "n2", texts=(text[:8],))
+
+
+@pytest.mark.parametrize(("texts", "expected"), [(["aaaaaaaaa"], ["add", "add"]), (["aaaaaaaaa", "bbbbbbbbb"], [])])
+def test_a_value_of_its_own_shows_the_last_change_and_all_earlier_ones(texts, expected):
+    log = created()
+    add_text(log, "aaaaaaaaa")
+    add_text(log, "bbbbbbbbb")
+    assert pending(log, rows(*texts)) == expected
+
+
+@pytest.mark.parametrize("senders", [(Log.change, Log.queue), (Log.queue, Log.change)])
+def test_a_value_that_another_change_has_too_shows_nothing(senders):
+    log = created()
+    for send in senders:
+        add_text(log, "aaaaaaaaa", send)
+    assert pending(log, rows("aaaaaaaaa")) == ["add"]
+
+
+def test_a_later_change_with_other_values_leaves_a_change_its_own():
+    log = created()
+    add_text(log, "aaaaaaaaa")
+    add_text(log, "bbbbbbbbb", Log.change)
+    assert pending(log, rows("aaaaaaaaa")) == []
+
+
+def test_a_value_that_the_previous_answer_had_shows_nothing():
+    log = created(answer=rows("aaaaaaaaa"))
+    log.queue("tidy", "n2")
+    add_text(log, "aaaaaaaaa")
+    assert pending(log, rows("aaaaaaaaa")) == ["tidy", "add"]
+
+
+@pytest.mark.parametrize(("default", "expected"), [("blue", []), ("red", ["tidy", "add"])])
+def test_a_field_of_a_body_shows_a_change_unless_other_objects_have_it_by_default(default, expected):
+    log = Log(Declaration(name="add", constants=(("colour", '"red"'),)))
+    log.queue("create", "n3")
+    log.read({"n3": rows(colour=default)})
+    log.queue("tidy", "n2")
+    log.queue("add", "n2")
+    assert pending(log, rows(colour="red")) == expected
+
+
+@pytest.mark.parametrize(("objects", "expected"), [(1, ["tidy", "add"]), (4, [])])
+def test_a_number_shows_a_change_only_in_a_field_that_returns_arguments(objects, expected):
+    log = Log()
+    for number in range(objects):
+        log.change("add", f"n1{number}", {"size": number})
+        log.read({f"n1{number}": rows(number)})
+    log.queue("tidy", "n2")
+    log.queue("add", "n2", {"size": 77})
+    assert pending(log, rows(77)) == expected
+
+
+def test_the_reading_that_first_shows_a_change_needs_another():
+    log = created()
+    log.queue("add", "n2")
+    queued = log.comparison.pairs.queued
+    stale, first, second = (log.read({"n2": answer}) for answer in (rows(), rows(1), rows(1)))
+    assert [queued.needs_another_reading(one) for one in (first, second)] == [True, False]
+    assert [queued.has_shown_since(one) for one in (stale, second)] == [True, False]
+
+
+@pytest.mark.parametrize("operation", ["tidy", "compact"])
+@pytest.mark.parametrize(("seconds", "has_fault", "is_done"), [(1.9, False, False), (2, False, True), (3, True, False)])
+def test_a_change_is_done_once_its_time_has_passed_without_a_fault(operation, seconds, has_fault, is_done):
+    log = created(SETTLING)
+    log.fault()
+    log.queue(operation, "n2")
+    log.wait(seconds)
+    if has_fault:
+        log.fault()
+    assert pending(log, rows()) == ([] if is_done else [operation])
+
+
+def test_only_the_changes_that_have_not_had_their_time_are_pending():
+    log = created(SETTLING)
+    log.queue("pop", "n2")
+    log.wait(3)
+    log.queue("tidy", "n2")
+    assert pending(log, rows()) == ["tidy"]
+
+
+@pytest.mark.parametrize(("is_older", "seconds", "expected"), [(True, 60, 1), (False, 24, 1), (False, 26, 0)])
+def test_a_change_without_a_key_may_reach_a_newer_object_only_for_a_while(is_older, seconds, expected):
+    log = created() if is_older else Log()
+    log.wait(100)
+    log.change("compact")
+    log.queue("compact")
+    log.change("add", "n2")
+    log.wait(seconds)
+    assert pending(log, rows(1)) == ["compact"] * expected
+
+
+def test_a_pending_change_without_a_key_does_not_keep_others_from_being_shown():
+    log = created()
+    log.queue("compact")
+    for count in (1, 2):
+        log.queue("add", "n2")
+        assert pending(log, rows(*[1] * count)) == ["compact"]
+
+
+@pytest.mark.parametrize("operation", ["tidy", "compact"])
+def test_a_read_without_a_key_awaits_the_changes_of_every_object(operation):
+    log = created(NAMES)
+    log.change("create", "n3")
+    queued = log.comparison.pairs.queued
+    assert queued.are_all_done(log.read({}, names=["n2"]))
+    log.queue(operation, "n2")
+    assert not queued.are_all_done(log.read({}, names=["n2"]))
+    assert queued.are_all_done(log.read({"n3": rows()})) == (operation == "tidy")
+    assert not queued.is_awaited(UNUSED_KEY)

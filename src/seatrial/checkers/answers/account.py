@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterator, Sequence
+from typing import Final
 
 from seatrial.checkers.answers.anomalies import describe_habits, summary_of
 from seatrial.checkers.answers.comparison import Comparison
@@ -15,6 +16,10 @@ from seatrial.checkers.problems import Omission, OmissionKind
 from seatrial.fault_traits import Trait
 from seatrial.history import FaultEvent
 from seatrial.text.wording import plural
+
+_BECAUSE_OF_QUEUE: Final = (
+    "because no read had shown a change that was answered with 202; declare settles_within in the reads"
+)
 
 
 def totals(comparison: Comparison) -> tuple[int, int]:
@@ -77,12 +82,21 @@ def doubts(comparison: Comparison, allowed: Collection[str], mild: Collection[st
         exempt = allowed if counts_errors and mismatch.errors else harmless
         if signature.anomaly not in exempt and not is_decided:
             yield _ended_by_expiry(mismatch)
+    if ANSWER_CHANGED not in allowed:
+        yield from map(_without_queue_twin, sorted({one.read for one in comparison.pairs.late_effects.without_twin}))
     if must_decide and ANSWER_CHANGED not in allowed:
         yield from (one.text for one in _undecided_expiries(comparison))
 
 
 def _not_decided(mismatch: Mismatch) -> str:
     return f"not decided: {summary_of(mismatch)}, but the run could not confirm or refute that"
+
+
+def _without_queue_twin(read: str) -> str:
+    return (
+        f"not decided: whether a change that was answered with 202 explains what {read} lost in a fault, because the "
+        "system refused the same changes for a new object; declare settles_within in the reads"
+    )
 
 
 def _ended_by_expiry(mismatch: Mismatch) -> str:
@@ -152,12 +166,24 @@ def across_faults(comparison: Comparison, faults: Sequence[FaultEvent], origin_n
         yield from _reads_across(comparison, injected_ns)
     elif comparison.pairs.queued.has_any:
         yield from _queued_objects_across(comparison, injected_ns)
-    if count := len(comparison.pairs.queued.uncompared):
-        text = (
-            f"not compared: {plural(count, 'object')} across a fault, because no read had shown a change that was "
-            "answered with 202; declare settles_within in the reads"
-        )
+    failed = {finding.mismatch.question.key for finding in comparison.decisions.findings()}
+    if count := len(comparison.pairs.queued.uncompared - failed):
+        text = f"not compared: all or part of {plural(count, 'object')} across a fault, {_BECAUSE_OF_QUEUE}"
         yield Omission(text, OmissionKind.CHECK, "queued changes")
+
+
+def doubt_of_queue(comparison: Comparison, faults: Sequence[FaultEvent], origin_ns: int) -> str:
+    """Return why the run is not a pass if pending changes have left it without any object to compare, or else ""."""
+    injected_ns = sorted(event.time_ns - origin_ns for event in faults if event.type == "inject")
+    is_blind = comparison.pairs.queued.uncompared and not _changed_objects_across(comparison, injected_ns)
+    if is_blind and lasting_reads(comparison) and not comparison.decisions.found:
+        return f"no object was compared across a fault, {_BECAUSE_OF_QUEUE}"
+    return ""
+
+
+def _changed_objects_across(comparison: Comparison, moments_ns: Sequence[int]) -> int:
+    keys = comparison.tally.keys_across(moments_ns, comparison.pairs.may_expire)
+    return sum(bool(comparison.objects.changes(key)) for key in keys)
 
 
 def _objects_across(comparison: Comparison, moments_ns: dict[str, list[int]]) -> Iterator[Count]:
@@ -183,8 +209,7 @@ def _reads_across(comparison: Comparison, moments_ns: Sequence[int]) -> Iterator
 
 def _queued_objects_across(comparison: Comparison, moments_ns: Sequence[int]) -> Iterator[Count | Omission]:
     """Count the changed objects that were compared, for each read. Queued changes must not leave a search with none."""
-    keys = comparison.tally.keys_across(moments_ns, comparison.pairs.may_expire)
-    objects = sum(bool(comparison.objects.changes(key)) for key in keys)
+    objects = _changed_objects_across(comparison, moments_ns)
     for read in (one for one in lasting_reads(comparison) if comparison.settings.declared[one].has_key):
         yield Count(CountKind.READS_COMPARED, read, objects)
         if comparison.pairs.queued.uncompared and not objects:

@@ -115,6 +115,8 @@ class Comparison:
                 self.expiries.add_twin(entry.key, entry.original)
             case log.Twinned(purpose=TwinPurpose.RECURRENCE):
                 self.recurrences.add_twin(entry.key, entry.original)
+            case log.Twinned(purpose=TwinPurpose.QUEUE):
+                self.pairs.late_effects.add_twin(entry.key, entry.original)
             case log.Twinned():
                 self.twins.add_twin(entry)
             case log.TwinsRead():
@@ -128,6 +130,8 @@ class Comparison:
                 self.recurrences.conclude()
             case log.TwinsEnded(purpose=TwinPurpose.EXPIRY):
                 self._end_expiry_experiment()
+            case log.TwinsEnded(purpose=TwinPurpose.QUEUE):
+                self.pairs.late_effects.conclude([*self.decisions.suspects(), *self.expiries.mismatches()])
             case log.TwinsEnded():
                 self.decisions.end_experiment(entry.keys, set(entry.postponed))
                 for mismatch in self.twins.conclude():
@@ -186,6 +190,7 @@ class Comparison:
         for replies in survey.latest.values():
             self.expiries.add_replies(replies, survey.latest)
             self.recurrences.add_replies(replies)
+            self.pairs.late_effects.add_replies(replies)
             conclude(replies, self.habits[replies.question.read])
             if self.settings.logs_responses:
                 self.twins.timeline(replies.question.key).add_replies(replies, self.objects.episodes)
@@ -265,13 +270,15 @@ class Comparison:
             pairs.keep(replies)
 
     def _note_what_fault_may_hide(self, replies: Replies, habits: Habits) -> None:
-        """Count an object whose queued change was not done before a fault, and warn of headers that are excused."""
+        """Count an object that a pending change may have altered in a fault, and warn of headers that are excused."""
         question, pairs = replies.question, self.pairs
         last = pairs.since_last_change(question)
         if not (last and habits.declared.has_key and self.objects.has_fault_followed(last.position)):
             return
-        if not pairs.queued.is_done(question.key, last):
-            pairs.queued.uncompared.update([question.key] if self.objects.changes(question.key) else [])
+        if pairs.had_pending(last):
+            is_as_before = bool(replies.answers) and not pairs.over_time(replies, last, self.survey.latest)
+            if self.objects.changes(question.key) and not (is_as_before and habits.exists(last.answers[0])):
+                pairs.queued.uncompared.add(question.key)
         elif ANY_HEADER not in self.settings.criteria.withheld_excuses and pairs.earlier(question):
             for mismatch in rules.changed_headers(replies, last, habits, self.objects.volatile(question.key)):
                 self.decisions.tolerate(self._finding(mismatch), Edition.V0_9)
@@ -289,7 +296,8 @@ class Comparison:
         if self.objects.is_expiring(question.key) and (self.settings.has_cohort or self._compares.expiry_at_same_age):
             unchanged_since = self.expiries.check(replies)
             return unchanged_since if self._compares.expiring_objects else None
-        return earlier
+        is_gone = not any(map(self.habits[question.read].exists, replies.answers))
+        return None if earlier and is_gone and self.pairs.had_pending(earlier) else earlier
 
     def _has_vanished_in_doubt(self, replies: Replies, habits: Habits) -> bool:
         """Return whether an object is gone after a change that was in doubt or deferred, but could not delete it."""

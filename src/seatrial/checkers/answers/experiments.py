@@ -57,6 +57,7 @@ from seatrial.checkers.answers.log import (
 )
 from seatrial.checkers.answers.originals import Original
 from seatrial.checkers.answers.planner import WIDESPREAD_SHARE, Planner
+from seatrial.checkers.answers.queue_twins import QueueTwins
 from seatrial.checkers.answers.rules import Finding, Mismatch
 from seatrial.checkers.answers.sequences import Step, Timing
 from seatrial.checkers.answers.surveys import ATTEMPTS
@@ -70,6 +71,7 @@ AGEINGS_MAX: Final = 3
 RETRIES: Final = 4
 SUSPECTS_PER_SIGNATURE: Final = 4
 SUSPECTS_IN_COHORT: Final = 2
+QUEUED_SUSPECTS_MAX: Final = 24  # They share one wait for the queue.
 PHASES: Final = 2  # A frequent periodic task may reach one batch of twins before it is first read.
 MANY_OBJECTS: Final = 5
 EXPIRING_OBJECTS_MAX: Final = 100
@@ -142,6 +144,7 @@ class Experiments:
                 yield from self._await_objects(len(keys), deadline_s)
                 is_first = False
             yield Watch(twins, end_of_sweep_s - self._now_s(), is_wanted=partial(self._may_be_swept, suspects, keys))
+            yield from self._explain_by_queue(suspects)
             yield from self._watch_keyless_changes(suspects)
             # The present twins are too young for a difference that has appeared meanwhile, so the next round decides
             # it. A later round does not read the originals while it watches twins, so the loop ends.
@@ -206,6 +209,14 @@ class Experiments:
             return [originals], self._watch_s(0, 0) if self._waits.for_slow_habits else 0
         phases = 1 if self._has_script else PHASES
         return [originals] * phases, self._watch_s(age_s, min(now_s, SLOW_HABITS_IN_COHORT_S))
+
+    def _explain_by_queue(self, keys: Collection[str]) -> Plan:
+        """Give twins to these suspects, and to some others, if they had pending changes."""
+        lacking = filter(self._comparison.pairs.late_effects.lacks_twin, self._new_suspects())
+        by_priority = sorted(lacking, key=lambda one: one.question.key not in keys)
+        needed = sum(one.question.key in keys for one in by_priority)
+        if needed and not self._requests.skips_waits:
+            yield from QueueTwins(self._planner, by_priority[: max(needed, QUEUED_SUSPECTS_MAX)]).plan()
 
     def _watch_keyless_changes(self, keys: Sequence[str]) -> Plan:
         """Repeat the experiment with the changes without a key that the suspects have met, which may act late."""
@@ -327,7 +338,9 @@ class Experiments:
 
         Twins that must be seen at their originals' ages grow old at once. Any others do so during the run's last work.
         """
-        expiries = self._comparison.expiries
+        expiries, late_effects = self._comparison.expiries, self._comparison.pairs.late_effects
+        if queued := list(filter(late_effects.lacks_twin, expiries.mismatches())):
+            yield from QueueTwins(self._planner, queued).plan()
         self._ageing = sorted(expiries.keys, key=lambda key: len(self._objects.changes(key)))
         if not self._settings.criteria.compares.expiry_at_same_age:
             self._ageing = self._ageing[:EXPIRING_OBJECTS_MAX]

@@ -209,6 +209,11 @@ class Expiries:
         """The objects that await a twin. They must get no further change."""
         return list(dict.fromkeys(question.key for question in self._suspicions))
 
+    def mismatches(self) -> list[Mismatch]:
+        """Return the differences that await a twin."""
+        suspicions = chain.from_iterable(self._suspicions.values())
+        return [finding.mismatch for suspicion in suspicions for finding in suspicion.findings]
+
     # -- suspicions
 
     def check(self, replies: Replies) -> Replies | None:
@@ -225,7 +230,7 @@ class Expiries:
         if not (habits.exists(before.answers[0]) or has_appeared):
             return None
         mismatches = self._mismatches(replies, before)
-        self._suspect(before, mismatches)
+        self._suspect(before, [one for one in mismatches if not self._pairs.late_effects.explain(one)])
         return None if mismatches else before
 
     def _check_missing(self, replies: Replies, habits: Habits) -> None:
@@ -252,9 +257,11 @@ class Expiries:
         """Return the differences from earlier replies, or the errors if no node has answered."""
         question = replies.question
         habits = self._habits[question.read]
-        if not replies.answers:
-            return list(rules.failed_reads(replies, before, habits))
-        return list(rules.over_time(replies, before, habits, self._objects.volatile(question.key)))
+        if replies.answers:
+            found = rules.over_time(replies, before, habits, self._objects.volatile(question.key))
+        else:
+            found = rules.failed_reads(replies, before, habits)
+        return self._pairs.with_pending(found, before)
 
     def _baseline(self, before: Replies) -> Replies:
         """Return the replies from before the first difference, if the object has got no change since then."""
@@ -468,6 +475,8 @@ class Expiries:
         """Return the part of a mismatch for which the twins give no excuse, if there is any."""
         read, key = mismatch.question
         habits, paths = self._habits[read], dict(mismatch.differences)
+        if self._pairs.late_effects.explain(mismatch):
+            return None
         if self._is_altered(mismatch):
             twins = list(self._alive_at(age_ns, twins, habits))
         if self._is_excused(ObjectAtSameAge(read, mismatch.observed, mismatch, habits, twins)):

@@ -2,7 +2,8 @@
 
 The whole answer is compared if every object is *steady*: it cannot have changed in between. Otherwise, only the names
 of the steady objects are, and if no change was sent, also their entries and their order. An object that may expire must
-keep its name and its place while it exists. One of which only some fields are volatile must at least still be named.
+keep its name and its place while it exists. One of which only some fields are volatile must at least still be named,
+and so must one with a pending change, unless that explains its absence.
 """
 
 from __future__ import annotations
@@ -11,6 +12,7 @@ from collections import Counter
 from collections.abc import Mapping
 from dataclasses import replace
 from functools import partial
+from typing import Final
 
 from seatrial.checkers.answers import rules
 from seatrial.checkers.answers.entries import Entries
@@ -22,6 +24,8 @@ from seatrial.checkers.answers.queued import QueuedChanges
 from seatrial.checkers.answers.rules import Mismatch, Names, Replies
 from seatrial.checkers.answers.server_ids import ServerIds
 from seatrial.history import Json
+
+PENDING_OBJECTS_MAX: Final = 24  # of one mismatch, because each needs a twin
 
 
 class Listings:
@@ -45,8 +49,10 @@ class Listings:
         return {key: is_so and not self._may_change_by_itself(key, earlier) for key, is_so in steady.items()}
 
     def _may_change_by_itself(self, key: str, earlier: Replies) -> bool:
-        has_expiring_habit = any(one.may_expire(self._objects.operations(key)) for one in self._habits.values())
-        return has_expiring_habit or not self._queued.is_done(key, earlier)
+        return self._may_expire(key) or not self._queued.is_done(key, earlier)
+
+    def _may_expire(self, key: str) -> bool:
+        return any(one.may_expire(self._objects.operations(key)) for one in self._habits.values())
 
     def _partly_volatile(self, earlier: Replies) -> dict[str, frozenset[str]]:
         """Return the fields that a restart may discard, for each object that cannot have changed in any other way."""
@@ -75,10 +81,26 @@ class Listings:
         names_in = partial(self._names_in, habits=habits)
         found = list(rules.of_named_objects(replies, earlier, names_in, steady, volatile, self.ids.name_of))
         is_unchanged = self._objects.last_at < earlier.position
-        if habits.criteria.compares.list_entries and is_unchanged and replies.answers and not found:
-            return self._of_entries(replies, earlier, {key for key, is_so in steady.items() if is_so}, unexpired)
+        if habits.criteria.compares.list_entries and replies.answers and not found:
+            if has_met_fault and (dropped := self._of_pending_objects(replies, earlier)):
+                return dropped
+            if is_unchanged:
+                return self._of_entries(replies, earlier, {key for key, is_so in steady.items() if is_so}, unexpired)
         moved = self._named_by_one(replies, earlier) if found else ()
         return [replace(one, named=tuple(key for key in moved if key in unexpired)) for one in found]
+
+    def _of_pending_objects(self, replies: Replies, earlier: Replies) -> list[Mismatch]:
+        """Return the names that a list has lost, of the objects that only a pending change could have altered."""
+        objects = self._objects
+        gone = [key for key in self.no_longer_named(replies, earlier) if not self._queued.is_done(key, earlier)]
+        kept = [key for key in gone if objects.is_kept_since(key, earlier.position) and not self._may_expire(key)]
+        if not kept:
+            return []
+        names_in = partial(self._names_in, habits=self._habits[replies.question.read])
+        volatile = {key: objects.volatile(key) for key in kept}
+        pending = {key: self._queued.pending(key, earlier) for key in kept[:PENDING_OBJECTS_MAX]}
+        found = rules.of_named_objects(replies, earlier, names_in, {}, volatile, self.ids.name_of)
+        return [replace(one, pending=pending) for one in found]
 
     def _of_entries(self, replies: Replies, earlier: Replies, kept: set[str], expiring: set[str]) -> list[Mismatch]:
         """Compare the entries that both answers have for the `kept` objects. Of `expiring` ones, compare the order."""
@@ -129,13 +151,13 @@ class Listings:
     def no_longer_named(self, replies: Replies, earlier: Replies) -> list[str]:
         if not (replies.answers and earlier.answers):
             return []
-        return sorted(self._named_by(earlier) - self._named_by(replies))
+        return sorted(self.named_by(earlier) - self.named_by(replies))
 
     def _named_by_one(self, replies: Replies, earlier: Replies) -> list[str]:
         """Return the objects that only one of two answers names."""
         return [*self.no_longer_named(replies, earlier), *self.no_longer_named(earlier, replies)]
 
-    def _named_by(self, replies: Replies) -> set[str]:
+    def named_by(self, replies: Replies) -> set[str]:
         named = self._keys_in(replies.answers[0], self._habits[replies.question.read])
         return named.intersection(self._objects.keys)
 
@@ -160,7 +182,7 @@ class Listings:
 
     def note_check(self, earlier: Replies) -> None:
         if self._objects.has_fault_followed(earlier.position) and not self._is_comparable.get(earlier.question.read):
-            names_objects = bool(self._named_by(earlier))
+            names_objects = bool(self.named_by(earlier))
             self._is_comparable[earlier.question.read] = names_objects or self.is_whole(earlier)
 
     def incomparable(self) -> list[str]:
@@ -173,4 +195,4 @@ class Listings:
             return True
         steady = self._steady(earlier)
         compared = {key for key, is_steady in steady.items() if is_steady} | self._unexpired(earlier, survey)
-        return bool(self._named_by(earlier) & compared)
+        return bool(self.named_by(earlier) & compared)

@@ -231,6 +231,7 @@ class TwinPurpose(Enum):
     COMPARISON = auto()  # Does the original differ from an object that met no fault?
     EXPIRY = auto()  # Has the original merely expired?
     RECURRENCE = auto()  # Does the difference return if the fault is repeated?
+    QUEUE = auto()  # Do the original's queued changes have the same effect without a fault?
 
 
 class Twinned(_Entry, frozen=True):
@@ -245,6 +246,7 @@ class Twinned(_Entry, frozen=True):
     is_reference: bool = field(default=False, name="is_of_witness")
     is_for_expiry: bool = False
     is_for_recurrence: bool = False
+    is_for_queue: bool = False
 
     @classmethod
     def of(cls, key: str, original: str, purpose: TwinPurpose) -> Twinned:
@@ -277,6 +279,7 @@ class TwinsEnded(_Entry, frozen=True):
     is_for_expiry: bool = False
     is_for_recurrence: bool = False
     postponed: tuple[tuple[Question, Signature], ...] = ()
+    is_for_queue: bool = False
 
     @classmethod
     def of(cls, purpose: TwinPurpose) -> TwinsEnded:
@@ -288,12 +291,18 @@ class TwinsEnded(_Entry, frozen=True):
 
 
 def _flags_of(purpose: TwinPurpose) -> dict[str, Any]:
-    return {"is_for_expiry": purpose is TwinPurpose.EXPIRY, "is_for_recurrence": purpose is TwinPurpose.RECURRENCE}
+    return {
+        "is_for_expiry": purpose is TwinPurpose.EXPIRY,
+        "is_for_recurrence": purpose is TwinPurpose.RECURRENCE,
+        "is_for_queue": purpose is TwinPurpose.QUEUE,
+    }
 
 
 def _purpose_of(entry: Twinned | TwinsEnded) -> TwinPurpose:
     if entry.is_for_expiry:
         return TwinPurpose.EXPIRY
+    if entry.is_for_queue:
+        return TwinPurpose.QUEUE
     return TwinPurpose.RECURRENCE if entry.is_for_recurrence else TwinPurpose.COMPARISON
 
 

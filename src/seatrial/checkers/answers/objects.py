@@ -147,7 +147,11 @@ class Objects:
 
     def keyless_changes(self, key: str) -> list[Change]:
         """Return the last request of each operation without a key that this object has met."""
-        return [change for position, change in self._last_keyless.values() if position >= self._of(key).created_at]
+        return [change for position, change in self._last_keyless.values() if self.has_existed_at(key, position)]
+
+    def has_existed_at(self, key: str, position: int) -> bool:
+        """Return whether a change without a key at this position may concern an object."""
+        return position >= self._of(key).created_at
 
     def operations(self, key: str) -> frozenset[str]:
         """Return the names of the operations that may have changed the object."""

@@ -1,18 +1,20 @@
 """Pairs the replies to each question with the earlier ones that they must equal, and returns their mismatches.
 
 An earlier answer binds a later one only if nothing may have changed the object in between. So this asks `objects` for
-the changes that were sent, in doubt, deferred or marked as expiring, and `queued` for those that were not done.
+the changes that were sent, in doubt, deferred or marked as expiring. An answer binds across a fault even if a queued
+change was pending, but `late_effects` may then explain a difference.
 """
 
 from __future__ import annotations
 
 import math
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from seatrial.checkers.answers import rules
 from seatrial.checkers.answers.fields import IsExcused
 from seatrial.checkers.answers.habits import EXISTENCE, ChangedObject, Habits
+from seatrial.checkers.answers.late_effects import LateEffects
 from seatrial.checkers.answers.listings import Listings
 from seatrial.checkers.answers.log import Peak, Question, RunSettings
 from seatrial.checkers.answers.objects import Objects
@@ -52,6 +54,7 @@ class Pairs:
         self.objects = objects
         self.queued = QueuedChanges(settings.declared, habits, objects)
         self.listings = Listings(habits, objects, self.queued, ServerIds(habits, settings.declared))
+        self.late_effects = LateEffects(settings.declared, habits, objects, self.queued, self.listings)
         self.replies: dict[Question, Replies] = {}
         self.working_keyless: dict[Question, Replies] = {}
 
@@ -65,7 +68,10 @@ class Pairs:
         found = list(rules.between_nodes(replies, habits))
         if is_check:
             earlier, has_key = self.earlier(question), habits.declared.has_key
-            found += rules.failed_reads(replies, earlier if has_key else self.working_keyless.get(question), habits)
+            if earlier and has_key:
+                found += self.with_pending(rules.failed_reads(replies, earlier, habits), earlier)
+            else:
+                found += rules.failed_reads(replies, self.working_keyless.get(question), habits)
             found += rules.fallen_counters(replies, self.floors(question))
             if earlier and over_time and (has_key or habits.criteria.compares.keyless_reads):
                 found += self.over_time(replies, earlier, survey)
@@ -81,11 +87,21 @@ class Pairs:
         question, habits = replies.question, self.habits[replies.question.read]
         if not habits.declared.has_key:
             return self.listings.mismatches(replies, earlier, survey)
-        return list(rules.over_time(replies, earlier, habits, self.objects.volatile(question.key)))
+        volatile = self.objects.volatile(question.key)
+        return self.with_pending(rules.over_time(replies, earlier, habits, volatile), earlier)
+
+    def with_pending(self, mismatches: Iterable[Mismatch], earlier: Replies) -> list[Mismatch]:
+        """Add the changes that were pending at an object's earlier replies to the mismatches that time may cause."""
+        key, found = earlier.question.key, list(mismatches)
+        if not (found and (changes := self.queued.pending(key, earlier))):
+            return found
+        return [replace(one, pending={key: changes}) if one.may_be_expiry else one for one in found]
 
     def is_excused(self, mismatch: Mismatch) -> bool:
         """Return whether a mismatch, or else each of its fields, has an excuse by the habits that are known by now."""
         question, habits = mismatch.question, self.habits[mismatch.question.read]
+        if self.late_effects.explain(mismatch):
+            return True
         if mismatch.may_be_expiry:
             changes = self.objects.operations(question.key)
             was_too_soon = self.is_too_soon(question, mismatch.expected.time_ns, mismatch.since)
@@ -139,9 +155,14 @@ class Pairs:
         replies = self.since_last_change(question)
         if replies is None or self.objects.may_be_undone_since(question.key, replies.position):
             return None
-        read = self._declared[question.read]
-        is_exempt = "*" in read.volatile or (read.has_key and not self.queued.is_done(question.key, replies))
+        awaits_queue = self.had_pending(replies) and not self.objects.has_fault_followed(replies.position)
+        is_exempt = "*" in self._declared[question.read].volatile or awaits_queue
         return None if is_exempt or self.is_too_soon(question, replies.time_ns, replies.position) else replies
+
+    def had_pending(self, replies: Replies) -> bool:
+        """Return whether these replies describe one object, and a queued change of it was not done."""
+        question = replies.question
+        return self._declared[question.read].has_key and not self.queued.is_done(question.key, replies)
 
     def is_too_soon(self, question: Question, time_ns: int, position: int) -> bool:
         """Return whether a read at this time and position came before it had to show the last change."""

@@ -90,6 +90,10 @@ class Planner:
         """Return whether an object has a change that was answered with 202, and that no read has shown."""
         return self._pairs.queued.is_awaited(key)
 
+    def is_queue_worth_awaiting(self, key: str) -> bool:
+        """Return whether it also looks as it did before. Once it has changed, a longer wait rarely proves more."""
+        return self._pairs.queued.is_worth_awaiting(key)
+
     def keys_awaiting_twins(self) -> list[str]:
         """Return the objects that may have expired in a fault. They must get no further change."""
         return self.comparison.expiries.keys

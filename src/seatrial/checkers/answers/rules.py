@@ -113,6 +113,7 @@ class Mismatch:
         is_counter: Whether `expected` is the peak of a declared counter.
         is_beyond_expiry: Whether the object may expire, but its twins kept this at the same age.
         since: The position of the survey that gave `expected`, if that is an earlier answer.
+        pending: For each object concerned, the queued changes that were not done when `expected` was given.
         named: The objects that a read without a key has lost, gained or moved. They may expire, and so are read again.
         twins: Is set if `expected` is the answer of a twin.
     """
@@ -127,6 +128,7 @@ class Mismatch:
     may_be_lag: bool = True
     may_be_expiry: bool = False
     since: int = 0
+    pending: Mapping[str, Sequence[Change]] = field(default_factory=dict)
     named: Sequence[str] = ()
     is_counter: bool = False
     is_beyond_expiry: bool = False

@@ -90,8 +90,9 @@ class Unfaulted:
             before, after = drifts[0].expected, drifts[0].actual
         ageing = Ageing(before, after, changed, self._age_s(replies, earlier))
         of_read = [one for one in suspects() if one.question.read == question.read]
+        needs_habit = any(not one.pending for one in of_read)  # Any other suspect gets a twin of its own.
         # A queued change may alter any field, so such an object shows a habit only if a suspect may need that.
-        may_learn = self._pairs.queued.are_all_done(earlier) or (replies.answers and of_read)
+        may_learn = self._pairs.queued.are_all_done(earlier) or (replies.answers and needs_habit)
         if self._is_work_of_queue(ageing, earlier) or not may_learn:
             return []
         if not habits.declared.has_key:

@@ -9,6 +9,7 @@ from typing import Final
 import msgspec
 
 from seatrial.checkers.base import Evidence
+from seatrial.checkers.operations import QUEUED_CHANGES
 from seatrial.checkers.problems import Doubt, DoubtKind, Harm, Problem
 from seatrial.checkers.stops import StopKind
 from seatrial.engine.coverage import Coverage
@@ -141,8 +142,9 @@ def unproven_outages(summary: RunSummary) -> list[Problem]:
 
 
 def doubts_of(summary: RunSummary) -> list[Doubt]:
-    """Return why a run is not a pass, apart from faults without an effect. A search counts those over all its runs."""
+    """Return why a run is not a pass, except for what a search counts over all its runs: faults and objects."""
     doubts = [doubt for doubt in summary.doubts if doubt.kind is not DoubtKind.FAULT_WITHOUT_EFFECT]
+    doubts = [doubt for doubt in doubts if doubt.subject != QUEUED_CHANGES]
     # A call that the engine has refused matters only if something else went wrong.
     return [] if all(doubt.identity == (DoubtKind.UNDECIDED, ENGINE) for doubt in doubts) else doubts
 

@@ -1,0 +1,265 @@
+"""What a read showed before a fault must survive it, unless a pending change does the same without a fault."""
+
+import pytest
+from tests.checkers.answers.logs import Log, rows
+
+from seatrial.checkers.answers import account
+from seatrial.checkers.answers.log import Declaration, Failure, Twinned, TwinPurpose, TwinsEnded
+
+NAMES = Declaration(name="names", reads=True, has_key=False)
+ROWS, GONE = {"get: rows"}, {"get is gone"}
+
+
+def shown_without_fault(log, operation, before, after, key="n3"):
+    log.change("create", key)
+    log.read({key: before})
+    log.queue(operation, key)
+    log.read({key: after})
+
+
+def across_fault(log, operations, before, after):
+    """Let the object n2 meet a fault while these changes are pending."""
+    log.change("create", "n2")
+    log.change("add", "n2")
+    for operation in operations.split():
+        log.queue(operation, "n2")
+    log.read({"n2": before})
+    log.fault()
+    log.check({"n2": after})
+    return log
+
+
+def try_twin(log, answer, changes=("create", "add", "tidy"), earlier=(), **keyless):
+    log.add(Twinned.of("n7", "n2", TwinPurpose.QUEUE))
+    for operation in changes:
+        log.change(operation, "n7")
+    for one in (*earlier, answer):
+        log.read({"n7": one}, **keyless)
+    log.add(TwinsEnded.of(TwinPurpose.QUEUE))
+
+
+@pytest.mark.parametrize("operation", ["tidy", "compact"])
+@pytest.mark.parametrize(
+    ("before", "after", "suspects"),
+    [
+        (rows(1, 2), rows(1, 2), set()),
+        (rows(1, 2), rows(1), ROWS),
+        (rows(1, 2), rows(1, 2, 2), ROWS),
+        (rows(1, 2), rows(2, 1), ROWS),
+        (rows(1, 2), None, GONE),
+        (rows(1, 2), Failure.REFUSED, {"get"}),
+        (None, rows(1), {"get"}),
+    ],
+)
+def test_an_operation_that_has_never_changed_an_answer_explains_nothing(operation, before, after, suspects):
+    log = Log()
+    shown_without_fault(log, "tidy", rows(5), rows(5))
+    shown_without_fault(log, "drop", rows(5), None, "n4")
+    assert across_fault(log, operation, before, after).suspects == suspects
+
+
+@pytest.mark.parametrize(
+    ("without_fault", "after", "suspects"),
+    [
+        (rows(5, 6), rows(1, 2, 3), set()),
+        (rows(5, 6), rows(2, 1), set()),
+        (rows(5, 6), rows(1), ROWS),
+        (rows(5, 6), rows(1, 3), ROWS),
+        (rows(5, 6), rows(1, 2, name="x"), {"get: name"}),
+        (rows(), rows(1), set()),
+        (rows(), rows(), set()),
+        (rows(), rows(1, 2, 3), ROWS),
+        (rows(), None, GONE),
+        (None, None, set()),
+        (None, rows(9), set()),
+        (None, Failure.REFUSED, set()),
+    ],
+)
+def test_an_operation_explains_only_what_it_has_done_without_a_fault(without_fault, after, suspects):
+    log = Log()
+    shown_without_fault(log, "pop", rows(5), without_fault)
+    assert across_fault(log, "pop compact", rows(1, 2), after).suspects == suspects
+
+
+def test_a_change_that_shows_only_in_a_later_reading_has_that_effect():
+    log = Log()
+    shown_without_fault(log, "pop", rows(5), rows(5))
+    log.change("look", "n3")
+    log.read({"n3": rows()})
+    assert not across_fault(log, "pop", rows(1, 2), rows(1)).suspects
+
+
+@pytest.mark.parametrize(("operations", "suspects"), [("tidy", ROWS), ("pop", ROWS), ("tidy pop", set())])
+def test_an_effect_of_one_of_two_operations_is_explained_only_by_both(operations, suspects):
+    log = Log()
+    shown_without_fault(log, "tidy", rows(5), rows(5))
+    log.queue("pop", "n3")
+    log.read({"n3": rows()})
+    assert across_fault(log, operations, rows(1, 2), rows(1)).suspects == suspects
+
+
+@pytest.mark.parametrize(
+    "cause",
+    [Log.fault, lambda log: log.change("compact"), lambda log: log.change("look", "n3", is_acknowledged=False)],
+    ids=["a fault", "a change without a key", "a change in doubt"],
+)
+def test_an_operation_is_not_credited_with_what_may_have_another_cause(cause):
+    log = Log()
+    shown_without_fault(log, "tidy", rows(5), rows(5))
+    cause(log)
+    log.read({"n3": rows()})
+    assert across_fault(log, "tidy", rows(1, 2), rows(1)).suspects == ROWS
+
+
+def test_a_difference_after_no_change_is_the_effect_of_none():
+    log = Log()
+    log.queue("create", "n3")
+    for answer in (rows(5), rows(5), rows()):
+        log.read({"n3": answer})
+    assert across_fault(log, "tidy", rows(1, 2), rows(1)).suspects == ROWS
+
+
+def test_a_creation_also_shows_which_values_an_operation_adds():
+    log = Log()
+    log.queue("add", "n3")
+    log.read({"n3": rows(5)})
+    assert not across_fault(log, "add", rows(1), rows(1, 2)).suspects
+
+
+def test_a_pending_change_that_resets_its_object_explains_any_difference():
+    assert not across_fault(Log(), "reset", rows(1), None).suspects
+
+
+@pytest.mark.parametrize(("operations", "suspects"), [("drop", {"get"}), ("reset", {"get"}), ("drop add", set())])
+def test_a_deleted_object_may_return_only_after_an_operation_that_creates_objects(operations, suspects):
+    log = Log()
+    shown_without_fault(log, "drop", rows(5), None)
+    log.queue("add", "n3")
+    log.read({"n3": rows(5)})
+    assert across_fault(log, operations, None, rows(1)).suspects == suspects
+
+
+def test_an_object_whose_first_change_is_pending_may_appear_but_not_vanish():
+    for before, after, suspects in [(None, rows(), set()), (rows(), None, GONE)]:
+        log = Log()
+        log.queue("create", "n2")
+        log.queue("tidy", "n2")
+        log.read({"n2": before})
+        log.fault()
+        log.check({"n2": after})
+        assert log.suspects == suspects
+
+
+def test_without_a_fault_a_pending_change_may_make_any_difference():
+    log = Log()
+    log.change("create", "n2")
+    log.queue("compact")
+    log.check({"n2": rows(1)})
+    log.check({"n2": None})
+    assert not log.suspects
+
+
+@pytest.mark.parametrize(
+    ("after", "twin", "suspects"),
+    [
+        (rows(1, 2), rows(1, 2, 3), ROWS),
+        (rows(1, 2), rows(1, 2), set()),
+        (rows(1, 2), rows(1), set()),
+        (rows(1), rows(1, 2), ROWS),
+        (rows(2, 3), rows(1, 2), ROWS),
+        (rows(1, 2, 3, 4), rows(1, 2, 3, 4), set()),
+        (rows(1, 2, 3, 4), rows(1, 2, 3), ROWS),
+        (rows(3, 2, 1), rows(1, 2, 3), ROWS),
+        (rows(3, 2, 1), rows(3, 2, 1), set()),
+        (None, rows(), GONE),
+        (None, None, set()),
+        (Failure.REFUSED, rows(), {"get"}),
+        (Failure.REFUSED, Failure.REFUSED, set()),
+    ],
+)
+def test_an_object_may_lose_only_what_its_twin_lacks(after, twin, suspects):
+    log = across_fault(Log(), "tidy", rows(1, 2, 3), after)
+    (mismatch,) = log.comparison.decisions.suspects()
+    assert log.comparison.pairs.late_effects.lacks_twin(mismatch)
+    try_twin(log, twin)
+    assert not log.comparison.pairs.late_effects.lacks_twin(mismatch)
+    assert log.suspects == suspects
+
+
+@pytest.mark.parametrize(
+    ("first", "last", "suspects"), [(rows(), rows(1), set()), (rows(), None, {"get"}), (None, None, set())]
+)
+def test_a_deleted_object_must_not_return_if_its_twin_has_come_and_gone(first, last, suspects):
+    log = across_fault(Log(), "tidy", None, rows(1))
+    try_twin(log, last, earlier=[first])
+    assert log.suspects == suspects
+
+
+def test_a_difference_that_a_twin_has_explained_does_not_hide_a_later_loss():
+    log = across_fault(Log(), "tidy", rows(1, 2, 3), rows(1, 2))
+    try_twin(log, rows(1, 2))
+    log.fault()
+    log.check({"n2": rows(1)})
+    assert log.suspects == ROWS
+
+
+@pytest.mark.parametrize(
+    ("after", "changes", "is_decided"),
+    [
+        (rows(), ("create", "add", "tidy", "tidy"), True),
+        (rows(), ("create", "tidy"), False),
+        (rows(1, 2), ("create", "tidy"), True),
+    ],
+)
+def test_a_twin_that_has_refused_a_change_leaves_a_loss_undecided(after, changes, is_decided):
+    log = Log()
+    log.change("look", "n2")
+    try_twin(across_fault(log, "tidy", rows(1), after), after, changes)
+    assert not log.suspects
+    assert bool(list(account.doubts(log.comparison, (), ()))) != is_decided
+
+
+def unlisted(operation, after=("n4",)):
+    """Return a log in which a list stops naming n2, which still exists."""
+    log = Log(NAMES)
+    shown_without_fault(log, "drop", rows(), None)
+    for key in ("n2", "n4"):
+        log.change("create", key)
+    log.queue(operation, "n2")
+    log.check({}, names={"all": ["n2", "n4"]})
+    log.fault()
+    log.check({}, names={"all": list(after)})
+    return log
+
+
+@pytest.mark.parametrize(
+    ("operation", "must_stay"), [("compact", True), ("tidy", True), ("drop", False), ("reset", False)]
+)
+def test_a_list_must_keep_naming_an_object_unless_its_pending_change_deletes(operation, must_stay):
+    assert bool(unlisted(operation).suspects) == must_stay
+
+
+@pytest.mark.parametrize(("names", "suspects"), [(["n4", "n7"], {"names: all"}), (["n4"], set())])
+def test_a_list_may_stop_naming_an_object_if_it_does_not_name_the_twin(names, suspects):
+    log = unlisted("tidy")
+    try_twin(log, rows(), ("create", "tidy"), names={"all": names})
+    assert log.suspects == suspects
+
+
+def test_another_object_may_push_one_with_a_pending_change_out_of_a_page():
+    assert not unlisted("compact", after=("n3", "n4")).suspects
+
+
+@pytest.mark.parametrize(("twin", "is_suspect"), [(rows(1, 2), True), (rows(1), False)])
+def test_an_object_that_may_expire_is_compared_despite_a_pending_change(twin, is_suspect):
+    log = Log()
+    log.change("lease", "n2")
+    try_twin(across_fault(log, "compact", rows(1, 2), rows(1)), twin)
+    log.add(Twinned.of("n8", "n2", TwinPurpose.EXPIRY))
+    for operation in ("lease", "create", "add"):
+        log.change(operation, "n8")
+    for _ in range(2):
+        log.read({"n8": rows(1, 2)})
+        log.wait(3)
+    log.add(TwinsEnded.of(TwinPurpose.EXPIRY))
+    assert log.found == (ROWS if is_suspect else set())

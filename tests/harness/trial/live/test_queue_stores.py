@@ -1,0 +1,159 @@
+"""A request that is answered with 202 hides no loss, and a change that it applies late is no damage.
+
+Set SEATRIAL_TEST_STORES=5000 to try more generated stores than usual.
+"""
+
+import os
+
+import pytest
+from tests.harness.trial.live.generated_store import now, record_of
+from tests.harness.trial.live.http_store import Documents
+from tests.harness.trial.live.queue_store import QueueCase, QueueStore, verdict_of
+from tests.harness.trial.live.test_declared_stores import case_of
+
+from seatrial.assumptions import Edition
+from seatrial.checkers.counts import CountKind, total
+from seatrial.checkers.operations import QUEUED_CHANGES
+from seatrial.checkers.problems import OmissionKind
+from seatrial.harness.search.findings.examination import doubts_of
+from seatrial.harness.trial.judge.checking import Checks, judge
+
+pytestmark = pytest.mark.slow
+STORES = int(os.environ.get("SEATRIAL_TEST_STORES", "40"))
+SLICE = 20
+
+
+@pytest.fixture(params=[Edition.V0_7, Edition.V0_9])
+def edition(request):
+    return request.param
+
+
+class Serial(Documents):
+    """Applies one change in 0.1 s. Each adds the same row, or with `stamps` changes only a time."""
+
+    stamps = counts_reads = False
+    reads = 0
+
+    async def change(self, name, client, key, value):
+        due = max([now(), *(entry[0] for entry in self.queue[-1:])]) + 0.1
+        self.queue.append((due, key, None if self.stamps else "row"))
+        return {"http_status": 202}
+
+    async def describe(self, client, key):
+        answer, self.reads = await super().describe(client, key), self.reads + 1
+        if key in self.documents:
+            answer["updated"] = f"second {self.documents[key]['version']}"
+            answer |= {"request": f"number {self.reads}"} if self.counts_reads else {}
+        return answer
+
+
+def result_of(edition, queue_s, damage="", **settings):
+    return judge(record_of(Documents(case_of(damage, edition=edition, objects=6), queue_s, **settings)), Checks())
+
+
+def omitted(result):
+    return {one.subject for one in result.not_tested if one.kind is OmissionKind.READ or "202" in one.text}
+
+
+def compared(result):
+    return total(result.established, CountKind.READS_COMPARED, "describe")
+
+
+@pytest.mark.parametrize("queue_s", [0.26, 0.7, 1000])
+@pytest.mark.parametrize("text", ["text 20..20", "1..2"])
+def test_a_queue_that_a_restart_drains_is_no_damage_and_no_habit(edition, queue_s, text):
+    result = result_of(edition, queue_s, text=text)
+    assert (verdict_of(result), result.warnings) == ("VALID", [])
+    assert ("queued changes" in omitted(result)) == (queue_s == 1000)
+
+
+def test_a_run_says_that_it_compared_nothing_if_no_read_has_shown_a_change(edition):
+    case = case_of("loses-row", edition=edition, objects=6)
+
+    class Stalled(Documents):
+        def restart(self, episode):
+            """Leave the queue as it is."""
+
+    result = judge(record_of(Stalled(case, 1000)), Checks())
+    assert (compared(result), omitted(result)) == (0, {"describe", "queued changes"})
+    assert verdict_of(result) == "UNKNOWN"
+    assert QUEUED_CHANGES not in {doubt.subject for doubt in doubts_of(result)}  # A search counts over all its runs.
+
+
+@pytest.mark.parametrize(("damage", "verdict"), [("", "VALID"), ("loses-row", "INVALID")])
+@pytest.mark.parametrize(
+    "settings",
+    [{"queue_s": 0.01}, {"queue_s": 4}, {"queue_s": 3, "text": "1..2", "settles_within": 4}],
+    ids=["a read has shown it", "the run has waited for that", "its time has passed"],
+)
+def test_an_object_is_compared_once_its_change_is_done(edition, settings, damage, verdict):
+    result = result_of(edition, damage=damage, **settings)
+    assert verdict_of(result) == verdict
+    assert compared(result) >= 3
+
+
+@pytest.mark.parametrize(("damage", "verdict"), [("", "VALID"), ("loses-row", "INVALID")])
+def test_a_cohort_keeps_in_step_with_a_slow_queue_whose_changes_have_no_value_of_their_own(edition, damage, verdict):
+    result = judge(record_of(Serial(case_of(damage, edition=edition, objects=6))), Checks())
+    assert (verdict_of(result), compared(result) >= 6) == (verdict, True)
+
+
+@pytest.mark.parametrize("counts_reads", [False, True])
+def test_a_time_that_queued_changes_set_is_no_habit_unlike_a_field_that_varies(edition, counts_reads):
+    store = Serial(case_of("", edition=edition, objects=2))
+    store.stamps, store.counts_reads = True, counts_reads
+    result = judge(record_of(store), Checks())
+    text = str([result.warnings, result.doubts])
+    assert '"request"' in text if counts_reads else "updated" not in text
+    assert verdict_of(result) == ("UNKNOWN" if counts_reads and edition is Edition.V0_9 else "VALID")
+
+
+def outcome_of(case):
+    store = QueueStore(case)
+    return judge(record_of(store), Checks()), store.has_served_damage
+
+
+def complaint_about(case):
+    """Return what is wrong with a verdict. A sound store may have compared nothing, or lack a declaration."""
+    result, has_served_damage = outcome_of(case)
+    verdict = verdict_of(result)
+    if case.damage:
+        return has_served_damage and verdict == "VALID" and f"served damage is VALID: {case}"
+    is_unknown_without_cause = verdict == "UNKNOWN" and compared(result) and not (case.work or case.validates)
+    return (verdict == "INVALID" or is_unknown_without_cause) and f"a sound store is {verdict}: {case}"
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("first", range(0, STORES, SLICE))
+def test_generated_stores_with_queued_requests_get_the_right_verdict(first):
+    cases = map(QueueCase.drawn, range(first, first + SLICE))
+    assert not list(filter(None, map(complaint_about, cases)))
+
+
+@pytest.mark.parametrize("has_key", [False, True])
+@pytest.mark.parametrize(("damage", "verdict"), [("", "VALID"), ("forgets", "INVALID"), ("loses-row", "INVALID")])
+def test_maintenance_that_no_read_shows_hides_no_loss(has_key, damage, verdict):
+    result, _ = outcome_of(QueueCase(damage=damage, has_key=has_key, objects=None))
+    assert verdict_of(result) == verdict
+    assert damage or compared(result) >= 5
+
+
+@pytest.mark.parametrize(("damage", "verdict"), [("", "VALID"), ("forgets", "INVALID")])
+def test_maintenance_that_a_restart_completes_explains_only_what_it_does_to_a_twin(damage, verdict):
+    result, _ = outcome_of(QueueCase(damage=damage, work="trims", work_s=15, objects=None))
+    assert verdict_of(result) == verdict
+    assert damage or "queued changes" in omitted(result)
+
+
+def test_a_cohort_does_not_wait_for_changes_that_show_at_once():
+    class Rows(Documents):
+        async def change(self, name, client, key, value):
+            return await super().change(name, client, key, {"text": "row"})
+
+    def log_of(queue_s):
+        return record_of(Rows(case_of(objects=3, seed=1), queue_s)).observed.claims.operations.log
+
+    plain, queued = log_of(0), log_of(1e-6)
+    assert any(getattr(entry, "is_concurrent", False) for entry in queued)
+    plain_ns, queued_ns = (max(getattr(entry, "time_ns", 0) for entry in log) for log in (plain, queued))
+    assert queued_ns < plain_ns + 1e9
