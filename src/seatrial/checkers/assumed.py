@@ -94,11 +94,11 @@ def check_if_assumed(checker: Checker, evidence: Evidence, edition: Edition, *, 
     return Checked(verdict, omissions, warnings)
 
 
-def with_advice(message: str, check: Check, edition: Edition) -> str:
+def with_advice(message: str, check: Check, edition: Edition, *, is_editable: bool = True) -> str:
     """Return a finding's message with the key that disables its check, or a warning's with the line that enables it."""
     if not check.applies_in(edition):
         return f"{message}; to fail on this, {ADD_EDITION}"
-    return f"{message} (if this is intended, {check.switch})" if check.switch else message
+    return f"{message} (if this is intended, {check.switch})" if check.switch and is_editable else message
 
 
 def _advised(anomaly: Anomaly, check: Check, edition: Edition) -> Anomaly:

@@ -57,7 +57,8 @@ def write_run(
         logs.mkdir(parents=True, exist_ok=True)
         (logs / "stderr.log").write_text(cluster.log_tail(node, LOG_LINES_KEPT), "utf-8", "backslashreplace")
     evidence = Evidence(history=records.history, faults=records.faults, statuses=records.statuses, nodes=cluster.nodes)
-    return write_with_report(run, {**results(verdicts, evidence), **about})
+    has_only_tails = copies_logs and not whole_logs  # They cannot show that a node never logged an error.
+    return write_with_report(run, {**results(verdicts, evidence, None if has_only_tails else run), **about})
 
 
 def _write_records(path: Path, records: Iterable[AnyRecord]) -> None:

@@ -47,7 +47,7 @@ def test_the_commonest_error_of_the_harmed_node_alone_is_quoted(case):
     ]
     assert last_lines(case, *noise) == []
     quoted = last_lines(case, *noise, (3, 11, "cannot parse", 1), (3, 12, CAUSE, 4))
-    assert quoted == [f'node 3 logged "{CAUSE}" 4 times, and nodes 1 and 2 never did']
+    assert quoted == [f'node 3 logged this 4 times, and nodes 1 and 2 never did: "{CAUSE}"']
 
 
 def test_a_node_that_cannot_connect_long_after_the_faults_is_quoted():
@@ -56,7 +56,7 @@ def test_a_node_that_cannot_connect_long_after_the_faults_is_quoted():
 
 def test_a_node_that_was_hit_later_counts_as_healthy_only_if_it_was_compared():
     logged = [(3, 12, CAUSE, 1), (1, 23, CAUSE, 1)]
-    assert last_lines(LOSS, *logged) == [f'node 3 logged "{CAUSE}" once, and node 2 never did']
+    assert last_lines(LOSS, *logged) == [f'node 3 logged this once, and node 2 never did: "{CAUSE}"']
     assert last_lines(DIVERGENCE, *logged) == []
 
 

@@ -101,7 +101,7 @@ def test_a_failure_begins_with_its_reason_and_then_has_its_timeline(synthetic: S
     html = render(run, json.loads(run.verdict.read_text()) | changes).read_text()
     in_order = [
         "<b>Why:</b> node 3 did not sync",
-        "&lt;torn&gt;&#34; 2 times",
+        "never did: &#34;&lt;torn&gt;",
         'id="timeline"',
         'id="life"',
         'id="story"',

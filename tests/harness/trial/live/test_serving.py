@@ -46,6 +46,8 @@ async def test_a_known_outage_shortens_only_the_wait_for_writes_and_the_run_says
         assert await seconds_of(await_final_recovery(bench.run)) == pytest.approx(2 if is_outage else TIMEOUT, abs=1)
         assert bench.reasons() == ["an outage was given 2 s instead of 8 s, so it is not proven"] * is_outage
         assert ("within 2 s" in bench.outage()) is is_outage
+        assert bench.run.timeout_for_statuses() == (1 if is_outage else TIMEOUT)
+        assert bench.run.timeout_for_stale_reads() == TIMEOUT
 
 
 @in_virtual_time

@@ -279,7 +279,7 @@ def _reasons(summary: RunSummary) -> list[tuple[str, str]]:
     if story and story.life and story.breach:
         reasons += zip(("Why", "Where"), story.life.describe_breach(), strict=False)
     if story and story.complaint:
-        reasons.append(("Logged", story.complaint.describe()))
+        reasons.append(("Error", story.complaint.describe()))
     if summary.explanations and not (story and story.breach):
         explanation = summary.ranked_explanations[0]
         is_about_first = first in (None, explanation.anomaly)

@@ -216,9 +216,9 @@ class Complaint(msgspec.Struct, frozen=True):
     source: str = ""
 
     def describe(self) -> str:
-        source = f" at {self.source}" if self.source else ""
+        source = f" ({self.source})" if self.source else ""
         times = "once" if self.count == 1 else f"{self.count:,} times"
-        return f'node {self.node} logged "{self.text}"{source} {times}, and {node_names(self.spared)} never did'
+        return f'node {self.node} logged this {times}, and {node_names(self.spared)} never did: "{self.text}"{source}'
 
 
 class Story(msgspec.Struct, frozen=True, kw_only=True):

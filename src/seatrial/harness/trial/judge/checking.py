@@ -212,13 +212,17 @@ def _result_of(verdicts: Sequence[Verdict], assessment: Assessment | None, recor
         doubts.remove(Doubt(DoubtKind.UNDECIDED, assessment.verdict.reason, ASSUMPTIONS))
         doubts = [*assessment.doubts, *doubts]
     departures = record.observed.environment.departures
-    stops = stuck_stops(record.evidence, record.observed.edition, stops_promptly=record.observed.stops_promptly)
+    is_editable = not record.observed.is_named
+    stops = stuck_stops(
+        record.evidence, record.observed.edition, stops_promptly=record.observed.stops_promptly, is_editable=is_editable
+    )
     omissions = dict.fromkeys([*stops.omissions, *record.observed.omissions])
     deaths, warnings = under_edition(
         _separate_deaths(record, problems.values()),
         record.evidence.faults,
         record.observed.edition,
         may_die_at_eof=record.observed.threads_die_at_eof,
+        is_editable=is_editable,
     )
     for problem in (*deaths, *stops.problems, *_outage(record, doubts)):
         if departures.refused:

@@ -107,7 +107,12 @@ def dead_threads(
 
 
 def under_edition(
-    deaths: Iterable[Problem], faults: Sequence[FaultEvent], edition: Edition, *, may_die_at_eof: bool
+    deaths: Iterable[Problem],
+    faults: Sequence[FaultEvent],
+    edition: Edition,
+    *,
+    may_die_at_eof: bool,
+    is_editable: bool = True,
 ) -> tuple[list[Problem], list[Problem]]:
     """Return the problems and the warnings. A thread whose connection a fault may have closed needs the edition."""
     assumption = Assumption(
@@ -124,7 +129,8 @@ def under_edition(
         if not _may_be_cut_off(death, faults):
             problems.append(death)
         elif assumption.holds:
-            advised = msgspec.structs.replace(death, message=with_advice(death.message, check, edition))
+            message = with_advice(death.message, check, edition, is_editable=is_editable)
+            advised = msgspec.structs.replace(death, message=message)
             (problems if check.applies_in(edition) else warnings).append(advised)
     return problems, warnings
 

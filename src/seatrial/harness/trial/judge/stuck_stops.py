@@ -29,7 +29,7 @@ class StuckStops:
     omissions: list[Omission] = field(default_factory=list)
 
 
-def stuck_stops(evidence: Evidence, edition: Edition, *, stops_promptly: bool) -> StuckStops:
+def stuck_stops(evidence: Evidence, edition: Edition, *, stops_promptly: bool, is_editable: bool = True) -> StuckStops:
     found, faults = StuckStops(), evidence.faults
     stops = [event for event in faults if event.type == "heal" and event.has(Trait.GRACEFUL) and event.bit]
     stuck = [stop for stop in stops if (stop.evidence or {}).get("exceeded_grace_s", 0) >= PROMPT_S]
@@ -54,7 +54,7 @@ def stuck_stops(evidence: Evidence, edition: Edition, *, stops_promptly: bool) -
             continue
         node = stop.targets[0]
         seen = f"node {node} had not exited {grace_s:g} s after SIGTERM, although other stops completed"
-        message = with_advice(seen, check, edition)
+        message = with_advice(seen, check, edition, is_editable=is_editable)
         killed_ns = min(event.time_ns for event in faults if event.id == stop.id)
         problem = Problem(signature=Signature(STOP_HANGS), message=message, node=node, time_ns=killed_ns)
         (found.problems if check.applies_in(edition) else found.warnings).append(problem)

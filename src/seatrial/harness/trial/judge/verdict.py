@@ -161,19 +161,24 @@ def amended(verdict: dict[str, Json], what: str, step: Callable[[], Mapping[str,
         return verdict | {"report_errors": [*verdict.get("report_errors", ()), problem]}
 
 
-def described(verdict: dict[str, Json], verdicts: Sequence[Verdict], evidence: Evidence) -> dict[str, Json]:
+def described(
+    verdict: dict[str, Json], verdicts: Sequence[Verdict], evidence: Evidence, logs: RunDirectory | None = None
+) -> dict[str, Json]:
     """Return the content of verdict.json with the fields that describe the result, which `decided` leaves empty.
 
     These are the explanations of the anomalies, the clients' errors, and the situations that the run reached. Each is
-    computed separately, so that an error in one loses only that field.
+    computed separately, so that an error in one loses only that field. `logs` has the nodes' whole logs, if the verdict
+    names no run directory.
     """
     run = RunDirectory(Path(verdict["run_directory"])) if verdict.get("run_directory") else None
 
     def stories() -> list[Story]:
         problems = msgspec.convert(verdict["problems"], list[Problem])
-        if run is None:
-            return stories_of(problems, verdicts, evidence)
-        return stories_of(problems, verdicts, evidence, logged_elections(run), partial(read_logs, run))
+        elections = logged_elections(run) if run else ()
+        with_logs = run or logs
+        return stories_of(
+            problems, verdicts, evidence, elections, partial(read_logs, with_logs) if with_logs else tuple
+        )
 
     compute_by_field: dict[str, Callable[[], object]] = {
         "explanations": lambda: explanations(verdicts, evidence),
@@ -190,10 +195,10 @@ def _compute_field(key: str, compute: Callable[[], object]) -> dict[str, Json]:
     return {key: msgspec.to_builtins(compute())}
 
 
-def results(verdicts: Sequence[Verdict], evidence: Evidence) -> dict[str, Json]:
-    """Return the fields of verdict.json that come from the records and the verdicts."""
+def results(verdicts: Sequence[Verdict], evidence: Evidence, logs: RunDirectory | None = None) -> dict[str, Json]:
+    """Return the fields of verdict.json that come from the records, the verdicts and the nodes' whole `logs`."""
     result_fields = decided(Result.of(verdicts, evidence.history), evidence)
-    return described(result_fields, verdicts, evidence)  # This adds the explanations to the bare result.
+    return described(result_fields, verdicts, evidence, logs)  # This adds the explanations to the bare result.
 
 
 def document(*, trial: Trial, run: RunDirectory, result: Result, evidence: Evidence, started: str) -> dict[str, Json]:

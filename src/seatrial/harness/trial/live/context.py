@@ -86,7 +86,7 @@ class RunContext:
     def timeout_for_statuses(self) -> float:
         """Return the seconds that the statuses get to agree. Stalled replicas get their time only once."""
         has_had_time = self.has_waited_for_replicas or self.collected.outage
-        is_pointless = has_had_time and (is_cut_short(self) or not self.may_be_slow())
+        is_pointless = is_cut_short(self) or (has_had_time and not self.may_be_slow())
         return min(LAST_LOOK_S, self.timeout) if is_pointless else self.timeout
 
     def timeout_for_stale_reads(self) -> float:
