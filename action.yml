@@ -1,9 +1,16 @@
 name: Seatrial
-description: Repeat the stored findings of a distributed system, and search for new bugs by injecting faults.
+description: Search a distributed system for bugs by injecting faults, or install Seatrial for your own tests.
 inputs:
   system:
-    description: The system to test. It is a TOML file, FILE.py:NAME, or a name from `seatrial list systems`.
-    required: true
+    description: >-
+      The system to search. It is a TOML file, FILE.py:NAME, or a name from `seatrial list systems`.
+      It is required unless install-only is true.
+    default: ""
+  install-only:
+    description: >-
+      If true, the action runs no search. It puts `seatrial` on the PATH of the later steps,
+      which can run `go test`, `cargo test` or `seatrial stress`.
+    default: "false"
   findings:
     description: The findings.toml of an earlier search, whose trials run first. The default file need not exist.
     default: findings.toml
@@ -33,8 +40,20 @@ outputs:
 runs:
   using: composite
   steps:
+    - id: check
+      name: Check the inputs
+      shell: bash
+      env:
+        HAS_SYSTEM: ${{ inputs.system != '' }}
+        INSTALL_ONLY: ${{ inputs.install-only == 'true' }}
+      run: |
+        # A job whose system is empty by mistake must not pass without a search.
+        if [ "$HAS_SYSTEM" = "$INSTALL_ONLY" ]; then
+          echo "::error::set either the input system, to run a search, or install-only: true, but not both"
+          exit 64
+        fi
     - id: python
-      uses: actions/setup-python@v5
+      uses: actions/setup-python@v7
       with:
         python-version: "3.12"
         update-environment: false
@@ -47,7 +66,12 @@ runs:
       run: |
         read -rd '' -a packages <<< "$PACKAGES" || true
         "$PYTHON" -m venv "$RUNNER_TEMP/seatrial-venv"
-        "$RUNNER_TEMP/seatrial-venv/bin/pip" install --quiet "$GITHUB_ACTION_PATH" "${packages[@]}"
+        pip="$RUNNER_TEMP/seatrial-venv/bin/pip"
+        wheels="$(mktemp -d -p "$RUNNER_TEMP")"
+        "$pip" wheel --quiet --no-deps --wheel-dir "$wheels" "$GITHUB_ACTION_PATH"
+        "$pip" install --quiet --constraint "$GITHUB_ACTION_PATH/requirements.lock" "$wheels"/*.whl
+        # The user's packages may differ from the lock. Naming the wheel again keeps Seatrial's requirements satisfied.
+        if [ "${#packages[@]}" -gt 0 ]; then "$pip" install --quiet "$wheels"/*.whl "${packages[@]}"; fi
         # Only this one program is added to the PATH, so that the job keeps its own Python.
         mkdir -p "$RUNNER_TEMP/seatrial-bin"
         ln -sf "$RUNNER_TEMP/seatrial-venv/bin/seatrial" "$RUNNER_TEMP/seatrial-bin/"
@@ -55,33 +79,35 @@ runs:
         name='from seatrial.engine.build import engine_name; print(engine_name())'
         echo "engine=$("$RUNNER_TEMP/seatrial-venv/bin/python" -I -c "$name")" >> "$GITHUB_OUTPUT"
     - id: namespaces
-      name: Allow the user namespaces that exact replay requires
+      name: Allow the user namespaces that the engine requires
       shell: bash
       run: |
         setting=kernel.apparmor_restrict_unprivileged_userns
         if [ "$(sysctl -n "$setting" 2> /dev/null)" = 1 ] && ! sudo -n sysctl -w "$setting=0"; then
-          echo "::warning::$setting could not be set to 0, so the search runs without exact replay"
+          echo "::warning::$setting could not be set to 0, so stress, netns and exact replay are unavailable"
         fi
     - name: Cache the installed systems
-      uses: actions/cache@v4
+      uses: actions/cache@v6
       with:
         path: ~/.cache/seatrial/zoo
         key: seatrial-${{ runner.os }}-${{ runner.arch }}-${{ inputs.artifact }}-${{ github.run_id }}
         restore-keys: seatrial-${{ runner.os }}-${{ runner.arch }}-${{ inputs.artifact }}-
     - name: Cache the compiled engine
-      uses: actions/cache@v4
+      uses: actions/cache@v6
       with:
         path: ~/.cache/seatrial/exact/engine-*
         key: seatrial-engine-${{ runner.os }}-${{ runner.arch }}-${{ steps.install.outputs.engine }}
     - id: learned
       name: Restore the number of earlier trials, to continue with new seeds
-      uses: actions/cache/restore@v4
+      if: inputs.install-only != 'true'
+      uses: actions/cache/restore@v6
       with:
         path: ${{ runner.temp }}/seatrial-learned-${{ inputs.artifact }}.json
         key: seatrial-learned-${{ inputs.artifact }}-${{ inputs.system }}-${{ hashFiles(inputs.system) }}-${{ github.run_id }}-${{ github.run_attempt }}
         restore-keys: seatrial-learned-${{ inputs.artifact }}-${{ inputs.system }}-${{ hashFiles(inputs.system) }}-
     - id: test
       name: Repeat the findings, and search
+      if: inputs.install-only != 'true'
       shell: bash
       env:
         SYSTEM: ${{ inputs.system }}
@@ -117,13 +143,13 @@ runs:
         exit "$status"
     - name: Save the number of trials, even if the search has a finding
       if: always() && steps.learned.outputs.cache-primary-key
-      uses: actions/cache/save@v4
+      uses: actions/cache/save@v6
       with:
         path: ${{ runner.temp }}/seatrial-learned-${{ inputs.artifact }}.json
         key: ${{ steps.learned.outputs.cache-primary-key }}
     - id: collect
       name: Collect the files to upload
-      if: always()
+      if: always() && inputs.install-only != 'true'
       shell: bash
       run: |
         upload="$RUNNER_TEMP/seatrial-upload"
@@ -136,8 +162,8 @@ runs:
         find . -regex '.*/nodes/[^/]*/data' -prune -o -name "$rejected" -prune -print0 > "$upload.list" || true
         if [ -s "$upload.list" ]; then tar "${without_data[@]}" -czf "$upload/other-files.tar.gz" --null -T "$upload.list"; fi
     - name: Upload the reports and bundles
-      if: always()
-      uses: actions/upload-artifact@v4
+      if: always() && inputs.install-only != 'true'
+      uses: actions/upload-artifact@v7
       with:
         name: ${{ inputs.artifact }}
         include-hidden-files: true

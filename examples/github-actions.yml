@@ -1,4 +1,4 @@
-# Copy to .github/workflows/, and replace the build step and the system by your own.
+# Copy to .github/workflows/, keep the jobs that you need, and replace the commands and the system by your own.
 # Set the repository variable SEATRIAL_REPOSITORY to the OWNER/NAME of the repository that you cloned Seatrial from.
 name: seatrial
 on:
@@ -8,12 +8,38 @@ on:
 permissions:
   contents: read
 jobs:
+  tests:
+    runs-on: ubuntu-latest
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v7
+      - uses: actions/checkout@v7
+        with:
+          repository: ${{ vars.SEATRIAL_REPOSITORY }}
+          path: .seatrial-action
+      - uses: ./.seatrial-action
+        with:
+          install-only: true
+      # Tests that start clusters with Seatrial's library.
+      - run: cargo test --test cluster
+      # Any other tests, under many orders of their threads.
+      - run: seatrial stress --out stressed -- cargo test --lib
+      # These files hold the values of the job's environment variables.
+      - if: failure()
+        run: rm -f stressed/*/*environment.json
+      - if: failure()
+        uses: actions/upload-artifact@v7
+        with:
+          name: stressed
+          path: stressed
+          include-hidden-files: true
+          if-no-files-found: ignore
   faults:
     runs-on: ubuntu-latest
     timeout-minutes: 180
     steps:
-      - uses: actions/checkout@v4
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
+      - uses: actions/checkout@v7
         with:
           repository: ${{ vars.SEATRIAL_REPOSITORY }}
           path: .seatrial-action

@@ -16,7 +16,7 @@ jobs:
     outputs:
       runs: ${{ steps.list.outputs.runs || '["main"]' }}
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - id: list
         if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
         run: |
@@ -36,12 +36,12 @@ jobs:
       image: python:3.11-bookworm
       options: --privileged --init --shm-size 2g
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           fetch-depth: 0 # Earlier releases are read from the history.
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - uses: mamba-org/setup-micromamba@v2
-      - uses: actions/setup-go@v5
+      - uses: mamba-org/setup-micromamba@v3
+      - uses: actions/setup-go@v7
         with:
           go-version: stable
           cache: false
@@ -55,7 +55,7 @@ jobs:
           NAME: ${{ matrix.run }}
         run: .ci/run --long "$NAME"
       - if: ${{ !cancelled() }}
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@v7
         with:
           name: results-${{ matrix.run }}
           path: .ci/last-run

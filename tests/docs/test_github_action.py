@@ -24,6 +24,8 @@ def run_step(name, directory, *, programs=Path(sys.executable).parent, **inputs)
     given = {key: one.get("default") for key, one in ACTION["inputs"].items()} | inputs
     values = {f"${{{{ inputs.{key} }}}}": value for key, value in given.items()}
     values["${{ steps.python.outputs.python-path }}"] = sys.executable
+    values["${{ inputs.system != '' }}"] = json.dumps(given["system"] != "")
+    values["${{ inputs.install-only == 'true' }}"] = json.dumps(given["install-only"] == "true")
     environment = {key: values[expression] for key, expression in SCRIPTS[name].get("env", {}).items()}
     environment |= {key: str(directory / key) for key in ("GITHUB_STEP_SUMMARY", "GITHUB_PATH", "GITHUB_OUTPUT")}
     environment |= {"RUNNER_TEMP": str(directory), "GITHUB_ACTION_PATH": str(ROOT)}
@@ -45,6 +47,22 @@ def describe(directory, habits):
 
 def test_no_input_is_pasted_into_a_script():
     assert not [name for name, step in SCRIPTS.items() if "${{" in step["run"]]
+
+
+@pytest.mark.parametrize(
+    ("system", "install_only", "status"), [("own", "false", 0), ("", "true", 0), ("", "false", 64), ("own", "true", 64)]
+)
+def test_a_job_asks_either_for_a_search_or_for_an_installation(tmp_path, system, install_only, status):
+    done = run_step("check", tmp_path, system=system, **{"install-only": install_only})
+    assert (done.returncode, "::error::" in done.stdout) == (status, status != 0)
+
+
+def test_an_installation_skips_the_search_and_its_uploads():
+    steps = ACTION["runs"]["steps"]
+    first = [step.get("id") for step in steps].index("learned")
+    assert not [step for step in steps[:first] if "if" in step]
+    for step in steps[first:]:
+        assert step["if"].endswith(("inputs.install-only != 'true'", "steps.learned.outputs.cache-primary-key"))
 
 
 @pytest.mark.external
@@ -101,10 +119,14 @@ def test_a_finding_fails_the_job_with_its_replay_command_in_the_summary(tmp_path
 def test_the_action_installs_seatrial(tmp_path):
     (tmp_path / "client/my_client").mkdir(parents=True)
     (tmp_path / "client/my_client/__init__.py").touch()
-    (tmp_path / "client/pyproject.toml").write_text('[project]\nname = "my-client"\nversion = "1"\n')
+    # The lock has another version of a package with this name.
+    (tmp_path / "client/pyproject.toml").write_text('[project]\nname = "redis"\nversion = "1"\n')
     done = run_step("install", tmp_path, packages="./client\n--no-compile")
     assert done.returncode == 0, done.stderr
     subprocess.run([tmp_path / "seatrial-venv/bin/python", "-I", "-c", "import my_client"], check=True)
+    installed = subprocess.check_output([tmp_path / "seatrial-venv/bin/pip", "freeze"], text=True).lower().splitlines()
+    versions = {line.replace("_", "-") for line in installed if "==" in line}
+    assert versions and versions <= set((ROOT / "requirements.lock").read_text().split())
     program = Path((tmp_path / "GITHUB_PATH").read_text().strip()) / "seatrial"
     assert subprocess.check_output([program, "--version"], text=True).startswith("seatrial ")
     assert (tmp_path / "GITHUB_OUTPUT").read_text() == f"engine={engine_name()}\n"
