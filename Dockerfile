@@ -1,10 +1,10 @@
-# Seatrial with a C compiler and gdb. docs/start/install.md has the command that runs it.
+# Seatrial with compilers for C and C++, and gdb. docs/start/install.md has the command that runs it.
 # For a project in another language, pass a Debian image that has its tools: --build-arg BASE=golang:1-bookworm
 ARG BASE=debian:bookworm-slim
 FROM $BASE
 
 RUN apt-get update \
- && apt-get install --yes --no-install-recommends ca-certificates gcc gdb libc6-dev make python3-venv \
+ && apt-get install --yes --no-install-recommends ca-certificates g++ gcc gdb libc6-dev make python3-venv \
  && rm -rf /var/lib/apt/lists/*
 
 COPY . /usr/src/seatrial

@@ -1,8 +1,6 @@
 """The documented options of a container are enough for the engine, and `doctor` prints the same ones."""
 
-import ctypes
 import ctypes.util
-import errno
 import json
 import subprocess
 import sys
@@ -14,14 +12,26 @@ import pytest
 from seatrial.text.container_advice import OPTIONS, is_in_container
 
 ROOT = Path(__file__).parents[2]
-ACTIONS = {"SCMP_ACT_ALLOW": 0x7FFF0000, "SCMP_ACT_ERRNO": 0x50000 | errno.EPERM}
+UNDER_PROFILE = (sys.executable, Path(__file__).with_name("under_profile.py"))
+BEYOND_DOCKER = {
+    *("unshare", "setns", "sethostname", "personality", "pidfd_getfd"),
+    *("mount", "open_tree", "mount_setattr", "move_mount", "umount2", "chroot", "pivot_root"),
+    *("clone3", "get_mempolicy", "set_mempolicy", "mbind"),
+}
 PROBE = """
-import ctypes, os
-from seatrial.engine.availability import unavailable
+import ctypes, errno, socket
 libc = ctypes.CDLL(None, use_errno=True)
-libc.syscall(425, 0, 0)  # io_uring_setup
-print(os.strerror(ctypes.get_errno()), unavailable(), sep="\\n")
+def show(result):
+    print(errno.errorcode[ctypes.get_errno()] if result < 0 else "allowed")
+show(libc.socket(socket.AF_ALG, socket.SOCK_SEQPACKET, 0))
+show(libc.socket(socket.AF_VSOCK, socket.SOCK_STREAM, 0))
+show(libc.personality(0x400000))  # READ_IMPLIES_EXEC
+show(libc.unshare(0x12000000))  # CLONE_NEWUSER | CLONE_NEWCGROUP
+show(libc.syscall(425, 0, 0))  # io_uring_setup
+show(libc.syscall(431, -1, 0, 0, 0, 0))  # fsconfig
+show(libc.syscall(435, 0, 0))  # clone3
 """
+needs_libseccomp = pytest.mark.skipif(not ctypes.util.find_library("seccomp"), reason="needs libseccomp")
 
 
 def test_the_manual_has_the_options_that_doctor_prints():
@@ -50,22 +60,31 @@ def test_a_container_is_recognized(file, text, expected, tmp_path):
     assert is_in_container(tmp_path) == expected
 
 
-def load_profile():
-    """Restrict this process as a container's runtime does, with the same library."""
+def test_the_profile_denies_what_it_does_not_list():
     profile = json.loads((ROOT / "examples/docker/seccomp.json").read_text())
-    library = ctypes.CDLL("libseccomp.so.2")
-    library.seccomp_init.restype = ctypes.c_void_p
-    context = ctypes.c_void_p(library.seccomp_init(ACTIONS[profile["defaultAction"]]))
-    for rule in profile["syscalls"]:
-        for name in rule["names"]:
-            number = library.seccomp_syscall_resolve_name(name.encode())
-            assert library.seccomp_rule_add(context, ACTIONS[rule["action"]], number, 0) == 0, name
-    assert library.seccomp_load(context) == 0
+    assert profile["defaultAction"] == "SCMP_ACT_ERRNO"
+    marked = [rule for rule in profile["syscalls"] if rule["comment"].startswith("Beyond Docker's default")]
+    assert {name for rule in marked for name in rule["names"]} == BEYOND_DOCKER
+
+
+@pytest.mark.slow
+@needs_libseccomp
+def test_the_profile_denies_what_the_engine_does_not_need():
+    output = subprocess.check_output([*UNDER_PROFILE, sys.executable, "-c", PROBE], text=True, timeout=120)
+    assert output.split() == ["EPERM"] * 6 + ["ENOSYS"]
 
 
 @pytest.mark.slow
 @pytest.mark.full
-@pytest.mark.skipif(not ctypes.util.find_library("seccomp"), reason="needs libseccomp")
-def test_the_engine_runs_under_the_profile(engine):
-    output = subprocess.check_output([sys.executable, "-c", PROBE], preexec_fn=load_profile, text=True, timeout=120)
-    assert output == "Operation not permitted\nNone\n"
+@needs_libseccomp
+def test_a_failure_that_was_found_under_the_profile_replays_exactly_without_it(engine, tmp_path):
+    def run(*command):
+        return subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=300)
+
+    assert run("cc", "-g", "-pthread", "-o", "test", ROOT / "examples/flaky/commit_test.c").returncode == 0
+    seatrial = (sys.executable, "-m", "seatrial")
+    found = run(
+        *UNDER_PROFILE, *seatrial, "stress", "-x", "--seed", "1", "--runs", "500", "--out", "out", "--", "./test"
+    )
+    assert found.returncode == 1, found.stdout + found.stderr
+    assert "replayed exactly" in run(*seatrial, "run", "out/1").stdout
