@@ -33,18 +33,22 @@ validation:
   anchors: warn
 
 nav:
-  - Start:
-      - index.md
-      - start/install.md
+  - Overview: index.md
+  - Stress your tests: guides/stress.md
+  - Search your cluster:
       - start/tutorial.md
-  - Test your cluster:
       - start/describe.md
       - start/search.md
       - start/debug-and-verify.md
+  - Start a cluster in a test:
+      - guides/go.md
+      - guides/rust-tests.md
+      - guides/pytest.md
+  - Install and run:
+      - start/install.md
       - start/ci.md
       - start/troubleshooting.md
   - How to:
-      - guides/stress.md
       - guides/connect-a-client.md
       - guides/write-a-driver.md
       - guides/operations.md
@@ -52,9 +56,6 @@ nav:
       - guides/own-model.md
       - guides/inject-faults.md
       - guides/long-searches.md
-      - guides/pytest.md
-      - guides/go.md
-      - guides/rust-tests.md
       - guides/message-filters.md
       - guides/rust.md
       - guides/named-systems.md
