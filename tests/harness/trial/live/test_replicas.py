@@ -149,15 +149,17 @@ async def test_only_a_replica_that_advances_gets_a_second_wait_and_the_advice_to
         assert bench.run.timeout_for_stale_reads() == (TIMEOUT if is_slow else 1)
 
 
+@pytest.mark.parametrize(("timeout", "second_wait_s"), [(30, 1), (20, 8)])
 @in_virtual_time
-async def test_after_an_outage_the_statuses_are_not_awaited_again_but_stale_reads_are():
+async def test_after_an_outage_the_statuses_are_awaited_only_until_a_replica_counts_as_stuck(timeout, second_wait_s):
     async with Bench() as bench:
+        bench.run.timeout = timeout
         bench.heal(accepts=lambda node, key: False, state=lambda node: (node, "same"))
         await bench.checks.replicas.statuses()
         await bench.live.after_episode()
         assert bench.outage()
-        assert await seconds_of(bench.checks.replicas.record_last_statuses()) < 2
-        assert bench.run.timeout_for_stale_reads() == TIMEOUT
+        assert await seconds_of(bench.checks.replicas.record_last_statuses()) == pytest.approx(second_wait_s, abs=1)
+        assert bench.run.timeout_for_stale_reads() == timeout
 
 
 @pytest.mark.parametrize("tells_leader", [True, False])

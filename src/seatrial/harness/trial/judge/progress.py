@@ -44,14 +44,18 @@ class ReplicaProgress:
     def may_be_slow(self, waited_s: float) -> bool:
         """Return whether the wait that has just ended may only have been too short.
 
-        That is so if a replica that is behind has recently advanced, or any replica if none is behind. It cannot be
-        ruled out if the nodes report neither roles nor positions.
+        That is so if the awaited replicas have recently advanced. It cannot be ruled out if the nodes report neither
+        roles nor positions.
         """
         if not (self._positions or self._has_roles):
             return True
-        recent_ns = self._newest_ns - RECENT_SHARE * waited_s * 1e9
+        advanced_ns = self.advanced_ns()
+        return advanced_ns is not None and advanced_ns >= self._newest_ns - RECENT_SHARE * waited_s * 1e9
+
+    def advanced_ns(self) -> int | None:
+        """Return when a replica that is behind last advanced, or any replica if none is behind."""
         awaited = self._lagging() or self._positions.values()
-        return any(position.changed_ns is not None and position.changed_ns >= recent_ns for position in awaited)
+        return max((position.changed_ns for position in awaited if position.changed_ns is not None), default=None)
 
     def _lagging(self) -> list[_Position]:
         """Return the positions that are below the highest applied index of their group."""

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from enum import Enum, auto
 
+from seatrial.checkers.catch_up import STUCK_S
 from seatrial.checkers.stops import StopKind
 from seatrial.env import Rng
 from seatrial.harness.cluster.cluster import Cluster
@@ -20,6 +22,7 @@ from seatrial.harness.workloads.base import Endpoint, Workload
 # The timeout for final reads and statuses in a run that has already failed, whose cluster may never respond.
 AFTER_FAILURE_S = 10.0
 LAST_LOOK_S = 1.0  # the wait for replicas that have already had their time
+STUCK_MARGIN_S = 3.0  # An unchanged status is recorded only every few seconds.
 # The threads are also looked at this long after an outage is established, to see whether those at a lock move on.
 LATER_STACKS_S = (0.7, 1.9)
 NO_FAULT = "the start of the load"
@@ -85,9 +88,16 @@ class RunContext:
 
     def timeout_for_statuses(self) -> float:
         """Return the seconds that the statuses get to agree. Stalled replicas get their time only once."""
+        if is_cut_short(self):
+            return min(LAST_LOOK_S, self.timeout)
         has_had_time = self.has_waited_for_replicas or self.collected.outage
-        is_pointless = is_cut_short(self) or (has_had_time and not self.may_be_slow())
-        return min(LAST_LOOK_S, self.timeout) if is_pointless else self.timeout
+        if not has_had_time or self.may_be_slow():
+            return self.timeout
+        # The judge calls a replica stuck only if it has been watched for long enough since it last advanced.
+        collected = self.collected
+        since_ns = max(collected.faults_ns, collected.recovery.since_ns, self.poll.progress.advanced_ns() or 0)
+        stalled_s = (collected.recorder.now_ns() - since_ns) / 1e9
+        return min(max(LAST_LOOK_S, math.ceil(STUCK_S + STUCK_MARGIN_S - stalled_s)), self.timeout)
 
     def timeout_for_stale_reads(self) -> float:
         """Return the seconds that reads get to agree. An outage is no part of that, because writes were sent."""

@@ -75,15 +75,16 @@ class Replicas:
         run.announce("waiting for consensus")
         overdue = run.cluster.overdue_nodes()
         began_ns = collected.recorder.now_ns()
+        timeout = run.timeout_for_statuses()
         try:
-            await run.cluster.wait_for_consensus(OVERDUE_NODE_S if overdue else run.timeout_for_statuses())
+            await run.cluster.wait_for_consensus(OVERDUE_NODE_S if overdue else timeout)
         except DeadlineExceeded as error:
             self._note_wait_in_vain(began_ns)
             collected.write_off(overdue)
             kind = StopKind.NO_CONSENSUS
             if keeps_difference and not overdue and have_unequal_indexes(await self.statuses(digests=False)):
                 kind, run.poll.is_recording = StopKind.NOT_CONVERGED, False
-            collected.stop(kind, str(error))
+            collected.stop(kind, f"after the earlier wait, {error}" if timeout < run.timeout else str(error))
 
     async def record_last_statuses(self) -> None:
         """Record the last statuses. If the replicas do not converge, the checkers will see that these differ."""
