@@ -147,7 +147,10 @@ def test_a_failure_has_its_tests_name_and_message(output, test, message, ran, sk
 def test_the_source_tells_a_go_error_from_a_log_line(tmp_path):
     (tmp_path / "raft_test.go").write_text('\n\nt.Log("starting")\nt.Errorf("two leaders")\nlog(t, "shutting down")\n')
     reading = read(GO_FAILURE, 1, str(tmp_path))
-    assert [(one.test, one.message) for one in reading.failures] == [("TestElection", "raft_test.go:4: two leaders")]
+    (failure,) = reading.failures
+    assert (failure.identity, failure.subtest) == (("TestElection", "raft_test.go:4"), "TestElection/three")
+    assert failure.message == "TestElection/three: raft_test.go:4: two leaders"
+    assert reading.passed == {"TestQuiet"}
     assert (reading.ran, reading.skipped) == (2, 1)
 
 
@@ -173,6 +176,7 @@ def test_a_sanitizers_report_fails_whatever_the_status(output, symptom, message)
     (failure,) = read(output, 0, ".").failures
     assert failure.symptom is symptom
     assert failure.message.startswith(message)
+    assert read(output, 0, ".", has_sanitizer=lambda: False).failures == ()
 
 
 def test_the_users_pattern_fails_a_run_with_its_line():
@@ -201,3 +205,63 @@ def test_the_users_pattern_fails_a_run_with_its_line():
 def test_a_run_without_tests_is_recognized(output, status, skipped):
     reading = read(output, status, ".")
     assert (reading.failures, reading.ran, reading.skipped) == ((), 0, skipped)
+
+
+def rust_report(text):
+    return f"running 1 test\ntest t ... FAILED\n\nfailures:\n\n---- t stdout ----\n{text}\n\n{RUST_END}"
+
+
+def rust_panic(thread, line, text):
+    return f"\nthread '{thread}' (7) panicked at src/lib.rs:{line}:5:\n{text}\n"
+
+
+RUST_END = "failures:\n    t\n\ntest result: FAILED. 0 passed; 1 failed; 0 ignored; 0 measured\n"
+GO_PASSED = "=== RUN   TestA\n--- PASS: TestA (0.00s)\nPASS\n"
+
+
+@pytest.mark.parametrize(
+    ("output", "message"),
+    [
+        (rust_report('Error: retrying\nconnecting\nError: "refused"'), 'Error: "refused"'),
+        (rust_report(rust_panic("<unnamed>", 2, "expected") + 'Error: "refused"'), 'Error: "refused"'),
+        (rust_report(rust_panic("<unnamed>", 2, "expected") + rust_panic("t", 3, "real")), "lib.rs:3: real"),
+        (rust_report("Error: logged\n" + rust_panic("t", 3, "real") + rust_panic("w", 2, "later")), "lib.rs:3: real"),
+        (
+            rust_report(rust_panic("w", 2, "real") + rust_panic("t", 3, "on an `Err` value: Any { .. }")),
+            "lib.rs:2: real",
+        ),
+        (rust_report("note: test did not panic as expected"), "test did not panic as expected"),
+        (f"running 1 test\ntest t ... {rust_panic('t', 3, 'real')}FAILED\n\nfailures:\n\n{RUST_END}", "lib.rs:3: real"),
+        ("=== RUN   ExampleSum\n--- FAIL: ExampleSum (0.00s)\ngot:\n4\nwant:\n5\nFAIL\n", "got: 4\nwant: 5"),
+        (f"{GO_PASSED}closing\nleak check: 1 janitor\ngoroutine 9 [select]:\nmain.f()\n", "leak check: 1 janitor"),
+        (f"{GO_PASSED}closing\n2 files are open\n", "2 files are open"),
+    ],
+)
+def test_the_message_is_the_cause(output, message):
+    (failure,) = read(output, 1, ".").failures
+    assert (failure.message, failure.is_after_test) == (message, output.startswith(GO_PASSED))
+
+
+def test_numbers_and_addresses_make_no_new_failure_but_another_line_does():
+    def identity(output):
+        return read(output, 1, ".").failures[0].identity
+
+    assert identity("7 items at 0xc0ffee in /tmp/abc\n") == identity("start\n12 items at 0x7f00 in /tmp/xyz\n")
+    assert identity("7 items are lost\n") != identity("7 items are doubled\n")
+    assert identity("t: t.c:5: main: Assertion `x' failed.\n") != identity("t: t.c:6: main: Assertion `x' failed.\n")
+
+
+@pytest.mark.parametrize(
+    ("output", "message"),
+    [
+        ("ERROR: usage: pytest [options]\npytest: error: unrecognized: -q\n", "pytest: error: unrecognized: -q"),
+        ("flag provided but not defined: -x\nUsage of a.test:\n", "flag provided but not defined: -x"),
+        ("error: Unrecognized option: 'x'\n", "error: Unrecognized option: 'x'"),
+        ("/usr/bin/python3: No module named pytest\n", "/usr/bin/python3: No module named pytest"),
+        (f"flag provided but not defined: -x\n{GO_FAILURE}", ""),
+        ("make: *** No rule to make target 'tset'.  Stop.\n", "make: *** No rule to make target 'tset'.  Stop."),
+    ],
+)
+def test_a_usage_error_counts_only_if_no_test_ran(output, message):
+    assert read(output, 2, ".").usage_error == message
+    assert read(output, 0, ".").usage_error == ""

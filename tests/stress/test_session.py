@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import shutil
 import signal
 import socket
@@ -51,6 +52,15 @@ int main(void) {
     pthread_join(thread, NULL);
 }
 """
+TWO_BUGS = """#include <assert.h>
+#include <sys/random.h>
+int main(void) {
+    unsigned char coin[2];
+    getrandom(coin, 2, 0);
+    assert(coin[0] % 3);
+    assert(SECOND % 2);
+}
+"""
 
 
 def find(project, **variables):
@@ -65,12 +75,38 @@ def test_a_race_is_explained_replayed_after_a_rebuild_and_verified(project):
     assert finding["message"] == "test.c:31: Assertion `get_commit_index() == 9' failed."
     (hold,) = finding["holds"]
     assert hold["place"]["function"] in ("on_acknowledged", "get_commit_index")
-    assert project.result("verify", "found/1")["answer"] == "still fails"
+    assert project.result("verify", "found/1")["findings"][0]["evidence"] == "the stored schedule still fails"
     project.compile(f"\n\n{FIXED}")
     assert project.result("run", "found/1")["is_exact"]
     (verified,) = project.result("verify", "found")["findings"]
-    assert (verified["answer"], verified["held"] > 0) == ("fixed", True)
+    assert (verified["answer"], verified["held"] > 0, verified["measured"]["failed"]) == ("fixed", True, 7)
     assert project.result("verify", "found/1", "--budget=1ms")["answer"] == "cannot tell"
+    shutil.rmtree(project.root / "found/1/bundle")
+    (verified,) = project.result("verify", "found/1")["findings"]
+    assert (verified["answer"], "stored counts" in verified["evidence"]) == ("fixed", True)
+
+
+@pytest.mark.full
+def test_two_bugs_of_one_test_are_two_findings_which_verify_tells_apart(project):
+    project.compile(TWO_BUGS, "-DSECOND=coin[1]")
+    first, second = sorted(project.stress("./test", runs=20, options=["--out=found"])["findings"], key=line_of)
+    assert (line_of(first), line_of(second)) == (6, 7)
+    project.compile(f"\n{TWO_BUGS}", "-DSECOND=1")  # The first bug is now on the line of the second.
+    assert project.result("verify", first["directory"])["findings"][0]["answer"] == "still fails"
+    result = project.result("verify", second["directory"])
+    assert (result["validity"], result["findings"][0]["answer"]) == ("INVALID", "fixed")
+    assert "only another failure of this test remains" in result["findings"][0]["evidence"]
+
+
+def line_of(finding):
+    return finding["place"]["line"]
+
+
+@pytest.mark.full
+def test_two_crashes_are_told_apart_by_their_lines(project):
+    project.compile(TWO_BUGS.replace("assert(", "check("), "-DSECOND=coin[1]", "-Dcheck(x)=if (!(x)) *(int *)8 = 1")
+    findings = project.stress("./test", runs=20)["findings"]
+    assert sorted((line_of(finding), finding["symptom"]) for finding in findings) == [(6, "crash"), (7, "crash")]
 
 
 @pytest.mark.external
@@ -84,13 +120,16 @@ def test_debug_stops_at_the_hold(project):
 
 
 @pytest.mark.full
-def test_only_a_private_file_holds_a_variables_value(project):
-    project.compile(FLAKY)
-    done = project.seatrial("stress", "-x", "--seed=1", "--out=found", "--junit=j.xml", "./test", TOKEN="s3cr3t-value")
+@pytest.mark.parametrize("mode", ["-x", "--runner"])
+def test_only_private_files_hold_a_variables_value_and_the_guides_step_deletes_them(project, mode):
+    done = project.seatrial("stress", mode, "--runs=1", "--out=found", "--junit=j.xml", "false", TOKEN="s3cr3t-value")
     assert done.returncode == 1
     assert "s3cr3t-value" not in done.stdout + done.stderr
     holders = [path for path in project.root.rglob("*") if path.is_file() and b"s3cr3t-value" in path.read_bytes()]
     assert {stat.S_IMODE(path.stat().st_mode) for path in holders} == {0o600}
+    (step,) = re.findall(r"(?m)^find found .*", (ROOT / "docs/guides/stress.md").read_text())
+    subprocess.run(step, shell=True, cwd=project.root, check=True, timeout=60)
+    assert not any(path.exists() for path in holders)
 
 
 def test_a_sound_program_passes_and_leaves_nothing(project):
@@ -123,7 +162,7 @@ def test_a_deadlock_beside_a_heartbeat_is_a_finding_with_stacks(project):
 def test_a_native_run_ends_at_its_own_deadlock(project):
     project.compile("#include <semaphore.h>\nint main(void) { static sem_t never; sem_wait(&never); }")
     (finding,) = project.stress("./test", runs=1)["findings"]
-    assert (finding["symptom"], finding["notes"]) == ("deadlock", ["it also fails without the engine"])
+    assert (finding["symptom"], finding["notes"]) == ("deadlock", ["it also fails without the engine (in the sandbox)"])
 
 
 def test_a_test_may_write_outside_its_project(project):
@@ -156,10 +195,41 @@ def test_only_slow_lets_a_deadline_pass_and_it_names_the_delay(project):
     assert 4 <= sum(hold["delay_ms"] for hold in finding["holds"]) <= 7
 
 
+@pytest.mark.full
+def test_a_fix_that_only_raises_the_delay_is_reported_with_both_figures(project):
+    project.compile(DEADLINE)
+    project.stress("./test", runs=200, options=["-x", "--slow", "--out=found"])
+    project.compile(DEADLINE.replace("5000", "50000"))
+    (verified,) = project.result("verify", "found/1")["findings"]
+    now_ms, before_ms = map(float, re.findall(r"([\d.]+) ms", verified["evidence"]))
+    assert (verified["answer"], now_ms > 3 * before_ms) == ("still fails", True)
+
+
+@pytest.mark.full
+def test_a_report_counts_only_in_a_program_with_a_sanitizer(project):
+    project.compile('int main(int n) { __builtin_puts("a.lua:3:7: runtime error: x"); n += 2147483647; return 0; }')
+    assert project.stress("./test", runs=1)["validity"] == "VALID"
+    project.compile("int main(int n) { n += 2147483647; return 0; }", "-fsanitize=undefined")
+    assert project.stress("./test", runs=1)["findings"][0]["symptom"] == "sanitizer"
+
+
+@pytest.mark.parametrize(
+    ("script", "reason"),
+    [
+        ("echo 'flag provided but not defined: -x'; exit 2", "rejected its arguments: flag provided but not defined"),
+        (r"printf 'ok  \texample.test/a\t(cached)\n'", "cached result"),
+    ],
+)
+def test_a_usage_error_or_a_cached_result_is_unknown_at_once(project, script, reason):
+    result = project.stress("sh", "-c", script)
+    assert (result["validity"], reason in result["reason"]) == ("UNKNOWN", True)
+    assert result["cases"][0]["schedules"] <= 1
+
+
 def test_a_test_that_also_fails_natively_is_a_finding(project):
     (finding,) = project.stress("sh", "-c", "echo broken; exit 3", runs=1)["findings"]
     assert (finding["needs"], finding["message"]) == ("nothing", "broken (exit status 3)")
-    assert finding["notes"] == ["it also fails without the engine"]
+    assert finding["notes"] == ["it also fails without the engine (in the sandbox)"]
 
 
 def test_a_test_that_fails_only_under_the_engine_is_unknown(project):

@@ -16,6 +16,10 @@ def invocation(line, **environment):
         ("/usr/bin/go -C raft test", {}, Kind.GO_TEST, False),
         ("go run test", {}, Kind.OTHER, False),
         ("cargo +nightly --color never t", {}, Kind.CARGO_TEST, False),
+        ("cargo nextest run --lib", {}, Kind.NEXTEST, False),
+        ("cargo nextest list", {}, Kind.OTHER, False),
+        ("ctest --test-dir build -R raft", {}, Kind.CTEST, False),
+        ("ctest -T memcheck", {}, Kind.OTHER, False),
         ("cargo run test", {}, Kind.OTHER, False),
         ("/tmp/b001/raft.test -test.paniconexit0", {}, Kind.GO_PROGRAM, True),
         ("deps/raft-0123456789abcdef", {"CARGO_MANIFEST_DIR": "/"}, Kind.CARGO_PROGRAM, True),
@@ -51,3 +55,12 @@ def test_the_variables_of_env_join_the_environment():
     command = command_here(["env", "SLOW=a=b", "go", "test"])
     assert (command.arguments, command.environment["SLOW"]) == (("go", "test"), "a=b")
     assert command_here(["env", "-u", "SLOW", "true"]).arguments[0] == "env"
+
+
+def test_gos_cache_is_switched_off_and_the_users_flags_remain(tmp_path):
+    def flags(**environment):
+        return go_tests.without_result_cache(invocation("make test", **environment)).environment["GOFLAGS"]
+
+    (tmp_path / "env").write_text("GOPROXY=off\nGOFLAGS=-mod=vendor\n")
+    assert flags(GOENV=str(tmp_path / "env")) == "-mod=vendor -count=1"
+    assert (flags(GOFLAGS="-race"), flags(GOFLAGS="-count=3")) == ("-race -count=1", "-count=3")

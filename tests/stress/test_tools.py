@@ -44,6 +44,23 @@ func TestStuck(t *testing.T) {
 
 func BenchmarkQuorum(b *testing.B) {}
 """
+GO_HEADER = 'package quorum\n\nimport "testing"\n'
+GO_NEIGHBOURS = """import ("math/rand"; "os")
+
+var isOpen bool
+
+func TestOpen(t *testing.T) { isOpen = true }
+
+func TestGet(t *testing.T) {
+	if !isOpen {
+		t.Fatal("not open")
+	}
+	// The engine has no such directory. So this stands for a race that no native run has.
+	if _, err := os.Stat("/sys/kernel"); err != nil && rand.Intn(2) == 0 {
+		t.Fatal("unlucky")
+	}
+}
+"""
 RUST_LIBRARY = """/// ```
 /// assert!(false);
 /// ```
@@ -96,10 +113,12 @@ def test_each_go_test_runs_alone_and_is_verified_after_a_rebuild(go):
     result = go.stress("go", "test", "-bench=.", "./...", options=["--out=found"], OPT_IN="1")
     assert states(result) == {"TestQuorum": "passed", "TestOptIn": "failed", "TestStuck": "passed"}
     assert result["left_out"] == {"benchmark": 1}
-    assert result["findings"][0]["message"] == "quorum_test.go:21: it ran"
+    assert result["findings"][0]["message"] == "TestOptIn/bad: quorum_test.go:21: it ran"
     go.write("quorum_test.go", GO_TESTS.replace('t.Error("it ran")', "").replace('== ""', '!= ""'))
     assert go.result("run", "found/1")["is_exact"]
     assert go.result("verify", "found/1")["answer"] == "cannot tell"  # The test now skips itself.
+    go.write("quorum_test.go", GO_TESTS.replace('t.Error("it ran")', "t.Skip()"))
+    assert "TestOptIn/bad may no longer run" in go.result("verify", "found/1")["findings"][0]["evidence"]
     go.write("quorum_test.go", GO_TESTS.replace('t.Error("it ran")', ""))
     assert go.result("verify", "found/1")["answer"] == "fixed"
 
@@ -117,6 +136,29 @@ def test_a_failed_go_build_prints_the_compilers_output(go):
     done = go.seatrial("stress", "--", "go", "test")
     assert done.returncode == 2
     assert "undefined: missing" in done.stderr
+
+
+def test_a_package_that_cannot_be_built_or_started_leaves_the_others_tested(go):
+    go.write("broken/a_test.go", "package broken\n\nvar _ = missing\n")
+    go.write("db/a_test.go", f'{GO_HEADER}func init() {{ panic("no database") }}\nfunc TestA(t *testing.T) {{}}\n')
+    result = go.stress("go", "test", "./...", runs=1)
+    reasons = [case["reason"] for case in result["cases"] if case["state"] == "unknown"]
+    assert (states(result)["TestQuorum"], "undefined: missing" in result["build_output"]) == ("passed", True)
+    assert reasons == [
+        "it cannot start: a_test.go:4: panic: no database (exit status 2)",
+        "it cannot start: its build failed",
+    ]
+
+
+def test_a_go_test_that_needs_its_neighbour_is_stressed_there(go):
+    go.write("quorum_test.go", GO_HEADER + GO_NEIGHBOURS)
+    result = go.stress("go", "test", runs=30, options=["-x", "--out=found"])
+    (finding,) = result["findings"]
+    assert (finding["test"], finding["with_neighbours"]) == ("TestGet", True)
+    assert finding["message"].endswith("unlucky")
+    assert [case["needs_neighbours"] for case in result["cases"]] == [False, True]
+    assert go.result("run", "found/1")["is_exact"]
+    assert go.result("verify", "found/1")["answer"] == "still fails"
 
 
 def test_below_go_test(go):
@@ -141,7 +183,7 @@ def test_a_rust_deadlock_is_confirmed_natively_at_once(cargo):
     cargo.write("src/lib.rs", "#[test]\nfn stuck() { std::sync::Barrier::new(2).wait(); }\n")
     result = cargo.stress("cargo", "test", "--lib", "--", "--test-threads", "4", runs=1)
     assert result["cases"][0]["virtual_s"] < 1
-    assert result["findings"][0]["notes"] == ["it also fails without the engine"]
+    assert result["findings"][0]["notes"] == ["it also fails without the engine (alone, in the sandbox)"]
 
 
 def test_below_cargo(cargo):
@@ -158,3 +200,22 @@ def test_below_ctest(project):
     done = run(project, "ctest", "--verbose")
     assert "1: fine" in done.stdout
     assert "1 tests failed out of 2" in done.stdout
+
+
+def test_ctest_is_split_into_its_tests(project):
+    needs("ctest")
+    lines = [
+        'add_test(writes sh -c "echo $WORD > word")',
+        'add_test(reads sh -c "grep -q set word")',
+        "add_test(inverted false)",
+        "add_test(later false)",
+        "set_tests_properties(writes PROPERTIES ENVIRONMENT WORD=set)",
+        "set_tests_properties(inverted PROPERTIES WILL_FAIL ON)",
+        "set_tests_properties(later PROPERTIES DISABLED ON)",
+    ]
+    project.write("CTestTestfile.cmake", "\n".join(lines))
+    result = project.stress("ctest", runs=1)
+    assert states(result) == {"writes": "passed", "reads": "passed", "inverted": "passed", "later": "skipped"}
+    assert [case["name"] for case in result["cases"] if case["needs_neighbours"]] == ["reads"]
+    project.write("CTestTestfile.cmake", "add_test(good true)\nadd_test(bad false)\nadd_test(other false)\n")
+    assert states(project.stress("ctest", "-E", "other", runs=1)) == {"good": "passed", "bad": "failed"}

@@ -23,17 +23,20 @@ from seatrial.exit_status import EXIT_STATUS, INTERRUPTED, error_object, explain
 from seatrial.harness.trial.settings.output_directory import new_output
 from seatrial.harness.trial.settings.table import BadTrial
 from seatrial.output_files import obstacle_to_output, write_output
+from seatrial.stress.present.colors import wants_color
 from seatrial.stress.present.junit import format_junit
 from seatrial.stress.present.progress import Progress
 from seatrial.stress.present.runner_output import print_for_tool, status_for_tool
 from seatrial.stress.present.screen import format_summary
 from seatrial.stress.result import StressResult
 from seatrial.stress.runs import list_natively, run_for_coverage
-from seatrial.stress.session import Session, Settings
+from seatrial.stress.session import Session
+from seatrial.stress.settings import Settings
 from seatrial.stress.storing import Recipe, Store, unstored
 from seatrial.stress.suites import discovery, go_tests
 from seatrial.stress.suites.model import CannotStress, Invocation
-from seatrial.stress.tracks import Track
+from seatrial.stress.tracks import ProgramTracks
+from seatrial.text.preparations import preparations
 from seatrial.text.surrogates import encode_json
 from seatrial.text.terminal import printable, without_colors
 from seatrial.text.wording import plural
@@ -74,15 +77,15 @@ def stress_command(arguments: Sequence[str], settings: Settings, outputs: Output
         scratch = stack.enter_context(scratch_directory())
         store = store_for(discovery.rebuilding(command), settings, scratch)
         settings = replace(settings, keeps_output=outputs.runner)
-        result, tracks = _stress(command, settings, store, scratch, Progress(None if outputs.runner else sys.stderr))
-        if root or result.findings:
+        result, programs = _stress(command, settings, store, scratch, Progress(None if outputs.runner else sys.stderr))
+        if root or result.findings or result.conditional:
             try:
                 root = root or stack.enter_context(new_output(None, default_directory(command, outputs.out)))
                 result = store.publish(result, root.absolute() if outputs.runner else root)
                 _write_page(result)
             except OSError as error:
                 result = unstored(result, f"{explain(error)}; choose a directory with --out")
-    return _print(command, result, tracks, outputs)
+    return _print(command, result, programs, outputs)
 
 
 def _write_page(result: StressResult) -> None:
@@ -124,15 +127,20 @@ def default_directory(command: Invocation, parent: Path | None = None) -> Path:
 
 def _stress(
     command: Invocation, settings: Settings, store: Store, scratch: Path, progress: Progress
-) -> tuple[StressResult, Sequence[Track]]:
-    if discovery.kind_of(command) in (discovery.Kind.GO_TEST, discovery.Kind.CARGO_TEST):
-        progress.note("building the tests")
+) -> tuple[StressResult, Sequence[ProgramTracks]]:
     try:
         require_engine()
-        suite = discovery.suite_of(
-            command, scratch, together=settings.together, list_with=list_natively, cover=run_for_coverage
-        )
+        with preparations.noted_by(progress.prepare):
+            suite = discovery.suite_of(
+                command,
+                scratch,
+                together=settings.together,
+                list_with=list_natively,
+                progress=progress,
+                cover=run_for_coverage,
+            )
     except (CannotStress, CannotRunHere, KeyboardInterrupt) as error:
+        progress.close()
         output = error.output if isinstance(error, CannotStress) else ""
         result = StressResult(
             validity="UNKNOWN",
@@ -148,7 +156,7 @@ def _stress(
     session = Session(suite, settings, store, progress)
     result = session.run(command.arguments)
     progress.note("")
-    return result, session.tracks
+    return result, session.programs
 
 
 def require_engine() -> None:
@@ -168,17 +176,17 @@ def print_json(value: object, reason: str = "") -> None:
     print(encode_json(data).decode())
 
 
-def _print(command: Invocation, result: StressResult, tracks: Sequence[Track], outputs: Outputs) -> int:
+def _print(command: Invocation, result: StressResult, programs: Sequence[ProgramTracks], outputs: Outputs) -> int:
     print_build_output(result.build_output)
-    status = status_for_tool(result, tracks) if outputs.runner else EXIT_STATUS[result.validity]
+    status = status_for_tool(result, programs) if outputs.runner else EXIT_STATUS[result.validity]
     if outputs.json:
         print_json(result, result.reason if result.ended_early else "")
     elif not outputs.runner:
-        print(format_summary(result, verbose=outputs.verbose))
+        print(format_summary(result, verbose=outputs.verbose, in_color=wants_color(sys.stdout)))
     else:
-        print_for_tool(command, result, tracks, status)
+        print_for_tool(command, result, programs, status)
         if status or result.validity == "VALID":
-            print(format_summary(result, verbose=outputs.verbose), file=sys.stderr)
+            print(format_summary(result, verbose=outputs.verbose, in_color=wants_color(sys.stderr)), file=sys.stderr)
     if outputs.junit is not None:
         try:
             write_output(outputs.junit, format_junit(result))

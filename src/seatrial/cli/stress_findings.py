@@ -21,16 +21,16 @@ from seatrial.exit_status import EXIT_STATUS, INTERRUPTED, print_error
 from seatrial.harness.trial.settings.output_directory import new_output
 from seatrial.harness.trial.settings.table import BadTrial
 from seatrial.stress.directories import failures_in
+from seatrial.stress.present.colors import as_colored_text, wants_color
 from seatrial.stress.present.progress import Progress
-from seatrial.stress.present.screen import paragraphs_of
-from seatrial.stress.present.wording import command_for, describe_hold
+from seatrial.stress.present.screen import VERDICT_STYLES, paragraphs_of
+from seatrial.stress.present.wording import command_for, describe_event
 from seatrial.stress.result import Validity
-from seatrial.stress.runs import Reader
-from seatrial.stress.session import Settings
+from seatrial.stress.settings import Settings
 from seatrial.stress.storing import StoredFailure
 from seatrial.stress.suites.discovery import inherited_environment
 from seatrial.stress.suites.model import CannotStress
-from seatrial.stress.verifying import Answer, Verification, verify
+from seatrial.stress.verifying import Answer, Verification, Verifier
 from seatrial.text.ending import GAP, Step, next_steps, row
 from seatrial.text.screen import Paragraph, as_text
 from seatrial.text.terminal import printable, printable_line, without_colors
@@ -47,13 +47,14 @@ def reject_options(options: Mapping[str, object], allowed: str = "") -> None:
 
 
 def _failures_in(path: Path) -> list[StoredFailure]:
+    """The directory of a whole result stands for the failures that count, or else for its conditional ones."""
     try:
         failures = [StoredFailure.open(directory) for directory in failures_in(path)]
     except ValueError as error:
         raise BadTrial(str(error)) from error
     if not failures:
         raise BadTrial(f"{path} holds no stored failure")
-    return failures
+    return [failure for failure in failures if not failure.finding.is_conditional] or failures
 
 
 def _open_one(path: Path, *, allow_code: bool) -> tuple[StoredFailure, Stored]:
@@ -79,7 +80,7 @@ def replay_command(path: Path, *, allow_code: bool, json: bool, verbose: bool) -
         outcome = stored.replay()
     except (CannotRunHere, ValueError) as error:
         return print_error(str(error))
-    reader = Reader(stored.command, failure.recipe.rules.fail_on, is_one_test=failure.recipe.is_one_test)
+    reader = failure.reader_for(stored)
     is_exact, has_failed = stored.is_exact(outcome), bool(reader.read(outcome).failures)
     validity: Validity = "INVALID" if is_exact and has_failed else "UNKNOWN"
     summary = f"replayed exactly, with digest {outcome.digest}"
@@ -97,7 +98,7 @@ def replay_command(path: Path, *, allow_code: bool, json: bool, verbose: bool) -
     steps = [Step(command_for("debug", failure.finding), "open it in gdb")]
     steps += [Step(command_for("verify", failure.finding), "check a fix")]
     story = paragraphs_of(failure.finding, failure.finding.test, verbose=verbose)
-    print(as_text([*story, GAP, *next_steps(steps), row(validity, summary)]))
+    _print([*story, GAP, *next_steps(steps), replace(row(validity, summary), style=VERDICT_STYLES[validity])])
     return EXIT_STATUS[validity]
 
 
@@ -110,7 +111,7 @@ def debug_command(path: Path, at: str | None, gdb_arguments: Sequence[str], *, a
     number = int(at or 1)
     if holds:
         others = f" (hold {number} of {len(holds)}; --at selects another)" if len(holds) > 1 else ""
-        print(printable_line(f"replaying until a thread waits {describe_hold(holds[number - 1])}{others}"), flush=True)
+        print(printable_line(f"replaying until {describe_event(holds[number - 1])}{others}"), flush=True)
     try:
         stored.debug(hold=number - 1, gdb_arguments=gdb_arguments)
     except (CannotInspect, CannotRunHere, ValueError) as error:
@@ -118,7 +119,9 @@ def debug_command(path: Path, at: str | None, gdb_arguments: Sequence[str], *, a
     return 0
 
 
-def verify_command(path: Path, *, budget_s: float, jobs: int | None, out: Path | None, json: bool) -> int:
+def verify_command(
+    path: Path, *, budget_s: float, jobs: int | None, out: Path | None, json: bool, allow_code: bool
+) -> int:
     """Rebuild and run the test of each failure in a directory, and return the exit status. Raises BadTrial."""
     failures, end_s = _failures_in(path), time.monotonic() + budget_s
     verifications: list[Verification] = []
@@ -131,18 +134,21 @@ def verify_command(path: Path, *, budget_s: float, jobs: int | None, out: Path |
             verification = Verification(title=failure.finding.test, answer=Answer.CANNOT_TELL, evidence=problem)
             if not problem:
                 parent = root if len(failures) == 1 or root is None else root / failure.directory.name
-                verification, problem = _verify_one(failure, settings, parent)
+                verification, problem = _verify_one(failure, settings, parent, allow_code=allow_code)
             verifications.append(verification)
-    answer = min((one.answer for one in verifications), key=list(Answer).index)
-    validity = "INVALID" if any(one.failures for one in verifications) else VALIDITIES[answer]
+    answers = [Answer.STILL_FAILS if one.failures else one.answer for one in verifications]
+    answer = min(answers, key=list(Answer).index)
+    validity = VALIDITIES[answer]
     if json:
         commands.print_json({"validity": validity, "answer": answer, "findings": verifications}, problem)
     else:
-        print(as_text(_verification_rows(answer, verifications)))
+        _print(_verification_rows(answer, verifications))
     return EXIT_STATUS[validity]
 
 
-def _verify_one(failure: StoredFailure, settings: Settings, root: Path | None) -> tuple[Verification, str]:
+def _verify_one(
+    failure: StoredFailure, settings: Settings, root: Path | None, *, allow_code: bool
+) -> tuple[Verification, str]:
     """Return the answer, and the problem that prevents any further one."""
     recipe = failure.recipe
     settings = replace(settings, together=recipe.together, slow=recipe.slow, rules=recipe.rules)
@@ -151,7 +157,8 @@ def _verify_one(failure: StoredFailure, settings: Settings, root: Path | None) -
         command = failure.rebuilding(inherited_environment())
         with commands.scratch_directory() as scratch, ExitStack() as stack:
             store = commands.store_for(command, settings, scratch)
-            verification, result = verify(failure, command, settings, store, scratch, Progress(sys.stderr))
+            verifier = Verifier(failure, command, settings, store, Progress(sys.stderr))
+            verification, result = verifier.run(scratch, allow_code=allow_code)
             if result and result.findings:
                 root = root or stack.enter_context(new_output(None, commands.default_directory(command)))
                 root.mkdir(exist_ok=True)
@@ -173,8 +180,12 @@ def _verification_rows(answer: Answer, verifications: Sequence[Verification]) ->
     parts += [GAP, *(row("tested", text) for text in dict.fromkeys(one.tested for one in verifications) if text)]
     steps = [Step(command_for("run", failure), "replay it") for one in verifications for failure in one.failures]
     fixed = sum(one.answer is Answer.FIXED for one in verifications)
-    return [
-        *parts,
-        *next_steps(steps),
-        row(answer.upper(), f"{fixed} of {plural(len(verifications), 'failure')} fixed"),
-    ]
+    summary = f"{fixed} of {plural(len(verifications), 'failure')} fixed"
+    if answer is Answer.STILL_FAILS and all(one.answer is not Answer.STILL_FAILS for one in verifications):
+        summary += ", but another failure remains"
+    verdict = replace(row(answer.upper(), summary), style=VERDICT_STYLES[VALIDITIES[answer]])
+    return [*parts, *next_steps(steps), verdict]
+
+
+def _print(paragraphs: Sequence[Paragraph]) -> None:
+    print(as_colored_text(paragraphs) if wants_color(sys.stdout) else as_text(paragraphs))

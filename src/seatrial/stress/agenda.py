@@ -1,93 +1,266 @@
-"""Decides what a free worker does next.
+"""Decides what a free worker does next. `Agenda.next_task` lists the kinds of work, the most urgent first.
 
-Every case begins its first schedule before anything else. The follow-up of a failure comes next, then the first
-schedules that are long and may hang, and then the cases take turns. A case whose schedules cost four times as much gets
-half as many, so that slow tests cannot starve the rest.
+Invariant: no test takes the time in which the others would get their first holds.
 
 With `fails_fast`, a failure is followed up at once, and only its own case gets further schedules meanwhile.
 """
 
 from __future__ import annotations
 
-from collections import deque
-from collections.abc import Sequence
-from dataclasses import dataclass, replace
+import math
+from collections import Counter, deque
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from typing import Final
 
-from seatrial.engine.schedules import Schedule
-from seatrial.stress.judging import doubt_about
+from seatrial.stress.controls import Moment, has_due_control
+from seatrial.stress.judging import Standing
+from seatrial.stress.observations import judge_tracks, judged_failures, result_without_holds
+from seatrial.stress.phases import Timetable, whole_cost_s
+from seatrial.stress.result import Phase
 from seatrial.stress.runs import Run
-from seatrial.stress.timeouts import Durations, is_cut
-from seatrial.stress.tracks import Suspect, Track
+from seatrial.stress.settings import Settings
+from seatrial.stress.tracks import Drawn, Inquiry, ProgramTracks, Track
+
+# The bounds on the counted work of a first schedule. A test that exceeds the first one is costly.
+WORK_BOUNDS_S: Final = (0.5, 4, math.inf)
+COSTLY_AFTER_SHARE: Final = 0.4  # Until this share of the time, costly tests get at most half of the workers.
+AMPLE_SCHEDULES: Final = 64  # They get all workers sooner if every other concurrent test has had this many.
+HOLD_ATTEMPTS: Final = 8  # A test that has reached no hold in this many schedules no longer keeps the others waiting.
+SEQUENTIAL_WEIGHT: Final = 64  # A test without concurrency gets an eighth as many schedules.
+WHOLE_COST_FACTOR: Final = 3  # A program runs whole once the session has lasted this many times as long as that takes.
+ATTEMPTS_PER_RUN: Final = 4  # If only passing schedules count as runs, this bounds the others.
 
 
-@dataclass(frozen=True, slots=True)
-class Drawn:
-    """A schedule of a case. `begun` is the run of a first schedule that was cut, and must be finished."""
+@dataclass(frozen=True, slots=True, eq=False)
+class Scheduled:
+    """A drawn schedule, with the bound on its work."""
 
-    track: Track
-    number: int
-    schedule: Schedule
-    durations: Durations
-    begun: Run | None = None
+    drawn: Drawn
+    work_s_max: float = math.inf
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class FollowUp:
-    track: Track
-    suspect: Suspect
+    inquiry: Inquiry
 
 
-Task = Drawn | FollowUp
+@dataclass(frozen=True, slots=True, eq=False)
+class LateControls:
+    """The controls of a failure that wait for the program's other tests."""
+
+    inquiry: Inquiry
+
+
+Task = Scheduled | FollowUp | LateControls
 
 
 class Agenda:
-    """The work that remains. `runs` limits the drawn schedules of each case."""
+    """The work that remains. Times are seconds since the start of the session."""
 
-    def __init__(self, tracks: Sequence[Track], *, runs: int | None, fails_fast: bool) -> None:
-        self._unstarted = deque(tracks)
+    def __init__(self, programs: Sequence[ProgramTracks], settings: Settings) -> None:
+        self._settings = settings
+        self._main = settings.main_phase
+        self.timetable = Timetable(settings)
+        self._programs = programs
+        self._program_of = {track: program for program in programs for track in program.all_tracks}
+        self._unstarted = deque(track for one in programs for track in one.tracks if not track.cannot_be_tested)
+        self._has_rivals = len(self._unstarted) > 1
+        self._unstarted_wholes = [program for program in programs if program.whole and not settings.sought]
         self._turns: list[Track] = []
-        self._unfinished = deque[Drawn]()
-        self._waiting: list[FollowUp] = []
-        self._following: list[FollowUp] = []
-        self._runs = runs
-        self._fails_fast = fails_fast
+        self._whole_turns: list[Track] = []
+        self._costly = deque[Scheduled]()
+        self._waiting: list[Inquiry] = []
+        self._waiting_late: list[Inquiry] = []
+        self._running: list[Task] = []
+        self._needed_wholes: set[Track] = set()
+        self._uncounted_runs = Counter[Track]()
         self.has_failed_fast = False
+
+    @property
+    def _following(self) -> list[Inquiry]:
+        return [task.inquiry for task in self._running if not isinstance(task, Scheduled)]
 
     @property
     def open_suspects(self) -> int:
         return len(self._waiting) + len(self._following)
 
-    def next_task(self, *, may_repeat: bool) -> Task | None:
-        """Return a task, or None if there is none now. Without `may_repeat`, no case gets a further schedule."""
-        is_focused = self._fails_fast and self.open_suspects > 0
-        if self._unstarted and not is_focused and not self.has_failed_fast:
-            self._turns.append(self._unstarted.popleft())
-            return Drawn(self._turns[-1], *self._turns[-1].begin())
-        busy = [task.track for task in self._following]  # The follow-ups of one case share their controls.
-        if task := next((task for task in self._waiting if task.track not in busy), None):
-            self._waiting.remove(task)
-            self._following.append(task)
-            return task
-        if self._unfinished and not is_focused and not self.has_failed_fast:
-            return self._unfinished.popleft()
-        if self.has_failed_fast or not may_repeat or (is_focused and self._unstarted):
-            return None
-        return self._next_turn(busy if is_focused else None)
+    @property
+    def _is_focused(self) -> bool:
+        return self._settings.fails_fast and bool(self.open_suspects or self._waiting_late)
 
-    def _next_turn(self, among: Sequence[Track] | None) -> Drawn | None:
-        for track in sorted(self._turns, key=lambda track: track.started * track.wall_s):
-            if track.is_settled or track.started == self._runs:
-                self._turns.remove(track)
-            elif track.is_ready and (among is None or track in among):
-                return Drawn(track, *track.begin())
+    def next_task(self, now_s: float) -> Task | None:
+        """Return a task, or None if there is none now."""
+        choices: list[Callable[[float], Task | None]]
+        if self.has_failed_fast:
+            choices = [self._follow_up]
+        elif self._is_focused:
+            choices = [self._follow_up, self._any_late_controls, self._turn_of_failing_case]
+        else:
+            choices = [self._first_schedule, self._follow_up, self._first_holds, self._due_late_controls]
+            choices += [self._due_costly_test, self._due_whole, self._turn]
+            choices += [self._any_late_controls, self._any_costly_test, self._any_whole]
+        for choose in choices:
+            if task := choose(now_s):
+                self._running.append(task)
+                return task
         return None
 
-    def add_run(self, task: Drawn, run: Run) -> None:
-        if task.number == 0 and task.begun is None and is_cut(task.track.runner, run):
-            self._unfinished.append(replace(task, begun=run))
-        else:
-            self._waiting += [FollowUp(task.track, suspect) for suspect in task.track.add(task.number, run)]
+    def _first_schedule(self, _: float) -> Task | None:
+        if not self._unstarted:
+            return None
+        track = self._unstarted.popleft()
+        self._turns.append(track)
+        return Scheduled(track.begin(self._main), WORK_BOUNDS_S[0] if self._has_rivals else math.inf)
 
-    def end_follow_up(self, task: FollowUp) -> None:
-        self._following.remove(task)
-        self.has_failed_fast |= self._fails_fast and not doubt_about(task.track, task.suspect)
+    def _follow_up(self, _: float) -> Task | None:
+        return self._take(self._waiting, FollowUp, lambda inquiry: True)
+
+    def _due_late_controls(self, now_s: float) -> Task | None:
+        is_late = self.timetable.is_past_main_share(now_s)
+        return self._take(self._waiting_late, LateControls, lambda one: is_late or self._has_had_holds(one.program))
+
+    def _any_late_controls(self, _: float) -> Task | None:
+        return self._take(self._waiting_late, LateControls, lambda inquiry: True)
+
+    def _take(
+        self, waiting: list[Inquiry], kind: type[FollowUp | LateControls], is_due: Callable[[Inquiry], bool]
+    ) -> Task | None:
+        """Take the first due failure that shares its controls with none that is being followed up."""
+        busy = [_track_of_controls(task) for task in self._running if not isinstance(task, Scheduled)]
+        for inquiry in waiting:
+            if _track_of_controls(task := kind(inquiry)) not in busy and is_due(inquiry):
+                waiting.remove(inquiry)
+                return task
+        return None
+
+    def _first_holds(self, now_s: float) -> Task | None:
+        tracks = [track for track in self._turns if self._awaits_holds(track) and not track.is_costly]
+        return self._next_among(tracks, self._main, now_s)
+
+    def _due_costly_test(self, now_s: float) -> Task | None:
+        """Finish a costly first schedule, or give a costly test its first holds, if the others can spare a worker."""
+        awaiting = [track for track in self._turns if track.is_costly and self._awaits_holds(track)]
+        if not self._costly and not awaiting:
+            return None
+        others = [track for track in self._turns if track.source.is_concurrent and not track.is_costly]
+        taken = sum(isinstance(task, Scheduled) and task.drawn.track.is_costly for task in self._running)
+        is_due = (
+            taken < self._settings.jobs // 2
+            or now_s >= COSTLY_AFTER_SHARE * self._settings.time_limit_s
+            or all(track.schedules >= AMPLE_SCHEDULES or not self._may_draw(track) for track in others)
+        )
+        return (self._any_costly_test(now_s) or self._next_among(awaiting, self._main, now_s)) if is_due else None
+
+    def _any_costly_test(self, _: float) -> Task | None:
+        """A test that may never end must not keep another costly one from finishing, so only the last has no bound."""
+        if not self._costly:
+            return None
+        task = self._costly.popleft()
+        if not self._costly or self._settings.time_limit_s == math.inf:
+            return Scheduled(task.drawn)
+        return Scheduled(task.drawn, WORK_BOUNDS_S[WORK_BOUNDS_S.index(task.work_s_max) + 1])
+
+    def _due_whole(self, now_s: float) -> Task | None:
+        is_late = self.timetable.is_past_main_share(now_s)
+        return self._whole(now_s, lambda program: is_late or now_s >= WHOLE_COST_FACTOR * whole_cost_s(program))
+
+    def _any_whole(self, now_s: float) -> Task | None:
+        return self._whole(now_s, lambda program: True)
+
+    def _whole(self, now_s: float, is_due: Callable[[ProgramTracks], bool]) -> Task | None:
+        """Begin the first schedule of a whole program, if its tests have had holds and the time suffices."""
+        for program in self._unstarted_wholes:
+            is_wanted = program.shares_process or program.whole in self._needed_wholes
+            if program.whole is None or not is_wanted or not self._has_had_holds(program) or not is_due(program):
+                continue
+            if now_s + whole_cost_s(program) < self._settings.time_limit_s:
+                self._unstarted_wholes.remove(program)
+                self._whole_turns.append(program.whole)
+                return Scheduled(program.whole.begin(self._main))
+        return None
+
+    def _turn(self, now_s: float) -> Task | None:
+        timetable = self.timetable
+        may_begin = timetable.later_phases and timetable.is_past_main_share(now_s) and now_s < timetable.drawing_ends_s
+        if may_begin and not timetable.has_begun_later_phases and all(map(self._has_had_holds, self._programs)):
+            timetable.begin_later_phases(now_s)
+        for phase in timetable.phases_at(now_s) if now_s < timetable.drawing_ends_s else ():
+            if task := self._next_among(self._tracks_for(phase), phase, now_s):
+                return task
+        return None
+
+    def _turn_of_failing_case(self, now_s: float) -> Task | None:
+        """Use a free worker to measure the rate of a failure that is being followed up."""
+        failing = [one.track for one in self._following if one.suspect.phase is self._main and not one.is_of_whole]
+        return None if self._unstarted else self._next_among(failing, self._main, now_s)
+
+    def _tracks_for(self, phase: Phase) -> list[Track]:
+        """Return the cases that have begun, and that a phase can test."""
+        if phase is Phase.TOGETHER:
+            tracks = [track for track in self._whole_turns if self._program_of[track].has_neighbours]
+        else:
+            tracks = [*self._turns, *(track for track in self._whole_turns if track in self._needed_wholes)]
+        if phase is self._main:
+            return tracks
+        return [track for track in tracks if not track.later_limit and (track.can_be_delayed or phase != Phase.DELAYS)]
+
+    def _next_among(self, tracks: Sequence[Track], phase: Phase, now_s: float) -> Task | None:
+        """Give a turn to the case that has had the least. One that costs four times as much gets half as many."""
+        left_s = self._settings.time_limit_s - now_s
+        for track in sorted(tracks, key=lambda track: _share_had(track, phase)):
+            if track.is_ready and self._may_draw(track) and track.schedule_s < left_s:
+                return Scheduled(track.begin(phase, self.timetable.delay_ns(phase, now_s, track.started)))
+        return None
+
+    def _may_draw(self, track: Track) -> bool:
+        runs = self._settings.runs
+        if runs and (track.started - self._uncounted_runs[track] >= runs or track.started >= ATTEMPTS_PER_RUN * runs):
+            return False
+        failures = [suspect.simplest.failure for suspect in track.suspects]
+        always_failing = {failure.test for failure in failures if result_without_holds(failure, track).has_failed}
+        return not track.cannot_be_tested and len(always_failing) < track.tests
+
+    def _awaits_holds(self, track: Track) -> bool:
+        is_unheld = track.source.is_concurrent and not track.held and track.started < HOLD_ATTEMPTS
+        return is_unheld and self._may_draw(track)
+
+    def _has_had_holds(self, program: ProgramTracks) -> bool:
+        """A test whose first schedule has not ended may be concurrent too."""
+        unfinished = (not track.schedules and not track.cannot_be_tested for track in program.tracks)
+        return not any(unfinished) and not any(map(self._awaits_holds, program.tracks))
+
+    def add_run(self, task: Scheduled, run: Run) -> None:
+        self._running.remove(task)
+        track, sought = task.drawn.track, self._settings.sought
+        self._uncounted_runs[track] += sought is not None and not sought.count(run.reading)
+        self._waiting += [Inquiry(self._program_of[track], track, suspect) for suspect in track.add(task.drawn, run)]
+
+    def put_off(self, task: Scheduled) -> None:
+        """Take note that a first schedule has exceeded its bound."""
+        self._running.remove(task)
+        task.drawn.track.is_costly = True
+        self._costly.append(task)
+
+    def end_controls(self, task: FollowUp | LateControls) -> None:
+        self._running.remove(task)
+        program, sought = task.inquiry.program, self._settings.sought
+        if has_due_control(task.inquiry, Moment.AFTER_OTHER_TESTS):
+            self._waiting_late.append(task.inquiry)
+        for inquiry, judged in judged_failures(program, judge_tracks(program)):
+            if judged.standing is Standing.ONLY_ALONE and program.whole:
+                self._needed_wholes.add(program.whole)
+            if judged.standing is Standing.COUNTS and self._settings.fails_fast:
+                self.has_failed_fast |= sought is None or sought.matches(inquiry.suspect.simplest.failure)
+
+
+def _track_of_controls(task: FollowUp | LateControls) -> Track | None:
+    return task.inquiry.track if isinstance(task, FollowUp) else task.inquiry.program.whole
+
+
+def _share_had(track: Track, phase: Phase) -> tuple[bool, float]:
+    """In a later phase, a test that has failed there comes after all others, because each follow-up is costly."""
+    effort = track.efforts[phase]
+    weight = 1 if track.source.is_concurrent else SEQUENTIAL_WEIGHT
+    has_failed = phase is not track.main_phase and any(suspect.phase is phase for suspect in track.suspects)
+    return has_failed, weight * (effort.started + 1) ** 2 * track.schedule_s

@@ -2,16 +2,30 @@
 
 from __future__ import annotations
 
+import linecache
 import re
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
+from dataclasses import replace
+from pathlib import Path
 from typing import Final
 
-from seatrial.stress.result import Place, StuckThreads
+from seatrial.stress.failures import Failure
+from seatrial.stress.result import Place, StuckThreads, Symptom
 
 GO_MAIN: Final = "_testmain.go"  # Go generates this file, whose goroutine only waits for the tests.
-HEADING: Final = re.compile(r"^=== (?:RUN|CONT|NAME) +([^/\s]*).*\n", re.MULTILINE)
-ENTRY: Final = re.compile(r"^ {4,}(?P<file>[^\s:]+\.go):(?P<line>\d+): ?(?P<text>.*(?:\n {8}.*)*)", re.MULTILINE)
+# A test or its set-up may print text without a line end, so Go's own lines need not begin a line.
+HEADING: Final = re.compile(r"=== (?:RUN|CONT|NAME) +(\S*).*\n")
+RESULT: Final = re.compile(r"--- (PASS|FAIL|SKIP): (\S+) \(")
+ALL_PASSED: Final = re.compile(r"^PASS\n", re.MULTILINE)
+EXAMPLE_OUTPUT: Final = re.compile(
+    r"^got:\n(.*?)^want(?: \(unordered\))?:\n(.*?)(?:^FAIL$|\Z)", re.MULTILINE | re.DOTALL
+)
+PANIC: Final = re.compile(r"^(?:panic|fatal error): .*", re.MULTILINE)
+RACE: Final = re.compile(r"^WARNING: DATA RACE\n((?:(?!=====).*\n)*)", re.MULTILINE)
+ACCESS: Final = re.compile(r"^(?:Previous )?([Rr]ead|[Ww]rite) at .*\n((?:.+\n)*)", re.MULTILINE)
+COMPLAINT: Final = re.compile(r"leak|unexpected|error|fail|still running", re.IGNORECASE)
+ENTRY: Final = re.compile(r" {4}(?P<file>[^\s:]+\.go):(?P<line>\d+): ?(?P<text>.*(?:\n {8}.*)*)", re.MULTILINE)
 FAILING_CALL: Final = re.compile(r"\b(t|tb|b|f|T\(\))\.(Fatal|Error|Fail)|\b(require|assert|must)\.")
 LOGGING_CALL: Final = re.compile(r"\.Logf?\(")
 LOG_LINE: Final = re.compile(r"\d\d:\d\d:\d\d|\[(TRACE|DEBUG|INFO|WARN|ERR|ERROR)\]")
@@ -22,28 +36,121 @@ STANDARD_LIBRARY: Final = re.compile(r"(?m)^\s+(.*?)(?:testing/testing|runtime/p
 SUSPECT_STATES: Final = re.compile(r"Mutex|semacquire|chan send|WaitGroup|Cond")
 
 
-def logs_by_test(output: str) -> dict[str, str]:
-    """Return the output of each top-level test, including that of its subtests."""
-    _, *parts = HEADING.split(output)
-    logs: dict[str, list[str]] = {}
-    for name, text in zip(parts[::2], parts[1::2], strict=True):
-        logs.setdefault(name, []).append(text)
-    return {name: "".join(texts) for name, texts in logs.items()}
+def passed_tests(output: str) -> frozenset[str] | None:
+    """Return the names of the tests and subtests that have passed, or None if the output is not verbose."""
+    if not HEADING.search(output):
+        return None
+    return frozenset(name for result, name in RESULT.findall(output) if result == "PASS")
 
 
-def failing_entry(log: str, source_of: Callable[[str, int], str]) -> tuple[str, str] | None:
-    """Return the place and the text of the entry with which a test has probably failed.
+def running_test(output: str) -> str:
+    """Return the top-level test that was the last to run, if it has not ended."""
+    ended = {name for _, name in RESULT.findall(output)}
+    started = [name.partition("/")[0] for name in HEADING.findall(output)]
+    return next((name for name in reversed(started) if name not in ended), "")
+
+
+def failed_tests(output: str, directory: str) -> Iterator[Failure]:
+    """Yield a failure for each top-level test that has reported one. Its sources are in `directory`."""
+    failed = [name for result, name in RESULT.findall(output) if result == "FAIL"]
+    failed_by_test: dict[str, set[str]] = {}
+    for name in failed:
+        failed_by_test.setdefault(name.partition("/")[0], set()).add(name)
+    _, *parts = HEADING.split(output) if HEADING.search(output) else re.split(r"--- FAIL: (\S+) \(", output)
+    logs_by_test: dict[str, list[tuple[str, str]]] = {}
+    for name, log in zip(parts[::2], parts[1::2], strict=True):
+        logs_by_test.setdefault(name.partition("/")[0], []).append((name, log))
+    for test, names in failed_by_test.items():
+        logs = [(name, log) for name, log in logs_by_test.get(test, []) if name in names]
+        name, failure = _failing_entry(logs, directory) or (max(sorted(names), key=len), _without_entry(test, logs))
+        if name == test:
+            yield replace(failure, test=test)
+        else:
+            yield replace(failure, test=test, subtest=name, message=f"{name}: {failure.message}")
+
+
+def _failing_entry(logs: list[tuple[str, str]], directory: str) -> tuple[str, Failure] | None:
+    """Return the entry with which a test has probably failed, and the name of the subtest that has written it.
 
     Go prints `t.Log` and `t.Error` alike, so the line of source decides.
     """
-    entries = [(entry, source_of(entry["file"], int(entry["line"]))) for entry in ENTRY.finditer(log)]
-    certain = [entry for entry, source in entries if FAILING_CALL.search(source) or "Error Trace:" in entry["text"]]
-    likely = [entry for entry, source in entries if not (LOGGING_CALL.search(source) or LOG_LINE.search(entry["text"]))]
-    chosen = next(iter([*certain, *reversed(likely), *(entry for entry, _ in reversed(entries))]), None)
-    if chosen is None:
+    certain, likely, others = [], [], []
+    for name, log in logs:
+        for entry in ENTRY.finditer(log):
+            source = linecache.getline(str(Path(directory, entry["file"])), int(entry["line"]))
+            if FAILING_CALL.search(source) or "Error Trace:" in entry["text"]:
+                certain.append((name, entry))
+            elif LOGGING_CALL.search(source) or LOG_LINE.search(entry["text"]):
+                others.append((name, entry))
+            else:
+                likely.append((name, entry))
+    candidates = [*certain, *reversed(likely), *reversed(others)]
+    if not candidates:
         return None
-    text = re.sub(r"(?s)Error Trace:.*?Error:|\n\s*Test: +\t\S+", "", chosen["text"])  # Testify adds these.
-    return f"{chosen['file']}:{chosen['line']}", text.strip()
+    name, entry = candidates[0]
+    text = re.sub(r"(?s)Error Trace:.*?Error:|\n\s*Test: +\t\S+", "", entry["text"])  # Testify adds these.
+    location = Place(entry["file"], int(entry["line"]))
+    return name, Failure(message=f"{location.describe()}: {text.strip()}", location=location)
+
+
+def _without_entry(test: str, logs: list[tuple[str, str]]) -> Failure:
+    example = EXAMPLE_OUTPUT.search("".join(log for _, log in logs)) if test.startswith("Example") else None
+    if example is None:
+        return Failure(message="the test failed")
+    return Failure(message=f"got: {example[1].strip()}\nwant: {example[2].strip()}")
+
+
+def failure_after_tests(output: str) -> Failure | None:
+    """Return the complaint of a `TestMain` that has failed after all tests had passed, such as a leak check."""
+    *before, after = ALL_PASSED.split(output)
+    if not before:
+        return None
+    before_stacks = re.split(r"(?m)^\W*[Gg]oroutine \d+ ", after)[0]
+    lines = [line.strip() for line in before_stacks.splitlines() if line.strip() and not line.startswith("coverage: ")]
+    complaints = [line for line in lines if COMPLAINT.search(line)]
+    candidates = [*complaints, *reversed(lines), "the program exited with an error"]
+    return Failure(message=candidates[0], is_after_test=True)
+
+
+def panic_in(output: str) -> Failure | None:
+    """Return the panic that has ended a program, for the test that was running."""
+    panic = PANIC.search(output)
+    dump = output[panic.start() :] if panic else ""
+    if not panic or not (first := GOROUTINE.search(dump)):
+        return None
+    before = output[: panic.start()]
+    # Go reports a test as failed before it prints that test's panic.
+    was_recovered = "[recovered" in panic[0]
+    failed = [name for result, name in RESULT.findall(before) if result == "FAIL" and was_recovered]
+    name = failed[-1] if failed else running_test(before)
+    test = name.partition("/")[0]
+    message = re.sub(r" \[recovered.*\]$", "", panic[0])
+    is_timeout = message.startswith("panic: test timed out")
+    if is_timeout or "all goroutines are asleep" in message:
+        symptom = Symptom.TIMEOUT if is_timeout else Symptom.DEADLOCK
+        return Failure(test=test, symptom=symptom, message=message.partition(": ")[2], stuck=stuck_goroutines(dump))
+    location = next(iter(own_frames(first[2], dump)), Place())
+    subtest = name if name != test else ""
+    return Failure(
+        test=test,
+        subtest=subtest,
+        symptom=Symptom.CRASH,
+        message=": ".join(filter(None, [subtest, location.describe(), message])),
+        location=location,
+        is_after_test=ALL_PASSED.search(before) is not None,
+    )
+
+
+def race_in(output: str) -> Failure | None:
+    """Return the first report of the race detector. Its place does not depend on which access was first."""
+    race = RACE.search(output)
+    if race is None:
+        return None
+    accesses = [(kind.lower(), own_frames(trace, output)) for kind, trace in ACCESS.findall(race[1])]
+    parts = [f"a {kind} at {frames[0].describe()}" for kind, frames in accesses if frames]
+    message = f"data race between {' and '.join(parts)}" if len(parts) > 1 else ": ".join(["data race", *parts])
+    location = min((frames[0] for _, frames in accesses if frames), default=Place())
+    return Failure(symptom=Symptom.RACE, message=message, location=location)
 
 
 def own_frames(trace: str, output: str) -> tuple[Place, ...]:

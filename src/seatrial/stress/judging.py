@@ -1,164 +1,242 @@
-"""Decides the state of each case, and the verdict.
+"""Decides which failures count, the state of each case, and the verdict. It is a pure function of the evidence.
 
-Invariant: a failure that the engine may have caused is UNKNOWN, and so is a case that was not tested.
+Invariant: a failure that the engine or the sandbox may have caused is UNKNOWN, and so is a case that was not tested.
+Invariant: a phase that the user has not asked for never causes UNKNOWN.
 """
 
 from __future__ import annotations
 
-import math
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass, replace
+from enum import Enum, auto
 from typing import Final
 
-from seatrial.engine.command import Ending
-from seatrial.inputs.durations import format_ms
-from seatrial.stress.follow_up import CONTROL_SCHEDULES, is_conclusive, native_timeout_s
-from seatrial.stress.reading import plain
-from seatrial.stress.result import CaseResult, Finding, Need, Rate, State, Validity
-from seatrial.stress.tracks import Suspect, Track
-from seatrial.text.screen import clipped
-from seatrial.text.wording import plural
+from seatrial.stress.evidence import (
+    CaseEvidence,
+    Cause,
+    ControlResult,
+    Doubt,
+    FailureEvidence,
+    Obstacle,
+    ProgramEvidence,
+    Seen,
+)
+from seatrial.stress.result import State, Symptom, Validity
 
-OUTPUT_BYTES: Final = 16_000
-QUOTED_COLUMNS: Final = 120
-LISTED_MAX: Final = 3
-
-
-def doubt_about(track: Track, suspect: Suspect) -> str:
-    """Return why a failure may not be the test's own, or "" if it counts."""
-    outcome, native = suspect.run.outcome, suspect.native
-    if is_conclusive(suspect):
-        return ""
-    if track.passes_without_holds(suspect):
-        refused = [call for call in outcome.refused if call not in track.harmless]
-        return f"it failed after a call that the engine refuses: {_listed(refused)}" if refused else ""
-    if outcome.contacts:
-        return f"it failed after it tried to reach {_listed(outcome.contacts)}, which is outside its own network"
-    if outcome.denials.calls:
-        return f"it failed after {_listed(outcome.denials.calls)}, which its sandbox does not allow"
-    if suspect.fails_natively:
-        return ""
-    if native is None or not suspect.fails_always:
-        return "it failed without holds, and the time ended before the engine was ruled out; raise --time-limit"
-    if native.outcome.ending is Ending.TIMEOUT:
-        waited = format_ms(round(native_timeout_s(suspect)) * 1000)
-        return f"it failed, but had not ended natively after {waited}"
-    if native.met_limit:
-        return f"it failed, and could not be run without the engine: {native.outcome.limit}"
-    lacking = f"; the engine lacks {_listed(lacks)}" if (lacks := [*outcome.refused, *outcome.absent]) else ""
-    return f"it passes without the engine, and failed in all {CONTROL_SCHEDULES} schedules without holds{lacking}"
+NATIVE_OBSTACLES: Final = {
+    Obstacle.NO_TIME: Cause.ENGINE_NOT_RULED_OUT,
+    Obstacle.ENGINE_LIMIT: Cause.NATIVE_RUN_MET_LIMIT,
+    Obstacle.DID_NOT_END: Cause.NATIVE_RUN_DID_NOT_END,
+    Obstacle.NOT_REACHED: Cause.NATIVE_RUN_DID_NOT_REACH_IT,
+}
+NEIGHBOURS_OBSTACLES: Final = {
+    Obstacle.NO_TIME: Cause.NEIGHBOURS_NOT_TRIED,
+    Obstacle.ENGINE_LIMIT: Cause.NATIVE_RUN_MET_LIMIT,
+    Obstacle.DID_NOT_END: Cause.NEIGHBOURS_DID_NOT_END,
+    Obstacle.NOT_REACHED: Cause.NEIGHBOURS_DID_NOT_REACH_IT,
+}
 
 
-def confirmed(track: Track) -> list[Suspect]:
-    return [suspect for suspect in track.suspects.values() if not doubt_about(track, suspect)]
+class Standing(Enum):
+    """The meaning of a failure for the verdict."""
+
+    COUNTS = auto()
+    CONDITIONAL = auto()  # It needs a delay or a neighbour, for which the user has not asked.
+    DOUBTED = auto()
+    ONLY_ALONE = auto()  # The test needs its neighbours, so running it alone has caused the failure.
+    REPEATED = auto()  # Another failure has its identity, and needs less.
+
+    @property
+    def is_reported(self) -> bool:
+        return self in (Standing.COUNTS, Standing.CONDITIONAL)
 
 
-def judge(tracks: Sequence[Track], why_unscheduled: str) -> tuple[list[CaseResult], list[Finding]]:
-    """Return the results of the cases, and their findings. A case whose filters have selected no test is omitted."""
-    flaky_first = sorted(
-        ((track, suspect) for track in tracks for suspect in confirmed(track)), key=lambda pair: pair[1].fails_always
-    )
-    findings, numbers = [], {id(track): list[int]() for track in tracks}
-    for number, (track, suspect) in enumerate(flaky_first, 1):
-        findings.append(_finding_of(number, track, suspect))
-        numbers[id(track)].append(number)
-    cases = [_result_of(track, numbers[id(track)], why_unscheduled) for track in tracks]
-    return [case for case in cases if case.state is not State.SKIPPED or case.skipped], findings
+@dataclass(frozen=True, slots=True)
+class JudgedFailure:
+    evidence: FailureEvidence
+    standing: Standing
+    doubt: Doubt | None = None
 
 
-def verdict_on(cases: Sequence[CaseResult], problem: str) -> tuple[Validity, str]:
-    """Return the validity and its reason. `problem` is what has ended the command early, if anything."""
-    states = {case.state for case in cases}
+@dataclass(frozen=True, slots=True, kw_only=True)
+class JudgedCase:
+    """The state of a case.
+
+    Attributes:
+        doubt: The first reason why it may not have been tested fully, and `doubted` the failure that this concerns.
+        failures: One for each failure of its evidence, in the same order.
+    """
+
+    state: State
+    doubt: Doubt | None = None
+    doubted: FailureEvidence | None = None
+    failures: tuple[JudgedFailure, ...] = ()
+    needs_neighbours: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class JudgedProgram:
+    """The cases of a program, and the failures of its whole runs, each in the order of the evidence."""
+
+    cases: tuple[JudgedCase, ...]
+    whole_failures: tuple[JudgedFailure, ...] = ()
+
+
+def judge(program: ProgramEvidence, *, counts_delays: bool) -> JudgedProgram:
+    """Judge the cases of one program. `counts_delays` says whether the user has asked for delays."""
+    alone = {case.name: _judge_failures(case, counts_delays=counts_delays) for case in program.cases}
+    together = _judge_whole(program, alone, counts_delays=counts_delays)
+    cases = (_judge_case(case, alone[case.name], program.whole, together) for case in program.cases)
+    return JudgedProgram(tuple(cases), together)
+
+
+def verdict_on(programs: Iterable[JudgedProgram], *, ended_early: bool) -> Validity:
+    states = set()
+    for program in programs:
+        states |= {case.state for case in program.cases}
+        if _has(program.whole_failures, Standing.COUNTS):
+            states.add(State.FAILED)
     if State.FAILED in states:
-        return "INVALID", problem
-    if problem:
-        return "UNKNOWN", problem
-    if unknown := [case for case in cases if case.state is State.UNKNOWN]:
-        return "UNKNOWN", f"{plural(len(unknown), 'test')} had no verdict; {unknown[0].name}: {unknown[0].reason}"
-    if State.PASSED not in states:
-        return "UNKNOWN", "all tests were skipped" if cases else "the command selects no test"
-    return "VALID", ""
+        return "INVALID"
+    if ended_early or State.UNKNOWN in states or State.PASSED not in states:
+        return "UNKNOWN"
+    return "VALID"
 
 
-def _result_of(track: Track, findings: Sequence[int], why_unscheduled: str) -> CaseResult:
-    reason = next(_doubts(track, why_unscheduled), "")
-    if findings:
+def _judge_failures(case: CaseEvidence, *, counts_delays: bool) -> tuple[JudgedFailure, ...]:
+    """Judge the failures of a case that the user's command stands for."""
+    judged = [_judge_failure(failure, counts_delays=counts_delays) for failure in case.failures]
+    return _without_repeats(judged)
+
+
+def _judge_failure(failure: FailureEvidence, *, counts_delays: bool) -> JudgedFailure:
+    if doubt := _doubt_about(failure):
+        return JudgedFailure(failure, Standing.DOUBTED, doubt)
+    passes_with_neighbours = failure.with_neighbours is not None and failure.with_neighbours.seen is Seen.PASSED
+    if passes_with_neighbours and needs_native_run(failure):
+        return JudgedFailure(failure, Standing.ONLY_ALONE)
+    plain_command = failure.with_neighbours or failure.without_engine
+    if failure.needs_delay and not counts_delays and plain_command.seen is not Seen.FAILED_ALIKE:
+        return JudgedFailure(failure, Standing.CONDITIONAL)
+    return JudgedFailure(failure, Standing.COUNTS)
+
+
+def needs_native_run(failure: FailureEvidence) -> bool:
+    """Return whether only a native run can show that the engine has not caused a failure.
+
+    No departure from Linux explains the report of a race detector. A native run has the same sandbox, so it cannot show
+    whether that is the cause.
+    """
+    if failure.symptom is Symptom.RACE or failure.without_holds.seen is Seen.PASSED:
+        return False
+    return _doubt_about_sandbox(failure) is None
+
+
+def _doubt_about(failure: FailureEvidence) -> Doubt | None:
+    """Return why our own set-up may have caused a failure."""
+    if needs_native_run(failure):
+        return _doubt_about_native_runs(failure)
+    if failure.symptom is Symptom.RACE:
+        return None
+    if failure.without_holds.seen is Seen.PASSED:
+        return Doubt(Cause.REFUSED_CALL, failure.refused) if failure.refused else None
+    return _doubt_about_sandbox(failure)
+
+
+def _doubt_about_sandbox(failure: FailureEvidence) -> Doubt | None:
+    if failure.contacts:
+        return Doubt(Cause.OUTSIDE_SERVICE, failure.contacts)
+    if failure.denials:
+        return Doubt(Cause.DENIED_BY_SANDBOX, failure.denials)
+    return None
+
+
+def _doubt_about_native_runs(failure: FailureEvidence) -> Doubt | None:
+    if failure.without_engine.has_failed:
+        return _doubt_from(failure.with_neighbours, NEIGHBOURS_OBSTACLES)
+    if not failure.without_holds.has_failed:  # A further schedule without holds might have passed.
+        return Doubt(Cause.ENGINE_NOT_RULED_OUT)
+    if failure.without_engine.seen is Seen.PASSED:
+        return Doubt(Cause.FAILS_ONLY_UNDER_ENGINE, failure.lacking)
+    return _doubt_from(failure.without_engine, NATIVE_OBSTACLES)
+
+
+def _doubt_from(control: ControlResult | None, causes: dict[Obstacle, Cause]) -> Doubt | None:
+    if control is None or control.obstacle is None:
+        return None
+    return Doubt(causes[control.obstacle], (control.limit,), (control.stopped_after_s,))
+
+
+def _without_repeats(judged: Sequence[JudgedFailure]) -> tuple[JudgedFailure, ...]:
+    """Keep one failure of each identity: one that counts if there is any, and otherwise one without a delay."""
+    ranked = sorted(judged, key=lambda one: (one.standing is not Standing.COUNTS, one.evidence.needs_delay))
+    kept = {one.evidence.identity: one for one in reversed(ranked)}
+    return tuple(one if kept[one.evidence.identity] is one else _repeated(one) for one in judged)
+
+
+def _repeated(failure: JudgedFailure) -> JudgedFailure:
+    return JudgedFailure(failure.evidence, Standing.REPEATED)
+
+
+def _judge_whole(
+    program: ProgramEvidence, alone: dict[str, tuple[JudgedFailure, ...]], *, counts_delays: bool
+) -> tuple[JudgedFailure, ...]:
+    """Judge the failures of the schedules in which a program's tests ran together."""
+    judged = []
+    for failure in program.whole.failures if program.whole else ():
+        test = failure.identity.test
+        if _has(alone.get(test, ()), Standing.ONLY_ALONE):
+            judged.append(_judge_failure(failure, counts_delays=counts_delays))
+            continue
+        # A failure that names no test, such as that of a leak check, may be that of any test.
+        known = alone.get(test, ()) if test else [one for failures in alone.values() for one in failures]
+        alike = [one for one in known if one.evidence.identity.place == failure.identity.place]
+        beside_neighbours = _judge_beside_neighbours(failure, fails_alone=any(one.doubt for one in known))
+        is_news = beside_neighbours.standing is Standing.COUNTS and not _has(alike, Standing.COUNTS)
+        judged.append(_repeated(beside_neighbours) if alike and not is_news else beside_neighbours)
+    return _without_repeats(judged)
+
+
+def _judge_beside_neighbours(failure: FailureEvidence, *, fails_alone: bool) -> JudgedFailure:
+    """Judge a failure of a test that does not need its neighbours. It counts if the plain command shows it too."""
+    # If the test passes alone in the same sandbox, the contacts and denials are those of other tests.
+    failure_itself = failure if fails_alone else replace(failure, contacts=(), denials=())
+    native = failure.without_engine
+    fails_natively = native.seen is Seen.FAILED_ALIKE or (native.has_failed and not failure.needs_holds)
+    if fails_natively and _doubt_about_sandbox(failure_itself) is None:
+        return JudgedFailure(failure, Standing.COUNTS)
+    if doubt := _doubt_about(failure_itself):
+        return JudgedFailure(failure, Standing.DOUBTED, doubt)
+    return JudgedFailure(failure, Standing.CONDITIONAL)
+
+
+def _judge_case(
+    case: CaseEvidence,
+    alone: tuple[JudgedFailure, ...],
+    whole: CaseEvidence | None,
+    of_whole: Sequence[JudgedFailure],
+) -> JudgedCase:
+    together = [one for one in of_whole if one.evidence.identity.test == case.name]
+    needs_neighbours = _has(alone, Standing.ONLY_ALONE)
+    doubts: list[tuple[Doubt, FailureEvidence | None]] = [(doubt, None) for doubt in case.obstacles]
+    for one in [*alone, *together] if needs_neighbours else alone:
+        if one.doubt and not one.evidence.is_of_later_phase:
+            doubts.append((one.doubt, one.evidence))
+    if needs_neighbours and whole:
+        doubts += [(doubt, None) for doubt in whole.obstacles]
+        if not whole.schedules:
+            doubts.append((Doubt(Cause.NO_SCHEDULE_WITH_NEIGHBOURS), None))
+    if not case.schedules and not case.ran_no_test:
+        doubts.append((Doubt(Cause.NO_SCHEDULE), None))
+    if _has([*alone, *together], Standing.COUNTS):
         state = State.FAILED
+    elif doubts:
+        state = State.UNKNOWN
     else:
-        state = State.UNKNOWN if reason else State.SKIPPED if track.first.ran == 0 else State.PASSED
-    return CaseResult(
-        name=track.case.name,
-        group=track.case.group,
-        state=state,
-        schedules=track.schedules,
-        tests=0 if track.first.ran == 0 else track.tests,
-        skipped=min(1, track.first.skipped) if track.case.is_one_test else track.first.skipped,
-        wall_s=round(track.wall_s, 3),
-        virtual_s=round(track.virtual_s, 3),
-        reason=reason,
-        findings=tuple(findings),
-        last_line=track.last_line,
-    )
+        state = State.SKIPPED if case.ran_no_test else State.PASSED
+    doubt, doubted = doubts[0] if doubts else (None, None)
+    return JudgedCase(state=state, doubt=doubt, doubted=doubted, failures=alone, needs_neighbours=needs_neighbours)
 
 
-def _doubts(track: Track, why_unscheduled: str) -> Iterator[str]:
-    if track.limit:
-        yield f"it met a limit of the engine: {track.limit}"
-    for suspect in track.suspects.values():
-        if doubt := doubt_about(track, suspect):
-            message = clipped(" ".join(f"{suspect.failure.test} {suspect.failure.message}".split()), QUOTED_COLUMNS)
-            yield f"{doubt} ({message})"
-    if not track.schedules:
-        hint = f", or set --timeout if it should end within {_duration(track.cut_s)} of virtual time"
-        yield why_unscheduled + (hint if track.cut_s >= 1 else "")
-    if track.may_hang and not track.suspects:
-        yield (
-            f"it may hang: one schedule was cut after {_duration(track.cut_s)} of virtual time, and the others took "
-            f"at most {_duration(track.durations.longest_s)}; set --timeout between these"
-        )
-
-
-def _finding_of(number: int, track: Track, suspect: Suspect) -> Finding:
-    holds = suspect.run.schedule.holds
-    if holds:
-        needs = Need.DELAY if any(hold.is_slow for hold in holds) else Need.HOLDS
-    else:
-        needs = Need.ORDER if track.passes_without_holds(suspect) else Need.NOTHING
-    return Finding(
-        number=number,
-        test=suspect.failure.test or track.case.name,
-        group=track.case.group,
-        symptom=suspect.failure.symptom,
-        message=suspect.failure.message,
-        failed=suspect.failed,
-        schedules=track.schedules,
-        needs=needs,
-        holds=suspect.holds,
-        is_shrunk=suspect.is_shrunk,
-        with_holds=suspect.with_holds if holds else Rate(),
-        without_holds=suspect.without_holds if holds else Rate(),
-        stuck=suspect.failure.stuck or suspect.stuck,
-        notes=(*_notes(track, suspect), *suspect.notes),
-        output=plain(suspect.run.outcome.output[-OUTPUT_BYTES:].decode(errors="replace")),
-        directory=str(suspect.stored or ""),
-    )
-
-
-def _notes(track: Track, suspect: Suspect) -> Iterator[str]:
-    if suspect.first.outcome.ending is Ending.TIMEOUT and suspect.first.limit_s < track.runner.command.limit_s:
-        usual = _duration(track.durations.longest_s)
-        yield f"the schedules that ended took at most {usual}; if it can need so much longer, set --timeout"
-    if contacts := suspect.run.outcome.contacts:
-        yield f"it tried to reach {_listed(contacts)}, which is outside its own network"
-    if suspect.native and suspect.native.outcome.ending is Ending.TIMEOUT:
-        yield f"without the engine, it had not ended after {format_ms(round(native_timeout_s(suspect)) * 1000)}"
-    elif suspect.native:
-        yield "it also fails without the engine"
-
-
-def _duration(time_s: float) -> str:
-    return format_ms(math.ceil(time_s * 1000))
-
-
-def _listed(texts: Sequence[str]) -> str:
-    distinct = list(dict.fromkeys(texts))
-    return ", ".join(distinct[:LISTED_MAX]) + (" and others" if len(distinct) > LISTED_MAX else "")
+def _has(failures: Iterable[JudgedFailure], standing: Standing) -> bool:
+    return any(failure.standing is standing for failure in failures)

@@ -6,16 +6,15 @@ frameworks merely name and describe such a failure.
 
 from __future__ import annotations
 
-import linecache
 import re
 import signal
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
-from pathlib import Path
 from typing import Final
 
-from seatrial.stress import go_output
-from seatrial.stress.result import StuckThreads, Symptom
+from seatrial.stress import go_output, rust_output
+from seatrial.stress.failures import Failure
+from seatrial.stress.result import Place, Symptom
 from seatrial.text.terminal import without_colors
 
 MESSAGE_CHARACTERS_MAX: Final = 1000
@@ -27,23 +26,42 @@ def _lines(pattern: str) -> re.Pattern[str]:
     return re.compile(pattern, re.MULTILINE)
 
 
-GO_RACE: Final = _lines(r"^WARNING: DATA RACE\n((?:(?!=====).*\n)*)")
-GO_ACCESS: Final = _lines(r"^(?:Previous )?([Rr]ead|[Ww]rite) at .*\n((?:.+\n)*)")
-GO_PANIC: Final = _lines(r"^(?:panic|fatal error): .*")
 SANITIZER: Final = _lines(r"^(?:==\d+==)? ?(?:WARNING|ERROR): (\w+Sanitizer: .*)|^(\S+:\d+:\d+: runtime error: .*)")
 SANITIZER_SUMMARY: Final = _lines(r"^SUMMARY: (\w+Sanitizer: .*)")
+SANITIZER_LOCATION: Final = re.compile(r"(?P<file>[^\s:]+):(?P<line>\d+)")
+# The lines with which a runner rejects its arguments. Each pattern's first group is the message.
+USAGE_ERRORS: Final = (
+    _lines(r"^(?:ERROR: )?usage: .*\n(?: .*\n)*(\S.*: error: .*)"),  # pytest and unittest
+    _lines(r"^(ERROR: (?:file or directory not found|not found|Wrong expression passed|Unknown config option).*)"),
+    _lines(r"^(\S*python[\d.]*: (?:No module named|can't open file) .*)"),
+    _lines(
+        r'^((?:flag provided but not defined|flag needs an argument|invalid .*value ".*" for (?:flag )?)[: ]*-.*)'
+    ),  # Go
+    _lines(r"^(testing: invalid regexp .*|go \S+: unknown command)"),
+    _lines(r"^(error: (?:Unrecognized option|Argument to option|unexpected argument|no such command).*)"),  # Rust
+    _lines(r"^(CMake Error: Unknown argument.*)"),
+    _lines(r"^(g?make: \*\*\* No (?:rule to make target '[^']*'\.|targets specified).*)"),
+    _lines(r"^(\S*node: bad option.*|npm (?:ERR!|error) Missing script.*)"),
+    _lines(r"^Error\(s\) in input:\n\s*(.*)"),  # Catch2
+    _lines(r"^(?:\[ERROR\] )?(Unknown lifecycle phase .*|Unable to parse command line options.*)"),  # Maven
+)
+# The lines with which a tool reports a result that it has stored, in place of running the tests.
+CACHED_RESULT: Final = _lines(
+    r"ok  +(?:\t|\\t)\S+?(?:\t|\\t)\(cached\)"  # Go, also inside its JSON
+    r"|^\S+ +\(cached\) PASSED"  # Bazel
+    r"|^> Task \S*:\w*[tT]est (?:UP-TO-DATE|FROM-CACHE)$"  # Gradle
+)
 # Each match begins the report on a failed test, which reaches to the next match.
 FAILED_TESTS: Final = (
-    _lines(r"^---- (\S+) stdout ----$"),  # Rust
     _lines(r"^_+ (?:ERROR at \w+ of )?([^_\s]\S*(?:\[.*\])?) _+$"),  # pytest
     _lines(r"^={70}\n(?:FAIL|ERROR): (\S+)"),  # unittest
     _lines(r"^\[ RUN      \] (\S+)$(?=(?:\n(?!\[ RUN|\[       OK|\[  SKIPPED).*)*?\n\[  FAILED  \] \1)"),  # GoogleTest
     _lines(r"^\d+\) (\w+(?:\[.*\])?\([\w.$]+\))$"),  # JUnit 4
     _lines(r"^(?:\[ERROR\] )?(?!Tests run)(\S+) .*Time elapsed.*<<< (?:FAILURE|ERROR)!$"),  # Maven
+    _lines(r"^ *\d+/\d+ Test +#\d+: (.+?) \.* *(?:\*\*\*(?!Skipped|Not Run \(Disabled)|(?=Subprocess))"),  # CTest
 )
 # The first of these that matches gives the message, and the place if it has those groups.
 MESSAGES: Final = (
-    _lines(r"panicked at (?P<file>\S+):(?P<line>\d+):\d+:\n(?P<text>(?:(?!note: |stack backtrace).+\n?)*)"),
     _lines(r"^E {3}\s*(?P<text>.+)\n(?:E.*\n)*\n(?P<file>\S+\.py):(?P<line>\d+): "),
     _lines(r"^E {3}\s*(?P<text>.+)"),
     _lines(r'^  File "(?P<file>.+)", line (?P<line>\d+).*\n(?:    .*\n)*(?P<text>\w.*)'),
@@ -54,6 +72,12 @@ MESSAGES: Final = (
         r"\s+at (?!org\.(?:junit|assertj|hamcrest|opentest4j)|java\.)\S+\((?P<file>\w+\.\w+):(?P<line>\d+)\)"
     ),
 )
+# For each further runner that names the tests which have passed: a text that it always prints, and their pattern.
+NAMED_RESULTS: Final = (
+    ("[ RUN      ] ", _lines(r"\[       OK \] (\S+)")),  # GoogleTest
+    ("Test project ", _lines(r"^ *\d+/\d+ Test +#\d+: (.+?) \.* +Passed ")),  # CTest
+)
+CTEST_SKIP: Final = _lines(r"^ *\d+/\d+ Test +#\d+: .*\*\*\*Skipped")
 # The lines that count tests. `all` includes the skipped tests, and `ran` does not.
 TALLIES: Final = (
     _lines(r"^test result: \w+\. (?P<ran>\d+) passed; (?P<failed>\d+) failed; (?P<skipped>\d+) ignored"),
@@ -74,51 +98,63 @@ TALLIES: Final = (
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Failure:
-    """One failure in a run. `test` is "" if the output names none, and `place` is FILE:LINE or ""."""
-
-    test: str = ""
-    symptom: Symptom = Symptom.FAILURE
-    message: str
-    place: str = ""
-    stuck: tuple[StuckThreads, ...] = ()
-
-    @property
-    def is_unnamed_timeout(self) -> bool:
-        """Whether a run that the engine stops early fails alike."""
-        return self.symptom is Symptom.TIMEOUT and not self.test
-
-    def is_like(self, other: Failure) -> bool:
-        """Return whether this is the same failure. Messages often differ in their numbers, so they do not count."""
-        return (self.test, self.symptom, self.place) == (other.test, other.symptom, other.place)
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
 class Reading:
-    """The report of a run. `ran` omits the skipped tests, and is None if the program does not count its tests."""
+    """The report of a run.
+
+    Attributes:
+        ran: The number of tests without the skipped ones, or None if the program does not count its tests.
+        passed: The tests and subtests that have passed, or None if the program does not name them.
+        usage_error: The message of a runner that has rejected its arguments.
+        cached_result: The line in which a tool has reported a stored result.
+    """
 
     failures: tuple[Failure, ...] = ()
     ran: int | None = None
     skipped: int = 0
+    passed: frozenset[str] | None = None
+    usage_error: str = ""
+    cached_result: str = ""
 
 
-def read(output: str, status: int, directory: str, pattern: re.Pattern[str] | None = None) -> Reading:
+def read(
+    output: str,
+    status: int,
+    directory: str,
+    pattern: re.Pattern[str] | None = None,
+    has_sanitizer: Callable[[], bool] = lambda: True,
+) -> Reading:
     """Read a run that has ended by itself. A negative `status` is a signal, and `pattern` matches a failure."""
     output = plain(output)
     ran, skipped = _tally(output)
     has_no_tests = status in FOUND_NO_TESTS and ran == 0
     named = list(_failed_tests(output, directory)) if status else []
-    if report := _sanitizer_report(output):
-        failures = [replace(report, test=named[0].test if len(named) == 1 else "")]
+    if (report := _sanitizer_report(output)) and has_sanitizer():
+        failures = [replace(report, test=named[0].test)] if len(named) == 1 else [report]
     elif status and not has_no_tests:
-        failures = [*{one.test: one for one in (*named, *_go_panic(output))}.values()] or [_unnamed(output, status)]
+        last_of_each_test = {failure.test: failure for failure in named}
+        failures = list(last_of_each_test.values()) or [_unnamed(output, status)]
     elif pattern and (match := pattern.search(output)):
         start, end = output.rfind("\n", 0, match.start()) + 1, output.find("\n", match.end())
         failures = [Failure(message=output[start : end if end >= 0 else None])]
     else:
         failures = []
     shortened = (replace(one, message=one.message.strip()[:MESSAGE_CHARACTERS_MAX]) for one in failures)
-    return Reading(failures=tuple(shortened), ran=ran, skipped=skipped)
+    cached = CACHED_RESULT.search(output) if "cached)" in output or "> Task" in output else None
+    return Reading(
+        failures=tuple(shortened),
+        ran=ran,
+        skipped=skipped,
+        passed=_passed_tests(output),
+        usage_error=usage_error_in(output) if status > 0 and not named and not ran else "",
+        cached_result=" ".join(cached[0].replace("\\t", " ").split()) if cached else "",
+    )
+
+
+def usage_error_in(output: str) -> str:
+    for pattern in USAGE_ERRORS:
+        if match := pattern.search(output):
+            return match[1]
+    return ""
 
 
 def plain(output: str) -> str:
@@ -131,7 +167,7 @@ def last_lines(output: str, count: int) -> list[str]:
 
 
 def _tally(output: str) -> tuple[int | None, int]:
-    if go_results := re.findall(r"(?m)--- (PASS|FAIL|SKIP): [^/\s]+ \(", output):
+    if go_results := [result for result, name in go_output.RESULT.findall(output) if "/" not in name]:
         return len(go_results) - go_results.count("SKIP"), go_results.count("SKIP")
     if "testing: warning: no tests to run\n" in output:
         return 0, 0
@@ -141,68 +177,66 @@ def _tally(output: str) -> tuple[int | None, int]:
         left_out = counts.pop("skipped", 0)
         ran = (ran or 0) + (max(0, counts["all"] - left_out) if "all" in counts else sum(counts.values()))
         skipped += left_out
-    return ran, skipped
+    skipped_by_ctest = len(CTEST_SKIP.findall(output)) if ran else 0  # Its own count includes these.
+    return (max(0, ran - skipped_by_ctest) if ran else ran), skipped + skipped_by_ctest
+
+
+def _passed_tests(output: str) -> frozenset[str] | None:
+    for passed in (go_output.passed_tests(output), rust_output.passed_tests(output)):
+        if passed is not None:
+            return passed
+    for start, passed_test in NAMED_RESULTS:
+        if start in output:
+            return frozenset(passed_test.findall(output))
+    return None
 
 
 def _sanitizer_report(output: str) -> Failure | None:
-    if race := GO_RACE.search(output):
-        accesses = [(kind.lower(), go_output.own_frames(trace, output)) for kind, trace in GO_ACCESS.findall(race[1])]
-        parts = [f"a {kind} at {frames[0].describe()}" for kind, frames in accesses if frames]
-        message = "data race" + (
-            f" between {' and '.join(parts)}" if len(parts) > 1 else f": {parts[0]}" if parts else ""
-        )
-        return Failure(symptom=Symptom.RACE, message=message)
+    if race := go_output.race_in(output):
+        return race
     if report := SANITIZER.search(output):
         summary = SANITIZER_SUMMARY.search(output)
         message = summary[1] if summary else report[1] or report[2]
-        is_race = message.startswith("ThreadSanitizer: data race")
-        return Failure(symptom=Symptom.RACE if is_race else Symptom.SANITIZER, message=message)
+        symptom = Symptom.RACE if message.startswith("ThreadSanitizer: data race") else Symptom.SANITIZER
+        return Failure(symptom=symptom, message=message, location=_location_in(SANITIZER_LOCATION.search(message)))
     return None
 
 
 def _failed_tests(output: str, directory: str) -> Iterator[Failure]:
-    logs = go_output.logs_by_test(output)
-    for name in re.findall(r"(?m)--- FAIL: ([^/\s]+) \(", output):
-        entry = go_output.failing_entry(
-            logs.get(name, output), lambda file, line: linecache.getline(str(Path(directory, file)), line)
-        )
-        yield Failure(test=name, message=": ".join(entry or ["the test failed"]), place=entry[0] if entry else "")
+    """Yield the failures that a framework has reported. Of several for one test, the last has ended it."""
+    yield from go_output.failed_tests(output, directory)
+    yield from rust_output.failed_tests(output)
     for heading in FAILED_TESTS:
         _, *parts = heading.split(output)
         for name, report in zip(parts[::2], parts[1::2], strict=True):
             first_line = next(filter(None, map(str.strip, report.splitlines())), "the test failed")
             yield replace(_described(report) or Failure(message=first_line), test=name)
-
-
-def _go_panic(output: str) -> Iterator[Failure]:
-    """Yield the panic that has ended a Go program, for the test that had started last."""
-    panic = GO_PANIC.search(output)
-    dump = output[panic.start() :] if panic else ""
-    if not panic or not (first := go_output.GOROUTINE.search(dump)):
-        return
-    test = next(reversed(go_output.HEADING.findall(output, 0, panic.start())), "")
-    message = re.sub(r" \[recovered.*\]$", "", panic[0])
-    is_timeout = message.startswith("panic: test timed out")
-    if is_timeout or "all goroutines are asleep" in message:
-        symptom = Symptom.TIMEOUT if is_timeout else Symptom.DEADLOCK
-        stuck = go_output.stuck_goroutines(dump)
-        yield Failure(test=test, symptom=symptom, message=message.partition(": ")[2], stuck=stuck)
-    else:
-        place = next((frame.describe() for frame in go_output.own_frames(first[2], dump)), "")
-        yield Failure(test=test, symptom=Symptom.CRASH, message=f"{place}: {message}".lstrip(": "), place=place)
+    if panic := go_output.panic_in(output):
+        yield panic
 
 
 def _described(report: str) -> Failure | None:
     for pattern in MESSAGES:
         if match := pattern.search(report):
-            place = f"{Path(match['file']).name}:{match['line']}" if "file" in pattern.groupindex else ""
-            return Failure(message=f"{place}: {match['text']}" if place else match["text"], place=place)
+            location = _location_in(match if "file" in pattern.groupindex else None)
+            return Failure(message=": ".join(filter(None, [location.describe(), match["text"]])), location=location)
     return None
 
 
+def _location_in(match: re.Match[str] | None) -> Place:
+    return Place(match["file"], int(match["line"])) if match else Place()
+
+
 def _unnamed(output: str, status: int) -> Failure:
-    if described := _described(output):
-        return described
+    """Return the failure of a program whose framework, if it has one, has named no failed test."""
+    if go_output.HEADING.search(output) and (after_tests := go_output.failure_after_tests(output)):
+        return after_tests
+    cause = rust_output.cause_in(output) if rust_output.PANIC.search(output) else None
+    failure = cause or _described(output) or _by_last_lines(output, status)
+    return replace(failure, test=go_output.running_test(output))
+
+
+def _by_last_lines(output: str, status: int) -> Failure:
     ending = f"exit status {status}" if status > 0 else f"ended by {_name_of_signal(-status)}"
     printed = "\n".join(last_lines(output, LAST_LINES))
     symptom = Symptom.FAILURE if status > 0 else Symptom.CRASH

@@ -37,6 +37,14 @@ class Need(StrEnum):
     DELAY = "delay"  # Time must pass during a hold.
 
 
+class Phase(StrEnum):
+    """A part of the time, named after what its schedules vary."""
+
+    ORDER = "order"
+    DELAYS = "delays"
+    TOGETHER = "together"  # The tests of each program run in one process.
+
+
 class State(StrEnum):
     FAILED = "failed"
     UNKNOWN = "unknown"
@@ -75,6 +83,8 @@ class ShownHold(msgspec.Struct, frozen=True, kw_only=True):
         call: The system call before or after which it waits, if any.
         source: The text of the line, by which `verify` finds it again after an edit.
         delay_ms: The time that must pass meanwhile, or 0 if only the order matters.
+        callers: The calls that have led to the place, the innermost first, up to the test's own line.
+        is_late_delivery: Whether messages on loopback arrive late, in place of a thread that waits.
     """
 
     place: Place
@@ -82,13 +92,19 @@ class ShownHold(msgspec.Struct, frozen=True, kw_only=True):
     is_after_call: bool = False
     source: str = ""
     delay_ms: float = 0
+    callers: tuple[Place, ...] = ()
+    is_late_delivery: bool = False
 
 
 class Finding(msgspec.Struct, frozen=True, kw_only=True):
-    """A test that fails, with the simplest schedule that was found for it.
+    """A failure of one test at one place, with the simplest schedule that was found for it.
 
     Attributes:
         failed: The number of the drawn `schedules` in which it failed. Shrinking and controls do not count.
+        place: The line that has reported the failure, and `source` its text.
+        is_after_test: Whether the test itself has passed, and its program has failed afterwards.
+        with_neighbours: Whether it has occurred in a whole program whose tests otherwise ran alone.
+        is_conditional: Whether it would count only with `--slow` or `--together`.
         is_shrunk: Whether each of the holds is known to be necessary.
         with_holds: The failures under other seeds with these holds. `without_holds` has those of the same seeds.
         output: The end of the output of that schedule.
@@ -111,6 +127,17 @@ class Finding(msgspec.Struct, frozen=True, kw_only=True):
     notes: tuple[str, ...] = ()
     output: str = ""
     directory: str = ""
+    subtest: str = ""
+    place: Place = Place()
+    source: str = ""
+    is_after_test: bool = False
+    with_neighbours: bool = False
+    is_conditional: bool = False
+
+    @property
+    def delay_ms(self) -> float:
+        """The longest delay that the failure needs."""
+        return max((hold.delay_ms for hold in self.holds), default=0)
 
 
 class CaseResult(msgspec.Struct, frozen=True, kw_only=True):
@@ -121,6 +148,9 @@ class CaseResult(msgspec.Struct, frozen=True, kw_only=True):
         reason: Why the state is UNKNOWN.
         findings: The numbers of its findings.
         last_line: The last line that a passing command has printed, if it was run whole.
+        held: The number of its `schedules` in which a hold took place.
+        needs_neighbours: Whether it fails alone and passes with them. Its `schedules` are then those of its program.
+        is_costly: Whether its first schedule was put off until the other tests had had holds.
     """
 
     name: str
@@ -134,6 +164,18 @@ class CaseResult(msgspec.Struct, frozen=True, kw_only=True):
     reason: str = ""
     findings: tuple[int, ...] = ()
     last_line: str = ""
+    is_concurrent: bool = False
+    held: int = 0
+    needs_neighbours: bool = False
+    is_costly: bool = False
+
+
+class ProgramResult(msgspec.Struct, frozen=True, kw_only=True):
+    """The schedules in which the tests of a program ran together, besides those of each test alone."""
+
+    name: str
+    group: str
+    schedules: int = 0
 
 
 class StressResult(msgspec.Struct, frozen=True, kw_only=True):
@@ -144,6 +186,10 @@ class StressResult(msgspec.Struct, frozen=True, kw_only=True):
         build_output: The output of a build or of a listing of tests that has failed.
         left_out: The number of the things that were not run, by a noun such as "doctest".
         wall_s: The time after the build.
+        conditional: The failures that need a delay or a neighbour and so do not count, the shortest delay first.
+        omitted_phases: The phases that could have tested something, but did not run.
+        notes: What has happened besides, and does not change the verdict.
+        sufficient_time_limit_s: An estimate of the time in which every test would get holds, or 0 if all have got some.
     """
 
     format: int = FORMAT
@@ -161,10 +207,25 @@ class StressResult(msgspec.Struct, frozen=True, kw_only=True):
     wall_s: float = 0
     cpu_s: float = 0
     directory: str = ""
+    conditional: tuple[Finding, ...] = ()
+    programs: tuple[ProgramResult, ...] = ()
+    omitted_phases: tuple[Phase, ...] = ()
+    notes: tuple[str, ...] = ()
+    sufficient_time_limit_s: float = 0
 
     @property
     def schedules(self) -> int:
-        return sum(case.schedules for case in self.cases)
+        alone = sum(case.schedules for case in self.cases if not case.needs_neighbours)
+        return alone + sum(program.schedules for program in self.programs)
+
+    @property
+    def failing_tests(self) -> int:
+        return len({(finding.group, finding.test) for finding in self.findings})
+
+    @property
+    def unheld_cases(self) -> list[CaseResult]:
+        """The concurrent tests that have passed without getting a hold."""
+        return [case for case in self.cases_in(State.PASSED) if case.is_concurrent and not case.held]
 
     def cases_in(self, state: State) -> list[CaseResult]:
         return [case for case in self.cases if case.state is state]

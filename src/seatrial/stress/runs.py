@@ -2,28 +2,32 @@
 
 from __future__ import annotations
 
+import copy
 import math
 import re
 import threading
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
+from pathlib import Path
 from typing import Final
 
 from msgspec import structs
 
 from seatrial.engine.command import Command, Ending, Outcome, run, run_natively
+from seatrial.engine.explanation import Explanation
 from seatrial.engine.schedules import Schedule
 from seatrial.inputs.durations import format_ms
-from seatrial.stress.reading import Failure, Reading, read
-from seatrial.stress.result import Symptom
-from seatrial.stress.suites.model import CannotStress, Case, Invocation
+from seatrial.stress.failures import Failure, Identity
+from seatrial.stress.go_output import running_test
+from seatrial.stress.reading import Reading, plain, read
+from seatrial.stress.result import Place, Symptom
+from seatrial.stress.sanitizers import has_sanitizer, is_sanitized
+from seatrial.stress.suites.model import Case, Invocation, Listing
 from seatrial.text.preparations import preparations
 
-TEST_TIMEOUT_S: Final = 600  # as in `go test`
-PROGRAM_TIMEOUT_S: Final = 3600
-OWN_TIMEOUT_MARGIN_S: Final = 60
 LISTING_TIMEOUT_S: Final = 300
+COVERAGE_TIMEOUT_S: Final = 3600
 
 
 class Cancelled(Exception):
@@ -32,6 +36,10 @@ class Cancelled(Exception):
     def __init__(self, virtual_s: float = 0) -> None:
         super().__init__()
         self.virtual_s = virtual_s
+
+
+class TooCostly(Exception):
+    """The end of a run at its bound on the work that the engine counts."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -47,7 +55,7 @@ class Run:
     """A finished run. Its schedule has only the holds that took place.
 
     Attributes:
-        limit_s: The virtual time at which it was to be stopped.
+        limit_s: The time at which it was to be stopped, which is real for a native run and otherwise virtual.
         compared: The run of another seed, if this one's duration was judged by it.
     """
 
@@ -67,16 +75,11 @@ class Run:
         return self.outcome.ending is Ending.LIMIT
 
     @property
-    def has_timed_out(self) -> bool:
-        """Whether the engine or the test's own framework has ended it for its duration."""
-        return any(failure.symptom is Symptom.TIMEOUT for failure in self.reading.failures)
+    def is_delayed(self) -> bool:
+        return any(hold.is_slow for hold in self.schedule.holds)
 
-    @property
-    def failed_tests(self) -> frozenset[str]:
-        return frozenset(failure.test for failure in self.reading.failures)
-
-    def failure_like(self, failure: Failure) -> Failure | None:
-        return next(filter(failure.is_like, self.reading.failures), None)
+    def failure_of(self, identity: Identity) -> Failure | None:
+        return next((failure for failure in self.reading.failures if failure.identity == identity), None)
 
 
 class Runner:
@@ -86,13 +89,19 @@ class Runner:
         has_users_timeout: Whether the user has chosen the command's limit, so that no shorter one may decide.
     """
 
-    def __init__(self, case: Case, rules: Rules, cancel: threading.Event) -> None:
-        own_s = case.own_timeout_s and case.own_timeout_s + OWN_TIMEOUT_MARGIN_S
-        limit_s = rules.timeout_s or own_s or (TEST_TIMEOUT_S if case.is_one_test else PROGRAM_TIMEOUT_S)
+    def __init__(self, case: Case, rules: Rules, cancel: threading.Event, *, limit_s: float) -> None:
         self.command = command_of(case.invocation, limit_s=limit_s)
         self.has_users_timeout = rules.timeout_s is not None
-        self._reader = Reader(self.command, rules.fail_on, is_one_test=case.is_one_test)
+        self._reader = Reader(self.command, rules.fail_on, test=case.name if case.is_one_test else "")
         self._cancel = cancel
+        self._keep: Sequence[str] = ()
+        self._work_s_max = math.inf
+
+    def bounded(self, work_s_max: float, keep: Sequence[str]) -> Runner:
+        """Return a runner that raises TooCostly after this much work, and copies the files `keep` to the host."""
+        bounded = copy.copy(self)
+        bounded._work_s_max, bounded._keep = work_s_max, keep
+        return bounded
 
     def command_until(self, limit_s: float) -> Command:
         return structs.replace(self.command, limit_s=min(limit_s, self.command.limit_s))
@@ -100,49 +109,79 @@ class Runner:
     def allow_writes(self, directories: Sequence[str]) -> None:
         self.command = structs.replace(self.command, writable=(*self.command.writable, *directories))
 
-    def run(self, schedule: Schedule, limit_s: float = math.inf, keep: Sequence[str] = ()) -> Run:
+    def run(self, schedule: Schedule, limit_s: float = math.inf) -> Run:
         if self._cancel.is_set():
             raise Cancelled
         command, began_s = self.command_until(limit_s), preparations.clock_s()
-        outcome = run(command, schedule, keep=keep, cancel=self._cancel)
+        outcome = run(command, schedule, keep=self._keep, cancel=self._cancel, work_s_max=self._work_s_max)
         return replace(self.read(schedule, outcome), wall_s=preparations.clock_s() - began_s, limit_s=command.limit_s)
 
     def run_natively(self, timeout_s: float, *, ends_at_deadlock: bool) -> Run:
         outcome = run_natively(
             self.command, timeout_s=timeout_s, ends_at_deadlock=ends_at_deadlock, cancel=self._cancel
         )
-        return self.read(Schedule(seed=0), outcome)
+        return replace(self.read(Schedule(seed=0), outcome), limit_s=timeout_s)
 
     def read(self, schedule: Schedule, outcome: Outcome) -> Run:
         if outcome.ending is Ending.CANCELLED:
             raise Cancelled(outcome.elapsed_ns / 1e9)
+        if outcome.ending is Ending.COSTLY:
+            raise TooCostly
         taken = Schedule(seed=schedule.seed, holds=outcome.holds)
         return Run(schedule=taken, outcome=outcome, reading=self._reader.read(outcome))
 
 
 class Reader:
-    """Reads the outcomes of one command."""
+    """Reads the outcomes of one command.
 
-    def __init__(self, command: Command, fail_on: str | None, *, is_one_test: bool) -> None:
+    Args:
+        test: The name of the only test that the command runs, or "" if it may run several.
+        find_file: A function that returns the file which the runs have seen at a path.
+    """
+
+    def __init__(
+        self, command: Command, fail_on: str | None, *, test: str, find_file: Callable[[str], Path | None] = Path
+    ) -> None:
         self._command = command
         self._pattern = None if fail_on is None else re.compile(fail_on, re.MULTILINE)
-        self._is_one_test = is_one_test
+        self._test = test
+        self._find_file = find_file
+        self._has_seen_sanitizer = False
 
     def read(self, outcome: Outcome) -> Reading:
         status = outcome.status if outcome.ending is Ending.EXITED else 0
-        reading = read(outcome.output.decode(errors="replace"), status, self._command.directory, self._pattern)
-        failures = reading.failures
-        if outcome.ending is Ending.DEADLOCK:
-            failures += (Failure(symptom=Symptom.DEADLOCK, message="deadlock: every thread waits without a timeout"),)
-        elif outcome.ending is Ending.TIMEOUT:
-            message = f"it had not ended after {format_ms(round(outcome.elapsed_ns / 1e6))} of virtual time"
-            failures += (Failure(symptom=Symptom.TIMEOUT, message=message),)
-        if self._is_one_test:
-            failures = tuple(replace(failure, test="") for failure in failures[:1])
-        return replace(reading, failures=failures)
+        output = outcome.output.decode(errors="replace")
+        reading = read(output, status, self._command.directory, self._pattern, lambda: self._has_sanitizer(outcome))
+        failures = [self._with_place_of_crash(failure, outcome) for failure in reading.failures]
+        if outcome.ending in (Ending.DEADLOCK, Ending.TIMEOUT):
+            failures.append(_hang_in(outcome, running_test(plain(output))))
+        if self._test:
+            failures = [replace(failure, test=self._test) for failure in failures[:1]]
+            if not failures and reading.ran != 0:  # The exit status decides, whatever the test has printed.
+                reading = replace(reading, passed=(reading.passed or frozenset()) | {self._test})
+        return replace(reading, failures=tuple(failures))
+
+    def _has_sanitizer(self, outcome: Outcome) -> bool:
+        """A native run does not report its programs. Its own program and the engine's earlier runs then decide."""
+        self._has_seen_sanitizer = self._has_seen_sanitizer or has_sanitizer(outcome, self._find_file)
+        program = self._find_file(self._command.program() or "")
+        return self._has_seen_sanitizer or (program is not None and is_sanitized(program))
+
+    def _with_place_of_crash(self, failure: Failure, outcome: Outcome) -> Failure:
+        if failure.symptom is not Symptom.CRASH or failure.location.line:
+            return failure
+        frame = Explanation(outcome, self._find_file).crash
+        return replace(failure, location=Place(frame.file, int(frame.line or 0), frame.function)) if frame else failure
 
 
-def command_of(invocation: Invocation, *, limit_s: float = PROGRAM_TIMEOUT_S, writable: Sequence[str] = ()) -> Command:
+def _hang_in(outcome: Outcome, test: str) -> Failure:
+    if outcome.ending is Ending.DEADLOCK:
+        return Failure(test=test, symptom=Symptom.DEADLOCK, message="deadlock: every thread waits without a timeout")
+    message = f"it had not ended after {format_ms(round(outcome.elapsed_ns / 1e6))} of virtual time"
+    return Failure(test=test, symptom=Symptom.TIMEOUT, message=message)
+
+
+def command_of(invocation: Invocation, *, limit_s: float, writable: Sequence[str] = ()) -> Command:
     return Command(
         arguments=invocation.arguments,
         directory=invocation.directory,
@@ -153,18 +192,18 @@ def command_of(invocation: Invocation, *, limit_s: float = PROGRAM_TIMEOUT_S, wr
     )
 
 
-def list_natively(listing: Invocation) -> str:
-    """Return the list of tests that a program prints. Its writes are discarded, because it also runs its set-up."""
-    outcome = run_natively(command_of(listing), timeout_s=LISTING_TIMEOUT_S)
-    if outcome.ending is not Ending.EXITED or outcome.status:
-        name = listing.arguments[0].rpartition("/")[2]
-        how = f"exit status {outcome.status}" if outcome.ending is Ending.EXITED else outcome.limit or "it did not end"
-        reason = f"{name} could not list its tests ({how}); --together runs them without a list"
-        raise CannotStress(reason, outcome.output.decode(errors="replace"))
-    return outcome.stdout.decode(errors="replace")
+def list_natively(listing: Invocation) -> Listing:
+    """Let a program print its tests. Its writes are discarded, because it also runs its set-up."""
+    outcome = run_natively(command_of(listing, limit_s=LISTING_TIMEOUT_S), timeout_s=LISTING_TIMEOUT_S)
+    if outcome.ending is Ending.EXITED:
+        problem = f"exit status {outcome.status}" if outcome.status else ""
+    else:
+        problem = outcome.limit or "it did not end"
+    return Listing(outcome.stdout.decode(errors="replace"), outcome.stderr.decode(errors="replace"), problem)
 
 
 def run_for_coverage(program: Case, keep: Sequence[str]) -> bytes:
     """Run a program's tests together and without holds, keep its coverage files, and return its output."""
-    command = command_of(program.invocation, writable=[path for path in keep if path.startswith("/")])
+    writable = [path for path in keep if path.startswith("/")]
+    command = command_of(program.invocation, limit_s=COVERAGE_TIMEOUT_S, writable=writable)
     return run(command, Schedule(seed=0), keep=keep).output

@@ -9,12 +9,11 @@ Invariant: only the private files hold the values of environment variables.
 from __future__ import annotations
 
 import itertools
-import linecache
-import math
+import json
 import os
 import shutil
-from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
@@ -23,23 +22,25 @@ from msgspec import structs
 
 from seatrial.engine.bundle import replay_warning, uncontrolled_instruction
 from seatrial.engine.explanation import Explanation, HeldAt
-from seatrial.engine.schedules import Where
-from seatrial.engine.stored import Stored
+from seatrial.engine.schedules import Schedule, Where
+from seatrial.engine.stored import RECORD, Record, Stored
 from seatrial.errors import CannotRunHere
 from seatrial.frames import Frame
 from seatrial.inputs.files import read_settings
+from seatrial.stress import hangs
 from seatrial.stress.directories import FINDING, RESULT
 from seatrial.stress.go_output import GO_MAIN
-from seatrial.stress.result import FORMAT, Finding, Place, ShownHold, StressResult, StuckThreads, Symptom
-from seatrial.stress.runs import Rules
+from seatrial.stress.judging import Standing
+from seatrial.stress.result import FORMAT, Finding, Place, ShownHold, StressResult, StuckThreads
+from seatrial.stress.runs import Reader, Rules
+from seatrial.stress.sources import source_at
 from seatrial.stress.suites.model import Invocation
-from seatrial.stress.timeouts import is_cut
-from seatrial.stress.tracks import Suspect, Track
+from seatrial.stress.tracks import Inquiry, Kept
 from seatrial.text.surrogates import decode_json, encode_json
 
 OUTPUT: Final = "output.txt"
 BUILD_ENVIRONMENT: Final = "build-environment.json"
-STORED_MAX: Final = 20  # Each one holds a copy of its program.
+STORED_MAX: Final = 20  # Each one holds a copy of its program. As many conditional failures are stored besides.
 
 
 class Recipe(msgspec.Struct, frozen=True, kw_only=True):
@@ -47,7 +48,7 @@ class Recipe(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         case: The name of the case, which differs from the test's if several tests ran together.
-        tests: The number of tests that the case has run.
+        tests: The number of tests that the case has run, and `skipped` of those that it has skipped.
     """
 
     arguments: tuple[str, ...]
@@ -59,6 +60,7 @@ class Recipe(msgspec.Struct, frozen=True, kw_only=True):
     is_one_test: bool = False
     test_directory: str = ""
     tests: int = 1
+    skipped: int | None = None
 
 
 class FindingFile(msgspec.Struct, frozen=True, kw_only=True):
@@ -75,29 +77,28 @@ class Store:
         self._recipe = recipe
         self._environment = environment
         self._numbers = itertools.count(1)
+        self._numbers_by_standing = {standing: itertools.count(1) for standing in Standing}
         self._recipes: dict[str, Recipe] = {}
 
-    def keep(self, track: Track, suspect: Suspect) -> None:
+    def keep(self, inquiry: Inquiry, standing: Standing) -> Kept:
         """Name the places of a failure, and store its run. This may be called from several threads."""
-        _explain(suspect, track.case.invocation.directory)
-        number = next(self._numbers)
-        if number > STORED_MAX:
-            suspect.notes.append(f"only {STORED_MAX} failures are stored; to replay this one, select it with a filter")
-            return
-        directory = self._scratch / f"failure-{number}"
+        kept = _explained(inquiry)
+        if next(self._numbers_by_standing[standing]) > STORED_MAX:
+            note = f"only {STORED_MAX} failures are stored; to replay this one, select it with a filter"
+            return replace(kept, notes=(note,))
+        _, track, suspect = inquiry
+        run = suspect.simplest.run
+        directory = self._scratch / f"failure-{next(self._numbers)}"
         try:
-            command = track.runner.command_until(_limit_to_store(track, suspect))
-            stored = Stored.create(directory, command, suspect.run.schedule)
-            if track.runner.read(stored.schedule, stored.outcome).failure_like(suspect.failure) is None:
-                suspect.notes.append("it did not fail again when it was stored; a file that it reads may have changed")
-                return
+            command = track.runner.command_until(hangs.limit_to_store(track.runner, run, track.durations))
+            stored = Stored.create(directory, command, run.schedule)
+            if track.runner.read(stored.schedule, stored.outcome).failure_of(suspect.identity) is None:
+                note = "it did not fail again when it was stored; a file that it reads may have changed"
+                return replace(kept, notes=(note,))
             (directory / OUTPUT).write_bytes(stored.outcome.output)
             _write_privately(directory / BUILD_ENVIRONMENT, encode_json(dict(self._environment)))
         except (OSError, ValueError, CannotRunHere) as error:
-            suspect.notes.append(f"it could not be stored: {error}")
-            return
-        if warning := replay_warning(stored.outcome.execution.coverage.interpreters, uncontrolled_instruction()):
-            suspect.notes.append(warning)
+            return replace(kept, notes=(f"it could not be stored: {error}",))
         case = track.case
         self._recipes[str(directory)] = structs.replace(
             self._recipe,
@@ -105,13 +106,15 @@ class Store:
             is_one_test=case.is_one_test,
             test_directory=os.path.relpath(case.invocation.directory, self._recipe.directory),
             tests=track.tests,
+            skipped=track.first.skipped,
         )
-        suspect.stored = directory
+        warning = replay_warning(stored.outcome.execution.coverage.interpreters, uncontrolled_instruction())
+        return replace(kept, directory=directory, notes=(warning,) if warning else ())
 
     def publish(self, result: StressResult, root: Path) -> StressResult:
         """Move the stored failures to `root`, write the result there, and return it with the new paths."""
-        findings = tuple(self._publish(finding, root / str(finding.number)) for finding in result.findings)
-        result = structs.replace(result, findings=findings, directory=str(root))
+        result = _with_each_failure(result, lambda finding: self._publish(finding, root / str(finding.number)))
+        result = structs.replace(result, directory=str(root))
         (root / RESULT).write_bytes(encode_json(result) + b"\n")
         return result
 
@@ -128,14 +131,13 @@ class Store:
 def unstored(result: StressResult, reason: str) -> StressResult:
     """Return a result whose failures could not be published. Its verdict stands."""
     note = f"it could not be stored: {reason}"
-    findings = tuple(structs.replace(one, directory="", notes=(*one.notes, note)) for one in result.findings)
-    return structs.replace(result, findings=findings, directory="")
+    result = _with_each_failure(result, lambda one: structs.replace(one, directory="", notes=(*one.notes, note)))
+    return structs.replace(result, directory="")
 
 
-def _limit_to_store(track: Track, suspect: Suspect) -> float:
-    """A busy hang only repeats itself, so its replay ends early."""
-    is_busy_hang = suspect.failure.is_unnamed_timeout and is_cut(track.runner, suspect.run)
-    return min(suspect.run.limit_s, track.durations.quick_s if is_busy_hang else math.inf)
+def _with_each_failure(result: StressResult, change: Callable[[Finding], Finding]) -> StressResult:
+    findings, conditional = tuple(map(change, result.findings)), tuple(map(change, result.conditional))
+    return structs.replace(result, findings=findings, conditional=conditional)
 
 
 def _write_privately(path: Path, content: bytes) -> None:
@@ -143,25 +145,29 @@ def _write_privately(path: Path, content: bytes) -> None:
         file.write(content)
 
 
-def _explain(suspect: Suspect, directory: str) -> None:
-    explanation = Explanation(suspect.run.outcome)
-    suspect.holds = tuple(_shown(held, directory) for held in explanation.holds)
-    suspect.stuck = tuple(
+def _explained(inquiry: Inquiry) -> Kept:
+    explanation = Explanation(inquiry.suspect.simplest.run.outcome)
+    holds = tuple(_shown(held, inquiry.track.case.invocation.directory) for held in explanation.holds)
+    stuck = tuple(
         StuckThreads(count=one.count, waits_for=one.waits_for or one.call, frames=_places_of(one.frames))
         for one in explanation.stuck
         if not any(frame.file.endswith(GO_MAIN) for frame in one.frames[:1])
     )
-    if suspect.failure.symptom is Symptom.CRASH and not suspect.failure.place and (frame := explanation.crash):
-        suspect.notes.append(f"it crashed at {_place_of(frame).describe()}")
-    suspect.is_explained = True
+    return Kept(holds=holds, stuck=stuck)
 
 
 def _shown(held: HeldAt, directory: str) -> ShownHold:
     place = _place_of(held.frame) if held.frame else Place()
-    source = linecache.getline(str(Path(directory, place.file)), place.line).strip()
-    is_after = held.hold.place.where is Where.AFTER_CALL
-    delay_ms = held.hold.duration_ns / 1e6 if held.hold.is_slow else 0
-    return ShownHold(place=place, call=held.call, is_after_call=is_after, source=source, delay_ms=delay_ms)
+    where = held.hold.place.where
+    return ShownHold(
+        place=place,
+        call=held.call,
+        is_after_call=where is Where.AFTER_CALL,
+        source=source_at(place, directory),
+        delay_ms=held.hold.duration_ns / 1e6 if held.hold.is_slow else 0,
+        callers=tuple(_place_of(frame) for frame in held.frames[1:] if frame.line),
+        is_late_delivery=where is Where.LOOPBACK,
+    )
 
 
 def _places_of(frames: Sequence[Frame]) -> tuple[Place, ...]:
@@ -191,6 +197,20 @@ class StoredFailure:
         except (OSError, ValueError, msgspec.DecodeError) as error:
             raise ValueError(f"cannot read {path}: {error}") from error
         return cls(directory, structs.replace(content.finding, directory=str(directory)), content.recipe)
+
+    def schedule(self) -> Schedule:
+        """Return the stored schedule, for which the stored program is not needed. Raises ValueError."""
+        path = self.directory / RECORD
+        try:
+            recorded = msgspec.convert(json.loads(path.read_bytes()), Record).schedule
+        except (OSError, ValueError, RecursionError, msgspec.ValidationError) as error:
+            raise ValueError(f"cannot read {path}: {error}") from error
+        return Schedule(recorded.seed, recorded.holds)
+
+    def reader_for(self, stored: Stored) -> Reader:
+        """Return the reader of the stored program's runs."""
+        test = self.recipe.case if self.recipe.is_one_test else ""
+        return Reader(stored.command, self.recipe.rules.fail_on, test=test, find_file=stored.bundle.file)
 
     def rebuilding(self, environment: Mapping[str, str]) -> Invocation:
         """Return the command that has found the failure. The variables that `environment` lacks get their old values.

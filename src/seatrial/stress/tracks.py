@@ -1,109 +1,144 @@
-"""Collects what the schedules of one case have shown.
+"""Records what the schedules of each case have shown.
 
-Invariant: a case's schedules depend only on its seed and its `window`, and not on the order in which runs end.
+Invariant: within a phase, a case's schedules depend only on its seed and its `window`, and not on the order in which
+runs end.
 """
 
 from __future__ import annotations
 
+from collections import Counter
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Final, Protocol
+from typing import Final, NamedTuple, Protocol
 
-from seatrial.engine.command import Ending, Outcome, omits_leak_check
+from seatrial.engine.command import Outcome, omits_leak_check
 from seatrial.engine.schedules import Schedule
-from seatrial.stress.reading import Failure, Reading, last_lines
-from seatrial.stress.result import Rate, ShownHold, StuckThreads
+from seatrial.stress.evidence import CONTROL_SCHEDULES
+from seatrial.stress.failures import Failure, Identity
+from seatrial.stress.hangs import Durations
+from seatrial.stress.reading import Reading, last_lines
+from seatrial.stress.result import Phase, Rate, ShownHold, StuckThreads
 from seatrial.stress.runs import Run, Runner
 from seatrial.stress.suites.model import Case
-from seatrial.stress.timeouts import HANG_FACTOR, Durations
 
-# A schedule that was cut is suspected of hanging if it had lasted far longer than any that has ended.
-CUT_MARGIN_S: Final = 10
+# Each failure costs a follow-up, and a message with random words would make a new one in every schedule.
+FAILURES_PER_TEST_MAX: Final = 4
 
 
 class Source(Protocol):
-    """The chooser of a case's schedules."""
+    """The chooser of a case's schedules, such as the engine's `Planner`."""
+
+    @property
+    def is_concurrent(self) -> bool: ...
 
     def next(self) -> Schedule: ...
+
+    def next_delayed(self, longest_ns: int) -> Schedule | None: ...
 
     def learn(self, outcome: Outcome) -> None: ...
 
 
-@dataclass(slots=True, kw_only=True)
-class Suspect:
-    """A test that has failed, with its simplest failing run so far.
-
-    Attributes:
-        first: The drawn schedule in which it has failed first.
-        failed: The number of drawn schedules in which it has failed.
-        fails_always: Whether it has failed in all of the control's schedules, which have no holds.
-        native: The control's run without the engine.
-        stored: The directory that holds the stored run.
-    """
+class Sighting(NamedTuple):
+    """A failure, with a run in which it has occurred."""
 
     failure: Failure
     run: Run
-    first: Run
-    failed: int = 0
+
+
+class Comparison(NamedTuple):
+    """How often new seeds have failed alike with the holds of a failure, and without any."""
+
+    with_holds: Rate = Rate()
+    without_holds: Rate = Rate()
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Kept:
+    """The places of a failure, and the directory of its stored run. `notes` say what could not be done."""
+
+    holds: tuple[ShownHold, ...]
+    stuck: tuple[StuckThreads, ...]
+    directory: Path | None = None
+    notes: tuple[str, ...] = ()
+
+
+@dataclass(slots=True, kw_only=True, eq=False)
+class Suspect:
+    """A failure that has not been judged yet. Its follow-up replaces `simplest`, `is_shrunk` and `comparison`.
+
+    Attributes:
+        first: The drawn schedule in which it has occurred first, and `phase` the phase of that schedule.
+    """
+
+    first: Sighting
+    phase: Phase
+    simplest: Sighting
     is_shrunk: bool = False
-    with_holds: Rate = field(default_factory=Rate)
-    without_holds: Rate = field(default_factory=Rate)
-    fails_always: bool = False
-    native: Run | None = None
-    is_explained: bool = False
-    holds: tuple[ShownHold, ...] = ()
-    stuck: tuple[StuckThreads, ...] = ()
-    stored: Path | None = None
-    notes: list[str] = field(default_factory=list)
-
-    def adopt(self, run: Run) -> bool:
-        """Make a run its own, if that has failed alike. One that was stopped early does not replace the message."""
-        if failure := run.failure_like(self.failure):
-            self.failure, self.run = self.failure if self.was_stopped_early(run) else failure, run
-        return failure is not None
-
-    def was_stopped_early(self, run: Run) -> bool:
-        return run.has_timed_out and run.limit_s < self.first.limit_s
+    comparison: Comparison = field(default_factory=Comparison)
+    kept: Kept | None = None
 
     @property
-    def fails_natively(self) -> bool:
-        if self.native is None or self.native.met_limit:
-            return False
-        if self.native.outcome.ending is Ending.TIMEOUT:
-            return self.failure.symptom.is_hang
-        failed = self.native.failed_tests
-        return bool(failed & {self.failure.test, ""} if self.failure.test else failed)
+    def identity(self) -> Identity:
+        return self.first.failure.identity
+
+
+@dataclass(slots=True)
+class Effort:
+    """The drawn schedules of one case in one phase."""
+
+    started: int = 0
+    ended: int = 0
+    wall_s: float = 0
+    failed: Counter[Identity] = field(default_factory=Counter)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Drawn:
+    """A schedule of a case. `durations` are those that decide when it is a hang."""
+
+    track: Track
+    number: int
+    phase: Phase
+    schedule: Schedule
+    durations: Durations
 
 
 class Track:
-    """The state of one case.
+    """The record of one case.
 
     Attributes:
-        unheld: For each schedule without holds, the tests that failed in it.
+        main_phase: The phase for which the user has asked.
+        limit: The limit of the engine that a schedule of the main phase has met. `later_limit` is that of any other.
+        unheld: The readings of the first schedules without holds, and of each later one with other failures.
         harmless: The refused calls of the runs that have passed.
+        native: The run without the engine, which all of the case's failures share.
         sample: The first run, if it was asked to be kept.
         durations: Those of all runs so far. A drawn schedule gets only those that its source has learned.
         cut_s: The longest virtual time of a schedule that did not end. `cut_wall_s` is the longest real time.
     """
 
-    def __init__(self, case: Case, runner: Runner, source: Source, *, window: int, keeps_sample: bool) -> None:
+    def __init__(
+        self, case: Case, runner: Runner, source: Source, *, main_phase: Phase, window: int, keeps_sample: bool = False
+    ) -> None:
         self.case = case
         self.runner = runner
         self.source = source
+        self.main_phase = main_phase
         self._window = window
         self._keeps_sample = keeps_sample
         self._unlearned: dict[int, Run] = {}
         self._learned = 0
         self._learned_durations = self.durations = Durations()
-        self.started = 0
-        self.schedules = 0
-        self.wall_s = self.virtual_s = self.longest_wall_s = self.cut_s = self.cut_wall_s = 0.0
-        self.first = Reading()
-        self.omits_leak_check = False
-        self.last_line = ""
-        self.limit = ""
-        self.suspects: dict[str, Suspect] = {}
-        self.unheld: list[frozenset[str]] = []
+        self.efforts = {phase: Effort() for phase in Phase}
+        self.started = self.schedules = self.held = 0
+        self.wall_s = self.virtual_s = self.cut_s = self.cut_wall_s = 0.0
+        self.first = Reading(ran=0, skipped=case.skipped_by_set_up) if case.skipped_by_set_up else Reading()
+        self.is_costly = self.omits_leak_check = False
+        self.can_be_delayed = True
+        self.last_line = self.limit = self.later_limit = ""
+        self.suspects: tuple[Suspect, ...] = ()
+        self.unheld: list[Reading] = []
         self.harmless: set[str] = set()
         self.native: Run | None = None
         self.sample: Run | None = None
@@ -123,64 +158,136 @@ class Track:
         return 1 if self.case.is_one_test else self.first.ran or 1
 
     @property
-    def is_settled(self) -> bool:
-        """Whether further schedules could show nothing new."""
-        if self.limit or (self.first.ran == 0 and not self.suspects):
-            return True
-        always = sum(suspect.fails_always for suspect in self.suspects.values())
-        return always >= self.tests
+    def ran_no_test(self) -> bool:
+        return self.first.ran == 0 and not self.suspects
 
     @property
-    def may_hang(self) -> bool:
-        """A thread that loops can keep virtual time almost still, so real time counts too."""
-        times = ((self.cut_s, self.durations.longest_s), (self.cut_wall_s, self.longest_wall_s))
-        return self.schedules > 0 and any(cut_s > HANG_FACTOR * longest_s + CUT_MARGIN_S for cut_s, longest_s in times)
+    def cannot_be_tested(self) -> bool:
+        first = self.first
+        return bool(self.case.obstacle or self.limit or first.usage_error or first.cached_result or self.ran_no_test)
 
-    def begin(self) -> tuple[int, Schedule, Durations]:
-        """Return the number and the schedule of the next run, and what decides its limit. The track must be ready."""
-        while self._learned < self._needed:
+    @property
+    def schedule_s(self) -> float:
+        """The mean real time of a schedule."""
+        return self.wall_s / max(1, self.schedules)
+
+    def begin(self, phase: Phase, delay_ns: int = 0) -> Drawn:
+        """Draw the next schedule, with delays of up to `delay_ns` if it can have any. The track must be ready."""
+        self._learn(self._needed)
+        schedule = self.source.next_delayed(delay_ns) if delay_ns and self.started else None
+        if delay_ns and self.started:
+            self.can_be_delayed = schedule is not None
+        phase = phase if schedule or phase is not Phase.DELAYS else self.main_phase
+        self.started += 1
+        self.efforts[phase].started += 1
+        return Drawn(
+            track=self,
+            number=self.started - 1,
+            phase=phase,
+            schedule=schedule or self.source.next(),
+            durations=self._learned_durations,
+        )
+
+    def _learn(self, count: int) -> None:
+        while self._learned < count:
             run = self._unlearned.pop(self._learned)
             self.source.learn(run.outcome)
             self._learned_durations = self._learned_durations.after(run)
             self._learned += 1
-        self.started += 1
-        return self.started - 1, self.source.next(), self._learned_durations
 
-    def add(self, number: int, run: Run) -> list[Suspect]:
-        """Count a drawn schedule, and return the tests that have failed for the first time."""
-        self._unlearned[number] = run
+    def add(self, drawn: Drawn, run: Run) -> list[Suspect]:
+        """Count a drawn schedule, and return the failures that are new."""
+        effort = self.efforts[drawn.phase]
+        self._unlearned[drawn.number] = run
         self.wall_s += run.wall_s
-        if number == 0:
-            self.first = run.reading
-            self.omits_leak_check = omits_leak_check(run.outcome)
-            self.sample = run if self._keeps_sample else None
+        effort.wall_s += run.wall_s
+        if drawn.number == 0:
+            self._add_first(run)
         if run.met_limit:
-            self.limit = self.limit or run.outcome.limit
-            if not run.reading.failures:
-                return []
+            self.note_limit(drawn.phase, run)
+        if (run.met_limit and not run.reading.failures) or self.first.usage_error:
+            return []
         self.schedules += 1
+        effort.ended += 1
+        self.held += bool(run.schedule.holds)
         self.virtual_s += run.virtual_s
-        self.longest_wall_s = max(self.longest_wall_s, run.wall_s)
         self.observe(run)
         if not run.reading.failures and not self.last_line and not self.case.group:
             self.last_line = "".join(last_lines(run.outcome.output.decode(errors="replace"), 1))
-        failures = [one for one in run.reading.failures if one.test not in self.suspects]
-        new = {one.test: Suspect(failure=one, run=run, first=run) for one in failures}
-        self.suspects = self.suspects | new  # A follow-up may be reading the old one.
-        for test in run.failed_tests:
-            self.suspects[test].failed += 1
-        return list(new.values())
+        effort.failed.update({failure.identity for failure in run.reading.failures})
+        sightings = [Sighting(failure, run) for failure in run.reading.failures if self._is_new(failure, run)]
+        new = [Suspect(first=sighting, phase=drawn.phase, simplest=sighting) for sighting in sightings]
+        self.suspects += tuple(new)  # A follow-up may be reading the old tuple.
+        return new
+
+    def _add_first(self, run: Run) -> None:
+        self.first = run.reading
+        self.omits_leak_check = omits_leak_check(run.outcome)
+        self.sample = run if self._keeps_sample else None
+        self._learn(1)  # Every later schedule is based on this one, and the agenda needs to know its concurrency.
+
+    def _is_new(self, failure: Failure, run: Run) -> bool:
+        """A failure that was known only with a delay is new without one, because only then may it count."""
+        known = [
+            suspect.identity
+            for suspect in self.suspects
+            if suspect.identity.test == failure.test and (run.is_delayed or not suspect.first.run.is_delayed)
+        ]
+        return failure.identity not in known and len(known) < FAILURES_PER_TEST_MAX
+
+    def note_limit(self, phase: Phase, run: Run) -> None:
+        if phase is self.main_phase:
+            self.limit = self.limit or run.outcome.limit
+        else:
+            self.later_limit = self.later_limit or run.outcome.limit
+
+    def note_cut(self, phase: Phase, virtual_s: float, wall_s: float) -> None:
+        if phase is self.main_phase:
+            self.cut_s = max(self.cut_s, virtual_s)
+            self.cut_wall_s = max(self.cut_wall_s, wall_s)
 
     def observe(self, run: Run) -> None:
-        """Record the evidence of a drawn schedule or of a control."""
+        """Record what a drawn schedule or a control says about the case's other failures."""
         if run.compared and not run.compared.met_limit:
             self.observe(run.compared)
         self.durations = self.durations.after(run)
-        if not run.schedule.holds:
-            self.unheld.append(run.failed_tests)
         if not run.reading.failures:
             self.harmless.update(run.outcome.refused)
+        if run.schedule.holds:
+            return
+        if len(self.unheld) < CONTROL_SCHEDULES or _identities(run.reading) not in map(_identities, self.unheld):
+            self.unheld.append(run.reading)
 
-    def passes_without_holds(self, suspect: Suspect) -> bool:
-        """A failure without a name, such as a crash, may have come before the test."""
-        return any(failed.isdisjoint((suspect.failure.test, "")) for failed in self.unheld)
+
+def _identities(reading: Reading) -> set[Identity]:
+    return {failure.identity for failure in reading.failures}
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class ProgramTracks:
+    """The records of a `Program`."""
+
+    tracks: Sequence[Track]
+    whole: Track | None = None
+    shares_process: bool = True
+    neighbours: int = 0
+
+    @property
+    def all_tracks(self) -> list[Track]:
+        return [*self.tracks, *([self.whole] if self.whole else [])]
+
+    @property
+    def has_neighbours(self) -> bool:
+        return self.whole is not None and len(self.tracks) + self.neighbours > 1
+
+
+class Inquiry(NamedTuple):
+    """A failure, with the case and the program in which it has occurred."""
+
+    program: ProgramTracks
+    track: Track
+    suspect: Suspect
+
+    @property
+    def is_of_whole(self) -> bool:
+        return self.track is self.program.whole

@@ -1,38 +1,47 @@
 """Decides whether today's build has fixed a stored failure.
 
-Half of the schedules are drawn as usual, and half hold where the stored one did.
+It runs the stored schedule on today's files, measures the rate of the failure on the stored program, and then runs as
+many new schedules of today's build as that rate calls for. Some further ones hold where the stored one did.
 """
 
 from __future__ import annotations
 
-import linecache
 import math
 import os
 import shlex
-from collections.abc import Sequence
-from dataclasses import replace
+import time
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, replace
 from enum import StrEnum
 from pathlib import Path
 from typing import Final
 
 import msgspec
+from msgspec import structs
 
 from seatrial.engine.command import Outcome
-from seatrial.engine.schedules import Hold, Planner, Schedule
-from seatrial.engine.stored import Stored
+from seatrial.engine.schedules import DELAYS_NS, Hold, Planner, Schedule
 from seatrial.frames import Frame
+from seatrial.stress import rates
+from seatrial.stress.measuring import Measurement, NoStoredProgram
 from seatrial.stress.present.progress import Progress
-from seatrial.stress.present.wording import describe_hold, describe_rate
-from seatrial.stress.result import Finding, Need, ShownHold, State, StressResult
+from seatrial.stress.present.reasons import as_option
+from seatrial.stress.present.wording import describe_delay, describe_hold, describe_rate
+from seatrial.stress.recognizing import Watch
+from seatrial.stress.result import Finding, Need, Rate, ShownHold, StressResult
 from seatrial.stress.runs import list_natively
-from seatrial.stress.session import Session, Settings
+from seatrial.stress.session import Session
+from seatrial.stress.settings import Settings
+from seatrial.stress.sources import lines_with
 from seatrial.stress.storing import Store, StoredFailure
 from seatrial.stress.suites.discovery import suite_of
-from seatrial.stress.suites.model import Case, Invocation, Suite
+from seatrial.stress.suites.model import CannotStress, Case, Invocation, Program, Suite
+from seatrial.stress.tracks import Source
 from seatrial.text.wording import plural
 
-SCHEDULES_MIN: Final = 30
-CHANCE: Final = 0.01  # that a test passes all schedules although it still fails at half of the measured rate
+FOCUSED_SCHEDULES: Final = 30
+MEASURING_SHARE: Final = 0.35  # Today's build needs about twice as many schedules as the stored program.
+SPARE_TIME_FACTOR: Final = 1.5
 
 
 class Answer(StrEnum):
@@ -50,6 +59,8 @@ class Verification(msgspec.Struct, frozen=True, kw_only=True):
         tested: The command that was built and run.
         held: The number of the passing `schedules` that held at the stored places.
         failures: The failures of today's build, including those of other tests that ran together with this one.
+        measured: The failures of the stored program in new schedules. It has none if the stored counts were used.
+        sufficient_budget_s: An estimate of the time that an answer needs, or 0 if time was not lacking.
     """
 
     title: str
@@ -59,33 +70,56 @@ class Verification(msgspec.Struct, frozen=True, kw_only=True):
     schedules: int = 0
     held: int = 0
     failures: tuple[Finding, ...] = ()
-
-
-def schedules_needed(finding: Finding) -> int:
-    """Return how many drawn schedules must pass."""
-    rate = max(1, finding.failed) / max(1, finding.failed, finding.schedules) / 2
-    return max(SCHEDULES_MIN, math.ceil(math.log(CHANCE) / math.log1p(-rate)))
+    measured: Rate = Rate()
+    sufficient_budget_s: float = 0
 
 
 class Focus:
-    """A source of schedules in which every other one holds at the given places, until `count` have done so."""
+    """A source of schedules that begins with `first`, or in which every other one holds at the given places.
 
-    def __init__(self, planner: Planner, places: Sequence[tuple[Frame | None, Hold]], count: int) -> None:
+    Attributes:
+        held: The number of the schedules that have held at those places.
+    """
+
+    def __init__(
+        self, planner: Planner, *, first: Schedule | None = None, places: Sequence[tuple[Frame | None, Hold]] = ()
+    ) -> None:
         self._planner = planner
+        self._first = first
         self._places = places
-        self._left = count
         self._is_focused: list[bool] = []
+        self._left = FOCUSED_SCHEDULES
         self._learned = 0
         self.held = 0
 
+    @property
+    def is_concurrent(self) -> bool:
+        return self._planner.is_concurrent
+
     def next(self) -> Schedule:
-        is_due = self._left > 0 and len(self._is_focused) % 2 == 1
-        near = [one for frame, hold in self._places if is_due and (one := self._planner.near(frame, hold))]
-        self._is_focused.append(bool(near))
+        if self._first and not self._is_focused:
+            return self._noted(self._first, is_focused=False)
+        return self._near_places() or self._noted(self._planner.next(), is_focused=False)
+
+    def next_delayed(self, longest_ns: int) -> Schedule | None:
+        if near := self._near_places():
+            return near
+        delayed = self._planner.next_delayed(longest_ns)
+        return delayed and self._noted(delayed, is_focused=False)
+
+    def _near_places(self) -> Schedule | None:
+        if not self._left or len(self._is_focused) % 2 == 0:
+            return None
+        near = [one for frame, hold in self._places if (one := self._planner.near(frame, hold))]
         if not near:
-            return self._planner.next()
+            return None
         self._left -= 1
-        return Schedule(seed=near[0].seed, holds=tuple(hold for one in near for hold in one.holds))
+        holds = tuple(hold for one in near for hold in one.holds)
+        return self._noted(Schedule(seed=near[0].seed, holds=holds), is_focused=True)
+
+    def _noted(self, schedule: Schedule, *, is_focused: bool) -> Schedule:
+        self._is_focused.append(is_focused)
+        return schedule
 
     def learn(self, outcome: Outcome) -> None:
         self.held += self._is_focused[self._learned] and bool(outcome.holds)
@@ -93,44 +127,180 @@ class Focus:
         self._planner.learn(outcome)
 
 
-def verify(
-    failure: StoredFailure, command: Invocation, settings: Settings, store: Store, scratch: Path, progress: Progress
-) -> tuple[Verification, StressResult | None]:
-    """Rebuild and run a failure's test. Return the answer, and the result if it ran. Raises CannotStress."""
-    finding = failure.finding
-    tested = f"{shlex.join(command.arguments)} in {command.directory}"
-    case = _case_of(failure, command, scratch)
-    if case is None:
-        evidence = "the command no longer has a test of this name"
-        return Verification(title=finding.test, answer=Answer.CANNOT_TELL, evidence=evidence, tested=tested), None
-    holds = Stored.open(failure.directory).schedule.holds
-    places = [(_frame_of(shown, case), hold) for shown, hold in zip(finding.holds, holds, strict=False)]
-    focused = SCHEDULES_MIN if places else 0
-    needed = schedules_needed(finding) + focused
-    settings = replace(settings, runs=needed, fails_fast=True, keeps_coverage=False)
-    progress.note(f"{finding.test} {describe_rate(finding)}, so {needed:,} must pass")
-    session = Session(Suite(cases=[case]), settings, store, progress, lambda planner: Focus(planner, places, focused))
-    result = session.run(command.arguments)
-    source = session.tracks[0].source
-    held = source.held if isinstance(source, Focus) else 0
-    answer, evidence = _answer(failure, result, needed, held)
-    verification = Verification(
-        title=finding.test, answer=answer, evidence=evidence, tested=tested, schedules=result.schedules, held=held
-    )
-    return verification, result
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Baseline:
+    """How often the failure has occurred before.
+
+    Attributes:
+        needed: The number of drawn schedules that must pass, or None if the stored program has not failed in time.
+        unmeasured: Why the stored program could not be run, or "" if `rate` was measured on it.
+    """
+
+    rate: Rate
+    needed: int | None
+    wall_s: float = 0
+    unmeasured: str = ""
+
+    def describe(self) -> str:
+        counts = f"{self.rate.failed:,} of {plural(self.rate.schedules, 'schedule')}"
+        if self.unmeasured:
+            return f"before, it failed in {counts}. These stored counts may overstate its rate, but {self.unmeasured}"
+        return f"the stored program failed in {counts} with new seeds"
 
 
-def _case_of(failure: StoredFailure, command: Invocation, scratch: Path) -> Case | None:
-    """Build the command, and return the case of the failure. A runner has known its program by another group."""
-    recipe = failure.recipe
-    directory = os.path.realpath(Path(command.directory, recipe.test_directory))
+class Verifier:
+    """The verification of one failure. `command` builds today's tests."""
 
-    def wants(program: Case) -> bool:
-        return os.path.realpath(program.invocation.directory) == directory
+    def __init__(
+        self, failure: StoredFailure, command: Invocation, settings: Settings, store: Store, progress: Progress
+    ) -> None:
+        self._failure = failure
+        self._command = command
+        is_slow = failure.finding.needs is Need.DELAY
+        self._settings = replace(settings, slow=is_slow, fails_fast=True, keeps_coverage=False)
+        self._store = store
+        self._progress = progress
+        self._end_s = math.inf
 
-    suite = suite_of(command, scratch, together=recipe.together, list_with=list_natively, wants=wants)
-    named = [case for case in suite.cases if case.name == recipe.case]
-    return min(named, key=lambda case: case.group != failure.finding.group, default=None)
+    def run(self, scratch: Path, *, allow_code: bool) -> tuple[Verification, StressResult | None]:
+        """Return the answer, and the result if the test ran. Raises CannotStress or ValueError."""
+        finding, schedule = self._failure.finding, self._failure.schedule()
+        built = self._build(scratch)
+        if built is None:
+            return self._answer(Answer.CANNOT_TELL, "the command no longer has a test of this name"), None
+        case, program = built
+        # Only the stored test runs. The others of its program are its neighbours, which a control may need.
+        program = replace(program, cases=[case], neighbours=len(program.cases) - 1)
+        self._end_s = time.monotonic() + self._settings.time_limit_s
+        watch = Watch(finding, self._failure.recipe, case.invocation.directory)
+        first, session = self._stress(program, watch, 1, lambda planner: Focus(planner, first=schedule))
+        if early := self._answer_of_stored_schedule(first, session, watch):
+            return early, first
+        baseline = self._baseline(allow_code=allow_code)
+        places = [
+            (_frame_of(one, case), _at_longest(hold)) for one, hold in zip(finding.holds, schedule.holds, strict=False)
+        ]
+        needed = baseline.needed and baseline.needed + (FOCUSED_SCHEDULES if places else 0)
+        if needed:
+            self._progress.note(f"{finding.test}: {baseline.describe()}, so {needed:,} must pass")
+        watch = Watch(finding, self._failure.recipe, case.invocation.directory)
+        runs = needed or rates.schedules_in_all(baseline.rate)
+        result, session = self._stress(program, watch, runs, lambda planner: Focus(planner, places=places))
+        source = session.programs[0].tracks[0].source
+        held = source.held if isinstance(source, Focus) else 0
+        verification = self._answer_of_new_schedules(result, watch, baseline, needed, held)
+        measured = Rate() if baseline.unmeasured else baseline.rate
+        verification = structs.replace(verification, schedules=result.schedules, held=held, measured=measured)
+        return verification, first if first.findings and not result.findings else result
+
+    def _build(self, scratch: Path) -> tuple[Case, Program] | None:
+        """Build the command, and return the case of the failure. A runner has known its program by another group."""
+        recipe = self._failure.recipe
+        directory = os.path.realpath(Path(self._command.directory, recipe.test_directory))
+
+        def wants(program: Case) -> bool:
+            return not program.group or os.path.realpath(program.invocation.directory) == directory
+
+        together = not recipe.is_one_test
+        suite = suite_of(
+            self._command, scratch, together=together, list_with=list_natively, progress=self._progress, wants=wants
+        )
+        named = [(case, one) for one in suite.programs for case in one.cases if case.name == recipe.case]
+        if not named and suite.build_output:
+            raise CannotStress("the build failed", suite.build_output)
+        if not named:  # If the program cannot start or has not listed its tests, it is the only case.
+            named = [(case, one) for one in suite.programs for case in one.cases if case.obstacle]
+        return min(named, key=lambda pair: pair[0].group != self._failure.finding.group, default=None)
+
+    def _stress(
+        self, program: Program, watch: Watch, runs: int, source_for: Callable[[Planner], Source]
+    ) -> tuple[StressResult, Session]:
+        settings = replace(self._settings, runs=runs, sought=watch, time_limit_s=self._end_s - time.monotonic())
+        session = Session(Suite(programs=[program]), settings, self._store, self._progress, source_for)
+        return session.run(self._command.arguments), session
+
+    def _baseline(self, *, allow_code: bool) -> Baseline:
+        finding, began_s = self._failure.finding, time.monotonic()
+        # The two programs must not share their seeds, or their results would not be independent.
+        limit_s = MEASURING_SHARE * (self._end_s - began_s)
+        settings = replace(self._settings, seed=self._settings.seed + 1, time_limit_s=limit_s)
+        try:
+            rate = Measurement(self._failure, settings, self._progress, allow_code=allow_code).run()
+        except NoStoredProgram as reason:
+            rate = Rate(finding.failed, finding.schedules)
+            return Baseline(rate=rate, needed=rates.schedules_needed_by_counts(rate), unmeasured=str(reason))
+        return Baseline(rate=rate, needed=rates.schedules_needed(rate), wall_s=time.monotonic() - began_s)
+
+    def _answer(self, answer: Answer, evidence: str) -> Verification:
+        tested = f"{shlex.join(self._command.arguments)} in {self._command.directory}"
+        return Verification(title=self._failure.finding.test, answer=answer, evidence=evidence, tested=tested)
+
+    def _answer_of_stored_schedule(self, result: StressResult, session: Session, watch: Watch) -> Verification | None:
+        if recurred := next(filter(watch.matches_finding, result.findings), None):
+            evidence = f"the stored schedule still fails{self._change_of_delay(recurred)}"
+            return structs.replace(self._answer(Answer.STILL_FAILS, evidence), schedules=result.schedules)
+        track = session.programs[0].tracks[0]
+        if watch.has_recurred or result.ended_early or (track.cannot_be_tested and not track.ran_no_test):
+            return self._answer(Answer.CANNOT_TELL, _reason_in(result))
+        if not track.schedules:
+            return self._answer(Answer.CANNOT_TELL, "the time ended before one schedule did; raise --budget")
+        if not track.suspects and not watch.passes:
+            return self._answer(Answer.CANNOT_TELL, f"{watch.name} may no longer run: a test is skipped or was removed")
+        return None
+
+    def _answer_of_new_schedules(
+        self, result: StressResult, watch: Watch, baseline: Baseline, needed: int | None, held: int
+    ) -> Verification:
+        if recurred := next(filter(watch.matches_finding, result.findings), None):
+            return self._answer(Answer.STILL_FAILS, f"it {describe_rate(recurred)}{self._change_of_delay(recurred)}")
+        if watch.has_recurred or result.ended_early or (result.validity == "UNKNOWN" and result.schedules):
+            return self._answer(Answer.CANNOT_TELL, _reason_in(result))
+        others = [one for one in result.findings if one.test == self._failure.finding.test]
+        remains = f"; only another failure of this test remains{self._change_of_delay(others[0])}" if others else ""
+        if needed and watch.passes >= needed:
+            passed = f"{plural(watch.passes, 'schedule')} passed{self._describe_holds(held)}"
+            return self._answer(Answer.FIXED, f"{passed}; {baseline.describe()}{remains}")
+        if result.findings and watch.passes < result.schedules / 2:
+            evidence = "it did not recur, but another failure has ended most schedules, and may hide it"
+            return self._answer(Answer.CANNOT_TELL, evidence)
+        budget_s = _sufficient_budget_s(baseline, needed or 0, watch.passes, result.wall_s)
+        passed = f"{watch.passes:,} of the {needed:,} schedules needed" if needed else plural(watch.passes, "schedule")
+        time_needed = f"an answer needs {'about' if needed else 'at least'} --budget {as_option(budget_s)}"
+        evidence = f"{passed} have passed; {baseline.describe()}; {time_needed}{remains}"
+        return structs.replace(self._answer(Answer.CANNOT_TELL, evidence), sufficient_budget_s=math.ceil(budget_s))
+
+    def _describe_holds(self, held: int) -> str:
+        holds = self._failure.finding.holds
+        delays = f" with delays of up to {describe_delay(DELAYS_NS[-1] / 1e6)}" if self._settings.slow else ""
+        if not holds:
+            return ""
+        if held:
+            return f"{delays}, {held} of them with a hold at the same {'places' if len(holds) > 1 else 'place'}"
+        return f"{delays}; the hold {describe_hold(holds[0])} is no longer reached"
+
+    def _change_of_delay(self, now: Finding) -> str:
+        before_ms = self._failure.finding.delay_ms
+        if not before_ms:
+            return ""
+        needed_now = f"a delay of {describe_delay(now.delay_ms)}" if now.delay_ms else "no delay"
+        return f"; it needs {needed_now} now, and needed {describe_delay(before_ms)} before"
+
+
+def _reason_in(result: StressResult) -> str:
+    reasons = [case.reason for case in result.cases if case.reason and not result.ended_early]
+    return next(iter(reasons), result.reason or "it failed again, but only when it ran without its neighbours")
+
+
+def _sufficient_budget_s(baseline: Baseline, needed: int, passes: int, wall_s: float) -> float:
+    measured = 0 if baseline.unmeasured else baseline.rate.schedules
+    schedule_s = (baseline.wall_s + wall_s) / max(1, measured + passes)
+    schedules = needed if baseline.unmeasured else rates.schedules_in_all(baseline.rate) + FOCUSED_SCHEDULES
+    return SPARE_TIME_FACTOR * max(schedules * schedule_s, baseline.wall_s + wall_s)
+
+
+def _at_longest(hold: Hold) -> Hold:
+    """A fix may only have raised the delay that is needed."""
+    return structs.replace(hold, duration_ns=max(hold.duration_ns, DELAYS_NS[-1])) if hold.is_slow else hold
 
 
 def _frame_of(hold: ShownHold, case: Case) -> Frame | None:
@@ -138,30 +308,5 @@ def _frame_of(hold: ShownHold, case: Case) -> Frame | None:
     place = hold.place
     if not place.function and not place.line:
         return None
-    lines = linecache.getlines(str(Path(case.invocation.directory, place.file))) if hold.source else []
-    same = [number for number, text in enumerate(lines, 1) if text.strip() == hold.source]
-    line = min(same, key=lambda number: abs(number - place.line), default=place.line)
+    line = next(iter(lines_with(hold.source, place, case.invocation.directory)), place.line)
     return Frame(place.function, place.file, str(line or ""))
-
-
-def _answer(failure: StoredFailure, result: StressResult, needed: int, held: int) -> tuple[Answer, str]:
-    before = failure.finding
-    for finding in result.findings:
-        if failure.recipe.case in (finding.test, before.test) or finding.test == before.test:
-            other = "" if finding.symptom is before.symptom else ", but in another way than before"
-            return Answer.STILL_FAILS, f"it {describe_rate(finding)}{other}"
-    if result.findings:
-        return Answer.CANNOT_TELL, f"{result.findings[0].test} failed in the same program; select {before.test} alone"
-    case = next(iter(result.cases), None)
-    if case is None or case.state is not State.PASSED or result.reason:
-        return Answer.CANNOT_TELL, (case and case.reason) or result.reason
-    if case.tests < failure.recipe.tests:
-        return Answer.CANNOT_TELL, f"the command ran {plural(case.tests, 'test')}, and {failure.recipe.tests} before"
-    if case.schedules < needed:
-        return Answer.CANNOT_TELL, f"{case.schedules:,} of the {needed:,} schedules needed have passed; raise --budget"
-    evidence = f"{plural(case.schedules, 'schedule')} passed"
-    if before.needs in (Need.HOLDS, Need.DELAY):
-        where = "the same places" if len(before.holds) > 1 else "the same place"
-        was = ", ".join(dict.fromkeys(map(describe_hold, before.holds[:1])))
-        evidence += f", {held} of them with a hold at {where}" if held else f"; the hold {was} is no longer reached"
-    return Answer.FIXED, f"{evidence}; before, it {describe_rate(before)}"

@@ -24,6 +24,10 @@ def verify(
     out: Annotated[
         Path | None, Option(help="The directory for runs that fail. Default: a new one under runs/.")
     ] = None,
+    allow_code: Annotated[
+        bool,
+        Option("--allow-code", help="For a failure of stress from another user or host, allow running its program."),
+    ] = False,
     json: Json = False,
 ) -> int:
     """Check whether today's build has fixed a finding.
@@ -41,7 +45,9 @@ def verify(
 
         given = {"anomaly": anomaly, "system_version": system_version, "system_binary": system_binary, "option": option}
         stress_findings.reject_options(given)
-        return stress_findings.verify_command(directory, budget_s=parse_duration(budget), jobs=jobs, out=out, json=json)
+        return stress_findings.verify_command(
+            directory, budget_s=parse_duration(budget), jobs=jobs, out=out, json=json, allow_code=allow_code
+        )
     from seatrial.cli.verify_command import verify_command
 
     changes: dict[str, object] = {"options": dict(map(key_and_value, option or ()))}

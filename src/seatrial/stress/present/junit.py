@@ -8,6 +8,7 @@ from xml.etree import ElementTree
 
 from seatrial.stress.present.wording import (
     command_for,
+    describe_callers,
     describe_comparison,
     describe_need,
     describe_rate,
@@ -24,10 +25,12 @@ def format_junit(result: StressResult) -> bytes:
     suite = ElementTree.Element("testsuite", name="seatrial stress", time=f"{result.wall_s:.3f}")
     for case in result.cases:
         findings = [finding for finding in result.findings if finding.number in case.findings]
-        for finding in findings:
-            element = _add_case(suite, finding.test, case.group, case.wall_s / len(findings))
-            _add(element, "failure", finding.message, _details_of(finding))
-            ElementTree.SubElement(element, "system-out").text = _text(finding.output)
+        tests = list(dict.fromkeys(finding.test for finding in findings))
+        for test in tests:  # A reader of the file expects each name once.
+            of_test = [finding for finding in findings if finding.test == test]
+            element = _add_case(suite, test, case.group, case.wall_s / len(tests))
+            _add(element, "failure", of_test[0].message, "\n\n".join(map(_details_of, of_test)))
+            ElementTree.SubElement(element, "system-out").text = _text(of_test[0].output)
         if not findings:
             _add_outcome(_add_case(suite, case.name, case.group, case.wall_s), case)
     if result.validity == "UNKNOWN" and suite.find("*/error") is None:
@@ -58,7 +61,8 @@ def _add(element: ElementTree.Element, tag: str, message: str, details: str = ""
 
 
 def _details_of(finding: Finding) -> str:
-    lines = [finding.message, describe_rate(finding), describe_need(finding), describe_comparison(finding)]
+    lines = [finding.message, describe_rate(finding), describe_need(finding), *describe_callers(finding)]
+    lines += [describe_comparison(finding)]
     lines = [*filter(None, lines), *map(describe_stuck, finding.stuck)]
     replay = command_for("run", finding)
     return "\n".join([*lines, *finding.notes, *(["", f"replay: {replay}"] if replay else [])])

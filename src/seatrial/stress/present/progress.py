@@ -21,6 +21,15 @@ class Progress:
         self._stream = stream
         self._is_live = stream is not None and stream.isatty() and os.environ.get("TERM") != "dumb"
         self._shown_s = time.monotonic()
+        self._has_prepared = False
+
+    def prepare(self, text: str) -> None:
+        """Announce a preparation. A program may have many libraries, so only the first gets a line that stays."""
+        if not self._has_prepared:
+            self._has_prepared = True
+            self.note(text)
+        elif self.is_due():
+            self.show(text)
 
     def note(self, text: str) -> None:
         """Print a line that stays."""

@@ -7,18 +7,24 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
 from seatrial.stress.directories import REPORT
+from seatrial.stress.present.colors import BOLD, GREEN, RED, YELLOW, as_colored_text
+from seatrial.stress.present.reasons import as_option
 from seatrial.stress.present.wording import (
     command_for,
+    describe_callers,
     describe_comparison,
+    describe_delay,
     describe_need,
     describe_rate,
     describe_stuck,
+    describe_subject,
 )
-from seatrial.stress.result import CaseResult, Finding, State, StressResult
+from seatrial.stress.result import CaseResult, Finding, Phase, State, StressResult
 from seatrial.text.ending import GAP, ROWS_MAX, Step, next_steps, row
 from seatrial.text.screen import Paragraph, as_text, rows_of, terminal_columns
 from seatrial.text.wording import plural
@@ -28,35 +34,82 @@ FINDINGS_MAX: Final = 6
 STACKS_MAX: Final = 6
 CAUSES_MAX: Final = 3
 NAMES_MAX: Final = 3
+NOTES_MAX: Final = 2
 # On a full screen, the parts of the highest rank are shortened first.
 FIRST_FINDING, CAUSES, FURTHER_FINDINGS, EXTRAS = range(4)
+VERDICT_STYLES: Final = {"VALID": GREEN, "INVALID": RED, "UNKNOWN": YELLOW}
+OMITTED_PHASES: Final = {Phase.DELAYS: "delays (--slow)", Phase.TOGETHER: "holds with the tests together (--together)"}
 
 
-def format_summary(result: StressResult, *, verbose: bool = False) -> str:
-    """Return the screen with as many findings as fit, or with all details."""
-    end = [*_causes(result, verbose=verbose), *_counts(result), *next_steps(_steps(result), EXTRAS), _verdict(result)]
-    findings = [
-        list(paragraphs_of(one, result.title_of(one.test, one.group), verbose=verbose)) for one in result.findings
-    ]
-    if verbose or not findings:
-        parts = [part for finding in findings for part in (*finding, GAP)]
-        return as_text([*parts, *end], None if verbose else ROWS_MAX)
-    for shown in range(min(len(findings), FINDINGS_MAX), 0, -1):
-        parts = [part for finding in findings[:shown] for part in finding]
-        if omitted := [finding.test for finding in result.findings[shown:]]:
-            parts.append(_line(f"and {len(omitted):,} more, which --verbose explains: {', '.join(omitted)}", keep=2))
-        text = as_text([*parts, GAP, *end], ROWS_MAX)
-        if rows_of([text], terminal_columns()) <= ROWS_MAX:
+def format_summary(result: StressResult, *, verbose: bool = False, in_color: bool = False) -> str:
+    """Return the screen with as many failures as fit, or with all details."""
+    format_text = as_colored_text if in_color else as_text
+    end = [*_causes(result, verbose=verbose), *_counts(result, verbose=verbose), *_remarks(result, verbose=verbose)]
+    end += [*next_steps(_steps(result), EXTRAS), _verdict(result)]
+    if verbose:
+        parts = [part for one in result.findings for part in (*_story(result, one, verbose=True), GAP)]
+        parts += [_heading_of_conditional(result)] if result.conditional else []
+        parts += [part for one in result.conditional for part in (*_story(result, one, verbose=True), GAP)]
+        return format_text([*parts, *end], None)
+    for shown in range(FINDINGS_MAX, 0, -1):
+        parts = [*_findings(result, shown), *_conditional(result, min(shown, 2) if result.findings else shown)]
+        paragraphs = [*parts, GAP, *end] if parts else end
+        if rows_of([as_text(paragraphs, ROWS_MAX)], terminal_columns()) <= ROWS_MAX:
             break
-    return text
+    return format_text(paragraphs, ROWS_MAX)
+
+
+def _story(result: StressResult, finding: Finding, *, verbose: bool = False) -> Iterator[Paragraph]:
+    return paragraphs_of(finding, result.title_of(finding.test, finding.group), verbose=verbose)
+
+
+def _findings(result: StressResult, shown: int) -> Iterator[Paragraph]:
+    for finding in result.findings[:shown]:
+        yield from _story(result, finding)
+    yield from _omitted(result.findings[shown:], keep=2)
+
+
+def _omitted(findings: Sequence[Finding], *, keep: int) -> Iterator[Paragraph]:
+    if findings:
+        names = ", ".join(finding.test for finding in findings)
+        yield _line(f"and {len(findings):,} more, which --verbose explains: {names}", keep=keep)
+
+
+def _conditional(result: StressResult, shown: int) -> Iterator[Paragraph]:
+    """Explain the first one if nothing else has failed, and give each other one a line."""
+    if not result.conditional:
+        return
+    yield _heading_of_conditional(result)
+    if result.findings and shown == 1:
+        return
+    for finding in result.conditional[:shown]:
+        if finding.number == 1:
+            yield from _story(result, finding)
+            continue
+        needs = [f"a delay of {describe_delay(finding.delay_ms)}"] if finding.delay_ms else []
+        needs += ["its neighbours"] if finding.with_neighbours else []
+        text = f"{finding.test} fails with {' and '.join(needs)}: {finding.message}"
+        yield _line(text, str(finding.number), keep=1, rank=EXTRAS)
+    yield from _omitted(result.conditional[shown:], keep=1)
+
+
+def _heading_of_conditional(result: StressResult) -> Paragraph:
+    options = ["--slow"] if any(finding.delay_ms for finding in result.conditional) else []
+    options += ["--together"] if any(finding.with_neighbours for finding in result.conditional) else []
+    count = len(result.conditional)
+    subject = plural(count, "further failure" if result.findings else "failure")
+    return Paragraph("", f"{subject} {'counts' if count == 1 else 'count'} only with {' or '.join(options)}:", YELLOW)
 
 
 def paragraphs_of(finding: Finding, title: str, *, verbose: bool) -> Iterator[Paragraph]:
     is_first = finding.number == 1
     rank = FIRST_FINDING if is_first else FURTHER_FINDINGS
-    yield _line(f"{title} {describe_rate(finding)}", str(finding.number), keep=3)
+    heading = _line(f"{describe_subject(finding, title)} {describe_rate(finding)}", str(finding.number), keep=3)
+    yield replace(heading, style=BOLD if finding.is_conditional else RED)
     yield _line(finding.message, keep=2 if is_first else 1, rank=FURTHER_FINDINGS)
     yield _line(describe_need(finding), keep=3 if is_first else 1, rank=rank)
+    for place, callers in enumerate(describe_callers(finding)):
+        yield _line(callers, keep=2 if is_first and place == 0 else 0, rank=EXTRAS)
     if comparison := describe_comparison(finding):
         yield _line(comparison, keep=2 * is_first, rank=EXTRAS)
     stacks = finding.stuck if verbose else finding.stuck[:STACKS_MAX]
@@ -87,18 +140,25 @@ def _causes(result: StressResult, *, verbose: bool) -> Iterator[Paragraph]:
 
 
 def _names(result: StressResult, cases: Sequence[CaseResult], *, verbose: bool) -> str:
-    if len(cases) > NAMES_MAX and not verbose:
-        return plural(len(cases), "test")
-    return ", ".join(result.title_of(case.name, case.group) for case in cases)
+    shown = cases if verbose or len(cases) <= NAMES_MAX else cases[: NAMES_MAX - 1]
+    names = ", ".join(result.title_of(case.name, case.group) for case in shown)
+    return names + (f" and {plural(len(cases) - len(shown), 'more test')}" if len(shown) < len(cases) else "")
 
 
-def _counts(result: StressResult) -> Iterator[Paragraph]:
+def _counts(result: StressResult, *, verbose: bool) -> Iterator[Paragraph]:
     if passed := result.cases_in(State.PASSED):
         least, most = min(case.schedules for case in passed), max(case.schedules for case in passed)
         schedules = plural(most, "schedule") if least == most else f"{least:,} to {most:,} schedules"
         tests = sum(case.tests for case in passed)
         yield row("passed", f"{plural(tests, 'test')}, {'each ' * (tests > 1)}in {schedules}")
         yield from (row("output", case.last_line, keep=1, rank=EXTRAS) for case in passed[:1] if case.last_line)
+    if dependent := [case for case in result.cases if case.needs_neighbours]:
+        verb = (
+            "it fails only alone, and so ran with its"
+            if len(dependent) == 1
+            else "they fail only alone, and so ran with their"
+        )
+        yield row("together", f"{_names(result, dependent, verbose=verbose)}: {verb} neighbours", keep=2, rank=CAUSES)
     if skipped := sum(case.skipped for case in result.cases):
         yield row("skipped", plural(skipped, "test"))
     if result.left_out:
@@ -109,10 +169,29 @@ def _counts(result: StressResult) -> Iterator[Paragraph]:
         )
 
 
+def _remarks(result: StressResult, *, verbose: bool) -> Iterator[Paragraph]:
+    """Yield what the time has not allowed, and what else has happened."""
+    keep = 0 if result.findings else 1
+    if costly := [case for case in result.cases if case.is_costly]:
+        names = _names(result, sorted(costly, key=lambda case: (case.schedules > 0, -case.wall_s)), verbose=verbose)
+        yield row("costly", f"{names}, which ran last", keep=keep, rank=EXTRAS)
+    if result.sufficient_time_limit_s:
+        limit = as_option(result.sufficient_time_limit_s)
+        yield row("time", f"--time-limit {limit} would probably suffice to give every test holds", keep=1, rank=CAUSES)
+    if result.omitted_phases:
+        yield row(
+            "not tried", " and ".join(OMITTED_PHASES[one] for one in result.omitted_phases), keep=keep, rank=EXTRAS
+        )
+    notes = result.notes if verbose else result.notes[:NOTES_MAX]
+    yield from (row("note", note, keep=keep, rank=EXTRAS) for note in notes)
+    if omitted := len(result.notes) - len(notes):
+        yield row("", f"and {plural(omitted, 'more note')}; --verbose prints all", keep=0, rank=EXTRAS)
+
+
 def _steps(result: StressResult) -> list[Step]:
     steps = [
         Step(command_for(action, finding), purpose)
-        for finding in result.findings[:1]
+        for finding in (*result.findings, *result.conditional)[:1]
         for action, purpose in (("run", "replay it"), ("debug", "open it in gdb"), ("verify", "check a fix"))
     ]
     file = shlex.quote(str(Path(result.directory, REPORT))) if result.directory else ""
@@ -121,6 +200,10 @@ def _steps(result: StressResult) -> list[Step]:
 
 def _verdict(result: StressResult) -> Paragraph:
     unknown = len(result.cases_in(State.UNKNOWN))
-    parts = [plural(len(result.findings), "failing test"), *([f"{unknown:,} unknown"] if unknown else [])]
+    parts = [plural(result.failing_tests, "failing test"), *([f"{unknown:,} unknown"] if unknown else [])]
     effort = f"{plural(result.schedules, 'schedule')}, {result.wall_s:,.0f} s, --seed {result.seed}"
-    return row(result.validity, f"{' and '.join(parts)} in {effort}" if result.cases else "no test ran")
+    summary = f"{' and '.join(parts)} in {effort}" if result.cases else "no test ran"
+    if unheld := result.unheld_cases:
+        summary += f"; {plural(len(unheld), 'concurrent test')} got no hold"
+    # The terminal wraps it, so that the verdict is in the last line of a log.
+    return replace(row(result.validity, summary), style=VERDICT_STYLES[result.validity], verbatim=True)

@@ -17,6 +17,13 @@ def describe_rate(finding: Finding) -> str:
     return f"failed in {finding.failed:,} of {plural(finding.schedules, 'schedule')}"
 
 
+def describe_subject(finding: Finding, title: str) -> str:
+    """Return the words before `describe_rate`."""
+    if not finding.is_after_test:
+        return f"{title}, with its neighbours," if finding.with_neighbours else title
+    return f"the tests of {title} passed, but it" if finding.with_neighbours else f"{title} passed, but its program"
+
+
 def describe_need(finding: Finding) -> str:
     """Say when the test fails."""
     if finding.needs is Need.NOTHING:
@@ -25,12 +32,35 @@ def describe_need(finding: Finding) -> str:
         return "needs no hold: it depends on the order in which threads run, or on random numbers"
     if not finding.is_shrunk and len(finding.holds) > HOLDS_NAMED:
         return f"fails with {plural(len(finding.holds), 'hold')}; the time ended before they were shrunk"
-    waits = list(dict.fromkeys(map(describe_hold, finding.holds)))
+    pauses = [hold for hold in finding.holds if not hold.is_late_delivery]
+    waits = list(dict.fromkeys(map(describe_hold, pauses)))
     more = f" and at {plural(len(waits) - HOLDS_NAMED, 'more place')}" if len(waits) > HOLDS_NAMED else ""
-    who = "a thread waits" if len(finding.holds) == 1 else "threads wait"
+    who = "a thread waits" if len(pauses) == 1 else "threads wait"
     when = "needs a slow machine: it fails when" if finding.needs is Need.DELAY else "fails when"
     unsure = "" if finding.is_shrunk else "; the time ended before each hold was shown to be necessary"
-    return f"{when} {who} {_listed(waits[:HOLDS_NAMED])}{more} while the others go on{unsure}"
+    causes = [describe_event(hold) for hold in finding.holds if hold.is_late_delivery][:1]
+    causes += [f"{who} {_listed(waits[:HOLDS_NAMED])}{more} while the others go on"] if pauses else []
+    return f"{when} {' and '.join(causes)}{unsure}"
+
+
+def describe_event(hold: ShownHold) -> str:
+    if hold.is_late_delivery:
+        return f"messages on loopback arrive up to {describe_delay(hold.delay_ms)} late"
+    return f"a thread waits {describe_hold(hold)}"
+
+
+def describe_callers(finding: Finding) -> list[str]:
+    """Return a line for each hold that has callers, such as "put (store.c:12) < main (test.c:30)"."""
+    holds = [hold for hold in finding.holds[:HOLDS_NAMED] if hold.callers]
+    return list(dict.fromkeys(f"in {' < '.join(calls_to(hold))}" for hold in holds))
+
+
+def calls_to(hold: ShownHold) -> list[str]:
+    return list(map(_describe_call, (hold.place, *hold.callers)))
+
+
+def describe_delay(delay_ms: float) -> str:
+    return format_ms(float(f"{delay_ms:.2g}"))
 
 
 def describe_comparison(finding: Finding) -> str:
@@ -46,7 +76,9 @@ def describe_comparison(finding: Finding) -> str:
 
 
 def describe_hold(hold: ShownHold) -> str:
-    delay = f"for {format_ms(float(f'{hold.delay_ms:.2g}'))} " if hold.delay_ms else ""
+    if hold.is_late_delivery:
+        return "on loopback"
+    delay = f"for {describe_delay(hold.delay_ms)} " if hold.delay_ms else ""
     if hold.place.line:
         return f"{delay}at {hold.place.describe()}"
     call = f"{'after' if hold.is_after_call else 'before'} a call of {hold.call}" if hold.call else ""

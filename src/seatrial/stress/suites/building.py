@@ -9,14 +9,19 @@ import socket
 import subprocess
 import sys
 import tempfile
+import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
+from seatrial.stress.present.progress import Progress
+from seatrial.stress.reading import last_lines
 from seatrial.stress.suites import capture
 from seatrial.stress.suites.model import CannotStress, Invocation
+from seatrial.text.wording import plural
 
+STATUS_BYTES: Final = 500
 SOCKET: Final = "capture"
 POLL_S: Final = 0.05
 REQUEST_TIMEOUT_S: Final = 60
@@ -28,7 +33,7 @@ def runner_in(scratch: Path) -> list[str]:
     return [sys.executable, "-I", "-S", capture.__file__, str(scratch / SOCKET)]
 
 
-def build(tool: Invocation, scratch: Path, on_program: Callable[[Invocation], bytes]) -> str:
+def build(tool: Invocation, scratch: Path, on_program: Callable[[Invocation], bytes], progress: Progress) -> str:
     """Run a build tool that uses `runner_in(scratch)`, and return its output. Raises CannotStress.
 
     The tool takes the result of `on_program` for the output of a test program that has passed. A build has no time
@@ -48,8 +53,11 @@ def build(tool: Invocation, scratch: Path, on_program: Callable[[Invocation], by
         except OSError as error:
             raise CannotStress(f"cannot start {error.filename or tool.arguments[0]}: {error.strerror}") from error
         try:
+            began_s, programs = time.monotonic(), 0
             while process.poll() is None:
-                _serve_one(listener, on_program)
+                programs += _serve_one(listener, on_program)
+                if progress.is_due():
+                    progress.show(_status(log.fileno(), programs, time.monotonic() - began_s))
         finally:
             _stop(process)
         log.seek(0)
@@ -57,6 +65,14 @@ def build(tool: Invocation, scratch: Path, on_program: Callable[[Invocation], by
     if process.returncode:
         raise CannotStress(f"the build failed: {Path(tool.arguments[0]).name} exited with {process.returncode}", output)
     return output
+
+
+def _status(log: int, programs: int, spent_s: float) -> str:
+    """Return the time so far, and the tool's last line. Go prints none while it compiles."""
+    end = os.pread(log, STATUS_BYTES, max(0, os.fstat(log).st_size - STATUS_BYTES))
+    last_line = "".join(last_lines(end.decode(errors="replace"), 1))
+    built = f", {plural(programs, 'program')} built" if programs else ""
+    return f"building for {spent_s:,.0f} s{built}" + (f": {last_line}" if last_line and not programs else "")
 
 
 @contextmanager
@@ -73,16 +89,18 @@ def _listening(scratch: Path) -> Iterator[socket.socket]:
         (scratch / SOCKET).unlink(missing_ok=True)
 
 
-def _serve_one(listener: socket.socket, on_program: Callable[[Invocation], bytes]) -> None:
+def _serve_one(listener: socket.socket, on_program: Callable[[Invocation], bytes]) -> bool:
+    """Return whether the tool has started a program."""
     try:
         connection, _ = listener.accept()
     except TimeoutError:
-        return
+        return False
     connection.settimeout(REQUEST_TIMEOUT_S)
     with connection, connection.makefile("rb") as reader:
         request = json.loads(reader.readline())
         request["arguments"] = tuple(request["arguments"])
         connection.sendall(on_program(Invocation(**request)))
+    return True
 
 
 def _stop(process: subprocess.Popen[bytes]) -> None:

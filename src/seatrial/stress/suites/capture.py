@@ -21,8 +21,9 @@ def original_environment(process: int | str = "self") -> dict[str, str]:
 
 
 def main(address: str, *arguments: str) -> None:
-    if os.path.basename(arguments[0]) == "rust_out":  # noqa: PTH119
-        os.execv(arguments[0], arguments)  # rustdoc asks this program for a list of doctests.
+    is_doctest = os.path.basename(arguments[0]) == "rust_out"  # noqa: PTH119
+    if is_doctest or ("--list" in arguments and "terse" in arguments and "NEXTEST" in os.environ):
+        os.execv(arguments[0], arguments)  # rustdoc or nextest asks this program for its list of tests.
     request = {"arguments": arguments, "directory": os.getcwd(), "environment": original_environment()}  # noqa: PTH109
     directory, name = os.path.split(address)
     os.chdir(directory)  # The whole path may be too long for a socket's address.

@@ -15,9 +15,10 @@ from itertools import takewhile
 from pathlib import Path
 from typing import Final
 
-from seatrial.stress.suites import cargo_tests, go_tests
+from seatrial.stress.present.progress import Progress
+from seatrial.stress.suites import cargo_tests, ctest_tests, go_tests
 from seatrial.stress.suites.capture import original_environment
-from seatrial.stress.suites.model import CannotStress, Case, Invocation, Lister, Suite
+from seatrial.stress.suites.model import CannotStress, Case, Invocation, Lister, Program, Suite
 
 RUNNER_VARIABLES: Final = ("NEXTEST", "CTEST_INTERACTIVE_DEBUG_MODE", "MESON_TEST_ITERATION")
 # With these flags, a program of Rust, Go, GoogleTest, Catch2 or doctest only lists its tests.
@@ -27,6 +28,8 @@ LISTING_FLAGS: Final = frozenset({"--list", "-test.list", "--gtest_list_tests", 
 class Kind(Enum):
     GO_TEST = auto()
     CARGO_TEST = auto()
+    NEXTEST = auto()
+    CTEST = auto()
     GO_PROGRAM = auto()  # Seatrial is the -exec of `go test`.
     CARGO_PROGRAM = auto()  # Seatrial is Cargo's runner.
     OTHER = auto()
@@ -37,6 +40,10 @@ def kind_of(command: Invocation) -> Kind:
         return Kind.GO_TEST
     if cargo_tests.place_of_flags(command.arguments):
         return Kind.CARGO_TEST
+    if cargo_tests.place_of_nextest_flags(command.arguments):
+        return Kind.NEXTEST
+    if ctest_tests.runs_tests(command.arguments):
+        return Kind.CTEST
     if go_tests.is_started_by_go(command.arguments):
         return Kind.GO_PROGRAM
     is_cargos = cargo_tests.is_started_by_cargo(command) and "NEXTEST" not in command.environment
@@ -96,35 +103,41 @@ def suite_of(
     *,
     together: bool,
     list_with: Lister,
+    progress: Progress,
     cover: go_tests.Coverer | None = None,
     wants: Callable[[Case], bool] = lambda program: True,
 ) -> Suite:
     """Build the command's programs, and return the tests of those that `wants` accepts. Raises CannotStress."""
     suite, kind = Suite(), kind_of(command)
+    if kind in (Kind.GO_TEST, Kind.CARGO_TEST) or (kind is Kind.NEXTEST and not together):
+        progress.note("building the tests")
+    if kind is Kind.NEXTEST and not together:
+        return Suite(programs=cargo_tests.build_for_nextest(command, scratch, progress))
     if kind is Kind.GO_TEST:
-        programs, suite.coverage = go_tests.build(command, scratch, cover)
+        programs = go_tests.build(command, scratch, suite, cover, progress)
     elif kind is Kind.CARGO_TEST:
-        programs = cargo_tests.build(command, scratch, suite)
+        programs = cargo_tests.build(command, scratch, suite, progress)
     else:
         _require_program(command)
         programs = [_case_of(command, kind)]
         if kind is Kind.GO_PROGRAM and cover:
             suite.coverage = go_tests.coverage_run(command, cover).decode(errors="replace").splitlines()
+    is_go, is_rust = kind in (Kind.GO_TEST, Kind.GO_PROGRAM), kind in (Kind.CARGO_TEST, Kind.CARGO_PROGRAM)
     for program in filter(wants, _with_distinct_groups(programs)):
-        if kind is not Kind.OTHER and only_lists(program.invocation):
+        if (is_go or is_rust) and only_lists(program.invocation):
             raise CannotStress("the command only lists its tests; remove the flag that asks for the list")
-        if (
-            cover
-            and kind in (Kind.CARGO_TEST, Kind.CARGO_PROGRAM)
-            and cargo_tests.measures_coverage(program.invocation)
-        ):
+        if cover and is_rust and cargo_tests.measures_coverage(program.invocation):
             cover(program, ["*.profraw"])
-        if together or kind is Kind.OTHER:
-            suite.cases.append(program)
-        elif kind in (Kind.GO_TEST, Kind.GO_PROGRAM):
+        if progress.is_due():
+            progress.show(f"listing the tests of {program.group or program.name}")
+        if together or program.obstacle or kind is Kind.OTHER:
+            suite.programs.append(Program([program]))
+        elif is_go:
             go_tests.add_tests(program, suite, list_with)
-        else:
+        elif is_rust:
             cargo_tests.add_tests(program, suite, list_with)
+        else:
+            suite.programs.append(ctest_tests.split(program, list_with))
     return suite
 
 
@@ -137,7 +150,8 @@ def _case_of(command: Invocation, kind: Kind) -> Case:
         return Case(
             name=command.arguments[command.arguments.index("--exact") + 1], invocation=command, is_one_test=True
         )
-    return Case(name=shlex.join([Path(command.arguments[0]).name, *command.arguments[1:]]), invocation=command)
+    name = shlex.join([Path(command.arguments[0]).name, *command.arguments[1:]])
+    return Case(name=name, invocation=go_tests.without_result_cache(command))
 
 
 def _with_distinct_groups(programs: list[Case]) -> list[Case]:

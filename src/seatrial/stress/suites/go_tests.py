@@ -5,18 +5,26 @@ from __future__ import annotations
 import os
 import re
 import shutil
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
+from functools import cache
 from pathlib import Path
 from typing import Final
 
 from seatrial.inputs.durations import seconds
+from seatrial.stress.evidence import Cause, Doubt
+from seatrial.stress.go_output import GO_MAIN
+from seatrial.stress.present.progress import Progress
 from seatrial.stress.suites import building
-from seatrial.stress.suites.model import CannotStress, Case, Invocation, Lister, Suite
+from seatrial.stress.suites.model import CannotStress, Case, Invocation, Lister, Listing, Program, Suite
+from seatrial.stress.suites.unlisted import add_unlisted
 
 COVERAGE_FLAGS: Final = ("gocoverdir", "coverprofile")
 FRAMED: Final = "test2json"  # the value of -test.v with which `go test -json` starts a program
 TEST_NAME: Final = re.compile(r"(Test|Example|Fuzz|Benchmark)\w*")
+DECLARED_TEST: Final = re.compile(r'^\t\{"(\w+)", _x?test\.', re.MULTILINE)
+UNBUILT_PACKAGE: Final = re.compile(r"FAIL(?:\t|\\t)(\S+) \[(?:build|setup) failed\]")  # also inside its JSON
 
 # A function that runs a program once, keeps what it writes to the given directories, and returns its output.
 Coverer = Callable[[Case, Sequence[str]], bytes]
@@ -77,8 +85,8 @@ def timeout_of(program: Invocation) -> float | None:
         return None
 
 
-def build(command: Invocation, scratch: Path, cover: Coverer | None) -> tuple[list[Case], list[str]]:
-    """Return a case for each package's program, and the coverage that Go has reported. Raises CannotStress."""
+def build(command: Invocation, scratch: Path, suite: Suite, cover: Coverer | None, progress: Progress) -> list[Case]:
+    """Return a case for each package's program, and add the coverage that Go has reported. Raises CannotStress."""
     if without_exec(command.arguments) != command.arguments:
         raise CannotStress("`seatrial stress -- go test` sets -exec itself; remove that flag")
     place = place_of_flags(command.arguments)
@@ -91,14 +99,43 @@ def build(command: Invocation, scratch: Path, cover: Coverer | None) -> tuple[li
         copy = scratch / f"{len(programs):04}" / Path(program.arguments[0]).name
         copy.parent.mkdir()
         shutil.copy(program.arguments[0], copy)
+        with suppress(FileNotFoundError):
+            shutil.copy(Path(program.arguments[0]).with_name(GO_MAIN), copy.parent)
         group = os.path.relpath(program.directory, command.directory)
         programs.append(whole(replace(program, arguments=(str(copy), *program.arguments[1:])), group))
         report = coverage_run(program, cover) if cover else b""
         coverage.extend(f"{programs[-1].group}: {line.partition(' ')[2]}" for line in report.decode().splitlines())
         return report
 
-    building.build(replace(command, arguments=arguments), scratch, keep)
-    return sorted(programs, key=lambda program: program.group), sorted(coverage)
+    try:
+        building.build(replace(command, arguments=arguments), scratch, keep, progress)
+    except CannotStress as error:
+        unbuilt = UNBUILT_PACKAGE.findall(error.output)
+        if not programs or not unbuilt:
+            raise
+        suite.build_output = re.sub(r"(?m)^(ok  |\?   )\t.*\n", "", error.output)  # No test has run yet.
+        obstacle = Doubt(Cause.CANNOT_START, ("its build failed",))
+        programs += [Case(name=name, group=name, invocation=command, obstacle=obstacle) for name in unbuilt]
+    suite.coverage = sorted(coverage)
+    return sorted(programs, key=lambda program: program.group)
+
+
+def without_result_cache(command: Invocation) -> Invocation:
+    """Return a command below which `go test` runs its tests, even if it has stored their results."""
+    environment = command.environment
+    flags = environment.get("GOFLAGS") or _saved_flags(environment)
+    if re.search(r"(^|\s)--?count=", flags):
+        return command
+    return replace(command, environment={**environment, "GOFLAGS": f"{flags} -count=1".strip()})
+
+
+def _saved_flags(environment: Mapping[str, str]) -> str:
+    """Return the value of `go env -w GOFLAGS`, which the variable would hide."""
+    configuration = environment.get("XDG_CONFIG_HOME") or f"{environment.get('HOME', '')}/.config"
+    with suppress(OSError):
+        text = Path(environment.get("GOENV") or f"{configuration}/go/env").read_text(errors="replace")
+        return "".join(re.findall(r"(?m)^GOFLAGS=(.*)", text)[-1:])
+    return ""
 
 
 def coverage_run(program: Invocation, cover: Coverer) -> bytes:
@@ -123,14 +160,65 @@ def whole(program: Invocation, group: str) -> Case:
 
 
 def add_tests(program: Case, suite: Suite, list_with: Lister) -> None:
-    """Add a case for each test that the program's flags select. Raises CannotStress."""
+    """Add a case for each test that the program's flags select.
+
+    A `TestMain` can print between the names of its list, or hide them. So the list counts only if it has every test
+    that the program's generated source declares.
+    """
     invocation = program.invocation
-    others = _without(invocation, "run", "bench")
+
+    @cache
+    def listing_of(pattern: str) -> Listing:
+        return list_with(invocation.with_arguments([f"-test.list={pattern}", *_without(invocation, "list", "v")]))
+
+    full_listing = listing_of(".")
+    declared = _declared_tests(invocation, full_listing)
+    if declared is None or set(_names_in(full_listing, declared)) != set(declared):
+        # With a pattern that is not valid, Go's own code would end the program.
+        if declared and not full_listing.problem and not listing_of("(").problem:
+            suite.programs.append(Program([replace(program, skipped_by_set_up=len(declared))]))
+        else:
+            add_unlisted(program, full_listing, suite)
+        return
 
     def names(pattern: str) -> list[str]:
-        listing = invocation.with_arguments([f"-test.list={pattern or '.'}", *_without(invocation, "list", "v")])
-        return [line for line in list_with(listing).splitlines() if TEST_NAME.fullmatch(line)]
+        return _names_in(listing_of(pattern or "."), declared)
 
+    cases = list(_tests_alone(program, names))
+    if benchmarks := flag_of(invocation, "bench"):
+        listed = {name for top, *_ in alternatives_of(benchmarks) for name in names(top)}
+        suite.leave_out("benchmark", sum(name.startswith("Benchmark") for name in listed))
+    selection = listing_of(alternatives_of(flag_of(invocation, "run"))[0][0] or ".")
+    if not cases and selection.problem:
+        add_unlisted(program, selection, suite)
+    else:
+        without_benchmarks = invocation.with_arguments(_without(invocation, "bench"))
+        suite.programs.append(Program(cases, replace(program, invocation=without_benchmarks)))
+
+
+def _declared_tests(program: Invocation, listing: Listing) -> list[str] | None:
+    """Return the tests of a program. Without its generated source, only a list with nothing else in it shows them."""
+    with suppress(OSError):
+        source = Path(program.directory, program.arguments[0]).with_name(GO_MAIN)
+        return DECLARED_TEST.findall(source.read_text(encoding="utf-8"))
+    lines = listing.stdout.splitlines()
+    return lines if lines and all(map(TEST_NAME.fullmatch, lines)) else None
+
+
+def _names_in(listing: Listing, declared: Sequence[str]) -> list[str]:
+    """Return the declared names that end a line. Other text may precede them."""
+    known, names = set(declared), []
+    for line in listing.stdout.splitlines():
+        endings = (line[start.start() :] for start in re.finditer("Test|Example|Fuzz|Benchmark", line))
+        if name := next((ending for ending in endings if ending in known), None):
+            names.append(name)
+    return names
+
+
+def _tests_alone(program: Case, names: Callable[[str], list[str]]) -> Iterator[Case]:
+    """Yield the tests that -run selects. `names` returns those that match a pattern."""
+    invocation = program.invocation
+    others = _without(invocation, "run", "bench")
     selected: dict[str, list[str]] = {}
     for top, *subtests in alternatives_of(flag_of(invocation, "run")):
         for name in names(top):
@@ -138,10 +226,7 @@ def add_tests(program: Case, suite: Suite, list_with: Lister) -> None:
     for name, patterns in selected.items():
         if not name.startswith("Benchmark"):
             alone = invocation.with_arguments([f"-test.run={'|'.join(dict.fromkeys(patterns))}", *others])
-            suite.cases.append(replace(program, name=name, invocation=alone, is_one_test=True))
-    if benchmarks := flag_of(invocation, "bench"):
-        listed = {name for top, *_ in alternatives_of(benchmarks) for name in names(top)}
-        suite.leave_out("benchmark", sum(name.startswith("Benchmark") for name in listed))
+            yield replace(program, name=name, invocation=alone, is_one_test=True)
 
 
 def alternatives_of(pattern: str) -> list[list[str]]:

@@ -4,6 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from typing import NamedTuple
+
+from seatrial.stress.evidence import Doubt
 
 
 class CannotStress(Exception):
@@ -35,6 +38,9 @@ class Case:
         group: The package or test target, or "" for a command that is run whole.
         is_one_test: Whether the invocation selects exactly one test, which has the case's name.
         own_timeout_s: The virtual time after which the program reports a timeout itself.
+        tools_timeout_s: The virtual time after which the test tool would end the program.
+        obstacle: Why it cannot run, if that is known beforehand.
+        skipped_by_set_up: The number of its tests, if it is known beforehand that it would run none of them.
     """
 
     name: str
@@ -42,6 +48,25 @@ class Case:
     invocation: Invocation
     is_one_test: bool = False
     own_timeout_s: float | None = None
+    tools_timeout_s: float | None = None
+    obstacle: Doubt | None = None
+    skipped_by_set_up: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class Program:
+    """The cases of one test program.
+
+    Attributes:
+        whole: If the cases are single tests, the case that runs them together, as the user's command would.
+        shares_process: Whether the tests then share a process. Otherwise `whole` runs only for a test that fails alone.
+        neighbours: The number of further tests that `whole` runs, besides the cases.
+    """
+
+    cases: Sequence[Case]
+    whole: Case | None = None
+    shares_process: bool = True
+    neighbours: int = 0
 
 
 @dataclass(slots=True, kw_only=True)
@@ -51,16 +76,31 @@ class Suite:
     Attributes:
         left_out: The number of the things that cannot be run, by a noun such as "doctest".
         coverage: The lines in which the test tool has reported its coverage.
+        notes: The ways in which the command is run differently than usual.
+        build_output: The output of a build that has failed for some of the programs.
     """
 
-    cases: list[Case] = field(default_factory=list)
+    programs: list[Program] = field(default_factory=list)
     left_out: dict[str, int] = field(default_factory=dict)
     coverage: list[str] = field(default_factory=list)
+    notes: list[str] = field(default_factory=list)
+    build_output: str = ""
+
+    @property
+    def cases(self) -> list[Case]:
+        return [case for program in self.programs for case in program.cases]
 
     def leave_out(self, noun: str, count: int) -> None:
         if count:
             self.left_out[noun] = self.left_out.get(noun, 0) + count
 
 
-# A function that runs a program which lists its tests, and returns its standard output. It raises CannotStress.
-Lister = Callable[[Invocation], str]
+class Listing(NamedTuple):
+    """The output of a program that was asked for its tests. `problem` says how it has ended, unless that was well."""
+
+    stdout: str
+    stderr: str
+    problem: str
+
+
+Lister = Callable[[Invocation], Listing]

@@ -5,10 +5,11 @@ import threading
 import pytest
 
 from seatrial.engine.schedules import Schedule
-from seatrial.stress import timeouts
+from seatrial.stress import hangs
+from seatrial.stress.failures import Identity
+from seatrial.stress.hangs import Durations, run_first, run_in_time, timeout_of
 from seatrial.stress.runs import Rules, Runner
 from seatrial.stress.suites.model import Case, Invocation
-from seatrial.stress.timeouts import Durations, begin_first, finish_first, run_in_time
 
 pytestmark = pytest.mark.full
 
@@ -36,14 +37,15 @@ PASSED = Durations(longest_s=1, has_passed=True)
 
 @pytest.fixture
 def runner(project, monkeypatch):
-    monkeypatch.setattr(timeouts, "HANG_CALLS", 3000)
+    monkeypatch.setattr(hangs, "HANG_CALLS", 3000)
     project.compile(PROGRAM)
 
     def runner(*, beat_ms, long_s, usual_s=1, timeout_s=None):
         arguments = ("./test", *map(str, (beat_ms, long_s, usual_s)))
         invocation = Invocation(arguments=arguments, directory=str(project.root), environment={})
         case = Case(name="test", invocation=invocation, is_one_test=True)
-        return Runner(case, Rules(timeout_s=timeout_s), threading.Event())
+        rules = Rules(timeout_s=timeout_s)
+        return Runner(case, rules, threading.Event(), limit_s=timeout_of(case, rules))
 
     return runner
 
@@ -59,14 +61,10 @@ def long(runner):
     )
 
 
-def run_first(runner, schedule):
-    return finish_first(runner, schedule, begin_first(runner, schedule))
-
-
 def test_a_busy_hang_ends_long_before_the_timeout(runner, long):
     hanging = runner(beat_ms=10, long_s=FOR_EVER)
     for run in (run_in_time(hanging, long, PASSED), run_first(hanging, long)):
-        assert run.has_timed_out
+        assert [failure.symptom for failure in run.reading.failures] == ["timeout"]
         assert 70 <= run.virtual_s < 100
     assert run_in_time(hanging, long, Durations().after(run)).limit_s == 4
 
@@ -88,3 +86,8 @@ def test_a_rare_long_schedule_passes(runner, long, settings):
 def test_a_test_that_is_always_long_and_busy_passes(runner, long):
     run = run_first(runner(beat_ms=10, long_s=100, usual_s=100), long)
     assert (run.reading.failures, round(run.virtual_s)) == ((), 100)
+
+
+def test_a_hang_that_needed_a_delay_does_not_cut_a_long_schedule_without_one(runner, long):
+    known = Durations(longest_s=1, has_passed=True, known_hangs=frozenset({(Identity("test", "timeout"), True)}))
+    assert not run_in_time(runner(beat_ms=1000, long_s=20), long, known).reading.failures

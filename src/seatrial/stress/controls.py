@@ -1,0 +1,187 @@
+"""The runs that ask why a failure has occurred. Each control changes one thing about the failed run.
+
+A control only adds runs to the record. `observations` derives its result from them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from enum import Enum, auto
+from typing import Final
+
+from seatrial.engine.schedules import Schedule
+from seatrial.stress import hangs
+from seatrial.stress.evidence import CONTROL_SCHEDULES, NOT_YET_RUN, Seen
+from seatrial.stress.judging import needs_native_run
+from seatrial.stress.observations import evidence_of, result_without_holds
+from seatrial.stress.result import Phase, Rate, Symptom
+from seatrial.stress.runs import Run
+from seatrial.stress.tracks import Comparison, Inquiry, ProgramTracks, Sighting, Track
+
+CHEAP_CONTROLS_S: Final = 5
+COMPARED_SEEDS: Final = 6
+SEED_STEP: Final = 1000  # Shrinking uses the seeds just after that of the failure.
+
+
+class Change(Enum):
+    NO_HOLDS = auto()
+    NEW_SEEDS = auto()
+    NO_ENGINE = auto()
+    NEIGHBOURS = auto()  # The test's whole program runs, natively.
+
+
+class Moment(Enum):
+    BEFORE_SHRINKING = auto()
+    AFTER_SHRINKING = auto()
+    AFTER_OTHER_TESTS = auto()  # The control may take long, so the program's other tests first get their holds.
+
+
+@dataclass(frozen=True, slots=True)
+class Control:
+    """One row of the table of controls. `run` raises Cancelled."""
+
+    change: Change
+    moment: Moment
+    is_due: Callable[[Inquiry], bool]
+    run: Callable[[Inquiry], None]
+
+
+def run_controls(inquiry: Inquiry, moment: Moment) -> None:
+    """Run the controls that are due, in the order of the table. Raises Cancelled."""
+    for control in CONTROLS:
+        if control.moment is moment and control.is_due(inquiry):
+            control.run(inquiry)
+
+
+def has_due_control(inquiry: Inquiry, moment: Moment) -> bool:
+    return any(control.moment is moment and control.is_due(inquiry) for control in CONTROLS)
+
+
+def _native_run_may_save_time(inquiry: Inquiry) -> bool:
+    """If the native run fails, the schedules without holds are not needed. In a whole program, it alone decides."""
+    _, track, suspect = inquiry
+    if track.native:
+        return False
+    if inquiry.is_of_whole:
+        return True
+    failure, run = suspect.simplest
+    is_timeout = failure.symptom is Symptom.TIMEOUT
+    native_s = hangs.native_timeout_s(failure, 0) if is_timeout else run.virtual_s
+    schedules_s = (CONTROL_SCHEDULES - len(track.unheld)) * run.wall_s
+    return schedules_s > CHEAP_CONTROLS_S + native_s and needs_native_run(evidence_of(inquiry))
+
+
+def _has_never_passed(inquiry: Inquiry) -> bool:
+    evidence = evidence_of(inquiry)
+    return evidence.without_holds == NOT_YET_RUN and not evidence.without_engine.has_failed
+
+
+def _may_be_the_engines(inquiry: Inquiry) -> bool:
+    evidence = evidence_of(inquiry)
+    return inquiry.track.native is None and evidence.without_holds.has_failed and needs_native_run(evidence)
+
+
+def _has_holds(inquiry: Inquiry) -> bool:
+    return bool(inquiry.suspect.simplest.run.schedule.holds)
+
+
+def _needs_unasked_delay(inquiry: Inquiry) -> bool:
+    return inquiry.suspect.simplest.run.is_delayed and inquiry.track.main_phase is not Phase.DELAYS
+
+
+def _may_need_no_delay_natively(inquiry: Inquiry) -> bool:
+    """Computation takes time natively, and the host may be slow, so the plain command may show the failure too."""
+    return inquiry.track.native is None and _needs_unasked_delay(inquiry)
+
+
+def _fails_natively_alone(inquiry: Inquiry) -> bool:
+    evidence = evidence_of(inquiry)
+    if evidence.with_neighbours != NOT_YET_RUN:
+        return False
+    if needs_native_run(evidence):
+        return evidence.without_engine.has_failed
+    return _needs_unasked_delay(inquiry) and evidence.without_engine.seen is Seen.FAILED_ALIKE
+
+
+def _run_without_holds(inquiry: Inquiry) -> None:
+    """Look for a schedule without holds in which the test passes. The failures of one case share these runs."""
+    _, track, suspect = inquiry
+    failure, failed_run = suspect.simplest
+    while result_without_holds(failure, track) == NOT_YET_RUN:
+        schedule = Schedule(seed=failed_run.schedule.seed + SEED_STEP * len(track.unheld) + 1)
+        run = hangs.run_in_time(track.runner, schedule, track.durations)
+        if run.met_limit and not run.reading.failures:
+            track.note_limit(suspect.phase, run)
+            return
+        track.observe(run)
+
+
+def _run_without_engine(inquiry: Inquiry) -> None:
+    usual_s = inquiry.track.durations.native_s
+    if inquiry.is_of_whole:
+        usual_s = max(usual_s, _native_s_of_tests(inquiry.program))
+    inquiry.track.native = _native_run(inquiry, inquiry.track, usual_s)
+
+
+def _run_with_neighbours(inquiry: Inquiry) -> None:
+    if whole := inquiry.program.whole:
+        whole.native = _native_run(inquiry, whole, _native_s_of_tests(inquiry.program))
+
+
+def _native_run(inquiry: Inquiry, track: Track, usual_s: float) -> Run:
+    failure = inquiry.suspect.simplest.failure
+    return track.runner.run_natively(hangs.native_timeout_s(failure, usual_s), ends_at_deadlock=failure.symptom.is_hang)
+
+
+def _native_s_of_tests(program: ProgramTracks) -> float:
+    """Return the time that all tests may need natively. One that has not run yet counts like the longest."""
+    times_s = [track.durations.native_s for track in program.tracks if track.schedules]
+    unknown = len(program.tracks) + program.neighbours - len(times_s)
+    return sum(times_s) + unknown * max(times_s, default=0)
+
+
+def _run_new_seeds(inquiry: Inquiry) -> None:
+    """Run new seeds with and without the remaining holds.
+
+    A hold also changes every later random choice, so it can be necessary under one seed and yet be no cause. The
+    holds count only if they at least double the failures.
+    """
+    suspect = inquiry.suspect
+    schedule, unheld_sighting = suspect.simplest.run.schedule, None
+    for number in range(1, COMPARED_SEEDS + 1):
+        seed = schedule.seed + SEED_STEP * number
+        held = look_again(inquiry, Schedule(seed=seed, holds=schedule.holds))
+        unheld = look_again(inquiry, Schedule(seed=seed))
+        with_holds, without_holds = suspect.comparison
+        suspect.comparison = Comparison(_counting(with_holds, held), _counting(without_holds, unheld))
+        unheld_sighting = unheld or unheld_sighting
+    with_holds, without_holds = suspect.comparison
+    if unheld_sighting and 2 * without_holds.failed > with_holds.failed:
+        suspect.simplest = unheld_sighting
+
+
+def _counting(rate: Rate, sighting: Sighting | None) -> Rate:
+    return Rate(rate.failed + (sighting is not None), rate.schedules + 1)
+
+
+def look_again(inquiry: Inquiry, schedule: Schedule) -> Sighting | None:
+    """Run a variation of a failing schedule, and return the same failure if it occurs there. Raises Cancelled."""
+    _, track, suspect = inquiry
+    first = suspect.first
+    run = hangs.run_again(track.runner, schedule, first.failure, first.run, track.durations)
+    failure = run.failure_of(suspect.identity)
+    if failure is None:
+        return None
+    # The message of a hang states its duration, so a run that was stopped early does not replace it.
+    return Sighting(first.failure if hangs.was_stopped_early(run, first.run) else failure, run)
+
+
+CONTROLS: Final = (
+    Control(Change.NO_ENGINE, Moment.BEFORE_SHRINKING, _native_run_may_save_time, _run_without_engine),
+    Control(Change.NO_HOLDS, Moment.BEFORE_SHRINKING, _has_never_passed, _run_without_holds),
+    Control(Change.NO_ENGINE, Moment.BEFORE_SHRINKING, _may_be_the_engines, _run_without_engine),
+    Control(Change.NEW_SEEDS, Moment.AFTER_SHRINKING, _has_holds, _run_new_seeds),
+    Control(Change.NO_ENGINE, Moment.AFTER_SHRINKING, _may_need_no_delay_natively, _run_without_engine),
+    Control(Change.NEIGHBOURS, Moment.AFTER_OTHER_TESTS, _fails_natively_alone, _run_with_neighbours),
+)

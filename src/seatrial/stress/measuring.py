@@ -1,0 +1,96 @@
+"""Runs the stored program of a failure under new schedules, to measure how often it fails."""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections import deque
+from collections.abc import Generator
+from concurrent.futures import Future, ThreadPoolExecutor, wait
+from contextlib import closing
+
+from seatrial.engine.command import Outcome
+from seatrial.engine.schedules import Planner, Schedule
+from seatrial.engine.stored import Stored
+from seatrial.errors import CannotRunHere
+from seatrial.stress import rates
+from seatrial.stress.failures import Identity
+from seatrial.stress.phases import delay_in_turn
+from seatrial.stress.present.progress import Progress
+from seatrial.stress.result import Rate
+from seatrial.stress.session import POLL_S
+from seatrial.stress.settings import Settings
+from seatrial.stress.storing import StoredFailure
+
+
+class NoStoredProgram(Exception):
+    """The reason why the stored program of a failure cannot be run."""
+
+
+class Measurement:
+    """One use of the workers on a stored program. It ends at the time limit of its settings."""
+
+    def __init__(self, failure: StoredFailure, settings: Settings, progress: Progress, *, allow_code: bool) -> None:
+        """Raises NoStoredProgram."""
+        try:
+            self._stored = Stored.open(failure.directory)
+        except ValueError as error:
+            raise NoStoredProgram("the stored program is missing") from error
+        if not allow_code and not self._stored.is_own:
+            raise NoStoredProgram("you have not stored its program on this host, and --allow-code was not given")
+        self._failure = failure
+        self._settings = settings
+        self._progress = progress
+        self._reader = failure.reader_for(self._stored)
+        self._cancel = threading.Event()
+        self._end_s = time.monotonic() + settings.time_limit_s
+
+    def run(self) -> Rate:
+        """Return the rate of the stored failure. Raises NoStoredProgram."""
+        with ThreadPoolExecutor(self._settings.jobs) as pool:
+            try:
+                replayed = self._await(pool.submit(self._stored.replay, self._cancel))
+                if replayed is None:
+                    return Rate()
+                identity = self._identity_in(replayed)
+                with closing(self._new_schedules(pool, identity)) as has_failed:
+                    return rates.measure(has_failed)
+            except (CannotRunHere, ValueError) as error:
+                raise NoStoredProgram(f"the stored program cannot run ({error})") from error
+            finally:
+                self._cancel.set()
+
+    def _identity_in(self, replayed: Outcome) -> Identity:
+        failures = self._reader.read(replayed).failures
+        finding, recipe = self._failure.finding, self._failure.recipe
+        for failure in failures:
+            if (failure.test or recipe.case) == finding.test or len(failures) == 1:
+                return failure.identity
+        raise NoStoredProgram("the stored program did not fail again in its stored schedule")
+
+    def _new_schedules(self, pool: ThreadPoolExecutor, identity: Identity) -> Generator[bool, None, None]:
+        """Draw schedules as a session does, and yield in that order whether each has failed alike."""
+        planner = Planner(self._settings.seed)
+        running = deque([self._start(pool, planner.next())])
+        schedules = failed = 0
+        while outcome := self._await(running.popleft()):
+            planner.learn(outcome)
+            has_failed = any(failure.identity == identity for failure in self._reader.read(outcome).failures)
+            yield has_failed
+            schedules, failed = schedules + 1, failed + has_failed
+            if self._progress.is_due():
+                self._progress.show(f"the stored program has failed in {failed} of {schedules:,} new schedules")
+            while len(running) <= self._settings.jobs:
+                longest_ns = delay_in_turn(schedules + len(running))
+                delayed = planner.next_delayed(longest_ns) if self._settings.slow else None
+                running.append(self._start(pool, delayed or planner.next()))
+
+    def _start(self, pool: ThreadPoolExecutor, schedule: Schedule) -> Future[Outcome]:
+        return pool.submit(self._stored.run, schedule, cancel=self._cancel)
+
+    def _await(self, future: Future[Outcome]) -> Outcome | None:
+        """Return the outcome of a run, or None if the time has ended first."""
+        while time.monotonic() < self._end_s:
+            if wait([future], POLL_S).done:
+                return future.result()
+        return None

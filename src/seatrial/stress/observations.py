@@ -1,0 +1,145 @@
+"""Turns the records of a program's cases into the evidence that the judge reads. It starts no run."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from seatrial.engine.command import Ending
+from seatrial.stress import hangs
+from seatrial.stress.evidence import (
+    CONTROL_SCHEDULES,
+    NOT_YET_RUN,
+    CaseEvidence,
+    Cause,
+    ControlResult,
+    Doubt,
+    FailureEvidence,
+    Obstacle,
+    ProgramEvidence,
+    Seen,
+)
+from seatrial.stress.failures import Failure
+from seatrial.stress.judging import JudgedFailure, JudgedProgram, judge
+from seatrial.stress.reading import Reading
+from seatrial.stress.result import Phase, Symptom
+from seatrial.stress.runs import Run
+from seatrial.stress.tracks import Inquiry, ProgramTracks, Track
+
+
+def judge_tracks(program: ProgramTracks) -> JudgedProgram:
+    cases = tuple(_evidence_of_case(program, track) for track in program.tracks)
+    whole = _evidence_of_case(program, program.whole) if program.whole else None
+    return judge(ProgramEvidence(cases, whole), counts_delays=program.tracks[0].main_phase is Phase.DELAYS)
+
+
+def judged_failures(program: ProgramTracks, judged: JudgedProgram) -> Iterator[tuple[Inquiry, JudgedFailure]]:
+    """Yield each failure of a program with its judgement. One that has occurred since it was judged is omitted."""
+    failures_by_track = [*(case.failures for case in judged.cases), judged.whole_failures]
+    for track, failures in zip(program.all_tracks, failures_by_track, strict=False):
+        for suspect, failure in zip(track.suspects, failures, strict=False):
+            yield Inquiry(program, track, suspect), failure
+
+
+def judgement_of(inquiry: Inquiry) -> JudgedFailure:
+    pairs = judged_failures(inquiry.program, judge_tracks(inquiry.program))
+    return next(judged for other, judged in pairs if other.suspect is inquiry.suspect)
+
+
+def _evidence_of_case(program: ProgramTracks, track: Track) -> CaseEvidence:
+    return CaseEvidence(
+        name=track.case.name,
+        schedules=track.schedules,
+        ran_no_test=track.ran_no_test,
+        obstacles=tuple(_obstacles_of(track)),
+        failures=tuple(evidence_of(Inquiry(program, track, suspect)) for suspect in track.suspects),
+    )
+
+
+def _obstacles_of(track: Track) -> Iterator[Doubt]:
+    if track.case.obstacle:
+        yield track.case.obstacle
+    if track.first.usage_error:
+        yield Doubt(Cause.USAGE_ERROR, (track.first.usage_error,))
+    if track.first.cached_result:
+        yield Doubt(Cause.CACHED_RESULT, (track.first.cached_result,))
+    if track.limit:
+        yield Doubt(Cause.ENGINE_LIMIT, (track.limit,))
+    if track.schedules and not track.suspects and track.durations.may_hang(track.cut_s, track.cut_wall_s):
+        yield Doubt(Cause.MAY_HANG, times_s=(track.cut_s, track.durations.longest_s))
+
+
+def evidence_of(inquiry: Inquiry) -> FailureEvidence:
+    program, track, suspect = inquiry
+    failure, run = suspect.simplest
+    with_neighbours = None
+    if program.whole and program.has_neighbours and not inquiry.is_of_whole:
+        with_neighbours = _native_result(failure, program.whole.native)
+    return FailureEvidence(
+        identity=suspect.identity,
+        symptom=failure.symptom,
+        needs_holds=bool(run.schedule.holds),
+        needs_delay=run.is_delayed,
+        is_of_later_phase=suspect.phase is not track.main_phase,
+        refused=tuple(call for call in run.outcome.refused if call not in track.harmless),
+        contacts=run.outcome.contacts,
+        denials=run.outcome.denials.calls,
+        lacking=(*run.outcome.refused, *run.outcome.absent),
+        without_holds=result_without_holds(failure, track),
+        without_engine=_native_result(failure, track.native),
+        with_neighbours=with_neighbours,
+    )
+
+
+def result_without_holds(failure: Failure, track: Track) -> ControlResult:
+    """One schedule that passes decides. Otherwise the control needs all of its schedules."""
+    seen = [seen_in(reading, failure) for reading in track.unheld]
+    if Seen.PASSED in seen:
+        return ControlResult(Seen.PASSED)
+    if len(seen) < CONTROL_SCHEDULES:
+        return NOT_YET_RUN
+    return ControlResult(Seen.FAILED_ALIKE if set(seen) == {Seen.FAILED_ALIKE} else Seen.FAILED_OTHERWISE)
+
+
+def _native_result(failure: Failure, native: Run | None) -> ControlResult:
+    if native is None:
+        return NOT_YET_RUN
+    if native.met_limit:
+        return ControlResult(Seen.NOT_RUN, Obstacle.ENGINE_LIMIT, limit=native.outcome.limit)
+    stopped_after_s = native.limit_s if native.outcome.ending is Ending.TIMEOUT else 0
+    if _has_passed(failure, native.reading) and not failure.is_after_test:
+        return ControlResult(Seen.PASSED)
+    if any(_is_alike_natively(failure, other) for other in native.reading.failures):
+        return ControlResult(Seen.FAILED_ALIKE, stopped_after_s=stopped_after_s)
+    if stopped_after_s:
+        return ControlResult(Seen.NOT_RUN, Obstacle.DID_NOT_END, stopped_after_s=stopped_after_s)
+    seen = seen_in(native.reading, failure)
+    return ControlResult(seen, Obstacle.NOT_REACHED if seen is Seen.NOT_RUN else None)
+
+
+def _is_alike_natively(failure: Failure, native: Failure) -> bool:
+    """Without the engine, a crash has no place."""
+    is_unplaced_crash = failure.symptom is native.symptom is Symptom.CRASH and not native.location.line
+    return hangs.hangs_alike(failure, native) or (is_unplaced_crash and native.test in (failure.test, ""))
+
+
+def seen_in(reading: Reading, failure: Failure) -> Seen:
+    """Return what another run shows about a failure."""
+    for other in reading.failures:
+        is_of_program = failure.is_after_test and other.is_after_test
+        if other.identity.place == failure.identity.place and (other.test == failure.test or is_of_program):
+            return Seen.FAILED_ALIKE
+    failed_tests = {other.test for other in reading.failures}
+    if failure.test in failed_tests or (failed_tests and not failure.test):
+        return Seen.FAILED_OTHERWISE
+    if _has_passed(failure, reading):
+        return Seen.PASSED
+    if "" in failed_tests:  # A failure without a name, such as a crash, may be that of this test.
+        return Seen.FAILED_OTHERWISE
+    is_not_reached = bool(failure.test) and reading.passed is not None
+    return Seen.NOT_RUN if is_not_reached else Seen.PASSED
+
+
+def _has_passed(failure: Failure, reading: Reading) -> bool:
+    """A program can fail after its test has passed. If that test ran alone, the failure has its name."""
+    has_failed = any(other.test == failure.test for other in reading.failures)
+    return failure.test in (reading.passed or ()) and not has_failed

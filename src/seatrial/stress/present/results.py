@@ -1,0 +1,213 @@
+"""Fills a `StressResult` from the records of a session and the judge's decisions about them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from msgspec import structs
+
+from seatrial.stress import hangs
+from seatrial.stress.evidence import Cause, Seen
+from seatrial.stress.judging import JudgedCase, JudgedFailure, Standing, verdict_on
+from seatrial.stress.observations import judge_tracks, judged_failures, seen_in
+from seatrial.stress.phases import omitted_phases, sufficient_time_limit_s
+from seatrial.stress.present.reasons import End, describe_controls, describe_doubt, duration, listed
+from seatrial.stress.reading import plain
+from seatrial.stress.result import CaseResult, Finding, Need, ProgramResult, Rate, State, StressResult, Symptom
+from seatrial.stress.settings import Settings
+from seatrial.stress.sources import source_at
+from seatrial.stress.suites.model import Suite
+from seatrial.stress.tracks import Inquiry, ProgramTracks, Track
+from seatrial.text.wording import plural
+
+OUTPUT_BYTES: Final = 16_000
+
+Reported = list[tuple[Inquiry, Finding]]
+
+
+def result_of(
+    programs: Sequence[ProgramTracks], suite: Suite, settings: Settings, end: End, problem: str, wall_s: float
+) -> StressResult:
+    """Return the result, apart from its command. `problem` is what has ended the session early, if anything."""
+    judged = [judge_tracks(program) for program in programs]
+    failures = [pair for program, one in zip(programs, judged, strict=True) for pair in judged_failures(program, one)]
+    reported = _numbered([(inquiry, one) for inquiry, one in failures if one.standing.is_reported])
+    counted = [(inquiry, finding) for inquiry, finding in reported if not finding.is_conditional]
+    cases = []
+    for program, judged_program in zip(programs, judged, strict=True):
+        cases += _cases_of(program, judged_program.cases, counted, end)
+    validity = verdict_on(judged, ended_early=bool(problem))
+    suite.leave_out("leak check", sum(track.omits_leak_check for one in programs for track in one.tracks))
+    notes = [*suite.notes, *_notes_on_later_phases(programs, failures, end)]
+    if not settings.sought and end is End.USUAL:
+        notes += _notes_on_whole_programs(programs)
+    return StressResult(
+        validity=validity,
+        reason=problem or (_why_unknown(cases) if validity == "UNKNOWN" else ""),
+        ended_early=bool(problem),
+        command=(),
+        seed=settings.seed,
+        slow=settings.slow,
+        findings=tuple(finding for _, finding in counted),
+        conditional=tuple(finding for _, finding in reported if finding.is_conditional),
+        cases=tuple(cases),
+        programs=tuple(_program_result(one.whole) for one in programs if one.whole),
+        omitted_phases=omitted_phases(programs, settings),
+        notes=tuple(notes),
+        sufficient_time_limit_s=sufficient_time_limit_s(programs, settings, wall_s) if end is End.USUAL else 0,
+        left_out=suite.left_out,
+        coverage=tuple(suite.coverage),
+        build_output=suite.build_output,
+        wall_s=round(wall_s, 2),
+    )
+
+
+def _why_unknown(cases: Sequence[CaseResult]) -> str:
+    if unknown := [case for case in cases if case.state is State.UNKNOWN]:
+        return f"{plural(len(unknown), 'test')} had no verdict; {unknown[0].name}: {unknown[0].reason}"
+    return "all tests were skipped" if cases else "the command selects no test"
+
+
+def _numbered(failures: Sequence[tuple[Inquiry, JudgedFailure]]) -> Reported:
+    """Put the flaky failures first, then those that always occur, and then the conditional ones by their delay."""
+
+    def rank(pair: tuple[Inquiry, Finding]) -> tuple[bool, bool, float]:
+        finding = pair[1]
+        if finding.is_conditional:
+            return True, not finding.delay_ms, finding.delay_ms
+        return False, finding.needs is Need.NOTHING, 0
+
+    ranked = sorted(((inquiry, _finding_of(inquiry, judged)) for inquiry, judged in failures), key=rank)
+    return [(inquiry, structs.replace(one, number=number)) for number, (inquiry, one) in enumerate(ranked, 1)]
+
+
+def _cases_of(program: ProgramTracks, judged: Sequence[JudgedCase], counted: Reported, end: End) -> list[CaseResult]:
+    """A case whose filters have selected no test is omitted. A whole program is a case if no test has its failure."""
+    names = {track.case.name for track in program.tracks}
+    numbers: dict[str | None, list[int]] = {}
+    for inquiry, finding in counted:
+        if inquiry.program is program:
+            name = finding.test if inquiry.is_of_whole else inquiry.track.case.name
+            numbers.setdefault(name if name in names else None, []).append(finding.number)
+    cases = [
+        structs.replace(_case_result(program, track, one, end), findings=tuple(numbers.get(track.case.name, ())))
+        for track, one in zip(program.tracks, judged, strict=True)
+    ]
+    if program.whole and None in numbers:
+        whole = program.whole.case
+        cases.append(CaseResult(name=whole.name, group=whole.group, state=State.FAILED, findings=tuple(numbers[None])))
+    return [case for case in cases if case.state is not State.SKIPPED or case.skipped]
+
+
+def _case_result(program: ProgramTracks, track: Track, judged: JudgedCase, end: End) -> CaseResult:
+    stressed = program.whole if judged.needs_neighbours and program.whole else track
+    return CaseResult(
+        name=track.case.name,
+        group=track.case.group,
+        state=judged.state,
+        schedules=stressed.schedules,
+        tests=0 if track.first.ran == 0 else track.tests,
+        skipped=min(1, track.first.skipped) if track.case.is_one_test else track.first.skipped,
+        wall_s=round(track.wall_s, 3),
+        virtual_s=round(track.virtual_s, 3),
+        reason=_reason_of(program, track, judged, end),
+        last_line=track.last_line,
+        is_concurrent=stressed.source.is_concurrent,
+        held=stressed.held,
+        needs_neighbours=judged.needs_neighbours,
+        is_costly=track.is_costly,
+    )
+
+
+def _reason_of(program: ProgramTracks, track: Track, judged: JudgedCase, end: End) -> str:
+    if judged.doubt is None:
+        return ""
+    if judged.doubted is None:
+        may_hang = judged.doubt.cause is Cause.NO_SCHEDULE and end is End.USUAL and track.cut_s >= 1
+        hint = f", or set --timeout if it should end within {duration(track.cut_s)} of virtual time"
+        return describe_doubt(judged.doubt, end) + (hint if may_hang else "")
+    suspects = [*track.suspects, *(program.whole.suspects if program.whole else ())]
+    failure = next(one.simplest.failure for one in suspects if one.identity == judged.doubted.identity)
+    name = "" if failure.test in ("", track.case.name) else f"{failure.test}: "
+    return name + describe_doubt(judged.doubt, end, failure)
+
+
+def _program_result(whole: Track) -> ProgramResult:
+    return ProgramResult(name=whole.case.name, group=whole.case.group, schedules=whole.schedules)
+
+
+def _finding_of(inquiry: Inquiry, judged: JudgedFailure) -> Finding:
+    _, track, suspect = inquiry
+    failure, run = suspect.simplest
+    effort, kept = track.efforts[suspect.phase], suspect.kept
+    with_holds, without_holds = suspect.comparison if run.schedule.holds else (Rate(), Rate())
+    return Finding(
+        number=0,
+        test=failure.test or track.case.name,
+        group=track.case.group,
+        symptom=failure.symptom,
+        message=failure.message,
+        failed=effort.failed[suspect.identity],
+        schedules=effort.ended,
+        needs=_need_of(inquiry),
+        holds=kept.holds if kept else (),
+        is_shrunk=suspect.is_shrunk,
+        with_holds=with_holds,
+        without_holds=without_holds,
+        stuck=failure.stuck or (kept.stuck if kept else ()),
+        notes=(*_notes_on_failure(inquiry, judged), *(kept.notes if kept else ())),
+        output=plain(run.outcome.output[-OUTPUT_BYTES:].decode(errors="replace")),
+        directory=str(kept.directory or "") if kept else "",
+        subtest=failure.subtest,
+        place=failure.location,
+        source=source_at(failure.location, track.case.invocation.directory),
+        is_after_test=failure.is_after_test,
+        with_neighbours=inquiry.is_of_whole,
+        is_conditional=judged.standing is Standing.CONDITIONAL,
+    )
+
+
+def _need_of(inquiry: Inquiry) -> Need:
+    failure, run = inquiry.suspect.simplest
+    if run.schedule.holds:
+        return Need.DELAY if run.is_delayed else Need.HOLDS
+    is_constant = all(seen_in(reading, failure) is Seen.FAILED_ALIKE for reading in inquiry.track.unheld)
+    return Need.NOTHING if is_constant else Need.ORDER
+
+
+def _notes_on_failure(inquiry: Inquiry, judged: JudgedFailure) -> Iterator[str]:
+    program, track, suspect = inquiry
+    failure = suspect.simplest.failure
+    if failure.symptom is Symptom.CRASH and failure.location.describe() not in failure.message:
+        yield f"it crashed at {failure.location.describe()}"
+    if hangs.is_cut(track.runner, suspect.first.run):
+        usual = duration(track.durations.longest_s)
+        yield f"the schedules that ended took at most {usual}; if it can need so much longer, set --timeout"
+    alone = next((one for one in program.tracks if inquiry.is_of_whole and one.case.name == failure.test), None)
+    if alone and alone.schedules and not alone.suspects:
+        yield f"alone, it passed {plural(alone.schedules, 'schedule')}"
+    yield from describe_controls(judged.evidence, ran_alone=track.case.is_one_test)
+
+
+def _notes_on_later_phases(
+    programs: Sequence[ProgramTracks], failures: Sequence[tuple[Inquiry, JudgedFailure]], end: End
+) -> Iterator[str]:
+    """Name what would have been UNKNOWN if the user had asked for it."""
+    for inquiry, judged in failures:
+        if judged.doubt and (inquiry.is_of_whole or judged.evidence.is_of_later_phase):
+            failure = inquiry.suspect.simplest.failure
+            how = "with its neighbours" if inquiry.is_of_whole else "with delays"
+            yield f"{failure.test or inquiry.track.case.name}, {how}: {describe_doubt(judged.doubt, end, failure)}"
+    for program in programs:
+        for track in program.all_tracks:
+            is_whole = track is program.whole
+            if limit := track.later_limit or (track.limit if is_whole else ""):
+                how = "run whole" if is_whole else "with delays"
+                yield f"{track.case.name}, {how}, met a limit of the engine: {limit}"
+
+
+def _notes_on_whole_programs(programs: Sequence[ProgramTracks]) -> Iterator[str]:
+    wholes = [program.whole for program in programs if program.whole and program.shares_process]
+    if omitted := [whole.case.group for whole in wholes if not whole.schedules and not whole.cannot_be_tested]:
+        yield f"no time remained to run the tests of {listed(omitted)} together, as the command itself does"

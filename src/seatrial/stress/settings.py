@@ -1,0 +1,50 @@
+"""The options of one session of `seatrial stress`."""
+
+from __future__ import annotations
+
+import math
+from dataclasses import dataclass, field
+from typing import Protocol
+
+from seatrial.stress.failures import Failure
+from seatrial.stress.reading import Reading
+from seatrial.stress.result import Phase
+from seatrial.stress.runs import Rules
+
+
+class Sought(Protocol):
+    """The one failure for which `verify` looks."""
+
+    def matches(self, failure: Failure) -> bool: ...
+
+    def count(self, reading: Reading) -> bool:
+        """Take note of a drawn schedule, and return whether the test has run and passed in it."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Settings:
+    """The options of `seatrial stress`.
+
+    Attributes:
+        runs: The number of drawn schedules of each case.
+        keeps_output: Whether to keep one run's output for each case.
+        sought: If set, only this failure ends a session that `fails_fast`, only the schedules in which its test has
+            passed count as `runs`, and no program runs whole for its own sake.
+    """
+
+    seed: int
+    jobs: int
+    time_limit_s: float = math.inf
+    runs: int | None = None
+    fails_fast: bool = False
+    slow: bool = False
+    together: bool = False
+    keeps_output: bool = False
+    keeps_coverage: bool = True
+    rules: Rules = field(default_factory=Rules)
+    sought: Sought | None = None
+
+    @property
+    def main_phase(self) -> Phase:
+        """The phase for which the user has asked. Only this one can cause UNKNOWN."""
+        return Phase.DELAYS if self.slow else Phase.ORDER

@@ -1,0 +1,27 @@
+"""Reads the lines of a project's source files that a test has named."""
+
+from __future__ import annotations
+
+import linecache
+from pathlib import Path
+
+from seatrial.stress.result import Place
+
+
+def lines_of(file: str, directory: str) -> list[str]:
+    """Return the stripped lines of a file, or none. Rust names it from the workspace, above `directory`."""
+    for parent in (Path(directory), *Path(directory).parents) if file else ():
+        if lines := linecache.getlines(str(parent / file)):
+            return [line.strip() for line in lines]
+    return []
+
+
+def source_at(place: Place, directory: str) -> str:
+    lines = lines_of(place.file, directory)
+    return lines[place.line - 1] if 0 < place.line <= len(lines) else ""
+
+
+def lines_with(source: str, place: Place, directory: str) -> list[int]:
+    """Return the numbers of the lines that have this text today, the nearest to its former place first."""
+    numbers = [number for number, text in enumerate(lines_of(place.file, directory), 1) if source and text == source]
+    return sorted(numbers, key=lambda number: abs(number - place.line))

@@ -1,0 +1,75 @@
+"""Asks CTest for the tests that a `ctest` command selects, and makes a case of each."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import Any, Final
+
+import msgspec
+
+from seatrial.stress.suites.model import Case, Invocation, Lister, Program
+
+# With one of these flags, CTest does something other than running each selected test once.
+OTHER_MODES: Final = re.compile(
+    r"-[DMTNUI]$|-SP?$|--(dashboard|script|test-model|test-action|build-and-test|show-only|repeat|rerun-failed|union)"
+    r"|--(tests-information|help|version|print-labels|list-presets)"
+)
+# A test with only these properties is started directly. Any other needs CTest to prepare it or to judge its output.
+PLAIN_PROPERTIES: Final = frozenset(
+    {"WORKING_DIRECTORY", "ENVIRONMENT", "TIMEOUT", "LABELS", "COST", "PROCESSORS", "RUN_SERIAL", "RESOURCE_LOCK"}
+    | {"DEPENDS", "DEF_SOURCE_LINE", "FIXTURES_SETUP"}
+)
+GOOGLETEST_SKIP: Final = ("SKIP_REGULAR_EXPRESSION", [r"\[  SKIPPED \]"])  # `reading` knows that line too.
+
+
+class _Property(msgspec.Struct):
+    name: str
+    value: Any
+
+
+class _Test(msgspec.Struct):
+    name: str
+    command: list[str] = []
+    properties: list[_Property] = []
+
+
+class _Tests(msgspec.Struct):
+    tests: list[_Test]
+
+
+def runs_tests(arguments: Sequence[str]) -> bool:
+    return Path(arguments[0]).name == "ctest" and not any(map(OTHER_MODES.match, arguments[1:]))
+
+
+def split(whole: Case, list_with: Lister) -> Program:
+    """Return the tests of a command. If CTest lists none, the command runs whole, and then says why."""
+    command = whole.invocation
+    listing = list_with(command.with_arguments([*command.arguments[1:], "--show-only=json-v1"]))
+    try:
+        tests = msgspec.json.decode(listing.stdout, type=_Tests).tests
+    except msgspec.DecodeError:
+        tests = []
+    if not tests or len({test.name for test in tests}) < len(tests):
+        return Program([whole])
+    return Program([_case_of(test, command) for test in tests], whole, shares_process=False)
+
+
+def _case_of(test: _Test, command: Invocation) -> Case:
+    properties = {one.name: one.value for one in test.properties if (one.name, one.value) != GOOGLETEST_SKIP}
+    pattern = re.sub(r"[][()\\^$.*+?|]", r"\\\g<0>", test.name)
+    through_ctest = command.with_arguments([*command.arguments[1:], "--output-on-failure", "-R", f"^{pattern}$"])
+    case = Case(name=test.name, group="ctest", invocation=through_ctest, is_one_test=True)
+    if properties.get("DISABLED"):
+        return replace(case, skipped_by_set_up=1)
+    if not test.command or not properties.keys() <= PLAIN_PROPERTIES:
+        return case
+    variables = dict(setting.partition("=")[::2] for setting in properties.get("ENVIRONMENT", ()))
+    invocation = Invocation(
+        arguments=tuple(test.command),
+        directory=str(Path(command.directory, properties.get("WORKING_DIRECTORY", ""))),
+        environment={**command.environment, **variables},
+    )
+    return replace(case, invocation=invocation, tools_timeout_s=properties.get("TIMEOUT") or None)
