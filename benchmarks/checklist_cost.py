@@ -9,7 +9,6 @@ from __future__ import annotations
 import argparse
 import json
 import os
-import signal
 import subprocess
 import sys
 import tempfile
@@ -37,7 +36,7 @@ def measure(checkout: Path, system: str) -> float:
                 if search.poll() is not None:
                     sys.exit(f"the search of {checkout} ended with status {search.returncode} before its checklist")
                 time.sleep(POLL_S)
-            search.send_signal(signal.SIGINT)
+            search.terminate()
     for item in items:
         print(f"  {item['name']:20} {item['cpu_s']:6.1f} s  {item['state']}")
     total_s = sum(float(item["cpu_s"]) for item in items)
