@@ -175,6 +175,15 @@ def test_progress_is_shown_at_intervals(tmp_path, capsys):
     ]
 
 
+def test_a_failure_that_another_finding_of_its_kind_may_explain_names_that_finding(tmp_path):
+    subject = stored(tmp_path / "run", scope_among([LOST]))
+    (verified,) = Host(every(1, LOST)).verify(subject)
+    summary = structs.replace(verified.evidence.failure.summary, run_directory=str(subject.run.root))
+    verified.evidence.failure = replace(verified.evidence.failure, summary=summary)
+    outcome = _outcome_of(subject, verified, tmp_path / "kept")
+    assert outcome.answer == "still fails" and "finding 2 (lost-write) has the same kind" in outcome.evidence
+
+
 def test_a_build_that_fails_at_once_needs_no_run_of_the_old_one(tmp_path):
     host = Host(every(1, LOST))
     assert host.verify(stored(tmp_path, scope_among()))[0].evidence.answer == "still fails"

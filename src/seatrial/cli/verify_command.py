@@ -171,10 +171,14 @@ def _outcome_of(subject: Subject, verified: _Verified, place: Path) -> _Outcome:
     verification = verified.evidence
     kept = verification.failure and keep_run(verification.failure, place)
     budget = budget_option(verified.needed_s) if verified.needed_s else "a longer --budget"
+    evidence = verification.describe(with_other_findings=False, more_time=budget)
+    anomaly = verification.problem.signature.anomaly if verification.problem else ""
+    if anomaly in subject.scope.anomalies and (alike := subject.scope.other_finding_of_kind(anomaly)):
+        evidence += f"; {alike} has the same kind of anomaly, so it must be fixed too"
     return _Outcome(
         title=subject.title,
         answer=verification.answer,
-        evidence=verification.describe(with_other_findings=False, more_time=budget),
+        evidence=evidence,
         fallback=subject.fallback,
         before=verification.before.rate,
         passes=verification.passes,

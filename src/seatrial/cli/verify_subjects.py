@@ -34,7 +34,7 @@ class Scope:
         signature: The one that the finding's script has shown most often.
         anomalies: The kinds of anomaly that its title names. Any problem of such a kind stands against a fix.
         related: The further signatures under which the search has seen it.
-        others: The name of the finding with each signature, apart from this one. They include the accepted findings.
+        others: The names of the other findings and of the accepted ones, by their signatures.
     """
 
     signature: Signature
@@ -50,7 +50,6 @@ class Scope:
             if other is not finding:
                 name = _name_of(other, is_accepted=other in listing.accepted)
                 others |= {one.signature: name for one in (other, *other.related)}
-        others.pop(signature, None)
         if finding is None:
             return cls(signature=signature, anomalies={signature.anomaly}, others=others)
         related = {one.signature for one in (finding, *finding.related)}
@@ -58,11 +57,17 @@ class Scope:
 
     def other_finding_with(self, signature: Signature) -> str:
         """Return the name of the other finding that has this signature, or ""."""
+        if signature == self.signature:
+            return ""
         if signature in self.others:
             return self.others[signature]
-        if signature == self.signature or signature in self.related:
+        if signature in self.related:
             return ""
         return next((name for known, name in self.others.items() if _is_same_on_new_build(known, signature)), "")
+
+    def other_finding_of_kind(self, anomaly: str) -> str:
+        """Return the name of another finding with this kind of anomaly, or ""."""
+        return next((name for known, name in self.others.items() if known.anomaly == anomaly), "")
 
     def name_of(self, signature: Signature) -> str:
         return self.other_finding_with(signature) or signature.describe()
@@ -91,7 +96,7 @@ class Scope:
 
     @property
     def resembles_other_finding(self) -> bool:
-        return any(map(self.signature.resembles, self.others))
+        return any(self.signature.resembles(other) for other in self.others if other != self.signature)
 
 
 def _name_of(finding: ListedFinding, *, is_accepted: bool) -> str:
