@@ -16,7 +16,7 @@ UNDER_PROFILE = (sys.executable, Path(__file__).with_name("under_profile.py"))
 BEYOND_DOCKER = {
     *("unshare", "setns", "sethostname", "personality", "pidfd_getfd"),
     *("mount", "open_tree", "mount_setattr", "move_mount", "umount2", "chroot", "pivot_root"),
-    *("clone3", "get_mempolicy", "set_mempolicy", "mbind"),
+    *("clone3", "get_mempolicy", "set_mempolicy", "mbind", "nfsservctl"),
 }
 PROBE = """
 import ctypes, errno, socket
@@ -30,6 +30,15 @@ show(libc.unshare(0x12000000))  # CLONE_NEWUSER | CLONE_NEWCGROUP
 show(libc.syscall(425, 0, 0))  # io_uring_setup
 show(libc.syscall(431, -1, 0, 0, 0, 0))  # fsconfig
 show(libc.syscall(435, 0, 0))  # clone3
+"""
+REQUEST = """
+import sys
+from seatrial.engine.execution import Settings, execute
+from seatrial.engine import control
+from seatrial.harness.environments.exact.surroundings import shares
+script = open(control.__file__).read() + "print(control(Request.ELAPSED) >= 0)"
+command = [sys.executable, "-I", "-S", "-c", script]
+execute(command, Settings(seed=1, shares=shares(command), environment={}), output=sys.stdout.buffer.write)
 """
 needs_libseccomp = pytest.mark.skipif(not ctypes.util.find_library("seccomp"), reason="needs libseccomp")
 
@@ -88,3 +97,11 @@ def test_a_failure_that_was_found_under_the_profile_replays_exactly_without_it(e
     )
     assert found.returncode == 1, found.stdout + found.stderr
     assert "replayed exactly" in run(*seatrial, "run", "out/1").stdout
+
+
+@pytest.mark.slow
+@pytest.mark.full
+@needs_libseccomp
+def test_the_harness_reaches_the_engine_under_the_profile(engine):
+    output = subprocess.check_output([*UNDER_PROFILE, sys.executable, "-c", REQUEST], text=True, timeout=300)
+    assert output == "True\n"

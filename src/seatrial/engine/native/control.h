@@ -2,7 +2,11 @@
 #pragma once
 #include <stdint.h>
 
-#define SYS_control 1000
+#define SYS_control 1000 /* Its number in the engine and in stored runs. */
+
+/* The number that callers use. A container's seccomp profile can allow only calls that have a name, so the request
+ * borrows that of a call which Linux has not implemented since 3.1. */
+#define SYS_control_by_name SYS_nfsservctl
 
 enum {
     ELAPSED,

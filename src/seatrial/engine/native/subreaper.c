@@ -46,7 +46,7 @@ static int reap(long report) {
 static void kill_members(void) {
     static Member members[MEMBERS_MAX];
     long count =
-        raw_call(SYS_control, LIST_MEMBERS, 0, raw_call(SYS_getpid, 0, 0, 0, 0, 0), (long)members, MEMBERS_MAX);
+        raw_call(SYS_control_by_name, LIST_MEMBERS, 0, raw_call(SYS_getpid, 0, 0, 0, 0, 0), (long)members, MEMBERS_MAX);
     for (long i = 0; i < count && i < MEMBERS_MAX; i++) raw_call(SYS_kill, members[i].pid, SIGKILL, 0, 0, 0);
 }
 

@@ -3,6 +3,7 @@
  * A request fails only if its thread has just been killed. The next wait reports that, so results are not checked here.
  */
 #include "blocks.h"
+#include "control.h"
 #include "debugger.h"
 #include "inspection.h"
 #include "portable.h"
@@ -117,6 +118,7 @@ static int signal_to_deliver(Thread *t, int stop) {
 static void begin_call(Thread *t) {
     get_registers(t->tid, &t->regs);
     t->call = (Call){.number = entered_call(&t->regs), .deadline = NEVER};
+    if (t->call.number == SYS_control_by_name) t->call.number = SYS_control;
     for (size_t i = 0; i < LENGTH(t->call.args); i++) t->call.args[i] = *call_argument(&t->regs, i);
     t->call.began = NOW;
     t->in_call = true;
