@@ -90,6 +90,11 @@ def test_a_wrong_fix_is_not_fixed(old, new, has_old_build):
     assert found["fixed"] <= (0.02 if has_old_build else 0.1) * SEEDS, found
 
 
+@pytest.mark.slow
+def test_a_bug_that_has_moved_in_a_third_of_the_runs_is_rarely_fixed():
+    assert answers([(1.0, [LOST])], [(0.3, [OTHER])])["fixed"] <= 0.2 * SEEDS
+
+
 @pytest.mark.parametrize("has_old_build", [True, False])
 def test_a_script_that_always_meets_the_other_finding_cannot_tell(has_old_build):
     assert answers([(1.0, [LOST, OTHER])], [(1.0, [OTHER])], has_old_build=has_old_build).keys() == {"cannot tell"}

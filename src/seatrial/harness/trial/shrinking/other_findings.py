@@ -20,6 +20,7 @@ CLEAR_FOR_FIX: Final = 0.02
 COMPARED_RUNS_MIN: Final = 30  # of each build. They show a rise from none of the runs to a sixth of them.
 COMPARED_FAILURES: Final = 20  # Each build gets enough runs for the old one to fail about so often.
 NOTABLE_RISE: Final = 0.15  # A smaller one would not become clear in so few runs.
+MISSED_HITS: Final = 2  # A few runs may miss a finding by chance, so it is taken as if so many more had met it.
 
 
 class Share(NamedTuple):
@@ -53,6 +54,10 @@ class OtherFinding(NamedTuple):
     @property
     def has_become_frequent(self) -> bool:
         return self.now.chance_of_exceeding(self.before) <= CLEAR_AGAINST_FIX
+
+    @property
+    def may_have_become_frequent(self) -> bool:
+        return (self.now.hits + MISSED_HITS) / self.now.runs >= self.before.fraction + NOTABLE_RISE
 
     def describe(self) -> str:
         before = f" now, and {self.before.describe()} times before" if self.before.runs else ""
@@ -111,7 +116,7 @@ class Comparison:
     def _is_open(self) -> bool:
         """Whether the runs so far suggest that the bug has moved, or do not yet rule it out."""
         findings = self.findings
-        if any(finding.now.fraction >= finding.before.fraction + NOTABLE_RISE for finding in findings):
+        if any(finding.may_have_become_frequent for finding in findings):
             return True
         return bool(findings) and self._chance_of_as_many_passes > SIGNIFICANCE
 
