@@ -1,6 +1,7 @@
 """A stall is waited out once. These are whole searches on simulated workers."""
 
 from dataclasses import replace
+from pathlib import Path
 
 import pytest
 from msgspec import structs
@@ -84,6 +85,8 @@ def test_a_new_signature_is_a_finding_only_after_the_full_wait(tmp_path, is_only
     anomalies = [name for finding in result.findings for name in (finding.anomaly, *finding.also)]
     assert (NO_RECOVERY in anomalies) != is_only_slow
     assert ("restart" in names_in(result, ItemState.PASSED)) == is_only_slow
+    assert any("no-recovery after a short wait" in text for text in result.not_tested) == is_only_slow
+    assert Path(runs[0].summary.run_directory).exists() == is_only_slow
 
 
 def test_an_accepted_outage_shortens_no_wait(tmp_path):

@@ -191,8 +191,8 @@ def test_a_finding_names_the_item_that_showed_it_and_what_that_item_does(tmp_pat
     result = search_in(tmp_path / "a", pool_of(loses_snapshot), budget_s=10)
     assert [(finding.title, finding.item) for finding in result.findings] == [("lost-write after kill", "snapshot")]
     screen = " ".join(format_summary("s", result).split())
-    assert "lost-write after kill, in the item snapshot the item snapshot keeps a follower away" in screen
-    assert "The item snapshot keeps a follower away" in (tmp_path / "a" / result.report).read_text()
+    assert "lost-write after kill found by the item snapshot, which keeps a follower away" in screen
+    assert "Found by the item snapshot, which keeps a follower away" in (tmp_path / "a" / result.report).read_text()
 
 
 def test_a_finding_of_a_random_trial_names_no_item(tmp_path):

@@ -153,8 +153,12 @@ def test_a_long_script_that_was_not_shrunk_to_its_end_gets_the_command_that_cont
 
 @pytest.mark.parametrize("life", [None, Life(facts=(BREACH,))])
 def test_the_scenario_and_the_error_of_the_faulty_node_stay_on_a_full_screen(life):
-    texts = {"scenario": "the item snapshot keeps a follower away", "complaint": "node 3 logged 605 times: bad chunk"}
+    texts = {
+        "scenario": "found by the item snapshot, which keeps a follower away",
+        "complaint": "node 3 logged 605 times: bad chunk",
+    }
     result = crowded(30)
     result.findings[0] = finding(1, item="snapshot", life=life, **texts)
+    result.findings[1] = finding(2, item="restart")
     words = shown(result)
-    assert all(text in words for text in ("lost-write after kill, in the item snapshot", *texts.values()))
+    assert all(text in words for text in ("2 lost-write after kill, in the item restart", *texts.values()))

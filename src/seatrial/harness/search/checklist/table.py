@@ -45,7 +45,7 @@ class Item:
     """A kind of episode that is not drawn, but gets a trial of its own when a search begins.
 
     Attributes:
-        scenario: What its trial does, in words that follow "the item NAME".
+        scenario: What its trial does, in words that follow "the item NAME, which".
         needs: Its evidence. The first need that a run does not meet is the reason why the item was not tested.
         without_absence: Its scenario if no node is away while the others serve.
         workload: The workload that its trial prefers.

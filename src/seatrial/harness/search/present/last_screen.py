@@ -78,7 +78,8 @@ def _headings(findings: Sequence[ShownFinding]) -> list[Heading]:
 def _findings(shown: Sequence[Heading], omitted: Sequence[Heading]) -> Iterator[Paragraph]:
     for place, heading in enumerate(shown):
         first, rank = heading[0], FURTHER_FINDINGS if place else FIRST_FINDING
-        yield _line(_title_of(heading), str(first.number or place + 1), keep=1 if place else 2, rank=FIRST_FINDING)
+        title = _title_of(heading, names_item=place > 0)  # The first finding has a line for its item.
+        yield _line(title, str(first.number or place + 1), keep=1 if place else 2, rank=FIRST_FINDING)
         if len(heading) > 1:
             sequences = ", ".join(f"{one.place} ({one.number})" for one in heading)
             yield _line(f"sequences: {sequences}", keep=0 if place else 2, rank=rank)
@@ -96,17 +97,13 @@ def _line(text: str, number: str = " ", *, keep: int | None = None, rank: int = 
     return Paragraph(number, " ".join(text.split()), keep=keep, rank=rank, label_columns=NUMBER_WIDTH)
 
 
-def _title_of(heading: Heading) -> str:
+def _title_of(heading: Heading, *, names_item: bool) -> str:
     first = heading[0]
     if len(heading) == 1:
-        return title_with_origin(first)
+        item = f", in the item {first.item}" if first.item and names_item else ""
+        return first.title + item + ("" if first.is_new else ", as in an earlier search")
     after = f" after {' and '.join(first.after)}" if first.after else ""
     return f"{first.anomaly} of {first.error}{after} ({plural(len(heading), 'finding')})"
-
-
-def title_with_origin(finding: ShownFinding) -> str:
-    item = f", in the item {finding.item}" if finding.item else ""
-    return finding.title + item + ("" if finding.is_new else ", as in an earlier search")
 
 
 def _explanation(finding: ShownFinding) -> Iterator[Paragraph]:

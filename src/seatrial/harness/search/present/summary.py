@@ -19,13 +19,7 @@ from seatrial.harness.search.present.gaps import (
     warnings_of,
     with_shared_reasons,
 )
-from seatrial.harness.search.present.last_screen import (
-    commands_for,
-    describe_effort,
-    last_screen,
-    title_with_origin,
-    verdict_of,
-)
+from seatrial.harness.search.present.last_screen import commands_for, describe_effort, last_screen, verdict_of
 from seatrial.harness.search.record.result import SearchResult, ShownFinding, ShownGroup
 from seatrial.text.ending import LABEL_WIDTH, row
 from seatrial.text.screen import as_text, terminal_columns
@@ -109,7 +103,8 @@ def format_junit(result: SearchResult) -> bytes:
 def _finding(finding: ShownFinding) -> Iterator[str]:
     """Yield the lines that present one finding on the console."""
     yield ""
-    yield format_row(f"finding {finding.number or ''}", title_with_origin(finding))
+    known = "" if finding.is_new else ", as in an earlier search"
+    yield format_row(f"finding {finding.number or ''}", finding.title + known)
     yield from (format_row("", text) for text in (finding.scenario, finding.known_bug) if text)
     yield from (
         " " * LABEL_WIDTH + printable(line) for line in story_lines(finding.story, terminal_columns() - LABEL_WIDTH)

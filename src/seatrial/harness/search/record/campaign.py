@@ -119,7 +119,7 @@ class ItemFailure(NamedTuple):
 
     def describe_scenario(self) -> str:
         scenario = CHECKLIST[ItemName(self.name)].scenario_of(FaultPlan.from_data(self.trial.plan))
-        return f"the item {self.name} {scenario}"
+        return f"found by the item {self.name}, which {scenario}"
 
 
 def examination_of(run: Finished) -> Examination:
@@ -178,6 +178,7 @@ class Campaign:
     _refusals: Counter[str] = field(default_factory=Counter)  # the objects that have refused each recorded step
     _attendance: Attendance = field(default_factory=Attendance)  # in the trials of the usual size
     _unvouched: list[Attempt] = field(default_factory=list)  # the failures after a call that the engine refused
+    _new_outages: dict[Signature, Attempt] = field(default_factory=dict)  # the first run that ended early at each
     _set_aside: list[str] = field(default_factory=list)  # Each names a run that failed only beside other clusters.
     _failures_of_items: list[ItemFailure] = field(default_factory=list)
     has_failed_fast: bool = False
@@ -318,6 +319,8 @@ class Campaign:
             self.spoiled.append(ran.summary.reason)
             if ran.summary.was_checked and why_unsuited(ran.summary):
                 self._unvouched = [*self._unconfirmed, example]
+        if ran.replaced_by is Control.WITH_FULL_WAIT:
+            self._note_new_outages(ran)
         has_failed_item = bool(failures and ran.examination.item)
         if isinstance(ran.purpose, Item) and may_be_unusable and not ran.is_attempt:
             self.checklist.exclude({ran.purpose.name: why_size_is_unusable(ran.summary, ran.trial.nodes)})
@@ -343,6 +346,20 @@ class Campaign:
             self._count_known_outages(ran)
         self._add_failures(ran)
         self._count_failed_starts([nodes for nodes in self._failed_starts if self.facts.checked[nodes]])
+
+    def _note_new_outages(self, ran: Ran) -> None:
+        """Keep a run that ended early at a new outage, because the run with the full wait may take another course."""
+        for outage in ran.examination.unproven_outages:
+            if self.findings.known_outage_like(outage, ran.trial.nodes) is None:
+                self._new_outages.setdefault(outage.problem.signature, _attempt_in(ran))
+        if isinstance(ran.purpose, Item) and not ran.examination.failures:  # With failures, it is a run of the item.
+            self.checklist.cpu_s[ran.purpose.name] += ran.cpu_s
+
+    @property
+    def _unproven_outages(self) -> dict[Signature, Attempt]:
+        """The outages that no run with the full wait has shown."""
+        proven = {finding.signature for finding in self.findings}
+        return {signature: run for signature, run in self._new_outages.items() if signature not in proven}
 
     def _count_known_outages(self, ran: Ran) -> None:
         """A trial that has met a finding counts for it, so that later trials avoid the cause of a frequent one."""
@@ -450,7 +467,8 @@ class Campaign:
         set_aside = (run for finding in self.findings for run in finding.set_aside)
         keepers: list[Finding | Group] = [*self.findings, *set_aside, *self._doubts.values(), *self.exceptions.values()]
         failed_starts = map(_attempt_in, self._failed_starts.values())
-        return [*(keeper.example for keeper in keepers), *self._unconfirmed, *failed_starts]
+        unconfirmed = [*self._unconfirmed, *self._unproven_outages.values()]
+        return [*(keeper.example for keeper in keepers), *unconfirmed, *failed_starts]
 
     @property
     def _unconfirmed(self) -> list[Attempt]:
@@ -569,6 +587,8 @@ class Campaign:
         yield from self._set_aside
         for run in self._unconfirmed:
             yield f"a failure that only the engine showed, which may still be a rare bug: {run.summary.replay}"
+        for signature, run in self._unproven_outages.items():
+            yield f"{signature.describe()} after a short wait, which may be a rare bug: {run.summary.replay}"
         if self.effective[Preempt.name] and self.totals.coverage.programs:
             yield WITHIN_BLOCKS
 
