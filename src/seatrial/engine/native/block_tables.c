@@ -13,7 +13,8 @@ typedef struct {
 } KnownFile;
 
 static char directory[PATH_BYTES - 32];
-static Program *programs;
+Program *programs;
+bool omits_coverage;
 
 long set_table_directory(const Thread *t, u64 address) {
     return peek_string(t, address, directory, sizeof directory) ? 0 : -EFAULT;
@@ -82,6 +83,7 @@ static Program *find_by_content(int file, const char *name) {
     if (!program) return NULL;
     map_put(&by_hash, 0, hash, program);
     if (is_command()) plan_blocks(program, hash);
+    if (omits_coverage) omit_needless_blocks(program);
     report("program %016lx %zu %.*s", hash, program->count, (int)strcspn(name, "\n"), name);
     return program;
 }

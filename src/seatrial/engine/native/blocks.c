@@ -59,7 +59,7 @@ static void put_opcode(unsigned char *code, Opcode opcode) {
     memcpy(code, &opcode, sizeof opcode);
 }
 
-/* Pages without a breakpoint are not written, so processes still share them. */
+/* Pages without a breakpoint are not written, so processes still share them. Code that is gone is left alone. */
 static void arm_mapping(const Thread *t, const Code *code) {
     const Program *program = code->program;
     const Entry *entries = program->table->entries;
@@ -73,12 +73,37 @@ static void arm_mapping(const Thread *t, const Code *code) {
         }
         unsigned char page[PAGE_SIZE];
         u64 start = address_in(code, &entries[next]) & PAGE_MASK;
-        MUST(pread(memory, page, PAGE_SIZE, start) == PAGE_SIZE);
-        for (; next < end && address_in(code, &entries[next]) < start + PAGE_SIZE; next++)
-            if (!program->blocks[next].disarmed) put_opcode(page + entries[next].offset % PAGE_SIZE, BREAKPOINT);
-        MUST(pwrite(memory, page, PAGE_SIZE, start) == PAGE_SIZE);
+        bool is_mapped = code_at(t->process, start) == code && pread(memory, page, PAGE_SIZE, start) == PAGE_SIZE;
+        bool is_changed = false;
+        for (; next < end && address_in(code, &entries[next]) < start + PAGE_SIZE; next++) {
+            unsigned char *opcode = page + entries[next].offset % PAGE_SIZE;
+            if (!is_mapped || program->blocks[next].disarmed) continue;
+            if (opcode_at(opcode) != opcode_at(entries[next].code)) continue;
+            put_opcode(opcode, BREAKPOINT);
+            is_changed = true;
+        }
+        if (is_changed) MUST(pwrite(memory, page, PAGE_SIZE, start) == PAGE_SIZE);
     }
     close(memory);
+}
+
+void omit_needless_blocks(Program *program) {
+    uint32_t needed = NEAR_SYNC | EMULATED | PAUSE | (has_preemption_started() ? OWN_CODE : 0);
+    for (size_t i = 0; i < program->count; i++)
+        program->blocks[i].disarmed = !(program->table->entries[i].traits & needed);
+}
+
+/* Called when preemption starts. */
+void arm_own_code(void) {
+    if (!omits_coverage) return;
+    for (Program *program = programs; program; program = program->next)
+        for (size_t i = 0; i < program->count; i++)
+            if (program->table->entries[i].traits & OWN_CODE && !program->blocks[i].visits)
+                program->blocks[i].disarmed = false;
+    EACH_THREAD(t) {
+        if (t->tid != t->process->pid || t->dead) continue;
+        for (const Code *code = t->process->code; code; code = code->next) arm_mapping(t, code);
+    }
 }
 
 static void add_code(Thread *t, Program *program, u64 start, u64 end, u64 offset) {
@@ -185,7 +210,8 @@ static Block *block_at(const Process *process, u64 address) {
 }
 
 static void count_visit(Block *block) {
-    if (!block->visits) report("reached %d %u %lu", block->program->number, entry_of(block)->offset, NOW);
+    if (!block->visits && !omits_coverage)
+        report("reached %d %u %lu", block->program->number, entry_of(block)->offset, NOW);
     if (block->visits < UINT32_MAX) block->visits++;
 }
 

@@ -3,6 +3,8 @@
  * 1. A breakpoint is removed when a thread reaches it, so code runs at full speed until it is armed again.
  * 2. The blocks of a program come from a table in the cache, which blocks/tables.py writes and a bundle contains.
  * 3. The harness's own processes have no breakpoints.
+ * 4. Most blocks run only while a program starts. Without coverage, only those next to locks have a breakpoint then.
+ *    The rest of the program's own code gets them when preemption starts.
  */
 #pragma once
 #include "engine.h"
@@ -50,6 +52,8 @@ static inline const Entry *entry_of(const Block *block) {
 }
 
 /* block_tables.c */
+extern bool omits_coverage;
+extern Program *programs;
 long set_table_directory(const Thread *t, u64 address);
 bool has_tables(void);
 Program *find_program(int file, const char *path);
@@ -62,6 +66,8 @@ Block *block_with_offset(Program *program, u64 offset);
 const Code *code_at(const Process *process, u64 address);
 const Block *own_block_at(const Process *process, u64 address);
 void rearm(Block *block);
+void omit_needless_blocks(Program *program);
+void arm_own_code(void);
 Visit visit_block(Thread *t);
 void hide_breakpoints(const Process *process, u64 address, void *data, size_t size);
 

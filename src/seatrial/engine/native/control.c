@@ -52,7 +52,10 @@ long call_control(Thread *t) {
     case START_PREEMPTION:
         report_stacks("start");
         start_preemption();
+        arm_own_code();
         return 0;
+    case ALLOW_HOLDS: allow_random_holds(args[0]); return 0;
+    case OMIT_COVERAGE: omits_coverage = true; return 0;
     case REPORT_STACKS: report_stacks("outage"); return 0;
     case PREEMPT_DENSELY: return preempt_densely(node, args[0], args[1]);
     case WATCH_CUES: return watch_cues(t, args[0]);

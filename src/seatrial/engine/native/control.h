@@ -39,6 +39,8 @@ enum {
     LIST_MEMBERS,
     HAS_FOREIGN_LISTENER,
     REPORT_STACKS,
+    ALLOW_HOLDS,
+    OMIT_COVERAGE,
 };
 
 /* A living descendant of a subreaper, as in node_tree.py. */

@@ -272,6 +272,8 @@ void end_delay(Thread *t);
 bool is_delayed(const Thread *t, DelayCause cause);
 void delay_wake_up(Thread *t);
 void set_stalls(u64 one_in, u64 longest);
+void allow_random_holds(u64 duration);
+bool are_random_holds_allowed(void);
 _Noreturn void schedule(void);
 Handler call_sched_yield;
 

@@ -135,7 +135,8 @@ void choose_blocks(const Thread *t) {
         return;
     }
     if (NOW < MIN(next_new, next_recurring)) return;
-    if (!shares_program(t) && !watches_code(t->process->node)) return;
+    bool may_be_held = are_random_holds_allowed() && shares_program(t);
+    if (!may_be_held && !watches_code(t->process->node)) return;
     u64 backlog_max = NEW_BLOCKS_PER_TURN * NEW_BLOCK_NS;
     if (next_new + backlog_max < NOW) next_new = NOW - backlog_max;
     for (; next_new <= NOW; next_new += NEW_BLOCK_NS) arm_one(visited_once);
@@ -154,7 +155,7 @@ static bool is_preempted(const Thread *t) {
 }
 
 static bool may_hold(const Thread *t) {
-    if (t->process->hold_debt_until > NOW + DEBT_NS_MAX) return false;
+    if (!are_random_holds_allowed() || t->process->hold_debt_until > NOW + DEBT_NS_MAX) return false;
     EACH_THREAD(other) {
         if (other->process == t->process && is_preempted(other)) return false;
     }

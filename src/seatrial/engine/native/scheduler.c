@@ -12,6 +12,7 @@
  * 7. A thread can also be held between two calls, at a basic block (preemption.c).
  * 8. A thread that loops without progress pauses (loops.c).
  * 9. The threads of a command are held only as the caller has planned (planned_holds.c).
+ * 10. The harness stops the stalls of 5 and the holds of 7 while writes stall (hold_gate.py).
  */
 #include "command.h"
 #include "blocks.h"
@@ -33,6 +34,7 @@ bool io_happened;        /* Any descriptor may have become ready. */
 bool sockets_are_shared; /* A process uses a TCP socket of another node. */
 static bool any_traffic, had_traffic[NODES];
 static u64 stall_one_in, stall_longest;
+static u64 random_holds_end = NEVER;
 
 /* TCP traffic can make only the descriptors of the socket's own node ready. Polling all others would cost a tenth. */
 void note_traffic(int node) {
@@ -71,6 +73,15 @@ void delay_wake_up(Thread *t) {
 void set_stalls(u64 one_in, u64 longest) {
     stall_one_in = one_in;
     stall_longest = longest;
+}
+
+/* Let stalls, and the holds at blocks that no fault has asked for, begin only for this much longer. */
+void allow_random_holds(u64 duration) {
+    random_holds_end = NOW + duration;
+}
+
+bool are_random_holds_allowed(void) {
+    return NOW < random_holds_end;
 }
 
 /* A thread that only yields is waiting for something. It sleeps ever longer, so that time can pass. */
@@ -133,7 +144,7 @@ typedef enum { FULL_TURN, SHORT_TURN, TURN_BEFORE_STALL } Turn;
 
 /* A short turn ends at a clock read, so that a stall can begin between two calls. That costs a stop, so it is rare. */
 static Turn draw_turn(int node) {
-    if (!stall_one_in || !node) return FULL_TURN;
+    if (!stall_one_in || !node || !are_random_holds_allowed()) return FULL_TURN;
     if (draw_one_in(stall_one_in)) return TURN_BEFORE_STALL;
     if (draw_one_in(SHORT_TURN_RARITY)) return SHORT_TURN;
     return FULL_TURN;

@@ -49,6 +49,7 @@ class Collected:
     observed: Claims | None = None  # the results of the probes and the audit
     in_files: bool = False  # the history and the statuses must be read from the run directory
     faults_ns: int = 0  # when the fault phase ended
+    holds_s: float = 0  # for how long threads may still be held once writes stall, which no timeout counts
     active: dict[int, str] = field(default_factory=dict)  # the currently active faults
     stop_faults: asyncio.Event = field(default_factory=asyncio.Event)  # Setting it ends the fault phase.
 

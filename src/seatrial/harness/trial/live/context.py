@@ -62,7 +62,9 @@ class RunContext:
     @property
     def outage_timeout(self) -> float:
         """The seconds for which the run waits for a cluster that accepts no write. See `stop_if_wait_was_cut`."""
-        return min(self.timeout, self.outage_wait_s or self.timeout)
+        if self.outage_wait_s and self.outage_wait_s < self.timeout:
+            return self.outage_wait_s
+        return self.timeout + self.collected.holds_s
 
     @property
     def shortens_outages(self) -> bool:

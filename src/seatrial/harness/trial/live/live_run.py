@@ -117,7 +117,7 @@ class LiveRun(Observer):
         if event.type == "inject" and self._must_serve:
             self._faults_to_serve.append(event.id)
             driver = self.cluster.driver
-            limit_s = limit_of(self.run.timeout, driver.failover_time)
+            limit_s = limit_of(self.run.timeout, driver.failover_time) + collected.holds_s
             record = MajorityRecord(
                 faults=tuple(self._faults_to_serve),
                 limit_s=limit_s,

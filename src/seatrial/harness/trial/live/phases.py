@@ -32,6 +32,7 @@ from seatrial.harness.trial.live.audit import auditable
 from seatrial.harness.trial.live.checks import LiveChecks, When
 from seatrial.harness.trial.live.collected import Collected as Collected
 from seatrial.harness.trial.live.context import RunContext
+from seatrial.harness.trial.live.hold_gate import HoldGate
 from seatrial.harness.trial.live.known_outage import end_at_stalled_majority
 from seatrial.harness.trial.live.live_run import LiveRun
 from seatrial.harness.trial.live.loop_watchdog import take_users_method
@@ -171,6 +172,10 @@ async def carry_out(
         collected = Collected(
             recorder=recorder, statuses=poll.samples, shape=shape, watch=watch, in_files=sinks.are_only_copy
         )
+        if cluster.has_engine and trial.holds is not False:
+            gate = HoldGate(cluster.allow_holds, convergence_timeout(trial, cluster.driver))
+            collected.holds_s = gate.permit_s
+            sinks = _also_to_gate(gate, sinks)
         begun(collected)
         background = [asyncio.ensure_future(poll.run())]
         background.append(asyncio.ensure_future(_show_progress(trial, audience, collected, poll)))
@@ -211,6 +216,18 @@ async def carry_out(
         await _recover_and_finish(live, probes)
         _note_failures(background, collected)
         return collected
+
+
+def _also_to_gate(gate: HoldGate, sinks: Sinks) -> Sinks:
+    def history(op: Op) -> None:
+        sinks.history(op)
+        gate.on_op(op)
+
+    def faults(event: FaultEvent) -> None:
+        sinks.faults(event)
+        gate.on_fault(event)
+
+    return replace(sinks, history=history, faults=faults)
 
 
 async def _recover_and_finish(live: LiveRun, probes: Probes | None) -> None:

@@ -263,7 +263,7 @@ def conclude(
     # These end the faults, also in a plan of episodes that outlasts the trial's duration by design.
     ended_early |= bool(collected.stops_of(StopKind.MEMBER_NOT_ADDED, StopKind.OUTAGE_CUT_SHORT))
     claims = claims_of(trial, ended_early=ended_early, observed=collected.observed)
-    claims = replace(claims, majority=claims.majority or _majority_record(prepared, evidence))
+    claims = replace(claims, majority=claims.majority or _majority_record(prepared, evidence, collected.holds_s))
     observed = Observations(
         omissions=[
             *omitted_deletions(prepared.workloads, trial, driver, evidence.history),
@@ -353,10 +353,10 @@ def _evidence(run: RunDirectory, collected: Collected, cluster: Tested) -> Evide
     )
 
 
-def _majority_record(prepared: Prepared, evidence: Evidence) -> MajorityRecord | None:
+def _majority_record(prepared: Prepared, evidence: Evidence, holds_s: float) -> MajorityRecord | None:
     """Return the record for a run without the episode `minority`, or None if no outage lasted long enough to judge."""
     driver = prepared.driver
-    limit_s = limit_of(convergence_timeout(prepared.trial, driver), driver.failover_time)
+    limit_s = limit_of(convergence_timeout(prepared.trial, driver), driver.failover_time) + holds_s
     record = MajorityRecord(limit_s=limit_s, declared=majority_serves(driver))
     return record if has_long_outage(evidence, limit_s) else None
 

@@ -58,6 +58,7 @@ class InsideResults(msgspec.Struct, frozen=True, kw_only=True):
     events: int = 0
     origin_ns: int = 0
     faults_ns: int = 0
+    holds_s: float = 0
     stops: list[Stop] = []
     unfinished: list[str] = []  # the stops of the harness in a bundle from before 0.7.0
     episode_rounds: list[Round] = []
@@ -86,6 +87,9 @@ def _send(*message: object) -> None:
 def _carry_out(order: Order, run: RunDirectory) -> InsideResults:
     os.chdir(order.directory)
     prepared = Prepared.of(order.trial)
+    control(Request.ALLOW_HOLDS, 0, 0)  # `HoldGate` allows them once a write has succeeded.
+    if order.trial.coverage is False:
+        control(Request.OMIT_COVERAGE)
     relay = _Relay(sys.stderr, quiet=True)
     run.spare_client_log.touch()  # The files are copied out, where log.txt may be the user's.
     with client_log_of(run):
@@ -100,6 +104,7 @@ def _carry_out(order: Order, run: RunDirectory) -> InsideResults:
         events=collected.recorder.events,
         origin_ns=control(Request.ELAPSED) - collected.recorder.now_ns(),
         faults_ns=collected.faults_ns,
+        holds_s=collected.holds_s,
         stops=collected.stops,
         episode_rounds=collected.episode_rounds,
         final_round=collected.final_round,

@@ -74,7 +74,8 @@ def life_of(story: Story, run: RunDirectory, nodes: Sequence[int], replay: Repla
     if outcome is None:
         return None
     life, event = outcome
-    if event is None or event.kind not in ACTIONS or not Coverage.of_run(run.root).first_visits():
+    has_code = any(program.blocks for program in Coverage.of_run(run.root).programs)
+    if event is None or event.kind not in ACTIONS or not has_code:
         return life
     try:
         return replace(life, facts=(_with_stack(life.facts[0], event, replay), *life.facts[1:]))

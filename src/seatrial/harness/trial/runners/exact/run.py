@@ -236,6 +236,7 @@ class ExactRun:
             observed=outcome.observed,
             in_files=True,
             faults_ns=outcome.faults_ns,
+            holds_s=outcome.holds_s,
         )
         tested = SimpleNamespace(driver=self.driver, nodes=outcome.nodes, assertions=outcome.assertions.copy)
         environment = EnvironmentRecord(
