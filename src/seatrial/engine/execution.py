@@ -384,6 +384,8 @@ def _parse_of_command(execution: Execution, kind: str, rest: str) -> None:
         execution.call_visits[first] = int(second)
     elif kind == "held":
         execution.held.append(Held(*map(int, rest.split())))
+    elif kind == "python_frame":
+        execution.stacks[-1] = execution.stacks[-1].with_python_frame(rest)
     elif kind == "work":
         execution.work_ns, execution.computing_ns = int(first), int(second)
     elif kind == "messages":

@@ -38,7 +38,13 @@ DELAY_SPREAD: Final = 8  # The delays of a schedule are between this fraction of
 LOOPBACK_SHARE: Final = 1 / 4  # of the schedules with a delay, if threads can be held too
 GROWTH: Final = 3  # If the engine stopped counting a block's visits, a hold may wait for this many times as many.
 # The share of the holds that goes to each kind of block.
-BLOCK_SHARES: Final = {Trait.OWN_CODE | Trait.NEAR_SYNC: 12, Trait.OWN_CODE: 4, Trait.NEAR_SYNC: 2, Trait(0): 1}
+BLOCK_SHARES: Final = {
+    Trait.OWN_CODE | Trait.NEAR_SYNC: 12,
+    Trait.OWN_CODE: 4,
+    Trait.NEAR_SYNC: 2,
+    Trait(0): 1,
+    Trait.PYTHON_LOCK: 4,
+}
 CALLS_SHARE: Final = 2
 INSTALLED: Final = ("/usr/bin/", "/usr/sbin/", "/usr/lib/", "/bin/", "/sbin/", "/lib/", "/lib64/")
 # The calls with which a thread can affect or observe another, each with its weight.
@@ -168,7 +174,8 @@ class Planner:
                 self._candidates.pop(hold.place, None)
         for block, traits, visits, may_have_more in execution.block_visits:
             is_installed = self._programs[block.program].path.startswith(INSTALLED)
-            group = Trait(0 if is_installed else traits & (Trait.OWN_CODE | Trait.NEAR_SYNC))
+            relevant = Trait.PYTHON_LOCK if is_installed else Trait.PYTHON_LOCK | Trait.OWN_CODE | Trait.NEAR_SYNC
+            group = Trait(traits) & relevant
             self._add(Place(Where.BLOCK, *block), _Candidate(group, 1, visits, may_have_more))
         for call, visits in execution.call_visits.items():
             for where in (Where.BEFORE_CALL, Where.AFTER_CALL) if call in CALL_WEIGHTS else ():
@@ -236,13 +243,14 @@ class Planner:
         """
         if hold.place == LOOPBACK:
             return Schedule(self._seed(), (hold,)) if self._messages else None
-        if hold.place.where is not Where.BLOCK:
-            chances = {hold.place: 1.0} if hold.place in self._candidates else {}
+        known = self._candidates.get(hold.place)
+        if hold.place.where is not Where.BLOCK or (known and known.group == Trait.PYTHON_LOCK):
+            chances = {hold.place: 1.0} if known else {}
         elif frame is None:
             return None
         else:
-            known = self._near.get(frame) or self._near.setdefault(frame, self._blocks_near(frame))
-            chances = {place: chance for place, chance in known.items() if place in self._candidates}
+            nearest = self._near.get(frame) or self._near.setdefault(frame, self._blocks_near(frame))
+            chances = {place: chance for place, chance in nearest.items() if place in self._candidates}
         if not chances:
             return None
         drawn = self._draw(chances, 1, hold.duration_ns)[0]

@@ -6,9 +6,11 @@ Invariant: the threads that are blamed for a hang do not depend on how many othe
 from __future__ import annotations
 
 import re
+import sys
 from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 from enum import StrEnum
+from functools import lru_cache
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -17,6 +19,7 @@ from seatrial.engine.blocks.functions import Origin
 from seatrial.engine.blocks.sources import Sources
 from seatrial.engine.coverage import Block, ProgramCoverage
 from seatrial.frames import CHANNEL, CONDITION, LOCK, Frame, Waiters
+from seatrial.text.surrogates import encodable
 
 FRAMES_KEPT: Final = 4
 HANDLER_NS: Final = 1_000_000_000  # A signal handler that prints a report and aborts takes at most this long.
@@ -28,6 +31,7 @@ WAITS: Final = {
     CHANNEL: re.compile(r"^runtime\.chan(send|recv)|4mpsc|4mpmc"),
 }
 GO_RUNTIME: Final = re.compile(r"runtime\.(goexit|main)|.*\.gowrap\d+$")
+INSTALLED_PYTHON: Final = re.compile(r"/lib(64)?/python[\d.]+/|^<(frozen |shim>)")
 GO_SEND: Final = "runtime.chansend"
 
 
@@ -53,6 +57,7 @@ class Stack(NamedTuple):
         thread: Its ID, or 0 for a goroutine.
         is_blocked: Whether it has waited for some time, without a deadline.
         owner: The thread that holds the mutex for which it waits, or 0.
+        python_frames: Its calls in the Python code of a command, the innermost first.
     """
 
     occasion: Occasion
@@ -62,12 +67,24 @@ class Stack(NamedTuple):
     is_blocked: bool
     owner: int
     calls: tuple[Block, ...]
+    python_frames: tuple[Frame, ...] = ()
 
     @classmethod
     def parse(cls, record: str, programs: Sequence[ProgramCoverage]) -> Stack:
         occasion, node, time_ns, thread, is_blocked, owner, *frames = record.split()
         calls = parse_frames(frames, programs)
         return cls(Occasion(occasion), int(node), int(time_ns), int(thread), is_blocked == "1", int(owner), calls)
+
+    def with_python_frame(self, record: str) -> Stack:
+        line, function, file = record.split()
+        frame = Frame(_from_code_points(function), _from_code_points(file), "" if line == "0" else line)
+        return self._replace(python_frames=(*self.python_frames, frame))
+
+
+@lru_cache(maxsize=4096)
+def _from_code_points(text: str) -> str:
+    points = [int(point, 16) for point in text.split(".") if point]
+    return encodable("".join(chr(point) for point in points if point <= sys.maxunicode))
 
 
 class Call(NamedTuple):
@@ -133,7 +150,9 @@ class Symbols:
         is_first_function = all(GO_RUNTIME.match(call.frame.function) for call in calls[depth + 1 :])
         is_sending = GO_SEND in called
         is_event_loop = not stack.thread and is_first_function and not is_sending
-        return Thread(stack, tuple(call.frame for call in calls if call.is_own), waits_for, is_event_loop, is_sending)
+        frames = [call.frame for call in calls if call.is_own]
+        frames += [frame for frame in stack.python_frames if not INSTALLED_PYTHON.search(frame.file)]
+        return Thread(stack, tuple(frames), waits_for, is_event_loop, is_sending)
 
 
 def _sources_of(program: ProgramCoverage, file: Path) -> Sources:

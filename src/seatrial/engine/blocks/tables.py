@@ -26,6 +26,7 @@ SYNCHRONIZING_NAMES: Final = re.compile(
 GOROUTINE_STARTERS: Final = re.compile(
     r"(runtime\.newproc|(time|context)\.AfterFunc|sync\.\(\*WaitGroup\)\.Go|testing\.\(\*T\)\.Parallel)$"
 )
+PYTHON_LOCKS: Final = ("sem_trywait", "sem_post")
 SELF_CHECK: Final = b"FIPS integrity test failed"  # BoringSSL and AWS-LC then compare a hash of their code in memory.
 
 
@@ -40,7 +41,7 @@ def table_of(content: bytes) -> bytes:
         if language := program.interpreted_language:
             return HEADER.pack(language.encode(), False)
         entries = []
-        for address, traits in sorted(find_blocks(program).items()):
+        for address, traits in sorted((_python_locks(program.elf) | find_blocks(program)).items()):
             offset = program.elf.offset_of(address)
             original_code = content[offset : offset + 8]
             entries.append(ENTRY.pack(offset, traits, original_code))
@@ -85,6 +86,13 @@ def find_blocks(program: Program) -> dict[int, int]:
         # An emulated instruction keeps EMULATED as its only trait.
         blocks |= {address: flags for address, flags in traits.items() if address not in disassembly.host_instructions}
     return blocks
+
+
+def _python_locks(elf: Elf) -> dict[int, int]:
+    """Return the entries of the functions that a C library has for Python's locks."""
+    symbols = elf.dynamic_symbols if elf.library_name.startswith("libc.so") else []
+    addresses = [symbol.address for symbol in symbols if symbol.is_defined_function and symbol.name in PYTHON_LOCKS]
+    return dict.fromkeys(addresses, Trait.PYTHON_LOCK.value)
 
 
 def _near_sync(found: Decoded, synchronizing: set[int]) -> Iterator[int]:

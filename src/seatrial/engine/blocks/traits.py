@@ -9,3 +9,4 @@ class Trait(IntFlag):
     EMULATED = 4
     PAUSE = 8
     STARTS_GOROUTINE = 16
+    PYTHON_LOCK = 32  # A function of the C library with which Python's locks work. Other programs pass it freely.

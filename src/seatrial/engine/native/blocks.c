@@ -59,6 +59,10 @@ static void put_opcode(unsigned char *code, Opcode opcode) {
     memcpy(code, &opcode, sizeof opcode);
 }
 
+static bool applies_to(const Process *process, const Entry *entry) {
+    return process->is_python || !(entry->traits & PYTHON_LOCK);
+}
+
 /* Pages without a breakpoint are not written, so processes still share them. Code that is gone is left alone. */
 static void arm_mapping(const Thread *t, const Code *code) {
     const Program *program = code->program;
@@ -77,7 +81,7 @@ static void arm_mapping(const Thread *t, const Code *code) {
         bool is_changed = false;
         for (; next < end && address_in(code, &entries[next]) < start + PAGE_SIZE; next++) {
             unsigned char *opcode = page + entries[next].offset % PAGE_SIZE;
-            if (!is_mapped || program->blocks[next].disarmed) continue;
+            if (!is_mapped || program->blocks[next].disarmed || !applies_to(t->process, &entries[next])) continue;
             if (opcode_at(opcode) != opcode_at(entries[next].code)) continue;
             put_opcode(opcode, BREAKPOINT);
             is_changed = true;
@@ -136,12 +140,13 @@ void instrument_image(Thread *t) {
     process->code = NULL;
     process->image = NULL;
     process->is_python = false;
+    process->python = NULL;
     if (!process->node || process->is_subreaper || !has_tables()) return;
     char link[64], path[PATH_BYTES] = {0};
     snprintf(link, sizeof link, "/proc/%d/exe", t->tid);
     MUST(readlink(link, path, sizeof path - 1) > 0);
     Program *image = program_at(link, path);
-    process->is_python = image && !strcmp(image->table->runtime, "Python");
+    process->is_python = is_command() && image && !strcmp(image->table->runtime, "Python");
     if (!image || is_interpreter(image)) return;
     process->image = image;
     FILE *maps = open_of_process(t->tid, "maps");
@@ -157,9 +162,11 @@ void instrument_image(Thread *t) {
 void instrument_mapping(Thread *t, u64 start) {
     const u64 *args = t->call.args;
     bool is_private_file = (args[3] & (MAP_TYPE | MAP_ANONYMOUS)) == MAP_PRIVATE;
-    if (!t->process->image || !is_private_file || (int)args[2] != (PROT_READ | PROT_EXEC)) return;
+    bool has_blocks = t->process->image || t->process->is_python;
+    if (!has_blocks || !is_private_file || (int)args[2] != (PROT_READ | PROT_EXEC)) return;
     char path[PATH_BYTES];
     if (!descriptor_path(t, args[4], path) || !strcmp(path, PRELOAD_FILE)) return;
+    if (t->process->is_python && !strstr(path, "/libc.so") && !strstr(path, "/libc-")) return; /* It has the locks. */
     int file = borrow(t, args[4]);
     Program *program = find_program(file, path);
     close(file);
@@ -189,7 +196,7 @@ static bool replace_opcode(const Thread *t, u64 address, const Entry *entry, Opc
 static void set_armed(Block *block, bool is_armed, const Process *skipped) {
     const Entry *entry = entry_of(block);
     EACH_THREAD(t) {
-        if (t->tid != t->process->pid || t->process == skipped) continue;
+        if (t->tid != t->process->pid || t->process == skipped || !applies_to(t->process, entry)) continue;
         for (const Code *code = t->process->code; code; code = code->next) {
             u64 address = address_in(code, entry);
             if (code->program != block->program || code_at(t->process, address) != code) continue;

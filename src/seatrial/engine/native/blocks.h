@@ -10,7 +10,7 @@
 #include "engine.h"
 
 /* These three definitions are those of blocks/tables.py. */
-enum { NEAR_SYNC = 1, OWN_CODE = 2, EMULATED = 4, PAUSE = 8, STARTS_GOROUTINE = 16 };
+enum { NEAR_SYNC = 1, OWN_CODE = 2, EMULATED = 4, PAUSE = 8, STARTS_GOROUTINE = 16, PYTHON_LOCK = 32 };
 
 typedef struct {
     uint32_t offset, traits; /* The offset is in the file. */

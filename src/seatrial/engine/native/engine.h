@@ -86,10 +86,11 @@ typedef struct {
     u64 cpu_time;
     int job_signal; /* The last SIGSTOP or SIGCONT, until the parent has waited for it. */
     bool paused;
-    bool leader_first; /* Linux offers a process's signal to the main thread first. */
-    bool is_subreaper; /* The harness has started it, as the parent of a node's program. */
-    bool is_python;
-    struct Program *image; /* Its program, if that has breakpoints (blocks.h). */
+    bool leader_first;           /* Linux offers a process's signal to the main thread first. */
+    bool is_subreaper;           /* The harness has started it, as the parent of a node's program. */
+    bool is_python;              /* Only the processes of a command count. */
+    const struct Python *python; /* Its interpreter, once a stack has been read. */
+    struct Program *image;       /* Its program, if that has breakpoints (blocks.h). */
     const struct Code *code;
     u64 hold_debt_until;
     u64 exec_time; /* When it began its current program, or 0 if it runs the harness's. */

@@ -17,7 +17,7 @@
 #define SURVEYED_NEAR_SYNC 6
 #define SURVEYED_IN_OWN_CODE 2
 #define SURVEYED_BRIEFLY 3
-#define SURVEYED_IN_INTERPRETER 500 /* One block stands for all locks of the interpreted program. */
+#define SURVEYED_PYTHON_LOCKS 1000 /* Two blocks stand for all locks of the program. */
 
 typedef enum { NO_SURVEY, SURVEY_OF_ALL, SURVEY_OF_LOCKS } Survey;
 
@@ -53,9 +53,9 @@ static void append(Blocks *list, Block *block) {
     list->blocks[list->count++] = block;
 }
 
-static uint32_t surveyed_visits(const Program *program, uint32_t traits) {
+static uint32_t surveyed_visits(uint32_t traits) {
     if (options.surveys == NO_SURVEY) return 0;
-    if (*program->table->runtime) return SURVEYED_IN_INTERPRETER;
+    if (traits & PYTHON_LOCK) return SURVEYED_PYTHON_LOCKS;
     if (options.surveys == SURVEY_OF_LOCKS) return traits & (NEAR_SYNC | STARTS_GOROUTINE) ? SURVEYED_BRIEFLY : 0;
     if (traits & NEAR_SYNC) return SURVEYED_NEAR_SYNC;
     return traits & OWN_CODE ? SURVEYED_IN_OWN_CODE : 1;
@@ -66,7 +66,7 @@ void plan_blocks(Program *program, u64 hash) {
     for (size_t i = 0; i < program->count; i++) {
         uint32_t traits = program->table->entries[i].traits;
         Block *block = &program->blocks[i];
-        block->last_visit = surveyed_visits(program, traits);
+        block->last_visit = surveyed_visits(traits);
         block->disarmed = !block->last_visit && !(traits & (EMULATED | PAUSE));
     }
     for (Hold *hold = holds; hold < holds + hold_count; hold++) {

@@ -47,6 +47,7 @@ static bool report_thread(const Thread *t, const Modules *modules, const char *o
     bool is_blocked = t->in_call && t->call.deadline == NEVER && has_waited;
     pid_t owner = is_blocked ? lock_owner(t) : 0;
     report("stack %s %d %lu %d %d %d%s", occasion, t->process->node, NOW, t->tid, is_blocked, owner, frames);
+    report_python_frames(t);
     return has_frame_pointers;
 }
 

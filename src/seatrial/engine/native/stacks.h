@@ -31,6 +31,9 @@ Modules list_modules(const Thread *t);
 bool read_unindexed_frames(const Thread *t, Modules *modules);
 Unwound unwind(const Thread *t, const Modules *modules, Registers *frame);
 
+/* python_stacks.c */
+void report_python_frames(const Thread *t);
+
 /* stacks.c */
 void report_stacks(const char *occasion);
 void report_stack_of(const Thread *t, const char *occasion);
