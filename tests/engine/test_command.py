@@ -191,3 +191,20 @@ def test_the_limits_of_the_engine_are_data(script):
     assert run_natively(terminal, timeout_s=300).status == 0
     profiled = run(script("import signal; signal.setitimer(signal.ITIMER_PROF, 1)"), Schedule(1))
     assert profiled.absent == ["setitimer with a CPU clock"]
+
+
+def test_a_program_is_hashed_once_until_it_changes(engine, tmp_path):
+    program = Path(shutil.copy("/bin/true", tmp_path / "program"))
+    command = Command.here([str(program)], directory=str(tmp_path))
+
+    def run_once():
+        execution = run(command, Schedule(1)).execution
+        return execution.coverage.programs[0].hash, any(each.endswith(str(program)) for each in execution.hashed)
+
+    time.sleep(2)  # A new file could change again without a new timestamp, so its hash is not remembered.
+    (first, is_hashed), (second, is_hashed_again) = run_once(), run_once()
+    assert first == second and is_hashed and not is_hashed_again
+    before = program.stat()
+    program.write_bytes(program.read_bytes()[:-1] + b"x")
+    os.utime(program, ns=(before.st_atime_ns, before.st_mtime_ns))
+    assert run_once()[0] != first

@@ -73,6 +73,24 @@ import ("sync"; "testing")
 func TestAlone(t *testing.T) { var lock sync.Mutex; t.Run("inner", func(*testing.T) { lock.Lock(); lock.Unlock() }) }
 func TestBeside(t *testing.T) { done := make(chan bool); go func() { done <- true }(); <-done }
 """
+RUST_TESTS = """
+#[test] fn alone() { drop(std::sync::Mutex::new(()).lock()); }
+#[test] fn beside() { std::thread::spawn(|| ()).join().unwrap(); }
+"""
+
+
+def is_concurrent(program, argument):
+    planner = Planner(1)
+    next(schedules(command_of(program, argument), 1, planner))
+    return planner.is_concurrent
+
+
+@pytest.mark.external
+@pytest.mark.skipif(not shutil.which("rustc"), reason="Rust is not installed")
+def test_a_rust_test_is_concurrent_only_if_it_starts_a_thread(engine, tmp_path):
+    (tmp_path / "tests.rs").write_text(RUST_TESTS)
+    subprocess.run(["rustc", "--test", "tests.rs"], cwd=tmp_path, check=True)
+    assert [is_concurrent(tmp_path / "tests", name) for name in ("alone", "beside")] == [False, True]
 
 
 @pytest.mark.external
@@ -81,7 +99,4 @@ def test_a_go_test_is_concurrent_only_if_it_starts_a_goroutine(engine, tmp_path)
     (tmp_path / "go.mod").write_text("module one\n")
     (tmp_path / "one_test.go").write_text(GO_TESTS)
     subprocess.run(["go", "test", "-c", "-o", "tests"], cwd=tmp_path, check=True)
-    for name, is_concurrent in (("Alone", False), ("Beside", True)):
-        planner = Planner(1)
-        list(schedules(command_of(tmp_path / "tests", f"-test.run={name}"), 1, planner))
-        assert planner.is_concurrent == is_concurrent
+    assert [is_concurrent(tmp_path / "tests", f"-test.run={name}") for name in ("Alone", "Beside")] == [False, True]

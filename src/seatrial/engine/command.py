@@ -10,6 +10,7 @@ import shutil
 import tempfile
 import threading
 import time
+from collections import deque
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field, replace
@@ -35,6 +36,7 @@ LEAK_REPORT: Final = b"detected memory leaks"
 # A native run reports no refused writes, so it gets stand-ins for this many entries of its directory in advance.
 NATIVE_STAND_INS: Final = 3000
 NATIVE_STAND_IN_BYTES: Final = 1 << 20
+KNOWN_HASHES_MAX: Final = 100
 WILDCARD: Final = re.compile(r"[*?[]")
 
 
@@ -200,6 +202,12 @@ def _top_level_mounts() -> Mapping[str, Path]:
     return host_mounts([])
 
 
+@cache
+def _known_hashes_of(_program: str) -> deque[str]:
+    """Return the hashes that this process has learned in the runs of a program, which include its libraries."""
+    return deque(maxlen=KNOWN_HASHES_MAX)
+
+
 @contextmanager
 def on_this_host(command: Command, settings: Settings) -> Iterator[Settings]:
     """Yield the settings with this host's files, and with a disassembler for its programs."""
@@ -281,7 +289,10 @@ def run_with(
     if engine:
         holds, execution, output = attempt(schedule.holds, None)
     else:
+        known_hashes = _known_hashes_of(str(settings.program))
+        settings = replace(settings, known_hashes=tuple(known_hashes))
         holds, execution, output = polling.without_polling(attempt, schedule.holds, command.arguments)
+        known_hashes.extend(execution.hashed)
     for path, reason in execution.read_only.items():
         is_needed = path in layers.TEMPORARY or Path(str(settings.directory)).is_relative_to(path)
         departures = execution.departures.refused if is_needed else execution.departures.absent

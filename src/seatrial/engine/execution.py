@@ -60,6 +60,7 @@ class Settings:
         layers: The mounts that can be written. `files_out` receives their changes, by the number of the mount.
         stand_ins: The paths in layers that are replaced by copies which the user owns.
         tables: The directory of the tables of blocks.
+        known_hashes: The `Execution.hashed` of earlier runs.
         holds: Each is the result of `schedules.Hold.encode`.
         surveys: The blocks whose visits are counted, as a `schedules.Survey`.
         work_max_ns: The work after which the run is stopped, as `native/pace.c` counts that.
@@ -104,6 +105,7 @@ class Settings:
     layers: Set[str] = frozenset()
     stand_ins: Set[Path] = frozenset()
     tables: Path | None = None
+    known_hashes: Sequence[str] = ()
     holds: Sequence[str] = ()
     surveys: int | None = None
     work_max_ns: int | None = None
@@ -173,6 +175,7 @@ class Execution:
         work_ns: A fixed price for each stop of a thread, plus `computing_ns`, the CPU time of the programs' own code.
         messages: The number of messages that a command has sent on loopback.
         is_concurrent: Whether a command has run a second thread or process. For a goroutine, that takes a survey.
+        hashed: For each program that the engine has had to hash, the hash and the state of its file.
         polled_for: The positions in `Settings.holds` of the holds that were active at the ending "polling".
         stream_changes: The positions in the output at which stderr takes over from stdout, or stdout from stderr.
         waiting: The system call of each thread at a deadlock or at `until_ns`.
@@ -202,6 +205,7 @@ class Execution:
     computing_ns: int = 0
     messages: int = 0
     is_concurrent: bool = False
+    hashed: list[str] = field(default_factory=list)
     polled_for: list[int] = field(default_factory=list)
     held: list[Held] = field(default_factory=list)
     block_visits: list[BlockVisits] = field(default_factory=list)
@@ -325,6 +329,7 @@ def _options(settings: Settings) -> list[str]:
     given = {name: value for name, value in values.items() if isinstance(value, int | Path) and value is not False}
     options = [f"--{name}={1 if value is True else value}" for name, value in given.items()]
     options += [f"--hold={hold}" for hold in settings.holds]
+    options += [f"--known_hash={known}" for known in settings.known_hashes]
     options += [f"--stand_in={path}" for path in sorted(settings.stand_ins)]
     for path, source in mounts_in_order(settings).items():
         options += [f"--{'layer' if path in settings.layers else 'share'}={path}", f"--source={source}"]
@@ -386,6 +391,8 @@ def _parse_of_command(execution: Execution, kind: str, rest: str) -> None:
         execution.held.append(Held(*map(int, rest.split())))
     elif kind == "python_frame":
         execution.stacks[-1] = execution.stacks[-1].with_python_frame(rest)
+    elif kind == "hashed":
+        execution.hashed.append(rest)
     elif kind == "work":
         execution.work_ns, execution.computing_ns = int(first), int(second)
     elif kind == "messages":

@@ -9,6 +9,7 @@ import threading
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
+from functools import cache
 from pathlib import Path
 from typing import Final
 
@@ -24,9 +25,13 @@ KEPT_S: Final = 14 * 24 * 3600
 
 def table_directory() -> Path:
     """Return the directory for the tables of this version of the analysis."""
+    return cache_directory().absolute() / "exact" / "blocks" / _analysis_version()
+
+
+@cache
+def _analysis_version() -> str:
     sources = [Path(__file__).with_name(name) for name in ANALYSIS_SOURCES]
-    version = short_digest(b"".join(source.read_bytes() for source in sources))
-    return cache_directory().absolute() / "exact" / "blocks" / version
+    return short_digest(b"".join(source.read_bytes() for source in sources))
 
 
 @contextmanager

@@ -26,6 +26,7 @@ LIBRARY_NAMES: Final = re.compile(
     r"_Z+N?K?(S[tasiod]|9__gnu_cxx)|_ZN(3std|4core|5alloc|9hashbrown|\d+_\$LT\$(std|core|alloc|hashbrown)\.\.)"
     r"|_R\w*?_(3std|4core|5alloc)"
 )
+RUST_TEST_HARNESS: Final = re.compile(r"_RNv(Cs\w+_4test)16test_main_static$")  # The group names its crate.
 # A program that defines or imports one of these symbols runs code that is not in its file.
 INTERPRETERS: Final = {
     "Py_BytesMain": "Python",
@@ -94,7 +95,14 @@ class Program:
             if golang.is_standard(name):
                 return Origin.RUNTIME
             return Origin.OWN if self.go.is_own(name) else Origin.DEPENDENCY
-        return Origin.DEPENDENCY if LIBRARY_NAMES.match(name) else self._file_origin
+        is_test_harness = self._rust_test_harness is not None and self._rust_test_harness in name
+        return Origin.DEPENDENCY if is_test_harness or LIBRARY_NAMES.match(name) else self._file_origin
+
+    @cached_property
+    def _rust_test_harness(self) -> str | None:
+        """The mangled name of Rust's crate `test`, which differs from that of a user's crate with the same name."""
+        matches = (RUST_TEST_HARNESS.match(symbol.name) for symbol in self.elf.symbols)
+        return next((match[1] for match in matches if match), None)
 
     @cached_property
     def _file_origin(self) -> Origin:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import struct
 from collections.abc import Iterator
+from enum import IntEnum
 from typing import Final
 
 from seatrial.engine.blocks.decoding import Decoded
@@ -13,7 +14,7 @@ from seatrial.engine.blocks.elf import MALFORMED, Elf, Function
 from seatrial.engine.blocks.functions import Origin, Program
 from seatrial.engine.blocks.traits import Trait
 
-HEADER: Final = struct.Struct("15s?")
+HEADER: Final = struct.Struct("15sB")
 ENTRY: Final = struct.Struct("<II8s")
 STUB_BYTES: Final = 16
 WRAPPER_BYTES_MAX: Final = 200  # A function this small that synchronizes counts as a lock operation itself.
@@ -28,6 +29,15 @@ GOROUTINE_STARTERS: Final = re.compile(
 )
 PYTHON_LOCKS: Final = ("sem_trywait", "sem_post")
 SELF_CHECK: Final = b"FIPS integrity test failed"  # BoringSSL and AWS-LC then compare a hash of their code in memory.
+RUST_TESTS_MARK: Final = b"RUST_TEST_THREADS"
+
+
+class SpareThreads(IntEnum):
+    """The threads that a program has although its own code starts none."""
+
+    NONE = 0
+    OF_GO = 1
+    OF_RUST_TESTS = 2  # The harness runs each test in a thread, and waits for it.
 
 
 def table_of(content: bytes) -> bytes:
@@ -39,16 +49,21 @@ def table_of(content: bytes) -> bytes:
     try:
         program = Program(content)
         if language := program.interpreted_language:
-            return HEADER.pack(language.encode(), False)
+            return HEADER.pack(language.encode(), SpareThreads.NONE)
         entries = []
         for address, traits in sorted((_python_locks(program.elf) | find_blocks(program)).items()):
             offset = program.elf.offset_of(address)
             original_code = content[offset : offset + 8]
             entries.append(ENTRY.pack(offset, traits, original_code))
     except MALFORMED:
-        return HEADER.pack(b"", False)
-    is_go = bool(program.go.functions)
-    return HEADER.pack(b"", is_go) + b"".join(entries)
+        return HEADER.pack(b"", SpareThreads.NONE)
+    return HEADER.pack(b"", _spare_threads(program)) + b"".join(entries)
+
+
+def _spare_threads(program: Program) -> SpareThreads:
+    if program.go.functions:
+        return SpareThreads.OF_GO
+    return SpareThreads.OF_RUST_TESTS if RUST_TESTS_MARK in program.elf.content else SpareThreads.NONE
 
 
 def find_blocks(program: Program) -> dict[int, int]:

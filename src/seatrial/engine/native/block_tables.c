@@ -6,6 +6,8 @@
 
 #include <sys/mman.h>
 
+#define SETTLED_SECONDS 1
+
 typedef struct {
     Program *program;
     off_t size;
@@ -35,6 +37,26 @@ static u64 hash_file(int file) {
         for (size_t i = 0; i * sizeof *words < (size_t)size; i++) hash = mix(hash, words[i]);
         at += size;
     }
+}
+
+/* To hash a large program takes longer than a short test, so the caller passes on what its earlier runs have reported.
+ * Timestamps are coarse, so a file that has just changed could change again and keep them. */
+static u64 recall_or_hash(int file, const char *name) {
+    struct stat status;
+    MUST(!fstat(file, &status));
+    bool is_settled = status.st_ctime + SETTLED_SECONDS < time(NULL);
+    if (!is_command() || is_private(&status) || !is_settled || strchr(name, '\n')) return hash_file(file);
+    char identity[PATH_BYTES + 96];
+    snprintf(identity, sizeof identity, " %lu:%ld:%ld.%ld %s", status.st_ino, status.st_size, status.st_ctim.tv_sec,
+             status.st_ctim.tv_nsec, name);
+    for (size_t i = 0; i < options.known_hash_count; i++) {
+        char *rest;
+        u64 known = strtoull(options.known_hashes[i], &rest, 16);
+        if (!strcmp(rest, identity)) return known;
+    }
+    u64 hash = hash_file(file);
+    report("hashed %016lx%s", hash, identity);
+    return hash;
 }
 
 /* Send the table's path with the program's descriptor, and wait for the answer. */
@@ -73,7 +95,7 @@ static Program *load_table(const char *path) {
 /* Copies of one file, such as one for each node, are the same program. */
 static Program *find_by_content(int file, const char *name) {
     static Map by_hash;
-    u64 hash = hash_file(file);
+    u64 hash = recall_or_hash(file, name);
     Program *program = map_get(&by_hash, 0, hash);
     if (program) return program;
     char path[PATH_BYTES];

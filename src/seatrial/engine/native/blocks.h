@@ -9,7 +9,7 @@
 #pragma once
 #include "engine.h"
 
-/* These three definitions are those of blocks/tables.py. */
+/* These four definitions are those of blocks/tables.py. */
 enum { NEAR_SYNC = 1, OWN_CODE = 2, EMULATED = 4, PAUSE = 8, STARTS_GOROUTINE = 16, PYTHON_LOCK = 32 };
 
 typedef struct {
@@ -17,9 +17,11 @@ typedef struct {
     unsigned char code[8];
 } Entry;
 
+enum { NO_SPARE_THREADS, THREADS_OF_GO, THREAD_OF_RUST_TESTS };
+
 typedef struct {
     char runtime[15]; /* The name of the language, if the program is an interpreter. */
-    bool is_go;
+    uint8_t spare_threads;
     Entry entries[];
 } Table;
 

@@ -205,9 +205,9 @@ typedef struct {
     const char *directory, *program, *tables; /* These and the next line are for a command (command.h). */
     u64 date, user, group, surveys, stop_at_hold, is_unscheduled, ends_at_deadlock, omits_paths;
     u64 work_max, polling_max; /* See pace.c and spin.c. Each is in nanoseconds, or 0. */
-    char **shares, **sources, **stand_ins, **command;
+    char **shares, **sources, **stand_ins, **known_hashes, **command;
     bool *is_layer; /* For each share. */
-    size_t share_count, stand_in_count;
+    size_t share_count, stand_in_count, known_hash_count;
 } Options;
 extern Options options;
 extern volatile sig_atomic_t stop_requested;

@@ -89,11 +89,13 @@ static void parse(int argc, char **argv) {
         {"hold", 1, NULL, 'o'},
         {"layer", 1, NULL, 'l'},
         {"stand_in", 1, NULL, 'N'},
+        {"known_hash", 1, NULL, 'F'},
         {NULL, 0, NULL, 0},
     };
     options.shares = resize(NULL, argc, sizeof *options.shares);
     options.sources = resize(NULL, argc, sizeof *options.sources);
     options.stand_ins = resize(NULL, argc, sizeof *options.stand_ins);
+    options.known_hashes = resize(NULL, argc, sizeof *options.known_hashes);
     options.is_layer = allocate(argc * sizeof *options.is_layer);
     for (;;) {
         int option = getopt_long(argc, argv, "+", known, NULL);
@@ -140,6 +142,7 @@ static void parse(int argc, char **argv) {
         case 'o': add_hold(optarg); break;
         case 'l': add_layer(optarg); break;
         case 'N': options.stand_ins[options.stand_in_count++] = optarg; break;
+        case 'F': options.known_hashes[options.known_hash_count++] = optarg; break;
         default: usage();
         }
     }

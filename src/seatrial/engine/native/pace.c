@@ -10,7 +10,7 @@
 #include "engine.h"
 
 #define TURN_NS (50 * MICROSECOND)
-#define STOP_NS (15 * MICROSECOND)
+#define STOP_NS (20 * MICROSECOND)
 #define RESPONSE_NS (10 * MILLISECOND)
 #define CLOCK_KIND_BITS 3 /* These bits of a process's CPU clock select what it counts. */
 #define USER_TIME 1

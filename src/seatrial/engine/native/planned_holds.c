@@ -93,14 +93,20 @@ static bool could_be_overtaken(const Thread *t) {
     return false;
 }
 
-/* Go always has threads, so its programs count only if they start a goroutine, or accept a connection in one. */
+/* Some threads exist in every test. Go's count only if it starts a goroutine, or accepts a connection in one. */
 static bool shows_concurrency(const Thread *t) {
-    const Program *image = t->process->image;
-    if (!image || !image->table->is_go || t->call.number == SYS_accept4) return true;
+    size_t siblings = 0;
     EACH_THREAD(other) {
-        if (other->process != t->process && could_overtake(other, t)) return true;
+        if (!could_overtake(other, t)) continue;
+        if (other->process != t->process) return true;
+        siblings++;
     }
-    return false;
+    const Program *image = t->process->image;
+    switch (image ? image->table->spare_threads : NO_SPARE_THREADS) {
+    case THREADS_OF_GO: return t->call.number == SYS_accept4;
+    case THREAD_OF_RUST_TESTS: return siblings > 1;
+    default: return siblings > 0;
+    }
 }
 
 /* Called before each turn of a thread. */
