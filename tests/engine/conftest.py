@@ -29,8 +29,8 @@ def as_node(engine, tmp_path_factory):
     numbers = [f"-D{request.name}={request.value}" for request in Request]
     subprocess.run(["cc", *numbers, "-o", starter, PROGRAMS / "as_node.c"], check=True)
 
-    def run(*command, preempt=True, stacks=False, seed=1, engine=engine, failure="", **more):
-        mode = "stacks" if stacks else "preempt" if preempt else "watch"
+    def run(*command, preempt=True, stacks=False, mode="", seed=1, engine=engine, failure="", **more):
+        mode = mode or ("stacks" if stacks else "preempt" if preempt else "watch")
         arguments = list(map(str, [starter, table_directory(), mode, *command]))
         lines = []
         with disassembling() as channel:

@@ -158,3 +158,17 @@ def test_an_interpreter_is_reported_and_gets_no_breakpoints(as_node):
     execution, output = as_node(sys.executable, "-I", "-S", "-c", "print(6 * 7)")
     assert (output, execution.coverage.interpreters) == ("42\n", ["Python"])
     assert not any(program.reached for program in execution.coverage.programs)
+
+
+def test_holds_begin_only_while_they_are_allowed(as_node, tmp_path):
+    program = build_c(tmp_path, "-g")
+    for mode, has_late_holds in (("preempt", True), ("preempt-briefly", False)):
+        execution, _ = as_node(program, "gap", "sound", mode=mode)
+        times_ns = [hold.time_ns for hold in execution.coverage.holds]
+        assert times_ns and (max(times_ns) > 301_000_000) == has_late_holds
+
+
+def test_a_run_without_coverage_records_none_and_still_finds_a_race(as_node, tmp_path):
+    program = build_c(tmp_path, "-g")
+    execution, output = as_node(program, "gap", "endless", mode="preempt-without-coverage", until_ns=1000 * 10**9)
+    assert output == "broken\n" and not execution.coverage.first_visits()

@@ -33,10 +33,12 @@ def test_neither_a_survey_nor_a_hold_that_is_not_reached_changes_a_run(races):
 
 def test_only_a_slow_hold_lets_a_timeout_expire(races):
     command = command_of(races, "deadline")
-    outcomes = [outcome for _, outcome in schedules(command, 60)]
+    planner = Planner(1)
+    outcomes = [outcome for _, outcome in schedules(command, 60, planner)]
     assert sum(len(outcome.holds) for outcome in outcomes) > 30
     assert not any(map(has_failed, outcomes))
-    _, outcome = first_failure(command, planner=Planner(1, slow=True))
+    delayed = (run(command, planner.next_delayed(15_000_000)) for _ in range(200))
+    outcome = next(filter(has_failed, delayed))
     assert sum(hold.duration_ns for hold in outcome.holds) > 3_000_000
 
 

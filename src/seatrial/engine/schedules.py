@@ -142,15 +142,14 @@ class _Candidate:
 
 
 class Planner:
-    """Draws the schedules of one test. With `slow`, timers expire during its holds.
+    """Draws the schedules of one test.
 
     Attributes:
         is_concurrent: Whether the test has started a thread, goroutine or process that ran beside another.
     """
 
-    def __init__(self, seed: int, *, slow: bool = False) -> None:
+    def __init__(self, seed: int) -> None:
         self._random = random.Random(seed)
-        self._is_slow = slow
         self._count = 0
         self._has_surveyed_all = False
         self._messages = 0
@@ -195,10 +194,8 @@ class Planner:
 
     def next(self) -> Schedule:
         """Return a new schedule that varies the order. Until a place is known, it has no holds."""
-        if self._count % PLAIN_PERIOD == 0:
-            return self._new_schedule(())
-        delay_ns = self._log_uniform(DELAYS_NS[0], DELAYS_NS[-1]) if self._is_slow else 0
-        return self._new_schedule(self._holds(delay_ns))
+        is_plain = self._count % PLAIN_PERIOD == 0
+        return self._new_schedule(() if is_plain else self._holds(delay_ns=0))
 
     def next_delayed(self, longest_ns: int) -> Schedule | None:
         """Return a new schedule with delays, or None if the test has neither a place nor a message on loopback."""

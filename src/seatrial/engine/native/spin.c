@@ -128,12 +128,14 @@ bool step_instruction(Thread *t) {
     return stop == SIGTRAP; /* A fault recurs when the thread continues. */
 }
 
-/* Called when a thread is about to run its own code. If it was spinning, it probably still is, so look at once and
- * spare the wait for the timer. The result is that of `probe`. */
+/* Called when a thread is about to run its own code. The result is that of `probe`.
+ *
+ * A planned hold gives a spinning thread many turns, so look at once, and spare each of them the wait for the timer.
+ * At other times the thread runs freely first, because its state may only seem to repeat while it counts in memory. */
 int resume_spinning(Thread *t) {
     u64 steps = t->cycle_steps;
     t->cycle_steps = 0;
-    if (!steps || !is_command() || options.inspector || pending_signals(t, true)) return 0;
+    if (!steps || !is_any_thread_held() || options.inspector || pending_signals(t, true)) return 0;
     return step_through(t, MIN(2 * steps, STEPS_MAX));
 }
 

@@ -183,9 +183,6 @@ class Cluster(NodeGroup):
         """Return what the nodes have reported through an Antithesis SDK since the cluster started."""
         return ()
 
-    def allow_holds(self, seconds: float) -> None:
-        """Let the environment hold the nodes' threads at random only for this much longer, if it does so at all."""
-
     def record_stacks(self) -> None:
         """Record where the nodes' threads wait, if the environment can see that."""
 

@@ -160,6 +160,10 @@ class Machines(ABC):
         """Suspend one thread of one of these nodes at a site, until `linger_us` after the block. See `Trigger.site`."""
         raise CannotRunHere(WITHOUT_SITES)
 
+    def allow_holds(self, seconds: float) -> None:
+        """Let threads be suspended at random only for this much longer. This requires the engine."""
+        raise CannotRunHere(WITHOUT_ENGINE)
+
     def preempting(
         self, node: int, rarity: int, longest_ms: float, counted: Counter[str]
     ) -> AbstractAsyncContextManager[None]:

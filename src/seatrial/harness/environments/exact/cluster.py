@@ -84,9 +84,6 @@ class ExactCluster(ProcessCluster):
     def watching_nodes(self, silence_s: float) -> AbstractAsyncContextManager[None]:  # type: ignore[override]
         return self._cue_watch.watching(silence_s)
 
-    def allow_holds(self, seconds: float) -> None:
-        control(Request.ALLOW_HOLDS, 0, round(seconds * 1e9))
-
     def record_stacks(self) -> None:
         control(Request.REPORT_STACKS)
 

@@ -142,6 +142,9 @@ class ExactMachines(Machines):
     def held_thread(self, nodes: Sequence[int], site: str, linger_us: int) -> AbstractAsyncContextManager[HeldThread]:
         return holds.held_thread(nodes, site, linger_us)
 
+    def allow_holds(self, seconds: float) -> None:
+        control(Request.ALLOW_HOLDS, 0, round(seconds * 1e9))
+
     @asynccontextmanager
     async def preempting(self, node: int, rarity: int, longest_ms: float, counted: Counter[str]) -> AsyncIterator[None]:
         """While the context is open, make the engine suspend one of the node's threads about once in `rarity` turns.

@@ -171,6 +171,9 @@ class Collected:
     def note_operations(self, record: OperationsRecord) -> None:
         self.observed = replace(self._claims, operations=record)
 
+    def note_holds(self, seconds: float) -> None:
+        self.holds_s = seconds
+
     def note_majority(self, record: MajorityRecord) -> None:
         self.observed = replace(self._claims, majority=record)
 

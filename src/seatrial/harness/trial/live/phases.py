@@ -172,10 +172,7 @@ async def carry_out(
         collected = Collected(
             recorder=recorder, statuses=poll.samples, shape=shape, watch=watch, in_files=sinks.are_only_copy
         )
-        if cluster.has_engine and trial.holds is not False:
-            gate = HoldGate(cluster.allow_holds, convergence_timeout(trial, cluster.driver))
-            collected.holds_s = gate.permit_s
-            sinks = _also_to_gate(gate, sinks)
+        sinks = _with_hold_gate(sinks, trial, cluster, collected)
         begun(collected)
         background = [asyncio.ensure_future(poll.run())]
         background.append(asyncio.ensure_future(_show_progress(trial, audience, collected, poll)))
@@ -218,7 +215,13 @@ async def carry_out(
         return collected
 
 
-def _also_to_gate(gate: HoldGate, sinks: Sinks) -> Sinks:
+def _with_hold_gate(sinks: Sinks, trial: Trial, cluster: Cluster, collected: Collected) -> Sinks:
+    """Return sinks that also allow the engine's holds while writes succeed. Without them, it holds no thread."""
+    if not cluster.has_engine or trial.holds is False:
+        return sinks
+    gate = HoldGate(cluster.machines.allow_holds, convergence_timeout(trial, cluster.driver))
+    collected.note_holds(gate.permit_s)
+
     def history(op: Op) -> None:
         sinks.history(op)
         gate.on_op(op)
