@@ -36,6 +36,7 @@ from seatrial.harness.trial.runners.coverage_command import (
     RUN_CODE_BYTES_MAX,
     SEARCH_CODE_BYTES_MAX,
     coverage_field,
+    has_users_program,
     require_coverage,
 )
 from seatrial.harness.trial.runners.dask_runner import NoWorkers
@@ -70,6 +71,7 @@ def search_command(
     if "seed" not in space.fixed and earlier.memory.seed is not msgspec.UNSET:
         space = replace(space, base=structs.replace(space.base, seed=earlier.memory.seed))
     space = with_accepted_operations(space, earlier.stored)
+    space = replace(space, reports_coverage=lcov is not None or has_users_program(space.base))
     with new_output(out, fresh_directory(space.base)) as root, preparations.noted_by(progress.note):
         pool = (
             Runner(repeats)

@@ -232,7 +232,7 @@ def _report_checklist(options: Mapping[str, Any], trial: Trial, root: Path, repo
     space = dataclasses.replace(space, fixed={*options, *workloads, "seed"})  # A search may choose the others.
     report.wait_for("the trials that show whether the system has keys and deletes them")
     checklist, facts = Checklist(planned_items(space, trial.seed)), probed_facts(space)
-    space = dataclasses.replace(space, base=replace(space.base, deletions="never"))
+    space = dataclasses.replace(space, base=replace(space.base, deletions="never"), reports_coverage=False)
     report.announce("note", CHECKLIST_FOLLOWS)
     for item in run_checklist(checklist, facts, space, root, lambda name: report.wait_for(f"the item {name}")):
         report.add("check", "\n".join(item_lines(item, margin=LABEL_WIDTH)))

@@ -3,6 +3,7 @@
 import asyncio
 
 import pytest
+from tests.harness.search.simulated import BASE, PlainSpace, WithEdition
 
 from seatrial.env import Rng
 from seatrial.harness.cluster.additions import majority_serves
@@ -161,3 +162,11 @@ def test_the_even_split_has_four_nodes_unless_the_size_is_fixed(tmp_path, line, 
 )
 def test_with_edition_0_9_a_majority_serves_unless_the_system_denies_it(tmp_path, line, serves):
     assert majority_serves(space_of(tmp_path, "kill", line=line).driver) is serves
+
+
+@pytest.mark.parametrize("reports_coverage", [True, False])
+def test_only_the_first_item_lacks_holds_and_all_lack_coverage_that_nobody_reads(reports_coverage):
+    space = PlainSpace(base=BASE, driver=WithEdition(), fixed=(), reports_coverage=reports_coverage)
+    first, *others = (trial_of(item, space) for item in planned_items(space, 1) if not item.obstacle)
+    assert (first.holds, {trial.holds for trial in others}) == (False, {None})
+    assert {trial.coverage for trial in (first, *others)} == {None if reports_coverage else False}

@@ -17,7 +17,7 @@ from seatrial.harness.search.findings.item_evidence import ItemEvidence, Lack, N
 from seatrial.harness.trial.judge.conditions import NOTHING_ACKNOWLEDGED
 from seatrial.harness.trial.judge.participation import describe_outsiders, outsiders_in
 
-REASON_CHARACTERS: Final = 300
+REASON_CHARACTERS: Final = 600  # A doubt may quote both an answer and a log line.
 NO_RECORDS: Final = ItemEvidence(Needs.UNMET, "its trial left no records")
 
 

@@ -126,6 +126,10 @@ def trial_of(
         [replace(episode, name=episode.name or item.name, purpose=CHECKLIST_PURPOSE) for episode in episodes]
     )
     tunables = space.smallest_limits(plan) if any(fault.snapshot_wait for fault in plan.faults) else {}
+    if trial.runs_in.has_engine and not row.has_holds:
+        trial = structs.replace(trial, holds=False)
+    if trial.runs_in.has_engine and not space.reports_coverage:
+        trial = structs.replace(trial, coverage=False)
     return with_plan(structs.replace(trial, seed=item.seed, tunables=tunables), plan)
 
 

@@ -52,6 +52,7 @@ class Item:
         without_state: Its title if the nodes report neither a position nor a digest, so that it can show less.
         without_spare_node: Its title for fewer than three nodes.
         awaits_writes: Whether each fault that lasts until the other nodes have served must have ended that way.
+        has_holds: Whether the engine may hold its threads. The first item shows that the system works at all.
         nodes: The number of nodes that it needs, if not the usual one.
         addition: The addition of edition 0.9 without which a system does not get it.
     """
@@ -65,6 +66,7 @@ class Item:
     without_state: str = ""
     without_spare_node: str = ""
     awaits_writes: bool = False
+    has_holds: bool = True
     nodes: int | None = None
     addition: Addition | None = None
 
@@ -86,6 +88,7 @@ _FIRST_ITEMS: Final = {
         [needs.REPLICATED],
         without_state="every node stores or returns the writes, without a fault",
         scenario="writes and reads without any fault",
+        has_holds=False,
     ),
     ItemName.FOLLOWER_DOWN: Item(
         plain.follower_down,

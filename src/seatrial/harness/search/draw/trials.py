@@ -85,6 +85,7 @@ class Space:
     why_not_exact: str = ""
     counts_trials: bool = False
     omitted: Sequence[str] = ()  # a sentence for each default that the system does not support
+    reports_coverage: bool = True  # whether the command says which code has run
 
     @classmethod
     def of(cls, options: Mapping[str, Any], binary: Path | None = None, upgrade_from: str | None = None) -> Self:

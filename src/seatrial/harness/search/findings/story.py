@@ -42,13 +42,15 @@ def lines_of_story(failure: Failure, routine: Collection[str]) -> list[StoryLine
 
 
 def _unusual_lines(failure: Failure, routine: Collection[str]) -> list[LogLine]:
-    """Return the lines that passing runs lack and that the anomaly does not quote, the errors first."""
+    """Return the lines that passing runs lack and that the story does not quote anyway, the errors first."""
     lines = [line for template, line in failure.lines.items() if template not in routine]
     if failure.story is not None and failure.story.seen_ns is not None:
         lines = [line for line in lines if line.time_ns <= failure.story.seen_ns]
     if failure.problem.signature.harm is Harm.CRASH:
         lines = _without_trace(lines, failure.problem.message)
     lines = [line for line in lines if line.text not in failure.problem.message]
+    if failure.story is not None and (complaint := failure.story.complaint):
+        lines = [line for line in lines if complaint.text not in line.text]
     errors = [line for line in lines if COMPLAINT.search(line.text)]
     others = [line for line in lines if not COMPLAINT.search(line.text)]
     return errors + others

@@ -193,7 +193,10 @@ def _counts(result: SearchResult) -> Iterator[Paragraph]:
         yield from rows(label, texts, rank=rank, brief=f"{plural(len(texts), noun)}; {IN_REPORT}")
     if result.unknown and result.validity != "UNKNOWN":
         trials = sum(len(group.seeds) for group in result.unknown)
-        yield row("unknown", f"{plural(trials, 'trial')} had no verdict; {IN_REPORT}")
+        count = f"{plural(trials, 'trial')} had no verdict"
+        commonest = max(result.unknown, key=lambda group: len(group.seeds))
+        cause = f"{', for example' if result.unknown[1:] else ''}: {_abridged(commonest.message)}"
+        yield row("unknown", count + cause, rank=FURTHER_FINDINGS, brief=f"{count}; {IN_REPORT}")
     if omissions := not_tested(result):
         count = f"{count_of_not_tested(result)}; {IN_REPORT}"
         is_short = len(omissions) == 1 and len(omissions[0]) <= 2 * terminal_columns()

@@ -69,14 +69,17 @@ def write_lcov(directory: Path, lcov: Path | None) -> CoverageSummary | None:
     return summary
 
 
+def has_users_program(trial: Trial) -> bool:
+    return not is_named(trial.system) or PROGRAM_OPTION in trial.options
+
+
 def coverage_field(directory: Path, trial: Trial, lcov: Path | None, *, code_bytes_max: int) -> dict[str, Json]:
     """Write `lcov`, and return the field `source_coverage` of a command's result, or {} if there is nothing to report.
 
     Without `lcov`, only the user's own programs are examined, and only those with at most `code_bytes_max` of code.
     """
     summary = write_lcov(directory, lcov)
-    is_users_program = not is_named(trial.system) or PROGRAM_OPTION in trial.options
-    if lcov is None and is_users_program and (directory / COVERAGE).exists():
+    if lcov is None and has_users_program(trial) and (directory / COVERAGE).exists():
         _, summary = _load_source_coverage(directory, code_bytes_max=code_bytes_max)
     has_content = summary is not None and bool(summary.ran or summary.skipped)
     return {"source_coverage": msgspec.to_builtins(summary)} if has_content else {}
