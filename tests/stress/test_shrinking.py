@@ -32,3 +32,11 @@ def test_a_delay_is_reduced_to_what_the_failure_needs():
 def test_a_failure_that_needs_only_an_order_loses_its_delay():
     (hold,) = shrink(Schedule(seed=1, holds=holds(5, is_slow=True)), failing_if(lambda by_visit: 2 in by_visit)).holds
     assert not hold.is_slow
+
+
+def test_a_long_hold_beside_busy_threads_remains_a_delay():
+    def is_long_enough(by_visit):
+        return 2 in by_visit and by_visit[2].duration_ns >= 10 * MILLISECOND
+
+    (hold,) = shrink(Schedule(seed=1, holds=holds(5, is_slow=True)), failing_if(is_long_enough)).holds
+    assert hold.is_slow

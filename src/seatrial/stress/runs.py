@@ -76,7 +76,7 @@ class Run:
 
     @property
     def is_delayed(self) -> bool:
-        return any(hold.is_slow for hold in self.schedule.holds)
+        return self.schedule.delay_ns > 0
 
     def failure_of(self, identity: Identity) -> Failure | None:
         return next((failure for failure in self.reading.failures if failure.identity == identity), None)

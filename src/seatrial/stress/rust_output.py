@@ -23,7 +23,7 @@ PANIC: Final = re.compile(
 # A panic with one of these texts only passes on that of another thread.
 RELAYED_PANIC: Final = re.compile(r"Any \{ \.\. \}|a scoped thread panicked|PoisonError|JoinError::Panic")
 RETURNED_ERROR: Final = re.compile(
-    r"(?:^|\.\.\. )(Error: .*(?:\n(?!Error: |FAILED$|failures:$|Stack backtrace).*)*)", re.MULTILINE
+    r"(?:^|\.\.\. )(Error: .*(?:\n(?!Error: |test \S+ \.\.\. |FAILED$|failures:$|Stack backtrace).*)*)", re.MULTILINE
 )
 MISSING_PANIC: Final = re.compile(r"^note: ((?:test did not panic|panic did not contain).*(?:\n +.*)*)", re.MULTILINE)
 

@@ -7,7 +7,7 @@ from typing import Final
 
 from msgspec import structs
 
-from seatrial.engine.schedules import Hold, Schedule
+from seatrial.engine.schedules import LOOPBACK, ORDER_NS, Hold, Schedule
 
 OTHER_SEEDS: Final = 2
 FEW_HOLDS: Final = 4
@@ -20,10 +20,8 @@ Attempt = Callable[[Schedule], Schedule | None]
 def shrink(schedule: Schedule, attempt: Attempt) -> Schedule:
     """Return the simplest schedule that was found to fail. It is the last one that `attempt` has returned, if any."""
     schedule = attempt(Schedule(seed=schedule.seed)) or schedule
-    if any(hold.is_slow for hold in schedule.holds):
-        schedule = (
-            attempt(_with(schedule, [structs.replace(hold, is_slow=False) for hold in schedule.holds])) or schedule
-        )
+    if schedule.delay_ns and all(hold.place != LOOPBACK for hold in schedule.holds):
+        schedule = attempt(_with(schedule, [_without_delay(hold) for hold in schedule.holds])) or schedule
     size = len(schedule.holds)
     while len(schedule.holds) > 1:
         size = max(1, min(size, len(schedule.holds)) // 2)
@@ -40,6 +38,11 @@ def _with(schedule: Schedule, holds: Sequence[Hold], step: int = 0) -> Schedule:
     return Schedule(seed=schedule.seed + step, holds=tuple(holds))
 
 
+def _without_delay(hold: Hold) -> Hold:
+    """Time passes during any hold while other threads work, so it also gets the length of a hold of order."""
+    return structs.replace(hold, is_slow=False, duration_ns=min(hold.duration_ns, ORDER_NS[1]))
+
+
 def _without_stretches(schedule: Schedule, size: int, attempt: Attempt) -> Schedule:
     """Try to omit each stretch of holds, the last one first.
 
@@ -50,7 +53,10 @@ def _without_stretches(schedule: Schedule, size: int, attempt: Attempt) -> Sched
         start = max(0, end - size)
         if holds := schedule.holds[:start] + schedule.holds[end:]:
             steps = range(1 + OTHER_SEEDS * (len(holds) <= FEW_HOLDS or size > FEW_HOLDS))
-            schedule = next(filter(None, (attempt(_with(schedule, holds, step)) for step in steps)), schedule)
+            for step in steps:
+                if failing := attempt(_with(schedule, holds, step)):
+                    schedule = failing
+                    break
         end = min(start, len(schedule.holds))
     return schedule
 

@@ -236,10 +236,12 @@ class Verifier:
         return Verification(title=self._failure.finding.test, answer=answer, evidence=evidence, tested=tested)
 
     def _answer_of_stored_schedule(self, result: StressResult, session: Session, watch: Watch) -> Verification | None:
-        if recurred := next(filter(watch.matches_finding, result.findings), None):
-            evidence = f"the stored schedule still fails{self._change_of_delay(recurred)}"
-            return structs.replace(self._answer(Answer.STILL_FAILS, evidence), schedules=result.schedules)
         track = session.programs[0].tracks[0]
+        if recurred := next(filter(watch.matches_finding, result.findings), None):
+            is_first = any(map(watch.matches, track.first.failures))  # After another failure, further schedules run.
+            evidence = "the stored schedule still fails" if is_first else f"it {describe_rate(recurred)}"
+            evidence += self._change_of_delay(recurred)
+            return structs.replace(self._answer(Answer.STILL_FAILS, evidence), schedules=result.schedules)
         if watch.has_recurred or result.ended_early or (track.cannot_be_tested and not track.ran_no_test):
             return self._answer(Answer.CANNOT_TELL, _reason_in(result))
         if not track.schedules:
