@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from seatrial.stress.reading import read
+from seatrial.stress.reading import Sanitizer, read
 from seatrial.stress.result import Place, Symptom
 
 GO_FAILURE = """\
@@ -176,7 +176,8 @@ def test_a_sanitizers_report_fails_whatever_the_status(output, symptom, message)
     (failure,) = read(output, 0, ".").failures
     assert failure.symptom is symptom
     assert failure.message.startswith(message)
-    assert read(output, 0, ".", has_sanitizer=lambda: False).failures == ()
+    assert read(output, 0, ".", has_sanitizer=lambda sanitizer: False).failures == ()
+    assert len([one for one in Sanitizer if read(output, 0, ".", has_sanitizer={one}.__contains__).failures]) == 1
 
 
 def test_the_users_pattern_fails_a_run_with_its_line():

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import threading
-import time
 from collections import deque
 from collections.abc import Generator
 from concurrent.futures import Future, ThreadPoolExecutor, wait
@@ -21,6 +20,7 @@ from seatrial.stress.result import Rate
 from seatrial.stress.session import POLL_S
 from seatrial.stress.settings import Settings
 from seatrial.stress.storing import StoredFailure
+from seatrial.text.preparations import preparations
 
 
 class NoStoredProgram(Exception):
@@ -43,7 +43,7 @@ class Measurement:
         self._progress = progress
         self._reader = failure.reader_for(self._stored)
         self._cancel = threading.Event()
-        self._end_s = time.monotonic() + settings.time_limit_s
+        self._end_s = preparations.clock_s() + settings.time_limit_s
 
     def run(self) -> Rate:
         """Return the rate of the stored failure. Raises NoStoredProgram."""
@@ -90,7 +90,7 @@ class Measurement:
 
     def _await(self, future: Future[Outcome]) -> Outcome | None:
         """Return the outcome of a run, or None if the time has ended first."""
-        while time.monotonic() < self._end_s:
+        while preparations.clock_s() < self._end_s:
             if wait([future], POLL_S).done:
                 return future.result()
         return None

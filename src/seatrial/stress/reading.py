@@ -10,6 +10,7 @@ import re
 import signal
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
+from enum import Enum, auto
 from typing import Final
 
 from seatrial.stress import go_output, rust_output
@@ -22,11 +23,24 @@ LAST_LINES: Final = 2
 FOUND_NO_TESTS: Final = (4, 5)  # the statuses of pytest for a missing file, and for an empty selection
 
 
+class Sanitizer(Enum):
+    ADDRESS = auto()  # It includes LeakSanitizer.
+    MEMORY = auto()
+    THREAD = auto()
+    UNDEFINED_BEHAVIOR = auto()
+    GO_RACE = auto()
+
+
 def _lines(pattern: str) -> re.Pattern[str]:
     return re.compile(pattern, re.MULTILINE)
 
 
-SANITIZER: Final = _lines(r"^(?:==\d+==)? ?(?:WARNING|ERROR): (\w+Sanitizer: .*)|^(\S+:\d+:\d+: runtime error: .*)")
+SANITIZER_REPORTS: Final = {
+    Sanitizer.ADDRESS: _lines(r"^(?:==\d+==)? ?(?:WARNING|ERROR): ((?:Address|HWAddress|Leak)Sanitizer: .*)"),
+    Sanitizer.MEMORY: _lines(r"^(?:==\d+==)? ?(?:WARNING|ERROR): (MemorySanitizer: .*)"),
+    Sanitizer.THREAD: _lines(r"^(?:==\d+==)? ?(?:WARNING|ERROR): (ThreadSanitizer: .*)"),
+    Sanitizer.UNDEFINED_BEHAVIOR: _lines(r"^(?:==\d+==ERROR: )?((?:\S+:\d+:\d+: runtime error|Undefined\w+izer): .*)"),
+}
 SANITIZER_SUMMARY: Final = _lines(r"^SUMMARY: (\w+Sanitizer: .*)")
 SANITIZER_LOCATION: Final = re.compile(r"(?P<file>[^\s:]+):(?P<line>\d+)")
 # The lines with which a runner rejects its arguments. Each pattern's first group is the message.
@@ -121,14 +135,14 @@ def read(
     status: int,
     directory: str,
     pattern: re.Pattern[str] | None = None,
-    has_sanitizer: Callable[[], bool] = lambda: True,
+    has_sanitizer: Callable[[Sanitizer], bool] = lambda sanitizer: True,
 ) -> Reading:
     """Read a run that has ended by itself. A negative `status` is a signal, and `pattern` matches a failure."""
     output = plain(output)
     ran, skipped = _tally(output)
     has_no_tests = status in FOUND_NO_TESTS and ran == 0
     named = list(_failed_tests(output, directory)) if status else []
-    if (report := _sanitizer_report(output)) and has_sanitizer():
+    if report := _sanitizer_report(output, has_sanitizer):
         failures = [replace(report, test=named[0].test)] if len(named) == 1 else [report]
     elif status and not has_no_tests:
         last_of_each_test = {failure.test: failure for failure in named}
@@ -191,12 +205,16 @@ def _passed_tests(output: str) -> frozenset[str] | None:
     return None
 
 
-def _sanitizer_report(output: str) -> Failure | None:
-    if race := go_output.race_in(output):
+def _sanitizer_report(output: str, has_sanitizer: Callable[[Sanitizer], bool]) -> Failure | None:
+    if (race := go_output.race_in(output)) and has_sanitizer(Sanitizer.GO_RACE):
         return race
-    if report := SANITIZER.search(output):
-        summary = SANITIZER_SUMMARY.search(output)
-        message = summary[1] if summary else report[1] or report[2]
+    if "Sanitizer" not in output and "runtime error" not in output:  # Most runs end here, which saves the searches.
+        return None
+    for sanitizer, pattern in SANITIZER_REPORTS.items():
+        if not (report := pattern.search(output)) or not has_sanitizer(sanitizer):
+            continue
+        summary = SANITIZER_SUMMARY.search(output, report.start())
+        message = summary[1] if summary else report[1]
         symptom = Symptom.RACE if message.startswith("ThreadSanitizer: data race") else Symptom.SANITIZER
         return Failure(symptom=symptom, message=message, location=_location_in(SANITIZER_LOCATION.search(message)))
     return None

@@ -9,6 +9,7 @@ import threading
 import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -20,7 +21,7 @@ from seatrial.engine.schedules import Schedule
 from seatrial.inputs.durations import format_ms
 from seatrial.stress.failures import Failure, Identity
 from seatrial.stress.go_output import running_test
-from seatrial.stress.reading import Reading, plain, read
+from seatrial.stress.reading import Reading, Sanitizer, plain, read
 from seatrial.stress.result import Place, Symptom
 from seatrial.stress.sanitizers import has_sanitizer, is_sanitized
 from seatrial.stress.suites.model import Case, Invocation, Listing
@@ -91,6 +92,7 @@ class Runner:
 
     def __init__(self, case: Case, rules: Rules, cancel: threading.Event, *, limit_s: float) -> None:
         self.command = command_of(case.invocation, limit_s=limit_s)
+        self.rules = rules
         self.has_users_timeout = rules.timeout_s is not None
         self._reader = Reader(self.command, rules.fail_on, test=case.name if case.is_one_test else "")
         self._cancel = cancel
@@ -146,12 +148,12 @@ class Reader:
         self._pattern = None if fail_on is None else re.compile(fail_on, re.MULTILINE)
         self._test = test
         self._find_file = find_file
-        self._has_seen_sanitizer = False
+        self._seen_sanitizers: set[Sanitizer] = set()
 
     def read(self, outcome: Outcome) -> Reading:
         status = outcome.status if outcome.ending is Ending.EXITED else 0
         output = outcome.output.decode(errors="replace")
-        reading = read(output, status, self._command.directory, self._pattern, lambda: self._has_sanitizer(outcome))
+        reading = read(output, status, self._command.directory, self._pattern, partial(self._has_sanitizer, outcome))
         failures = [self._with_place_of_crash(failure, outcome) for failure in reading.failures]
         if outcome.ending in (Ending.DEADLOCK, Ending.TIMEOUT):
             failures.append(_hang_in(outcome, running_test(plain(output))))
@@ -161,11 +163,12 @@ class Reader:
                 reading = replace(reading, passed=(reading.passed or frozenset()) | {self._test})
         return replace(reading, failures=tuple(failures))
 
-    def _has_sanitizer(self, outcome: Outcome) -> bool:
+    def _has_sanitizer(self, outcome: Outcome, sanitizer: Sanitizer) -> bool:
         """A native run does not report its programs. Its own program and the engine's earlier runs then decide."""
-        self._has_seen_sanitizer = self._has_seen_sanitizer or has_sanitizer(outcome, self._find_file)
+        if has_sanitizer(sanitizer, outcome, self._find_file):
+            self._seen_sanitizers.add(sanitizer)
         program = self._find_file(self._command.program() or "")
-        return self._has_seen_sanitizer or (program is not None and is_sanitized(program))
+        return sanitizer in self._seen_sanitizers or (program is not None and is_sanitized(sanitizer, program))
 
     def _with_place_of_crash(self, failure: Failure, outcome: Outcome) -> Failure:
         if failure.symptom is not Symptom.CRASH or failure.location.line:

@@ -10,6 +10,7 @@ import resource
 import threading
 from collections.abc import Callable, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
+from dataclasses import replace
 from typing import Final
 
 from msgspec import structs
@@ -27,7 +28,7 @@ from seatrial.stress.present.progress import Progress
 from seatrial.stress.present.reasons import End
 from seatrial.stress.present.results import result_of
 from seatrial.stress.result import StressResult
-from seatrial.stress.runs import Cancelled, Run, Runner, TooCostly
+from seatrial.stress.runs import Cancelled, Rules, Run, Runner, TooCostly
 from seatrial.stress.settings import Settings
 from seatrial.stress.storing import Store
 from seatrial.stress.suites.model import Case, Program, Suite
@@ -66,14 +67,18 @@ class Session:
         self._began_s = preparations.clock_s()
 
     def _tracks_of(self, program: Program, window: int) -> ProgramTracks:
-        tracks = [self._track_of(case, window) for case in program.cases]
-        whole = self._track_of(program.whole, max(window, self._settings.jobs)) if program.whole else None
+        rules, whole = self._settings.rules, None
+        tracks = [self._track_of(case, rules, window) for case in program.cases]
+        if program.whole:
+            tests = len(program.cases) + program.neighbours
+            rules = replace(rules, timeout_s=rules.timeout_s and rules.timeout_s * tests)  # --timeout is for one test.
+            whole = self._track_of(program.whole, rules, max(window, self._settings.jobs))
         return ProgramTracks(tracks, whole, program.shares_process, program.neighbours)
 
-    def _track_of(self, case: Case, window: int) -> Track:
+    def _track_of(self, case: Case, rules: Rules, window: int) -> Track:
         settings = self._settings
         seed = Rng(settings.seed).child(f"{case.group}/{case.name}").seed >> 12  # JSON keeps 53 bits.
-        runner = Runner(case, settings.rules, self._cancel, limit_s=hangs.timeout_of(case, settings.rules))
+        runner = Runner(case, rules, self._cancel, limit_s=hangs.timeout_of(case, rules))
         source = self._source_for(Planner(seed))
         return Track(
             case, runner, source, main_phase=settings.main_phase, window=window, keeps_sample=settings.keeps_output

@@ -102,6 +102,7 @@ class Store:
         case = track.case
         self._recipes[str(directory)] = structs.replace(
             self._recipe,
+            rules=track.runner.rules,
             case=case.name,
             is_one_test=case.is_one_test,
             test_directory=os.path.relpath(case.invocation.directory, self._recipe.directory),

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Final, NamedTuple, Protocol
 
@@ -221,7 +221,8 @@ class Track:
         return new
 
     def _add_first(self, run: Run) -> None:
-        self.first = run.reading
+        # A test program has no cache of results, whatever its tests print.
+        self.first = replace(run.reading, cached_result="") if self.case.group else run.reading
         self.omits_leak_check = omits_leak_check(run.outcome)
         self.sample = run if self._keeps_sample else None
         self._learn(1)  # Every later schedule is based on this one, and the agenda needs to know its concurrency.

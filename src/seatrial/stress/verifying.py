@@ -9,7 +9,6 @@ from __future__ import annotations
 import math
 import os
 import shlex
-import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from enum import StrEnum
@@ -37,6 +36,7 @@ from seatrial.stress.storing import Store, StoredFailure
 from seatrial.stress.suites.discovery import suite_of
 from seatrial.stress.suites.model import CannotStress, Case, Invocation, Program, Suite
 from seatrial.stress.tracks import Source
+from seatrial.text.preparations import preparations
 from seatrial.text.wording import plural
 
 FOCUSED_SCHEDULES: Final = 30
@@ -171,7 +171,7 @@ class Verifier:
         case, program = built
         # Only the stored test runs. The others of its program are its neighbours, which a control may need.
         program = replace(program, cases=[case], neighbours=len(program.cases) - 1)
-        self._end_s = time.monotonic() + self._settings.time_limit_s
+        self._end_s = preparations.clock_s() + self._settings.time_limit_s
         watch = Watch(finding, self._failure.recipe, case.invocation.directory)
         first, session = self._stress(program, watch, 1, lambda planner: Focus(planner, first=schedule))
         if early := self._answer_of_stored_schedule(first, session, watch):
@@ -215,12 +215,12 @@ class Verifier:
     def _stress(
         self, program: Program, watch: Watch, runs: int, source_for: Callable[[Planner], Source]
     ) -> tuple[StressResult, Session]:
-        settings = replace(self._settings, runs=runs, sought=watch, time_limit_s=self._end_s - time.monotonic())
+        settings = replace(self._settings, runs=runs, sought=watch, time_limit_s=self._end_s - preparations.clock_s())
         session = Session(Suite(programs=[program]), settings, self._store, self._progress, source_for)
         return session.run(self._command.arguments), session
 
     def _baseline(self, *, allow_code: bool) -> Baseline:
-        finding, began_s = self._failure.finding, time.monotonic()
+        finding, began_s = self._failure.finding, preparations.clock_s()
         # The two programs must not share their seeds, or their results would not be independent.
         limit_s = MEASURING_SHARE * (self._end_s - began_s)
         settings = replace(self._settings, seed=self._settings.seed + 1, time_limit_s=limit_s)
@@ -229,7 +229,7 @@ class Verifier:
         except NoStoredProgram as reason:
             rate = Rate(finding.failed, finding.schedules)
             return Baseline(rate=rate, needed=rates.schedules_needed_by_counts(rate), unmeasured=str(reason))
-        return Baseline(rate=rate, needed=rates.schedules_needed(rate), wall_s=time.monotonic() - began_s)
+        return Baseline(rate=rate, needed=rates.schedules_needed(rate), wall_s=preparations.clock_s() - began_s)
 
     def _answer(self, answer: Answer, evidence: str) -> Verification:
         tested = f"{shlex.join(self._command.arguments)} in {self._command.directory}"

@@ -19,7 +19,9 @@ def stress(
     time_limit: Annotated[
         str | None, Option(help="End within this time after the build. Default: 1m, or no limit with --runs.")
     ] = None,
-    runs: Annotated[int | None, Option(help="Draw at most this many schedules for each test.")] = None,
+    runs: Annotated[
+        int | None, Option(help="Draw at most this many schedules for each test, and add no later phase.")
+    ] = None,
     seed: Annotated[
         int | None, Option(help="The seed of all schedules. Default: a new seed, which is printed.")
     ] = None,
@@ -27,9 +29,11 @@ def stress(
     fail_fast: Annotated[
         bool, Option("--fail-fast", "-x", help="End at the first failing test, once it is explained.")
     ] = False,
-    slow: Annotated[bool, Option("--slow", help="Also let time pass during holds, as on a slow machine.")] = False,
+    slow: Annotated[
+        bool, Option("--slow", help="Use delays from the start, as on a slow machine, and count their failures.")
+    ] = False,
     together: Annotated[
-        bool, Option("--together", help="Run the tests of each Go or Rust program together, instead of each alone.")
+        bool, Option("--together", help="Run the tests of each program only together, and count their failures.")
     ] = False,
     timeout: Annotated[
         str | None,
@@ -57,7 +61,8 @@ def stress(
     """Run your own tests under many repeatable thread schedules.
 
     The tests need no change. Each failure is shrunk to the lines at which a thread must wait, and stored for an exact
-    replay. The exit status is 0 for VALID, 1 for INVALID and 2 for UNKNOWN.
+    replay. The second half of the time adds delays, and runs the tests together. A failure that needs either is stored
+    too, but counts only with --slow or --together. The exit status is 0 for VALID, 1 for INVALID and 2 for UNKNOWN.
 
     Examples:
 

@@ -109,7 +109,7 @@ def paragraphs_of(finding: Finding, title: str, *, verbose: bool) -> Iterator[Pa
     yield _line(finding.message, keep=2 if is_first else 1, rank=FURTHER_FINDINGS)
     yield _line(describe_need(finding), keep=3 if is_first else 1, rank=rank)
     for place, callers in enumerate(describe_callers(finding)):
-        yield _line(callers, keep=2 if is_first and place == 0 else 0, rank=EXTRAS)
+        yield _line(callers, keep=3 if is_first and place == 0 else 0, rank=EXTRAS)
     if comparison := describe_comparison(finding):
         yield _line(comparison, keep=2 * is_first, rank=EXTRAS)
     stacks = finding.stuck if verbose else finding.stuck[:STACKS_MAX]

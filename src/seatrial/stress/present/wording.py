@@ -2,15 +2,20 @@
 
 from __future__ import annotations
 
+import re
 import shlex
 from collections.abc import Sequence
 from typing import Final
+
+from msgspec import structs
 
 from seatrial.inputs.durations import format_ms
 from seatrial.stress.result import Finding, Need, Place, ShownHold, StuckThreads
 from seatrial.text.wording import plural
 
 HOLDS_NAMED: Final = 4
+CALLS_NAMED: Final = 5
+PACKAGE: Final = re.compile(r"^(?:\S*/)?\w+\.(?=[\w(])|^(?:\w+::)+(?=\w+::)")  # of Go, or of Rust and C++
 
 
 def describe_rate(finding: Finding) -> str:
@@ -52,7 +57,14 @@ def describe_event(hold: ShownHold) -> str:
 def describe_callers(finding: Finding) -> list[str]:
     """Return a line for each hold that has callers, such as "put (store.c:12) < main (test.c:30)"."""
     holds = [hold for hold in finding.holds[:HOLDS_NAMED] if hold.callers]
-    return list(dict.fromkeys(f"in {' < '.join(calls_to(hold))}" for hold in holds))
+    return list(dict.fromkeys(f"in {' < '.join(_brief_calls_to(hold))}" for hold in holds))
+
+
+def _brief_calls_to(hold: ShownHold) -> list[str]:
+    """Omit the packages and the middle of a long stack, so that the test's own line fits on the screen."""
+    frames = [structs.replace(one, function=PACKAGE.sub("", one.function)) for one in (hold.place, *hold.callers)]
+    calls = list(map(_describe_call, frames))
+    return calls if len(calls) <= CALLS_NAMED else [*calls[: CALLS_NAMED - 2], "…", *calls[-2:]]
 
 
 def calls_to(hold: ShownHold) -> list[str]:
