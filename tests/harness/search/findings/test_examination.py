@@ -7,6 +7,7 @@ from msgspec import structs
 from tests.harness.search.made_up import problem
 
 from seatrial.checkers.problems import Doubt, DoubtKind
+from seatrial.checkers.stops import StopKind
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.output.report.summary import Explanation, RunSummary
 from seatrial.harness.output.rundir import RunDirectory
@@ -76,6 +77,15 @@ def test_each_problem_that_is_not_documented_is_a_failure_with_its_explanation(t
         (problems[0], ("kill",), "node 2 did it"),
         (problems[2], ("kill", "pause"), ""),
     ]
+
+
+@pytest.mark.parametrize("is_cut_short", [False, True])
+def test_an_outage_without_the_full_wait_is_no_failure_but_wrong_data_is(tmp_path, is_cut_short):
+    loss, stall = problem("lost-write"), problem("majority-stalls")
+    doubts = (Doubt(DoubtKind.INCOMPLETE, "cut", StopKind.OUTAGE_CUT_SHORT),) * is_cut_short
+    seen = examine(stored(tmp_path, [event(0, "inject")]), RunSummary(problems=(loss, stall), doubts=doubts))
+    assert [one.problem for one in seen.failures] == ([loss] if is_cut_short else [loss, stall])
+    assert [one.problem for one in seen.unproven_outages] == [stall] * is_cut_short
 
 
 def test_log_lines_are_routine_only_in_a_run_without_doubts_and_caught_errors_are_listed(tmp_path):

@@ -107,7 +107,7 @@ class Progress:
         """Print each item of the checklist whose result is new. One that had no trial waits for the summary."""
         for item in items:
             lines = item_lines(item)
-            if item.cpu_s and lines != self._items.get(item.name):
+            if item.cpu_s and item.state is not ItemState.PENDING and lines != self._items.get(item.name):
                 self._items[item.name] = lines
                 self._write("".join(f"{line}\n" for line in lines))
 
