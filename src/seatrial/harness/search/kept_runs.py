@@ -62,15 +62,20 @@ class KeptRuns:
             self.complete(traces=False)
 
     def complete(self, *, traces: bool = True) -> None:
-        """Give each run its report and bundle. Then trace the worst finding, and the others while there is time."""
+        """Give each run its report and bundle. Then trace the worst finding, and the others while there is time.
+
+        A problem that is listed under another one is not traced, because no summary shows its broken rule.
+        """
         kept = self._in_order()
+        subordinate = [other for _, *others in self._campaign.findings.grouped() for other in others]
         try:
             with templates.kept(), self._limit.enforced():
                 for run, shown in kept:
                     self._complete(run, shown, traces=False)
                 for number, (run, shown) in enumerate(kept if traces else ()):
                     self._accounts.charge_tracing()
-                    if shown and lacks_tracing(run) and (number == 0 or self._accounts.has_time(Phase.FOLLOWING_UP)):
+                    has_time = number == 0 or self._accounts.has_time(Phase.FOLLOWING_UP)
+                    if shown and shown[0] not in subordinate and lacks_tracing(run) and has_time:
                         self._note(f"tracing {shown[0].signature.describe()}")
                         self._complete(run, shown, traces=True)
                     if not lacks_tracing(run):
