@@ -8,12 +8,11 @@ Invariants:
 from __future__ import annotations
 
 import re
-import shlex
 from collections import Counter
 from collections.abc import Callable, Collection, Hashable, Iterator, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 
 from msgspec import structs
 
@@ -22,21 +21,17 @@ from seatrial.checkers.problems import UNDECLARED_HABIT, Doubt, Omission, Omissi
 from seatrial.checkers.stops import StopKind
 from seatrial.env import Rng
 from seatrial.harness.faults.generators.chains import STEP_WEIGHTS
-from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.faults.process import Preempt
 from seatrial.harness.output.log_lines import template_of
 from seatrial.harness.output.report.summary import RunSummary
-from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.search.checklist.item_runs import ItemRun, why_size_is_unusable
 from seatrial.harness.search.checklist.items import Checklist, ShownItem
-from seatrial.harness.search.checklist.table import CHECKLIST, ItemName
 from seatrial.harness.search.draw.facts import Facts, has_reached_load
 from seatrial.harness.search.findings.effects import like
 from seatrial.harness.search.findings.examination import Examination, doubts_of
 from seatrial.harness.search.findings.finding_set import Finding, FindingSet, Tunable, tunables_of
 from seatrial.harness.search.findings.identity import Cause
 from seatrial.harness.search.findings.stored_findings import StoredCause, StoredFinding
-from seatrial.harness.search.findings.story import lines_of_story, story_of
 from seatrial.harness.search.record.directory import remove_run
 from seatrial.harness.search.record.journal import (
     Began,
@@ -50,7 +45,8 @@ from seatrial.harness.search.record.journal import (
     Spent,
     Studied,
 )
-from seatrial.harness.search.record.result import SearchResult, ShownFinding, ShownGroup, Verified
+from seatrial.harness.search.record.result import SearchResult, ShownGroup, Verified
+from seatrial.harness.search.record.shown_findings import FindingDescriptions, ItemFailure
 from seatrial.harness.search.record.totals import Totals
 from seatrial.harness.search.work.purposes import Comparison, Control, Drawn, Item, NewTrial, Probe, Purpose, Retry
 from seatrial.harness.trial.judge.participation import Attendance
@@ -107,19 +103,6 @@ class Group:
             run_directory=str(self.example.directory),
             replay=self.example.summary.replay,
         )
-
-
-class ItemFailure(NamedTuple):
-    """One problem in a run of an item."""
-
-    name: str
-    trial: Trial
-    cause: Cause
-    is_proven: bool = True
-
-    def describe_scenario(self) -> str:
-        scenario = CHECKLIST[ItemName(self.name)].scenario_of(FaultPlan.from_data(self.trial.plan))
-        return f"found by the item {self.name}, which {scenario}"
 
 
 def examination_of(run: Finished) -> Examination:
@@ -609,54 +592,12 @@ class Campaign:
         retry = self._retry_of(entry)
         return structs.replace(entry, reproduction=retry.entry.reproduction) if retry else entry
 
-    def _described(self, finding: Finding, related: Sequence[Finding] = (), accepted: str = "") -> ShownFinding:
-        """Return a finding as search.json lists it, with the findings that the page shows under it."""
-        example, failure, signature = finding.example, finding.failure, finding.signature
-        group = self._group(signature.anomaly, failure.problem.message, example)
-        group.seeds, group.first_cpu_s = finding.seeds, finding.first_cpu_s
-        can_debug = example.trial.runs_in.has_engine
-        can_shrink = example.summary.is_invalid and not (finding.is_short or finding.is_minimal)
-        trial_file = str(RunDirectory(example.directory).trial)
-        shown = structs.replace(group.shown(), after=list(failure.kinds))
-        complaint = failure.story.complaint if failure.story else None
-        of_item = self._item_failure_of([finding, *related])
-        return ShownFinding(
-            **structs.asdict(shown),
-            title=finding.title,
-            harm=str(signature.harm),
-            error=signature.error,
-            place=signature.place,
-            is_minimal=finding.is_minimal,
-            is_new=not accepted and self.findings.entry_of(finding) is None,
-            accepted=accepted,
-            also=[other.signature.anomaly for other in related],
-            related=[self._described(other) for other in related],
-            story=story_of(failure, self.routine),
-            story_lines=lines_of_story(failure, self.routine),
-            life=failure.story.life if failure.story else None,
-            suspects=failure.story.suspects if failure.story else (),
-            complaint=complaint.describe() if complaint else "",
-            item=of_item.name if of_item else "",
-            scenario=of_item.describe_scenario() if of_item else "",
-            debug=shlex.join(["seatrial", "debug", str(example.directory)]) if can_debug else "",
-            shrink=shlex.join(["seatrial", "run", trial_file, "--shrink"]) if can_shrink else "",
-            reproduction=finding.reproduction and finding.reproduction.rate,
-            verify=shlex.join(["seatrial", "verify", str(example.directory)]),
-        )
-
-    def _item_failure_of(self, group: Sequence[Finding]) -> ItemFailure | None:
-        """Return the item whose run is a finding's example or was shrunk to it, or else the first that has shown it."""
-        proven = [one for one in self._failures_of_items if one.is_proven]
-        showing = [one for one in proven if self.findings.reported_for(one.cause) in group]
-        origins = [one for one in showing if one.trial.seed == group[0].example.trial.seed]
-        return next(iter(origins or showing), None)
+    @property
+    def _descriptions(self) -> FindingDescriptions:
+        return FindingDescriptions(self.findings, self.routine, self._failures_of_items)
 
     def shown_checklist(self) -> list[ShownItem]:
-        replays: dict[str, dict[Signature, str]] = {}
-        for name, _, seen, _ in self._failures_of_items:
-            if finding := self.findings.reported_for(seen):
-                replays.setdefault(name, {})[seen.signature] = finding.example.summary.replay
-        return self.checklist.shown(replays)
+        return self.checklist.shown(self._descriptions.replays_by_item())
 
     def to_data(self, problem: str = "") -> dict[str, Any]:
         return self.result(problem).to_data()
@@ -665,8 +606,7 @@ class Campaign:
         """Return the result so far. `problem` is the reason why the search ended early, if it did."""
         reason = problem or self.shortcoming()
         without_finding = "UNKNOWN" if reason else "VALID"
-        findings = [self._described(first, related) for first, *related in self.findings.grouped()]
-        accepted = [self._described(one, accepted=one.entry.accepted) for one in self.findings.accepted() if one.entry]
+        findings = self._descriptions.reported()
         verified = [retry.verified for retry in map(self._retry_of, self._unseen()) if retry]
         return SearchResult(
             validity="INVALID" if findings else without_finding,
@@ -674,7 +614,7 @@ class Campaign:
             findings=findings,
             checklist=self.shown_checklist(),
             sufficient_time_limit_s=self._sufficient_limit_s,
-            accepted=accepted,
+            accepted=self._descriptions.accepted(),
             no_longer_seen=[one.title for one in verified],
             verified=verified,
             unknown=[structs.replace(group.shown(), remedy=group.example.summary.remedy) for group in self.doubts],

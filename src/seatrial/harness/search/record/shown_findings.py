@@ -1,0 +1,100 @@
+"""Describes findings as search.json lists them, and relates them to the items of the checklist that have shown them."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass
+
+from seatrial.checkers.problems import Signature
+from seatrial.harness.faults.plan import FaultPlan
+from seatrial.harness.output.rundir import RunDirectory
+from seatrial.harness.search.checklist.table import CHECKLIST, ItemName
+from seatrial.harness.search.findings.finding_set import Finding, FindingSet
+from seatrial.harness.search.findings.identity import Cause
+from seatrial.harness.search.findings.story import lines_of_story, story_of
+from seatrial.harness.search.record.result import ShownFinding
+from seatrial.harness.trial.settings.model import Trial
+
+
+@dataclass(frozen=True, slots=True)
+class ItemFailure:
+    """One problem in a run of an item. An outage that did not get the full wait is not proven."""
+
+    name: str
+    trial: Trial
+    cause: Cause
+    is_proven: bool = True
+
+    def describe_scenario(self) -> str:
+        scenario = CHECKLIST[ItemName(self.name)].scenario_of(FaultPlan.from_data(self.trial.plan))
+        return f"found by the item {self.name}, which {scenario}"
+
+
+@dataclass(frozen=True, slots=True)
+class FindingDescriptions:
+    """The findings of a search at one moment. `routine` holds the templates of the log lines of passing runs."""
+
+    findings: FindingSet
+    routine: Collection[str]
+    failures_of_items: Sequence[ItemFailure]
+
+    def reported(self) -> list[ShownFinding]:
+        return [self._described(first, related) for first, *related in self.findings.grouped()]
+
+    def accepted(self) -> list[ShownFinding]:
+        return [self._described(one, accepted=one.entry.accepted) for one in self.findings.accepted() if one.entry]
+
+    def replays_by_item(self) -> dict[str, dict[Signature, str]]:
+        """Return the problems of each item that are not accepted, each with the command that replays its finding."""
+        replays: dict[str, dict[Signature, str]] = {}
+        for failure in self.failures_of_items:
+            if finding := self.findings.reported_for(failure.cause):
+                replays.setdefault(failure.name, {})[failure.cause.signature] = finding.example.summary.replay
+        return replays
+
+    def _described(self, finding: Finding, related: Sequence[Finding] = (), accepted: str = "") -> ShownFinding:
+        """Return a finding with those that the page shows under it."""
+        example, failure, signature = finding.example, finding.failure, finding.signature
+        can_debug = example.trial.runs_in.has_engine
+        can_shrink = example.summary.is_invalid and not (finding.is_short or finding.is_minimal)
+        trial_file = str(RunDirectory(example.directory).trial)
+        complaint = failure.story.complaint if failure.story else None
+        origin = self._origin_of(finding)
+        return ShownFinding(
+            anomaly=signature.anomaly,
+            message=failure.problem.message,
+            after=list(failure.kinds),
+            seeds=sorted(finding.seeds),
+            first_cpu_s=round(finding.first_cpu_s, 1),
+            faults=example.faults,
+            run_directory=str(example.directory),
+            replay=example.summary.replay,
+            title=finding.title,
+            harm=str(signature.harm),
+            error=signature.error,
+            place=signature.place,
+            is_minimal=finding.is_minimal,
+            is_new=not accepted and self.findings.entry_of(finding) is None,
+            accepted=accepted,
+            also=[other.signature.anomaly for other in related],
+            related=[self._described(other) for other in related],
+            story=story_of(failure, self.routine),
+            story_lines=lines_of_story(failure, self.routine),
+            life=failure.story.life if failure.story else None,
+            suspects=failure.story.suspects if failure.story else (),
+            complaint=complaint.describe() if complaint else "",
+            item=origin.name if origin else "",
+            scenario=origin.describe_scenario() if origin else "",
+            debug=shlex.join(["seatrial", "debug", str(example.directory)]) if can_debug else "",
+            shrink=shlex.join(["seatrial", "run", trial_file, "--shrink"]) if can_shrink else "",
+            reproduction=finding.reproduction and finding.reproduction.rate,
+            verify=shlex.join(["seatrial", "verify", str(example.directory)]),
+        )
+
+    def _origin_of(self, finding: Finding) -> ItemFailure | None:
+        """Return the item whose run is a finding's example or was shrunk to it, or else the first that has shown it."""
+        alike = [one for one in self.failures_of_items if one.is_proven and one.cause.signature == finding.signature]
+        showing = [one for one in alike if self.findings.reported_for(one.cause) is finding]
+        with_its_seed = [one for one in showing if one.trial.seed == finding.example.trial.seed]
+        return next(iter(with_its_seed or showing), None)
