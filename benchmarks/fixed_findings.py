@@ -3,8 +3,8 @@
     python benchmarks/fixed_findings.py results                       # every mistake of the example Raft
     python benchmarks/fixed_findings.py results ack-by-index:long-lease vote-by-length
 
-Each mistake is first searched alone, to learn its kinds of anomaly. Unless a second mistake is given, it is paired with
-the next one that has none of those kinds. The store with both is searched, and the first mistake's finding is verified
+Each mistake is first searched alone, to learn its kind of anomaly. Unless a second mistake is given, it is paired with
+the next one that has not shown that kind. The store with both is searched, and the first mistake's finding is verified
 on each build of `FIXES`, all of which keep the second. The exit status is 1 if a wrong fix is called fixed, or if the
 right one still fails. The same command resumes an interrupted benchmark.
 """
@@ -65,17 +65,17 @@ def search(directory: Path, mistakes: str, options: argparse.Namespace, *more: s
     return findings
 
 
-def anomalies_of(mistake: str, options: argparse.Namespace) -> set[str]:
-    """Return the kinds of anomaly that a search finds if the store has only this mistake."""
+def anomalies_of(mistake: str, options: argparse.Namespace) -> list[str]:
+    """Return the kinds of anomaly that a search finds if the store has only this mistake, that of the title first."""
     findings = search(options.directory / mistake, mistake, options, "--fail-fast", f"--budget={options.budget}")
-    return {one["anomaly"] for finding in findings for one in (finding, *finding["related"])}
+    return [one["anomaly"] for finding in findings for one in (finding, *finding["related"])]
 
 
 def partner_of(mistake: str, options: argparse.Namespace) -> str:
     place = MISTAKES.index(mistake)
     for other in MISTAKES[place + 1 :] + MISTAKES[:place]:
         anomalies = anomalies_of(other, options)
-        if anomalies and anomalies.isdisjoint(anomalies_of(mistake, options)):
+        if anomalies and anomalies_of(mistake, options)[0] not in anomalies:
             return other
     return ""
 
@@ -85,8 +85,8 @@ def wrong_answers(first: str, second: str, options: argparse.Namespace) -> int:
     directory = options.directory / f"{first}+{second}"
     findings = search(directory, f"{first},{second}", options, f"--budget={options.budget}")
     print(f"{first} with {second}: {'; '.join(finding['title'] for finding in findings)}", flush=True)
-    own_anomalies = anomalies_of(first, options)
-    own = [finding for finding in findings if finding["anomaly"] in own_anomalies]
+    own_anomaly = anomalies_of(first, options)[0]
+    own = [finding for finding in findings if finding["anomaly"] == own_anomaly]
     if not own or len(own) == len(findings):
         print("  the search has not found them as different kinds of anomaly")
         return 0
