@@ -175,6 +175,12 @@ def test_a_test_that_needs_its_neighbours_must_have_been_tested_with_them():
     assert verdict([ONLY_ALONE], [replace(CONSTANT, without_engine=PASSED)]) == "UNKNOWN"
 
 
+def test_a_test_that_skips_itself_alone_is_judged_in_its_whole_program():
+    skips = {"ran_no_test": True, "runs_with_neighbours": True}
+    assert [judged(**changes).cases[0].state for changes in (skips, {"ran_no_test": True})] == ["passed", "skipped"]
+    assert verdict(whole=[RACE], **skips) == "INVALID"
+
+
 def test_a_case_that_was_not_tested_is_never_a_pass():
     assert verdict() == "VALID"
     assert verdict(schedules=0) == verdict(obstacles=(Doubt(Cause.CACHED_RESULT),)) == "UNKNOWN"

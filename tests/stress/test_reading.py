@@ -248,6 +248,8 @@ def test_numbers_and_addresses_make_no_new_failure_but_another_line_does():
         return read(output, 1, ".").failures[0].identity
 
     assert identity("7 items at 0xc0ffee in /tmp/abc\n") == identity("start\n12 items at 0x7f00 in /tmp/xyz\n")
+    assert identity("a.c:11: check failed\n1 of 2 passed\n") == ("", "a.c:11")
+    assert identity("Assertion failed in /b/a.c on line 13: `n == 2`\n") == ("", "a.c:13")
     assert identity("7 items are lost\n") != identity("7 items are doubled\n")
     assert identity("t: t.c:5: main: Assertion `x' failed.\n") != identity("t: t.c:6: main: Assertion `x' failed.\n")
 

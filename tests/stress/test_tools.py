@@ -217,5 +217,7 @@ def test_ctest_is_split_into_its_tests(project):
     result = project.stress("ctest", runs=1)
     assert states(result) == {"writes": "passed", "reads": "passed", "inverted": "passed", "later": "skipped"}
     assert [case["name"] for case in result["cases"] if case["needs_neighbours"]] == ["reads"]
+    project.write("CTestTestfile.cmake", "add_test(litters touch word)\nadd_test(minds test ! -e word)\n")
+    assert states(project.stress("ctest", runs=1)) == {"litters": "passed", "minds": "failed"}
     project.write("CTestTestfile.cmake", "add_test(good true)\nadd_test(bad false)\nadd_test(other false)\n")
     assert states(project.stress("ctest", "-E", "other", runs=1)) == {"good": "passed", "bad": "failed"}

@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from seatrial.stress.controls import Moment, has_due_control
-from seatrial.stress.judging import Standing
+from seatrial.stress.judging import JudgedProgram, Standing
 from seatrial.stress.observations import judge_tracks, judged_failures, result_without_holds
 from seatrial.stress.phases import Timetable, whole_cost_s
 from seatrial.stress.result import Phase
@@ -171,8 +171,7 @@ class Agenda:
     def _whole(self, now_s: float, is_due: Callable[[ProgramTracks], bool]) -> Task | None:
         """Begin the first schedule of a whole program, if its tests have had holds and the time suffices."""
         for program in self._unstarted_wholes:
-            is_wanted = program.shares_process or program.whole in self._needed_wholes
-            if program.whole is None or not is_wanted or not self._has_had_holds(program) or not is_due(program):
+            if program.whole is None or not self._has_had_holds(program) or not is_due(program):
                 continue
             if now_s + whole_cost_s(program) < self._settings.time_limit_s:
                 self._unstarted_wholes.remove(program)
@@ -235,6 +234,8 @@ class Agenda:
         track, sought = task.drawn.track, self._settings.sought
         self._uncounted_runs[track] += sought is not None and not sought.count(run.reading)
         self._waiting += [Inquiry(self._program_of[track], track, suspect) for suspect in track.add(task.drawn, run)]
+        if track is self._program_of[track].whole and task.drawn.number == 0:
+            self._review(self._program_of[track])
 
     def put_off(self, task: Scheduled) -> None:
         """Take note that a first schedule has exceeded its bound."""
@@ -244,14 +245,19 @@ class Agenda:
 
     def end_controls(self, task: FollowUp | LateControls) -> None:
         self._running.remove(task)
-        program, sought = task.inquiry.program, self._settings.sought
         if has_due_control(task.inquiry, Moment.AFTER_OTHER_TESTS):
             self._waiting_late.append(task.inquiry)
-        for inquiry, judged in judged_failures(program, judge_tracks(program)):
-            if judged.standing is Standing.ONLY_ALONE and program.whole:
-                self._needed_wholes.add(program.whole)
+        program, sought = task.inquiry.program, self._settings.sought
+        for inquiry, judged in judged_failures(program, self._review(program)):
             if judged.standing is Standing.COUNTS and self._settings.fails_fast:
                 self.has_failed_fast |= sought is None or sought.matches(inquiry.suspect.simplest.failure)
+
+    def _review(self, program: ProgramTracks) -> JudgedProgram:
+        """Judge a program so far. If one of its tests needs its neighbours, the whole program takes turns too."""
+        judged = judge_tracks(program)
+        if program.whole and any(case.needs_neighbours for case in judged.cases):
+            self._needed_wholes.add(program.whole)
+        return judged
 
 
 def _track_of_controls(task: FollowUp | LateControls) -> Track | None:

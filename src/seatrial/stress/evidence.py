@@ -119,12 +119,14 @@ class CaseEvidence:
 
     Attributes:
         ran_no_test: Whether it has reported that it skipped its tests, or that it has none.
+        runs_with_neighbours: Whether it skips itself alone, but has run in a schedule of its whole program.
         obstacles: What has kept the case from being tested, apart from the time limit.
     """
 
     name: str
     schedules: int = 0
     ran_no_test: bool = False
+    runs_with_neighbours: bool = False
     obstacles: tuple[Doubt, ...] = ()
     failures: tuple[FailureEvidence, ...] = ()
 

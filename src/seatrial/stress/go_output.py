@@ -43,11 +43,25 @@ def passed_tests(output: str) -> frozenset[str] | None:
     return frozenset(name for result, name in RESULT.findall(output) if result == "PASS")
 
 
-def running_test(output: str) -> str:
-    """Return the top-level test that was the last to run, if it has not ended."""
+def skipped_tests(output: str) -> frozenset[str]:
+    return frozenset(name for result, name in RESULT.findall(output) if result == "SKIP")
+
+
+def started_tests(output: str) -> list[str]:
+    return list(dict.fromkeys(filter(None, HEADING.findall(output))))
+
+
+def of_running_test(failure: Failure, output: str) -> Failure:
+    """Attribute a failure that has ended a program to the last test and subtest that had started, and had not ended.
+
+    Go reports the end of a subtest only together with that of its test, so that subtest may in fact have ended.
+    """
     ended = {name for _, name in RESULT.findall(output)}
-    started = [name.partition("/")[0] for name in HEADING.findall(output)]
-    return next((name for name in reversed(started) if name not in ended), "")
+    running = [name for name in HEADING.findall(output) if name and name.partition("/")[0] not in ended]
+    test, is_subtest, _ = running[-1].partition("/") if running else ("", "", "")
+    if not is_subtest:
+        return replace(failure, test=test)
+    return replace(failure, test=test, subtest=running[-1], message=f"in or after {running[-1]}: {failure.message}")
 
 
 def failed_tests(output: str, directory: str) -> Iterator[Failure]:
@@ -63,10 +77,14 @@ def failed_tests(output: str, directory: str) -> Iterator[Failure]:
     for test, names in failed_by_test.items():
         logs = [(name, log) for name, log in logs_by_test.get(test, []) if name in names]
         name, failure = _failing_entry(logs, directory) or (max(sorted(names), key=len), _without_entry(test, logs))
-        if name == test:
-            yield replace(failure, test=test)
-        else:
-            yield replace(failure, test=test, subtest=name, message=f"{name}: {failure.message}")
+        yield _of_test(failure, name)
+
+
+def _of_test(failure: Failure, name: str) -> Failure:
+    test = name.partition("/")[0]
+    if name == test:
+        return replace(failure, test=test)
+    return replace(failure, test=test, subtest=name, message=f"{name}: {failure.message}")
 
 
 def _failing_entry(logs: list[tuple[str, str]], directory: str) -> tuple[str, Failure] | None:
@@ -119,26 +137,22 @@ def panic_in(output: str) -> Failure | None:
     if not panic or not (first := GOROUTINE.search(dump)):
         return None
     before = output[: panic.start()]
-    # Go reports a test as failed before it prints that test's panic.
-    was_recovered = "[recovered" in panic[0]
-    failed = [name for result, name in RESULT.findall(before) if result == "FAIL" and was_recovered]
-    name = failed[-1] if failed else running_test(before)
-    test = name.partition("/")[0]
     message = re.sub(r" \[recovered.*\]$", "", panic[0])
     is_timeout = message.startswith("panic: test timed out")
     if is_timeout or "all goroutines are asleep" in message:
         symptom = Symptom.TIMEOUT if is_timeout else Symptom.DEADLOCK
-        return Failure(test=test, symptom=symptom, message=message.partition(": ")[2], stuck=stuck_goroutines(dump))
+        hang = Failure(symptom=symptom, message=message.partition(": ")[2], stuck=stuck_goroutines(dump))
+        return of_running_test(hang, before)
     location = next(iter(own_frames(first[2], dump)), Place())
-    subtest = name if name != test else ""
-    return Failure(
-        test=test,
-        subtest=subtest,
+    crash = Failure(
         symptom=Symptom.CRASH,
-        message=": ".join(filter(None, [subtest, location.describe(), message])),
+        message=": ".join(filter(None, [location.describe(), message])),
         location=location,
         is_after_test=ALL_PASSED.search(before) is not None,
     )
+    # If the test's own goroutine has panicked, Go first reports that test as failed.
+    failed = [name for result, name in RESULT.findall(before) if result == "FAIL"]
+    return _of_test(crash, failed[-1]) if failed and "[recovered" in panic[0] else of_running_test(crash, before)
 
 
 def race_in(output: str) -> Failure | None:

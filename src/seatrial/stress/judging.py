@@ -182,10 +182,11 @@ def _judge_whole(
     program: ProgramEvidence, alone: dict[str, tuple[JudgedFailure, ...]], *, counts_delays: bool
 ) -> tuple[JudgedFailure, ...]:
     """Judge the failures of the schedules in which a program's tests ran together."""
+    dependent = {case.name for case in program.cases if _needs_neighbours(case, alone[case.name])}
     judged = []
     for failure in program.whole.failures if program.whole else ():
         test = failure.identity.test
-        if _has(alone.get(test, ()), Standing.ONLY_ALONE):
+        if test in dependent:
             judged.append(_judge_failure(failure, counts_delays=counts_delays))
             continue
         # A failure that names no test, such as that of a leak check, may be that of any test.
@@ -217,7 +218,7 @@ def _judge_case(
     of_whole: Sequence[JudgedFailure],
 ) -> JudgedCase:
     together = [one for one in of_whole if one.evidence.identity.test == case.name]
-    needs_neighbours = _has(alone, Standing.ONLY_ALONE)
+    needs_neighbours = _needs_neighbours(case, alone)
     doubts: list[tuple[Doubt, FailureEvidence | None]] = [(doubt, None) for doubt in case.obstacles]
     for one in [*alone, *together] if needs_neighbours else alone:
         if one.doubt and not one.evidence.is_of_later_phase:
@@ -233,9 +234,13 @@ def _judge_case(
     elif doubts:
         state = State.UNKNOWN
     else:
-        state = State.SKIPPED if case.ran_no_test else State.PASSED
+        state = State.SKIPPED if case.ran_no_test and not needs_neighbours else State.PASSED
     doubt, doubted = doubts[0] if doubts else (None, None)
     return JudgedCase(state=state, doubt=doubt, doubted=doubted, failures=alone, needs_neighbours=needs_neighbours)
+
+
+def _needs_neighbours(case: CaseEvidence, alone: Iterable[JudgedFailure]) -> bool:
+    return case.runs_with_neighbours or _has(alone, Standing.ONLY_ALONE)
 
 
 def _has(failures: Iterable[JudgedFailure], standing: Standing) -> bool:

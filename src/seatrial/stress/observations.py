@@ -50,9 +50,16 @@ def _evidence_of_case(program: ProgramTracks, track: Track) -> CaseEvidence:
         name=track.case.name,
         schedules=track.schedules,
         ran_no_test=track.ran_no_test,
+        runs_with_neighbours=track.ran_no_test and _has_run(program.whole, track.case.name),
         obstacles=tuple(_obstacles_of(track)),
         failures=tuple(evidence_of(Inquiry(program, track, suspect)) for suspect in track.suspects),
     )
+
+
+def _has_run(whole: Track | None, test: str) -> bool:
+    if whole is None:
+        return False
+    return test in (whole.first.passed or ()) or any(suspect.identity.test == test for suspect in whole.suspects)
 
 
 def _obstacles_of(track: Track) -> Iterator[Doubt]:

@@ -81,7 +81,7 @@ def whole_cost_s(program: ProgramTracks) -> float:
 def omitted_phases(programs: Sequence[ProgramTracks], settings: Settings) -> tuple[Phase, ...]:
     """Return the later phases that have run no schedule, although they had something to test."""
     tracks = [track for program in programs for track in program.tracks if track.schedules]
-    wholes = [one.whole for one in programs if one.whole and one.has_neighbours and one.shares_process]
+    wholes = [one.whole for one in programs if one.whole and one.has_neighbours]
     eligible = {
         Phase.DELAYS: [track for track in tracks if track.can_be_delayed and not track.cannot_be_tested],
         Phase.TOGETHER: wholes,

@@ -20,6 +20,7 @@ from seatrial.text.terminal import without_colors
 
 MESSAGE_CHARACTERS_MAX: Final = 1000
 LAST_LINES: Final = 2
+SEARCHED_LINES: Final = 20  # A framework may print its totals after the check that has failed.
 FOUND_NO_TESTS: Final = (4, 5)  # the statuses of pytest for a missing file, and for an empty selection
 
 
@@ -91,6 +92,14 @@ NAMED_RESULTS: Final = (
     ("[ RUN      ] ", _lines(r"\[       OK \] (\S+)")),  # GoogleTest
     ("Test project ", _lines(r"^ *\d+/\d+ Test +#\d+: (.+?) \.* +Passed ")),  # CTest
 )
+PYTEST_PASSED: Final = _lines(r"^PASSED [^:\n]+::([^[\n]+)(.*)")  # It prints these lines only with -rp.
+EXPECTED_FAILURES: Final = re.compile(r"(?:expected failures=|(?=\d+ x(?:failed|passed)))\b(\d+)")
+# A line of source, as a program's own macro for checks prints it.
+PRINTED_LOCATION: Final = re.compile(
+    r"(?<![^\s(\['\"])(?P<file>[\w./+-]+\.(?:c|cc|cpp|cxx|h|hh|hpp|go|rs|py|java|js|ts|sh|zig))"
+    r"(?::|\(|,? (?:on |at )?line )(?P<line>\d+)"
+)
+FAILED_CHECK: Final = re.compile(r"fail|assert|expect|error", re.IGNORECASE)
 CTEST_SKIP: Final = _lines(r"^ *\d+/\d+ Test +#\d+: .*\*\*\*Skipped")
 # The lines that count tests. `all` includes the skipped tests, and `ran` does not.
 TALLIES: Final = (
@@ -118,6 +127,8 @@ class Reading:
     Attributes:
         ran: The number of tests without the skipped ones, or None if the program does not count its tests.
         passed: The tests and subtests that have passed, or None if the program does not name them.
+        skipped_names: The tests and subtests of Go that have skipped themselves.
+        expected_failures: The number of the tests in `ran` whose failure would not count.
         usage_error: The message of a runner that has rejected its arguments.
         cached_result: The line in which a tool has reported a stored result.
     """
@@ -126,6 +137,8 @@ class Reading:
     ran: int | None = None
     skipped: int = 0
     passed: frozenset[str] | None = None
+    skipped_names: frozenset[str] = frozenset()
+    expected_failures: int = 0
     usage_error: str = ""
     cached_result: str = ""
 
@@ -159,6 +172,8 @@ def read(
         ran=ran,
         skipped=skipped,
         passed=_passed_tests(output),
+        skipped_names=go_output.skipped_tests(output),
+        expected_failures=sum(map(int, EXPECTED_FAILURES.findall(output[-MESSAGE_CHARACTERS_MAX:]))),
         usage_error=usage_error_in(output) if status > 0 and not named and not ran else "",
         cached_result=" ".join(cached[0].replace("\\t", " ").split()) if cached else "",
     )
@@ -202,7 +217,7 @@ def _passed_tests(output: str) -> frozenset[str] | None:
     for start, passed_test in NAMED_RESULTS:
         if start in output:
             return frozenset(passed_test.findall(output))
-    return None
+    return frozenset(name.replace("::", ".") + case for name, case in PYTEST_PASSED.findall(output)) or None
 
 
 def _sanitizer_report(output: str, has_sanitizer: Callable[[Sanitizer], bool]) -> Failure | None:
@@ -251,13 +266,19 @@ def _unnamed(output: str, status: int) -> Failure:
         return after_tests
     cause = rust_output.cause_in(output) if rust_output.PANIC.search(output) else None
     failure = cause or _described(output) or _by_last_lines(output, status)
-    return replace(failure, test=go_output.running_test(output))
+    return go_output.of_running_test(failure, output)
 
 
 def _by_last_lines(output: str, status: int) -> Failure:
     ending = f"exit status {status}" if status > 0 else f"ended by {_name_of_signal(-status)}"
-    printed = "\n".join(last_lines(output, LAST_LINES))
     symptom = Symptom.FAILURE if status > 0 else Symptom.CRASH
+    lines = last_lines(output, SEARCHED_LINES)
+    checks = [line for line in lines if FAILED_CHECK.search(line)]
+    has_ended_itself = status > 0 or status == -signal.SIGABRT  # Before a crash, it may print any line of its log.
+    for line in reversed([*lines[-1:], *checks]) if has_ended_itself else ():
+        if location := PRINTED_LOCATION.search(line):
+            return Failure(symptom=symptom, message=f"{line} ({ending})", location=_location_in(location))
+    printed = "\n".join(lines[-LAST_LINES:])
     return Failure(symptom=symptom, message=f"{printed} ({ending})" if printed else ending)
 
 

@@ -149,7 +149,8 @@ class CaseResult(msgspec.Struct, frozen=True, kw_only=True):
         findings: The numbers of its findings.
         last_line: The last line that a passing command has printed, if it was run whole.
         held: The number of its `schedules` in which a hold took place.
-        needs_neighbours: Whether it fails alone and passes with them. Its `schedules` are then those of its program.
+        needs_neighbours: Whether it can run only with them. Its `schedules` are then those of its program.
+        skips_alone: Whether it needs them because it otherwise skips itself, and not because it fails.
         is_costly: Whether its first schedule was put off until the other tests had had holds.
     """
 
@@ -167,6 +168,7 @@ class CaseResult(msgspec.Struct, frozen=True, kw_only=True):
     is_concurrent: bool = False
     held: int = 0
     needs_neighbours: bool = False
+    skips_alone: bool = False
     is_costly: bool = False
 
 

@@ -20,7 +20,7 @@ from seatrial.engine.explanation import Explanation
 from seatrial.engine.schedules import Schedule
 from seatrial.inputs.durations import format_ms
 from seatrial.stress.failures import Failure, Identity
-from seatrial.stress.go_output import running_test
+from seatrial.stress.go_output import of_running_test
 from seatrial.stress.reading import Reading, Sanitizer, plain, read
 from seatrial.stress.result import Place, Symptom
 from seatrial.stress.sanitizers import has_sanitizer, is_sanitized
@@ -29,6 +29,8 @@ from seatrial.text.preparations import preparations
 
 LISTING_TIMEOUT_S: Final = 300
 COVERAGE_TIMEOUT_S: Final = 3600
+PYTEST_USAGE_ERROR: Final = 4
+USAGE_CHARACTERS_MAX: Final = 300
 
 
 class Cancelled(Exception):
@@ -154,9 +156,11 @@ class Reader:
         status = outcome.status if outcome.ending is Ending.EXITED else 0
         output = outcome.output.decode(errors="replace")
         reading = read(output, status, self._command.directory, self._pattern, partial(self._has_sanitizer, outcome))
+        if status == PYTEST_USAGE_ERROR and not reading.usage_error and _has_run_pytest(outcome):
+            reading = replace(reading, usage_error=" ".join(plain(output).split())[:USAGE_CHARACTERS_MAX])
         failures = [self._with_place_of_crash(failure, outcome) for failure in reading.failures]
         if outcome.ending in (Ending.DEADLOCK, Ending.TIMEOUT):
-            failures.append(_hang_in(outcome, running_test(plain(output))))
+            failures.append(of_running_test(_hang_in(outcome), plain(output)))
         if self._test:
             failures = [replace(failure, test=self._test) for failure in failures[:1]]
             if not failures and reading.ran != 0:  # The exit status decides, whatever the test has printed.
@@ -177,11 +181,15 @@ class Reader:
         return replace(failure, location=Place(frame.file, int(frame.line or 0), frame.function)) if frame else failure
 
 
-def _hang_in(outcome: Outcome, test: str) -> Failure:
+def _has_run_pytest(outcome: Outcome) -> bool:
+    return any("/_pytest/" in path for path in outcome.execution.inputs)
+
+
+def _hang_in(outcome: Outcome) -> Failure:
     if outcome.ending is Ending.DEADLOCK:
-        return Failure(test=test, symptom=Symptom.DEADLOCK, message="deadlock: every thread waits without a timeout")
+        return Failure(symptom=Symptom.DEADLOCK, message="deadlock: every thread waits without a timeout")
     message = f"it had not ended after {format_ms(round(outcome.elapsed_ns / 1e6))} of virtual time"
-    return Failure(test=test, symptom=Symptom.TIMEOUT, message=message)
+    return Failure(symptom=Symptom.TIMEOUT, message=message)
 
 
 def command_of(invocation: Invocation, *, limit_s: float, writable: Sequence[str] = ()) -> Command:

@@ -73,7 +73,7 @@ class Session:
             tests = len(program.cases) + program.neighbours
             rules = replace(rules, timeout_s=rules.timeout_s and rules.timeout_s * tests)  # --timeout is for one test.
             whole = self._track_of(program.whole, rules, max(window, self._settings.jobs))
-        return ProgramTracks(tracks, whole, program.shares_process, program.neighbours)
+        return ProgramTracks(tracks, whole, program.neighbours)
 
     def _track_of(self, case: Case, rules: Rules, window: int) -> Track:
         settings = self._settings

@@ -29,8 +29,9 @@ from seatrial.frames import Frame
 from seatrial.inputs.files import read_settings
 from seatrial.stress import hangs
 from seatrial.stress.directories import FINDING, RESULT
-from seatrial.stress.go_output import GO_MAIN
+from seatrial.stress.go_output import GO_MAIN, started_tests
 from seatrial.stress.judging import Standing
+from seatrial.stress.reading import plain
 from seatrial.stress.result import FORMAT, Finding, Place, ShownHold, StressResult, StuckThreads
 from seatrial.stress.runs import Reader, Rules
 from seatrial.stress.sources import source_at
@@ -48,7 +49,9 @@ class Recipe(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         case: The name of the case, which differs from the test's if several tests ran together.
-        tests: The number of tests that the case has run, and `skipped` of those that it has skipped.
+        tests: The number of tests that the case has run.
+        skipped: The number of those that it has skipped or expected to fail. Release 0.9.0 did not store it.
+        started: The tests and subtests of Go that had started in the failing run, and do not skip themselves.
     """
 
     arguments: tuple[str, ...]
@@ -61,6 +64,7 @@ class Recipe(msgspec.Struct, frozen=True, kw_only=True):
     test_directory: str = ""
     tests: int = 1
     skipped: int | None = None
+    started: tuple[str, ...] = ()
 
 
 class FindingFile(msgspec.Struct, frozen=True, kw_only=True):
@@ -107,7 +111,8 @@ class Store:
             is_one_test=case.is_one_test,
             test_directory=os.path.relpath(case.invocation.directory, self._recipe.directory),
             tests=track.tests,
-            skipped=track.first.skipped,
+            skipped=track.first.skipped + track.first.expected_failures,
+            started=_started_tests(inquiry),
         )
         warning = replay_warning(stored.outcome.execution.coverage.interpreters, uncontrolled_instruction())
         return replace(kept, directory=directory, notes=(warning,) if warning else ())
@@ -144,6 +149,14 @@ def _with_each_failure(result: StressResult, change: Callable[[Finding], Finding
 def _write_privately(path: Path, content: bytes) -> None:
     with os.fdopen(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
         file.write(content)
+
+
+def _started_tests(inquiry: Inquiry) -> tuple[str, ...]:
+    """A run that has hung or crashed has not reported its skipped subtests, but the other runs have."""
+    failure, run = inquiry.suspect.simplest
+    skipped = run.reading.skipped_names.union(*(reading.skipped_names for reading in inquiry.track.unheld))
+    started = started_tests(plain(run.outcome.output.decode(errors="replace")))
+    return tuple(name for name in started if name not in skipped and failure.test in ("", name.partition("/")[0]))
 
 
 def _explained(inquiry: Inquiry) -> Kept:

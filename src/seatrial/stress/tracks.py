@@ -270,7 +270,6 @@ class ProgramTracks:
 
     tracks: Sequence[Track]
     whole: Track | None = None
-    shares_process: bool = True
     neighbours: int = 0
 
     @property

@@ -170,6 +170,7 @@ class Verifier:
             return self._answer(Answer.CANNOT_TELL, "the command no longer has a test of this name"), None
         case, program = built
         # Only the stored test runs. The others of its program are its neighbours, which a control may need.
+        case = case if case.group else replace(case, invocation=_naming_passed_tests(case.invocation))
         program = replace(program, cases=[case], neighbours=len(program.cases) - 1)
         self._end_s = preparations.clock_s() + self._settings.time_limit_s
         watch = Watch(finding, self._failure.recipe, case.invocation.directory)
@@ -224,12 +225,18 @@ class Verifier:
         # The two programs must not share their seeds, or their results would not be independent.
         limit_s = MEASURING_SHARE * (self._end_s - began_s)
         settings = replace(self._settings, seed=self._settings.seed + 1, time_limit_s=limit_s)
+        discovered = Rate(finding.failed, finding.schedules)
+        needed_by_counts = rates.schedules_needed_by_counts(discovered)
         try:
             rate = Measurement(self._failure, settings, self._progress, allow_code=allow_code).run()
         except NoStoredProgram as reason:
-            rate = Rate(finding.failed, finding.schedules)
-            return Baseline(rate=rate, needed=rates.schedules_needed_by_counts(rate), unmeasured=str(reason))
-        return Baseline(rate=rate, needed=rates.schedules_needed(rate), wall_s=preparations.clock_s() - began_s)
+            return Baseline(rate=discovered, needed=needed_by_counts, unmeasured=str(reason))
+        # A file that the bundle lacks can make the stored program fail more often than the real one did.
+        if rate.failed == rate.schedules > 0 and discovered.failed < discovered.schedules:
+            return Baseline(rate=discovered, needed=needed_by_counts, unmeasured="the stored program never passes")
+        needed = rates.schedules_needed(rate)
+        wall_s = preparations.clock_s() - began_s
+        return Baseline(rate=rate, needed=needed and max(needed, needed_by_counts), wall_s=wall_s)
 
     def _answer(self, answer: Answer, evidence: str) -> Verification:
         tested = f"{shlex.join(self._command.arguments)} in {self._command.directory}"
@@ -261,7 +268,8 @@ class Verifier:
         remains = f"; only another failure of this test remains{self._change_of_delay(others[0])}" if others else ""
         if needed and watch.passes >= needed:
             passed = f"{plural(watch.passes, 'schedule')} passed{self._describe_holds(held)}"
-            return self._answer(Answer.FIXED, f"{passed}; {baseline.describe()}{remains}")
+            unseen = "" if watch.was_seen_by_name else "; the output does not show by name that this test has run"
+            return self._answer(Answer.FIXED, f"{passed}; {baseline.describe()}{unseen}{remains}")
         if result.findings and watch.passes < result.schedules / 2:
             evidence = "it did not recur, but another failure has ended most schedules, and may hide it"
             return self._answer(Answer.CANNOT_TELL, evidence)
@@ -288,6 +296,12 @@ class Verifier:
         return f"; it needs {needed_now} now, and needed {describe_delay(before_ms)} before"
 
 
+def _naming_passed_tests(invocation: Invocation) -> Invocation:
+    """Make pytest name the tests that pass, if the command runs it."""
+    options = f"{invocation.environment.get('PYTEST_ADDOPTS', '')} -rpfE".strip()
+    return replace(invocation, environment={**invocation.environment, "PYTEST_ADDOPTS": options})
+
+
 def _reason_in(result: StressResult) -> str:
     reasons = [case.reason for case in result.cases if case.reason and not result.ended_early]
     return next(iter(reasons), result.reason or "it failed again, but only when it ran without its neighbours")
@@ -297,6 +311,7 @@ def _sufficient_budget_s(baseline: Baseline, needed: int, passes: int, wall_s: f
     measured = 0 if baseline.unmeasured else baseline.rate.schedules
     schedule_s = (baseline.wall_s + wall_s) / max(1, measured + passes)
     schedules = needed if baseline.unmeasured else rates.schedules_in_all(baseline.rate) + FOCUSED_SCHEDULES
+    schedules = max(schedules, math.ceil(needed / (1 - MEASURING_SHARE)))
     return SPARE_TIME_FACTOR * max(schedules * schedule_s, baseline.wall_s + wall_s)
 
 

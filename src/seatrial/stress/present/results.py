@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from pathlib import Path
 from typing import Final
 
 from msgspec import structs
@@ -102,13 +103,15 @@ def _cases_of(program: ProgramTracks, judged: Sequence[JudgedCase], counted: Rep
 
 def _case_result(program: ProgramTracks, track: Track, judged: JudgedCase, end: End) -> CaseResult:
     stressed = program.whole if judged.needs_neighbours and program.whole else track
+    skips_alone = judged.needs_neighbours and track.ran_no_test
+    skipped = min(1, track.first.skipped) if track.case.is_one_test else track.first.skipped
     return CaseResult(
         name=track.case.name,
         group=track.case.group,
         state=judged.state,
         schedules=stressed.schedules,
-        tests=0 if track.first.ran == 0 else track.tests,
-        skipped=min(1, track.first.skipped) if track.case.is_one_test else track.first.skipped,
+        tests=0 if track.first.ran == 0 and not skips_alone else track.tests,
+        skipped=0 if skips_alone else skipped,
         wall_s=round(track.wall_s, 3),
         virtual_s=round(track.virtual_s, 3),
         reason=_reason_of(program, track, judged, end),
@@ -116,6 +119,7 @@ def _case_result(program: ProgramTracks, track: Track, judged: JudgedCase, end: 
         is_concurrent=stressed.source.is_concurrent,
         held=stressed.held,
         needs_neighbours=judged.needs_neighbours,
+        skips_alone=skips_alone,
         is_costly=track.is_costly,
     )
 
@@ -179,13 +183,14 @@ def _need_of(inquiry: Inquiry) -> Need:
 def _notes_on_failure(inquiry: Inquiry, judged: JudgedFailure) -> Iterator[str]:
     program, track, suspect = inquiry
     failure = suspect.simplest.failure
-    if failure.symptom is Symptom.CRASH and failure.location.describe() not in failure.message:
+    named_as = Path(failure.location.file).name or failure.location.function
+    if failure.symptom is Symptom.CRASH and named_as not in failure.message:
         yield f"it crashed at {failure.location.describe()}"
     if hangs.is_cut(track.runner, suspect.first.run):
         usual = duration(track.durations.longest_s)
         yield f"the schedules that ended took at most {usual}; if it can need so much longer, set --timeout"
     alone = next((one for one in program.tracks if inquiry.is_of_whole and one.case.name == failure.test), None)
-    if alone and alone.schedules and not alone.suspects:
+    if alone and alone.schedules and not alone.suspects and not alone.ran_no_test:
         yield f"alone, it passed {plural(alone.schedules, 'schedule')}"
     yield from describe_controls(judged.evidence, ran_alone=track.case.is_one_test)
 
@@ -208,6 +213,6 @@ def _notes_on_later_phases(
 
 
 def _notes_on_whole_programs(programs: Sequence[ProgramTracks]) -> Iterator[str]:
-    wholes = [program.whole for program in programs if program.whole and program.shares_process]
+    wholes = [program.whole for program in programs if program.whole]
     if omitted := [whole.case.group for whole in wholes if not whole.schedules and not whole.cannot_be_tested]:
         yield f"no time remained to run the tests of {listed(omitted)} together, as the command itself does"

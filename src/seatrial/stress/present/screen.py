@@ -152,13 +152,10 @@ def _counts(result: StressResult, *, verbose: bool) -> Iterator[Paragraph]:
         tests = sum(case.tests for case in passed)
         yield row("passed", f"{plural(tests, 'test')}, {'each ' * (tests > 1)}in {schedules}")
         yield from (row("output", case.last_line, keep=1, rank=EXTRAS) for case in passed[:1] if case.last_line)
-    if dependent := [case for case in result.cases if case.needs_neighbours]:
-        verb = (
-            "it fails only alone, and so ran with its"
-            if len(dependent) == 1
-            else "they fail only alone, and so ran with their"
-        )
-        yield row("together", f"{_names(result, dependent, verbose=verbose)}: {verb} neighbours", keep=2, rank=CAUSES)
+    for skips_alone, habit in ((False, "fails only alone"), (True, "skips itself alone")):
+        if dependent := [case for case in result.cases if case.needs_neighbours and case.skips_alone is skips_alone]:
+            subject = f"{_names(result, dependent, verbose=verbose)}: {'each' if len(dependent) > 1 else 'it'}"
+            yield row("together", f"{subject} {habit}, and so ran with its neighbours", keep=2, rank=CAUSES)
     if skipped := sum(case.skipped for case in result.cases):
         yield row("skipped", plural(skipped, "test"))
     if result.left_out:

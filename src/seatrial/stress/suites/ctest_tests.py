@@ -54,7 +54,7 @@ def split(whole: Case, list_with: Lister) -> Program:
         tests = []
     if not tests or len({test.name for test in tests}) < len(tests):
         return Program([whole])
-    return Program([_case_of(test, command) for test in tests], whole, shares_process=False)
+    return Program([_case_of(test, command) for test in tests], replace(whole, group="ctest"))
 
 
 def _case_of(test: _Test, command: Invocation) -> Case:

@@ -59,13 +59,11 @@ class Program:
 
     Attributes:
         whole: If the cases are single tests, the case that runs them together, as the user's command would.
-        shares_process: Whether the tests then share a process. Otherwise `whole` runs only for a test that fails alone.
         neighbours: The number of further tests that `whole` runs, besides the cases.
     """
 
     cases: Sequence[Case]
     whole: Case | None = None
-    shares_process: bool = True
     neighbours: int = 0
 
 
