@@ -1,3 +1,4 @@
+import shutil
 import signal
 
 import pytest
@@ -33,7 +34,15 @@ def test_a_crash_has_its_signal_and_its_line(races):
     assert explanation.stuck == []
 
 
-def test_an_interpreters_threads_are_described_by_their_calls(python, tmp_path):
+def test_a_python_thread_is_described_by_its_call_and_its_line(python, tmp_path):
     code = "import threading; threading.Event().wait()"
     outcome = run(Command.here([*python, "-c", code], directory=str(tmp_path)), Schedule(1))
-    assert [stuck.text for stuck in Explanation(outcome).stuck] == ["a thread waits in a call of futex"]
+    assert [stuck.text for stuck in Explanation(outcome).stuck] == [
+        "a thread waits in a call of futex in <module> (<string>:1)"
+    ]
+
+
+@pytest.mark.skipif(not shutil.which("perl"), reason="perl is not installed")
+def test_the_threads_of_another_interpreter_are_described_by_their_calls(engine, tmp_path):
+    outcome = run(Command.here(["perl", "-e", "pipe(R, W); <R>"], directory=str(tmp_path)), Schedule(1))
+    assert [stuck.text for stuck in Explanation(outcome).stuck] == ["a thread waits in a call of read"]

@@ -80,9 +80,9 @@ class Explanation:
 
     @cached_property
     def holds(self) -> list[HeldAt]:
-        threads = [self._symbols.thread_of(stack) for stack in self._stacks if stack.occasion is Occasion.HOLD]
-        pairs = zip(self._outcome.holds, threads, strict=True)
-        return [HeldAt(hold, () if hold.place == LOOPBACK else thread.frames) for hold, thread in pairs]
+        stacks = [stack for stack in self._stacks if stack.occasion is Occasion.HOLD]
+        pairs = zip(self._outcome.holds, stacks, strict=True)
+        return [HeldAt(hold, () if hold.place == LOOPBACK else self._symbols.own_calls(stack)) for hold, stack in pairs]
 
     @cached_property
     def stuck(self) -> list[Stuck]:

@@ -113,6 +113,7 @@ class Symbols:
     ) -> None:
         blocks = {block for stack in stacks for block in stack.calls}
         self._calls: dict[Block, Call] = {}
+        self._sources: dict[str, Sources] = {}
         for program in programs:
             offsets = [block.offset for block in blocks if block.program == program.hash]
             file = find_file(program.path) if offsets else None
@@ -124,6 +125,7 @@ class Symbols:
                 continue
 
     def _add(self, program: ProgramCoverage, sources: Sources, offsets: Sequence[int]) -> None:
+        self._sources[program.hash] = sources
         name = Path(program.path).name
         with_own_code = {}
         for offset in offsets:
@@ -151,8 +153,30 @@ class Symbols:
         is_sending = GO_SEND in called
         is_event_loop = not stack.thread and is_first_function and not is_sending
         frames = [call.frame for call in calls if call.is_own]
-        frames += [frame for frame in stack.python_frames if not INSTALLED_PYTHON.search(frame.file)]
-        return Thread(stack, tuple(frames), waits_for, is_event_loop, is_sending)
+        return Thread(stack, (*frames, *_own_python_frames(stack)), waits_for, is_event_loop, is_sending)
+
+    def own_calls(self, stack: Stack) -> tuple[Frame, ...]:
+        """Return the frames of `thread_of`, with the calls between them that the compiler has inlined.
+
+        A Python thread that has not yet reached the user's code gets those of the library.
+        """
+        frames = []
+        for block in stack.calls:
+            if block in self._calls and self._calls[block].is_own:
+                frames += [self._calls[block].frame, *self._inlining_callers(block)]
+        return (*frames, *_own_python_frames(stack)) or stack.python_frames
+
+    def _inlining_callers(self, block: Block) -> list[Frame]:
+        sources = self._sources[block.program]
+        try:
+            callers = sources.inlining_callers(sources.program.elf.address_of(block.offset))
+        except (OSError, *MALFORMED):
+            return []
+        return [Frame(caller.function, caller.file, str(caller.line)) for caller in callers]
+
+
+def _own_python_frames(stack: Stack) -> list[Frame]:
+    return [frame for frame in stack.python_frames if not INSTALLED_PYTHON.search(frame.file)]
 
 
 def _sources_of(program: ProgramCoverage, file: Path) -> Sources:

@@ -96,6 +96,14 @@ class Elf:
             raise ValueError(f"there is no code at {address:#x}")
         return section.offset + address - section.address
 
+    def data_at(self, address: int, size: int) -> bytes:
+        """Return the constant data at an address, or b"" if the file has none there."""
+        for section in self.sections:
+            if section.address and section.type != SHT_NOBITS and 0 <= address - section.address < section.size:
+                offset = section.offset + address - section.address
+                return self.content[offset : offset + size]
+        return b""
+
     def address_of(self, offset: int) -> int:
         """Return the address of the instruction at a position in the file, as symbols and debuggers give it."""
         for section in self.code_sections:

@@ -13,11 +13,16 @@ from seatrial.engine.blocks.elf import Elf, Function, read_varint
 MAGIC_1_16, MAGIC_1_18, MAGIC_1_20 = 0xFFFFFFFA, 0xFFFFFFF0, 0xFFFFFFF1
 UNIT_OF_SIZES_AT: Final = 6  # This byte of the header is the size of the shortest instruction.
 FIRST_ADDRESS_IN_MODULE: Final = 160  # The offset of `minpc` in `runtime.moduledata`.
+FUNCTION_DATA_IN_MODULE: Final = 320  # That of `gofunc`, since Go 1.20.
 # After 8 bytes, a header has the numbers of functions and files, and the offsets of five tables. Since Go 1.18, the
 # base of the functions' addresses precedes these offsets.
 HEADER_1_16: Final = struct.Struct("<8x7Q")
 HEADER_1_18: Final = struct.Struct("<8x8Q")
 RECORD: Final = struct.Struct("<I12xII4xI")  # the fields of `_Record`, with padding for the others in `runtime._func`
+# Since Go 1.20, a record ends with two arrays: the offsets of its tables by address, and those of its further data.
+ARRAY_LENGTHS: Final = struct.Struct("<28xI11xB")
+INLINE_INDEX_TABLE, INLINE_TREE_DATA, NO_DATA = 2, 3, 0xFFFFFFFF
+INLINED_CALL: Final = struct.Struct("<8xi4x")  # `parentPc` of `runtime.inlinedCall`
 STANDARD_PACKAGES: Final = re.compile(
     r"(archive|bufio|bytes|cmp|compress|container|context|crypto|database|debug|embed|encoding|errors|expvar|flag|fmt"
     r"|go|hash|html|image|index|internal|io|iter|log|maps|math|mime|net|os|path|plugin|reflect|regexp|runtime|slices"
@@ -57,6 +62,7 @@ class GoTable:
         self._elf = elf
         self._data = elf.data_of(elf.section(".gopclntab") or elf.section(".data.rel.ro.gopclntab"))
         self._records: dict[int, _Record] = {}
+        self._record_offsets: dict[int, int] = {}
         self.functions: list[Function] = []
         magic = int.from_bytes(self._data[:4], "little")  # It identifies the version of the format.
         if magic == MAGIC_1_16:  # Addresses are absolute, and have 64 bits.
@@ -90,6 +96,7 @@ class GoTable:
             fields_at = index_at + record_offset + word_size  # Skip the record's first word, which repeats the start.
             record = _Record(*RECORD.unpack_from(self._data, fields_at))
             self._records[base + start] = record
+            self._record_offsets[base + start] = index_at + record_offset
             self.functions.append(Function(base + start, base + end, self._string_at(names_at + record.name)))
 
     def _string_at(self, offset: int) -> str:
@@ -125,6 +132,41 @@ class GoTable:
                 end = min(line_end, file_end)
                 yield Span(start, end, file, line)
                 start = end
+
+    def inlining_calls(self, function: Function, address: int) -> list[int]:
+        """Return the address of each call through which some code was inlined, the innermost first.
+
+        The list is also empty if the program is older than Go 1.20, or its data cannot be found.
+        """
+        if not self._function_data:
+            return []
+        record_at = self._record_offsets[function.start]
+        table_count, data_count = ARRAY_LENGTHS.unpack_from(self._data, record_at)
+        offsets = struct.unpack_from(f"<{table_count + data_count}I", self._data, record_at + ARRAY_LENGTHS.size)
+        tables, data = offsets[:table_count], offsets[table_count:]
+        if table_count <= INLINE_INDEX_TABLE or data_count <= INLINE_TREE_DATA or data[INLINE_TREE_DATA] == NO_DATA:
+            return []
+        indexes = list(self._values_by_range(tables[INLINE_INDEX_TABLE], function.start))
+        tree_at = self._function_data + data[INLINE_TREE_DATA]
+        calls: list[int] = []
+        while (index := next((index for end, index in indexes if address < end), -1)) >= 0:
+            entry = self._elf.data_at(tree_at + index * INLINED_CALL.size, INLINED_CALL.size)
+            (distance,) = INLINED_CALL.unpack(entry)
+            address = function.start + distance
+            if address in calls or not function.start <= address < function.end:
+                return []
+            calls.append(address)
+        return calls
+
+    @cached_property
+    def _function_data(self) -> int:
+        """The address from which the offsets of the functions' further data count, or 0."""
+        table = self._elf.section(".gopclntab")
+        if table is None or int.from_bytes(self._data[:4], "little") != MAGIC_1_20:
+            return 0
+        variables = self._elf.data_of(self._elf.section(".go.module") or self._elf.section(".noptrdata"))
+        module_at = variables.find(table.address.to_bytes(8, "little"))  # `runtime.moduledata` starts with this.
+        return 0 if module_at < 0 else int.from_bytes(variables[module_at + FUNCTION_DATA_IN_MODULE :][:8], "little")
 
     def _values_by_range(self, table_offset: int, function_start: int) -> Iterator[tuple[int, int]]:
         """Decode a table that gives a value, such as a line number, to each range of a function's code.

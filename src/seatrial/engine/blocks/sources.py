@@ -42,6 +42,7 @@ class Sources:
     def __init__(self, path: Path) -> None:
         self.path = path
         self.program = Program(path.read_bytes())
+        self._known_frames: dict[int, list[Location]] = {}
 
     def locate_offsets(self, offsets: Iterable[int], *, as_in_gdb: bool = True) -> dict[int, Location]:
         """Return the function, file and line of each instruction, by its position in the program's file."""
@@ -68,6 +69,19 @@ class Sources:
         for function, go_addresses in addresses_by_go_function.items():
             locations |= self._locate_in_go(function, sorted(go_addresses))
         return locations | self._locate_in_line_tables(other_addresses, as_in_gdb=as_in_gdb)
+
+    def inlining_callers(self, address: int) -> list[Location]:
+        """Return the user's calls through which the code of an address was inlined, the innermost first."""
+        function = self.program.function_at(address)
+        if function is None or not self.program.go.describes(function):
+            frames = [frame for _, frames in self._frames_at([address]) for frame in frames]
+            return [frame for frame in frames if frame.line and not frame.is_foreign][1:]
+        addresses = [address, *self.program.go.inlining_calls(function, address)]
+        spans = list(self.program.go.spans(function))
+        lines = [span for each in addresses for span in spans if span.start <= each < span.end]
+        users_lines = [span for span in lines if span.file in self._go_files_outside_stdlib or span == lines[-1]]
+        callers = [Location(function.name, span.file, span.line) for span in users_lines[1:]]
+        return [caller for caller in callers if not caller.is_foreign]
 
     def _locate_in_go(self, function: Function, addresses: Sequence[int]) -> dict[int, Location]:
         """Return the source line of each address in a Go function. The addresses must be sorted.
@@ -119,6 +133,11 @@ class Sources:
         """
         if not addresses or not shutil.which("addr2line"):
             return [(address, [Location(self._symbol_at(address))]) for address in addresses]
+        if unknown := [address for address in addresses if address not in self._known_frames]:
+            self._known_frames.update(self._ask_addr2line(unknown))
+        return [(address, self._known_frames[address]) for address in addresses if address in self._known_frames]
+
+    def _ask_addr2line(self, addresses: Sequence[int]) -> Iterable[tuple[int, list[Location]]]:
         command = ["addr2line", "--addresses", "--functions", "--inlines", "--demangle", f"--exe={self.path}"]
         request = "".join(f"{address:#x}\n" for address in addresses)
         try:

@@ -3,7 +3,8 @@
 #include "blocks.h"
 #include "portable.h"
 
-#define FRAMES_MAX 48
+#define FRAMES_MAX 160 /* An unoptimized build of Rust has this many frames below a test. */
+#define FRAMES_MAX_IN_TRIAL 48
 #define GOROUTINES_MAX 100000
 #define VARIABLES_BYTES_MAX (16ul << 20)
 #define SIGNALS_MAX 1000 /* A runtime may handle any number of segmentation faults. */
@@ -20,7 +21,7 @@ typedef struct {
 static bool format_frames(const Thread *t, const Modules *modules, Registers frame, char *text) {
     bool has_frame_pointers = false;
     *text = 0;
-    for (int depth = 0; depth < FRAMES_MAX; depth++) {
+    for (int depth = 0; depth < (is_command() ? FRAMES_MAX : FRAMES_MAX_IN_TRIAL); depth++) {
         const Code *code = code_at(t->process, frame.pc);
         if (code) text += sprintf(text, " %d:%lu", code->program->number, frame.pc - code->start + code->offset);
         Unwound unwound = unwind(t, modules, &frame);

@@ -3,6 +3,7 @@
  * Only the stack pointer and the frame pointer are followed, because compilers base frames on no other register.
  * See DWARF 5, section 6.4.
  */
+#include "blocks.h"
 #include "portable.h"
 #include "stacks.h"
 
@@ -202,14 +203,31 @@ static bool find_rule(const Thread *t, const Modules *modules, u64 index, u64 ad
     return rule->base == DWARF_SP || rule->base == DWARF_FP;
 }
 
+/* Return NULL if the code has no call frame information. Each hold unwinds a stack, and to read a rule takes many
+ * calls, so those of known programs are remembered. */
+static const FrameRule *recall_rule(const Thread *t, const Modules *modules, u64 index, u64 address) {
+    static Map known;
+    static FrameRule found, undescribed;
+    const Code *code = index ? code_at(t->process, address) : NULL;
+    u64 offset = code ? address - code->start + code->offset : 0;
+    FrameRule *rule = code ? map_get(&known, code->program->number, offset) : NULL;
+    if (!rule) {
+        found = (FrameRule){.saved_pc = -PUSHED_BYTES};
+        rule = find_rule(t, modules, index, address, &found) ? &found : &undescribed;
+        if (code && rule == &found) rule = memcpy(allocate(sizeof found), &found, sizeof found);
+        if (code) map_put(&known, code->program->number, offset, rule);
+    }
+    return rule == &undescribed ? NULL : rule;
+}
+
 /* Replace the registers with those of the caller. Code without call frame information must have a frame pointer. */
 Unwound unwind(const Thread *t, const Modules *modules, Registers *frame) {
     u64 index = 0;
     for (const Module *module = modules->code; module < modules->code + modules->count; module++)
         if (module->start <= frame->pc && frame->pc < module->end) index = module->index;
-    FrameRule rule = {.saved_pc = -PUSHED_BYTES};
-    bool is_described = find_rule(t, modules, index, frame->pc, &rule);
-    if (!is_described) rule = (FrameRule){.base = DWARF_FP, .offset = 16, .saved_bp = -16, .saved_pc = -8};
+    const FrameRule *described = recall_rule(t, modules, index, frame->pc);
+    FrameRule rule =
+        described ? *described : (FrameRule){.base = DWARF_FP, .offset = 16, .saved_bp = -16, .saved_pc = -8};
     u64 sp = (rule.base == DWARF_SP ? frame->sp : frame->bp) + rule.offset;
     if (sp < frame->sp || (rule.saved_pc && sp == frame->sp)) return NO_CALLER;
     frame->pc = frame->link;
@@ -218,5 +236,5 @@ Unwound unwind(const Thread *t, const Modules *modules, Registers *frame) {
     if (rule.saved_bp && !peek(t, sp + rule.saved_bp, &frame->bp, 8)) return NO_CALLER;
     frame->sp = sp;
     frame->pc--; /* Within the call, which may be the last instruction of a function or a line. */
-    return is_described ? BY_TABLE : BY_FRAME_POINTER;
+    return described ? BY_TABLE : BY_FRAME_POINTER;
 }
