@@ -1,0 +1,121 @@
+"""A twin gets its original's changes in stages, and is read until it has had time to show them."""
+
+from itertools import count
+from types import SimpleNamespace
+
+import pytest
+from tests.checkers.answers.logs import Log, rows
+
+from seatrial.checkers.answers import actions
+from seatrial.checkers.answers.log import Declaration, TwinsEnded
+from seatrial.checkers.answers.planner import Planner
+from seatrial.checkers.answers.queue_twins import QueueTwins
+
+
+class Experiment:
+    """Performs the plan for n2, which has lost its row. Each operation in `delays_s` is queued for that long."""
+
+    def __init__(self, changes, delays_s, *declared):
+        self.log, self.delays_s, self.sent = Log(*declared), delays_s, []
+        for operation in changes.split():
+            self.log.change(operation, "n2", is_queued=operation in delays_s)
+        self.log.fault()  # No declared time has settled the changes.
+        self.log.wait(100)
+        self.log.read({"n2": rows(1)})
+        self.log.fault()
+        self.log.check({"n2": rows()})
+
+    def answer(self):
+        applied = [name for name, time_s, _ in self.sent if time_s + self.delays_s.get(name, 0) <= self.now_s()]
+        values = []
+        for name in applied:
+            values = [*values, 1] if name == "add" else [] if name in ("pop", "compact") else values
+        return rows(*values) if "create" in applied else None
+
+    def now_s(self):
+        return self.log.now_ns / 1e9
+
+    def run(self):
+        """Return the operations of each stage, and the time that the plan took."""
+        keys, began_s = (f"n{number}" for number in count(10)), self.now_s()
+        requests = SimpleNamespace(new_key=keys.__next__, nodes=[1])
+        planner = Planner(self.log.comparison, requests, (), lambda: self.log.now_ns)
+        plan = QueueTwins(planner, self.log.comparison.decisions.suspects()).plan()
+        for number, action in enumerate(plan):
+            self._perform(action, number)
+        stages = sorted({stage for *_, stage in self.sent})
+        return [" ".join(name for name, _, at in self.sent if at == stage) for stage in stages], self.now_s() - began_s
+
+    def _perform(self, action, stage):
+        match action:
+            case actions.Experiment([twin]):
+                self.log.add(twin.entry)
+                self._perform(actions.Send([twin.earlier]), stage)
+            case actions.Send([series]):
+                for key, step, *_ in series:
+                    self.sent.append((step.operation, self.now_s(), stage))
+                    self.log.change(step.operation, key, is_queued=step.operation in self.delays_s)
+            case actions.Read(_, [key]):
+                self.log.read({key: self.answer()})
+            case actions.Pause(seconds):
+                assert 0.5 <= seconds <= 2
+                self.log.wait(seconds)
+            case _:
+                assert isinstance(action, TwinsEnded)
+                self.log.add(action)
+
+
+NEVER = 1e6
+
+
+@pytest.mark.parametrize(
+    ("changes", "stages"),
+    [
+        ("create add add tidy", ["create", "add add", "tidy"]),
+        ("create compact add tidy add compact", ["create", "add", "tidy add", "compact compact"]),
+        ("create add" + " tidy" * 8, ["create", "add tidy tidy", *["tidy"] * 6]),
+        ("create add" + " compact" * 30, ["create", "add", " ".join(["compact"] * 24)]),
+    ],
+)
+def test_the_first_change_and_each_pending_one_begin_a_stage(changes, stages):
+    assert Experiment(changes, {"tidy": NEVER, "compact": NEVER}).run()[0] == stages
+
+
+@pytest.mark.parametrize(
+    ("last", "delay_s", "is_explained", "seconds"),
+    [
+        ("pop", 1, True, (1, 2)),
+        ("pop", 20, True, (20, 27)),
+        ("pop", NEVER, False, (28, 31)),
+        ("compact", 1, True, (4, 6)),
+        ("compact", 23, True, (26, 30)),
+        ("compact", NEVER, False, (25, 28)),
+    ],
+)
+def test_a_change_gets_25_s_to_show(last, delay_s, is_explained, seconds):
+    experiment = Experiment(f"create add {last}", {last: delay_s})
+    shortest_s, longest_s = seconds
+    assert shortest_s <= experiment.run()[1] <= longest_s
+    assert bool(experiment.log.suspects) != is_explained
+
+
+@pytest.mark.parametrize(("settles_within", "is_explained"), [(0, False), (60, True)])
+def test_a_change_may_take_longer_if_the_read_declares_that(settles_within, is_explained):
+    experiment = Experiment(
+        "create add pop", {"pop": 50}, Declaration(name="get", reads=True, settles_within=settles_within)
+    )
+    experiment.run()
+    assert bool(experiment.log.suspects) != is_explained
+
+
+@pytest.mark.parametrize("delay_s", [2, 4, 10])
+def test_a_twin_that_merely_lags_in_a_slow_queue_explains_no_loss(delay_s):
+    experiment = Experiment("create add add compact", {"create": delay_s, "add": 1.5 * delay_s - 3, "compact": NEVER})
+    experiment.run()
+    assert experiment.log.suspects
+
+
+def test_a_twin_that_keeps_changing_is_given_up():
+    experiment = Experiment("create add compact", {"compact": NEVER})
+    experiment.answer = lambda: rows(1, time=experiment.now_s())
+    assert 100 <= experiment.run()[1] <= 103
