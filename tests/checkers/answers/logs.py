@@ -53,11 +53,11 @@ class Log:
         self.add(log.Faulted(self._episodes, **fields))
 
     def read(self, answers, kind=SurveyKind.BASELINE, **keyless):
-        """Add a survey with these answers by key, and these by the name of a read without a key.
+        """Add a survey with these answers by key or question, and these by the name of a read without a key.
 
         An answer may also be a `Failure`, a `Reply`, or a tuple of those for several nodes. Return the last replies.
         """
-        questions = {Question("get", key): answer for key, answer in answers.items()}
+        questions = {_question(key): answer for key, answer in answers.items()}
         questions |= {Question(read, UNUSED_KEY): answer for read, answer in keyless.items()}
         self.add(log.Survey(kind, self.now_ns))
         position = self.comparison.position
@@ -79,6 +79,10 @@ class Log:
     @property
     def found(self):
         return {signature.error for signature in self.comparison.decisions.found}
+
+
+def _question(key):
+    return key if isinstance(key, Question) else Question("get", key)
 
 
 def _reply(node, answer):

@@ -53,6 +53,7 @@ def age(log, answers_by_age, key="n7", **others):
 
 def outcome(log):
     log.add(TwinsEnded.of(TwinPurpose.EXPIRY))
+    assert all(one.mismatch.is_beyond_expiry for one in log.comparison.decisions.findings())  # No habit may excuse it.
     return FOUND if log.found else UNDECIDED if log.comparison.expiries.undecided else EXCUSED
 
 
@@ -120,6 +121,8 @@ def test_a_twin_also_gets_the_time_within_which_its_read_settles(age_s, expected
         ({"age": 1}, {"age": 5}, {"age": 0}, {"age": 7}, EXCUSED),
         ({"age": 1}, {"age": 0}, {"age": 0}, {"age": 7}, FOUND),
         (None, rows(1), None, None, FOUND),
+        (rows(1), REFUSED, rows(1), rows(1), FOUND),
+        (rows(1, 2), rows(1, 9), rows(1, 2), rows(1, 9, 3), EXCUSED),
         (None, rows(1), None, rows(1), EXCUSED),
     ],
 )
@@ -237,11 +240,12 @@ def test_a_change_does_not_refute_an_earlier_loss():
     assert log.comparison.expiries.keys == ["n2"]
 
 
-def test_another_node_s_answer_after_a_further_fault_does_not_refute_a_loss():
+@pytest.mark.parametrize(("answers", "keys"), [((rows(1), REFUSED), ["n2"]), ((rows(1), rows(1)), [])])
+def test_after_a_further_fault_only_the_answers_of_all_nodes_refute_a_loss(answers, keys):
     log = suspected(rows(1), rows())
     log.fault()
-    log.read({"n2": (rows(1), REFUSED)})
-    assert log.comparison.expiries.keys == ["n2"]
+    log.read({"n2": answers})
+    assert log.comparison.expiries.keys == keys
 
 
 def test_what_has_expired_in_one_fault_does_not_hide_a_loss_in_the_next():
@@ -353,16 +357,77 @@ def test_only_the_same_error_of_a_twin_excuses_errors_before_an_expiry(twin_erro
         ({"changes": ("lease", "add"), "gap_s": 2}, {0: rows(1), 9.1: rows(1)}, True, FOUND),
         ({"changes": ("lease", "add"), "gap_s": 2}, {0: rows(1, 2), 9.1: rows(1, 2)}, True, UNDECIDED),
         ({"changes": ("lease", "add"), "gap_s": 0.9}, {0: rows(1, 2), 9.1: rows(1, 2)}, True, FOUND),
+        ({"changes": ("lease", "add"), "gap_s": 2}, {0: rows(1, id=7), 9.1: rows(1, id=7)}, True, FOUND),
         ({"changes": ("lease", "lease"), "gap_s": 2}, {0: rows(1), 9.1: rows(1)}, True, UNDECIDED),
     ],
 )
 def test_a_twin_that_gets_its_changes_at_once_proves_less(how, twin, is_confirmed, expected):
-    log = suspected(rows(1), rows(), criteria=NAMED_SYSTEM, **how)
+    log = suspected(rows(1, id=2), rows(id=2), criteria=NAMED_SYSTEM, **how)
     if is_confirmed:
-        log.read({"n2": rows()})
+        log.read({"n2": rows(id=2)})
     assert decided(log, twin, changes=how.get("changes", ("lease",))) == expected
 
 
 @pytest.mark.parametrize(("criteria", "is_suspect"), [(COMPARES_HEADERS, True), (NAMED_SYSTEM, False)])
 def test_only_twins_of_the_same_age_decide_an_object_that_has_appeared(criteria, is_suspect):
     assert bool(suspected(None, rows(1), criteria=criteria).comparison.expiries.keys) == is_suspect
+
+
+@pytest.mark.parametrize(
+    ("criteria", "volatile", "was_read"),
+    [(NAMED_SYSTEM, (), True), (COMPARES_HEADERS, ("*",), True), (COMPARES_HEADERS, (), False)],
+)
+def test_a_changed_object_may_be_missing_if_no_twin_could_show_a_loss(criteria, volatile, was_read):
+    log = Log(Declaration(name="get", reads=True, volatile=volatile), criteria=criteria)
+    log.change("lease", "n2")
+    if was_read:
+        log.read({"n2": rows(1)})
+    log.change("add", "n2")
+    log.fault()
+    log.check({"n2": None})
+    assert not log.comparison.expiries.keys
+
+
+def test_an_error_that_a_missing_object_gets_only_after_a_fault_is_no_end():
+    busy = Reply((1,), failure=REFUSED, error="busy")
+    log = suspected(rows(1), REFUSED, missing=REFUSED)
+    log.read({UNUSED_KEY: busy})
+    assert decided(log, {0: rows(1), 8: busy, 9: busy, 10: busy}) == UNDECIDED
+
+
+def test_a_follower_s_usual_refusal_is_no_end_of_a_twin():
+    log = suspected(rows(1), None, missing=(None, REFUSED))
+    assert decided(log, {0: rows(1), 8: REFUSED, 9: REFUSED, 10: REFUSED}) == UNDECIDED
+
+
+def test_the_end_of_a_twin_excuses_any_value_in_a_field_that_age_changes():
+    log = suspected({"ttl": 7}, {"ttl": 1})
+    assert decided(log, {0: {"ttl": 7}, 5.1: {"ttl": 3}, 7.1: None}) == EXCUSED
+
+
+def test_only_the_last_twin_of_each_unexplained_loss_rests():
+    log = Log()
+    log.wait(10)
+    for key in ("n2", "n3", "n4"):
+        log.change("lease", key)
+    log.read(dict.fromkeys(("n2", "n3", "n4"), rows(1)))
+    log.fault()
+    log.wait(AGE_S)
+    log.check(dict.fromkeys(("n2", "n3", "n4")))
+    for twin, original, answer in [("n6", "n3", None), ("n7", "n4", rows(1)), ("n8", "n4", rows(1))]:
+        log.add(Twinned.of(twin, original, TwinPurpose.EXPIRY))
+        log.change("lease", twin)
+        log.read({twin: rows(1)})
+        log.read({twin: answer})
+    assert log.comparison.expiries.resting(log.now_ns + round(1e9)) == {"n8"}
+
+
+@pytest.mark.parametrize(("read_s", "resting"), [(1, set()), (7.1, {"n7"})])
+def test_a_twin_does_not_rest_while_an_earlier_difference_needs_its_answers(read_s, resting):
+    log = suspected(rows(1, 2), rows(2))
+    log.fault()
+    log.wait(AGE_S)
+    log.check({"n2": None})
+    add_twin(log)
+    age(log, {0: rows(1, 2), read_s: rows(1, 2)})
+    assert log.comparison.expiries.resting(log.now_ns) == resting

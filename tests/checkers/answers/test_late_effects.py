@@ -38,7 +38,7 @@ def try_twin(log, answer, changes=("create", "add", "tidy"), earlier=(), **keyle
     log.add(TwinsEnded.of(TwinPurpose.QUEUE))
 
 
-@pytest.mark.parametrize("operation", ["tidy", "compact"])
+@pytest.mark.parametrize("operation", ["tidy", "compact", ""])
 @pytest.mark.parametrize(
     ("before", "after", "suspects"),
     [
@@ -165,6 +165,7 @@ def test_without_a_fault_a_pending_change_may_make_any_difference():
         (rows(1, 2), rows(1, 2, 3), ROWS),
         (rows(1, 2), rows(1, 2), set()),
         (rows(1, 2), rows(1), set()),
+        (rows(1, 2), rows(1, 2, id=7), set()),
         (rows(1), rows(1, 2), ROWS),
         (rows(2, 3), rows(1, 2), ROWS),
         (rows(1, 2, 3, 4), rows(1, 2, 3, 4), set()),
@@ -239,10 +240,13 @@ def test_a_list_must_keep_naming_an_object_unless_its_pending_change_deletes(ope
     assert bool(unlisted(operation).suspects) == must_stay
 
 
-@pytest.mark.parametrize(("names", "suspects"), [(["n4", "n7"], {"names: all"}), (["n4"], set())])
+@pytest.mark.parametrize(
+    ("names", "suspects"),
+    [({"all": ["n4", "n7"]}, {"names: all"}), ({"all": ["n4"]}, set()), (Failure.TIMED_OUT, set())],
+)
 def test_a_list_may_stop_naming_an_object_if_it_does_not_name_the_twin(names, suspects):
     log = unlisted("tidy")
-    try_twin(log, rows(), ("create", "tidy"), names={"all": names})
+    try_twin(log, rows(), ("create", "tidy"), names=names)
     assert log.suspects == suspects
 
 
@@ -263,3 +267,41 @@ def test_an_object_that_may_expire_is_compared_despite_a_pending_change(twin, is
         log.wait(3)
     log.add(TwinsEnded.of(TwinPurpose.EXPIRY))
     assert log.found == (ROWS if is_suspect else set())
+
+
+def test_an_operation_is_not_credited_with_the_effect_of_an_object_s_first_change():
+    log = Log()
+    log.change("add", "n3")
+    log.queue("tidy", "n3")
+    log.read({"n3": rows(5)})
+    assert across_fault(log, "tidy", rows(1), rows(1, 1)).suspects == ROWS
+
+
+def test_an_operation_that_is_sent_again_while_it_is_pending_has_its_effect():
+    log = Log()
+    shown_without_fault(log, "pop", rows(5), rows(5))
+    log.queue("pop", "n3")
+    log.read({"n3": rows()})
+    assert not across_fault(log, "pop", rows(1, 2), rows(1)).suspects
+
+
+def test_a_missing_object_whose_first_change_was_done_must_not_appear():
+    log = Log()
+    log.change("drop", "n2")
+    log.queue("tidy", "n2")
+    log.read({"n2": None})
+    log.fault()
+    log.check({"n2": rows()})
+    assert log.suspects == {"get"}
+
+
+def test_the_twin_of_one_object_explains_nothing_about_another():
+    log = Log()
+    for key in ("n2", "n3"):
+        log.change("create", key)
+    log.queue("compact")
+    log.read({"n2": rows(1), "n3": rows(1)})
+    log.fault()
+    log.check({"n2": rows(), "n3": rows()})
+    try_twin(log, rows(), ["create"])
+    assert [one.question.key for one in log.comparison.decisions.suspects()] == ["n3"]

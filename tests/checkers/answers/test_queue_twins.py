@@ -20,7 +20,7 @@ class Experiment:
         for operation in changes.split():
             self.log.change(operation, "n2", is_queued=operation in delays_s)
         self.log.fault()  # No declared time has settled the changes.
-        self.log.wait(100)
+        self.log.wait(max([0, *(one.settles_within for one in declared)]))
         self.log.read({"n2": rows(1)})
         self.log.fault()
         self.log.check({"n2": rows()})

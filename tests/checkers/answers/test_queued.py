@@ -25,11 +25,13 @@ def created(*declared, answer=None):
     return log
 
 
+@pytest.mark.parametrize("reads", [0, 1])
 @pytest.mark.parametrize(("answer", "expected"), [(None, ["create"]), (Failure.REFUSED, ["create"]), (rows(), [])])
-def test_a_first_change_is_shown_by_the_existence_of_its_object(answer, expected):
+def test_a_first_change_is_shown_by_the_existence_of_its_object(answer, expected, reads):
     log = Log()
     log.queue("create", "n2")
-    log.change("look", "n2")
+    for _ in range(reads):
+        log.change("look", "n2")
     assert pending(log, answer) == expected
 
 
@@ -151,12 +153,13 @@ def test_a_change_is_done_once_its_time_has_passed_without_a_fault(operation, se
     assert pending(log, rows()) == ([] if is_done else [operation])
 
 
-def test_only_the_changes_that_have_not_had_their_time_are_pending():
+@pytest.mark.parametrize(("first", "second"), [("pop", "tidy"), ("compact", "compact")])
+def test_only_the_changes_that_have_not_had_their_time_are_pending(first, second):
     log = created(SETTLING)
-    log.queue("pop", "n2")
+    log.queue(first, "n2")
     log.wait(3)
-    log.queue("tidy", "n2")
-    assert pending(log, rows()) == ["tidy"]
+    log.queue(second, "n2")
+    assert pending(log, rows()) == [second]
 
 
 @pytest.mark.parametrize(("is_older", "seconds", "expected"), [(True, 60, 1), (False, 24, 1), (False, 26, 0)])

@@ -73,6 +73,7 @@ def test_a_difference_can_be_narrowed_to_some_paths():
         ({"a": 1, "b": 1}, {"a": 1}, {"b"}),
         ({"a": 1, "id7": 1}, {"a": 1}, {"**"}),
         ({"by": {"x": 1}}, {"by": {"y": 1}}, {"by.**"}),
+        ({"$by": {"x": 1}}, {"$by": {"y": 1}}, {"$by.**"}),
         ({"by": {"x": 1}}, {"by": {}}, {"by", "by.**"}),
         (rows(1, 2), rows(2, 1), {"rows[order]"}),
     ],
@@ -125,6 +126,10 @@ def test_a_number_that_has_grown_with_a_list_is_no_skipped_id(numbers, lengths, 
     assert counts_extra_elements(of_response, difference(*(rows(*range(one)) for one in lengths))) == is_count
 
 
+def test_an_id_that_is_no_number_counts_no_elements():
+    assert not counts_extra_elements(difference({"id": "a-3"}, {"id": "a-9"}), difference(rows("a-3"), rows("a-9")))
+
+
 def test_a_higher_number_in_a_read_is_no_longer_list():
     assert not counts_extra_elements(difference({"id": 3}, {"id": 4}), difference({"next": 3}, {"next": 4}))
 
@@ -145,6 +150,7 @@ def test_a_higher_number_in_a_read_is_no_longer_list():
         (0, [2, 4], {"is_atomic": False}, False),
         (0, [None, 4], {"is_atomic": False}, True),
         ("c", ["a", "b"], {}, True),
+        ("c", [1, 2], {}, False),
         (1, ["a", 2], {}, True),
     ],
 )

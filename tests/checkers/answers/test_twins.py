@@ -10,6 +10,7 @@ from seatrial.checkers.answers.log import (
     ChangeOutcome,
     Declaration,
     Failure,
+    Question,
     Responded,
     Retried,
     SurveyKind,
@@ -32,6 +33,8 @@ class Life(NamedTuple):
     outcome: ChangeOutcome | None = ACCEPTED  # None omits the change.
     response: object = None
     created: object = None
+    before: tuple = ()  # the arguments of `respond` for each further change before its first read
+    after: tuple = ()  # and for each one just after the fault
     timing: Timing = Timing.BEFORE
 
 
@@ -44,8 +47,12 @@ def respond(log, key, operation, outcome=ACCEPTED, value=None, timing=Timing.BEF
 
 def live(log, key, life, between=lambda: None, kind=SurveyKind.UNFAULTED, **fields):
     respond(log, key, "create", value=life.created, **fields)
+    for change in life.before:
+        respond(log, key, *change)
     log.read({key: life.first}, kind)
     between()
+    for change in life.after:
+        respond(log, key, *change)
     if life.outcome:
         respond(log, key, "add", life.outcome, life.response, life.timing)
     log.read({key: life.last}, kind)
@@ -96,6 +103,8 @@ def errors_of(original, twin=None, *declared, **settings):
         (Life(response={"id": 9}), Life(response={"id": 2}, created={"id": 2}), set()),
         (Life(response={"id": 3}, last=rows(1, 2, 2)), Life(response={"id": 2}), {"the response to add: id"}),
         (Life(response={"id": 1}, last=rows(2), timing=Timing.DURING), Life(response={"id": 2}), set()),
+        (Life(response=rows(2, 1)), Life(response=rows(1, 2)), set()),
+        (Life(last=rows(2, 1)), Life(), ROWS),
         (Life(outcome=ERROR, last=rows(2)), Life(outcome=ERROR), set()),
         (Life(outcome=REJECTED, last=rows(2)), Life(outcome=REJECTED), ROWS),
         (Life(), Life(outcome=REJECTED), set()),
@@ -181,6 +190,7 @@ def test_an_experiment_that_was_cut_short_says_so():
         ([], rows(1), set()),
         (["full"], rows(1), REFUSED),
         (["busy"], rows(1), set()),
+        (["busy"], rows(), set()),
         ([""], rows(1), set()),
         ([""], rows(), ROWS),
     ],
@@ -188,9 +198,9 @@ def test_an_experiment_that_was_cut_short_says_so():
 def test_a_refusal_counts_only_if_a_further_attempt_fails_alike(retries, last, errors):
     log = with_original(Life(outcome=REJECTED, last=last))
     add_twins(log, *[Life()] * TWINS_MIN)
+    assert log.comparison.twins.lacks_retry(log.comparison.twins.originals["n200"])
     log.add(*(Retried("n200", error) for error in retries))
-    if retries == [""]:
-        add_twins(log, Life(outcome=None, last=rows(1)), omitted=(1,))
+    add_twins(log, Life(outcome=None, last=rows(1)), omitted=(1,))
     assert concluded(log) == errors
 
 
@@ -259,7 +269,7 @@ def test_a_field_that_differs_between_a_twin_and_an_older_object_is_not_compared
 
 
 def test_only_an_object_that_was_read_before_any_fault_is_a_reference():
-    log = Log()
+    log = Log(Declaration(name="create", deferred=True))
     for key, outcome in [("n2", ACCEPTED), ("n3", ACCEPTED), ("n4", UNKNOWN)]:
         respond(log, key, "create", outcome)
     log.read({"n2": rows(), "n4": rows()})
@@ -302,3 +312,72 @@ def test_an_object_gets_no_twin_unless_its_whole_life_is_known(event):
     assert log.comparison.twins.as_original("n200")
     event(log)
     assert not log.comparison.twins.as_original("n200")
+
+
+def test_a_later_response_is_compared_after_an_equal_one():
+    twin = Life(response={"id": 2}, after=[("tidy",)])
+    assert errors_of(twin._replace(response={"id": 1}), twin) == {"the response to add: id"}
+
+
+def test_another_result_during_the_fault_excuses_an_object_even_after_a_change_in_doubt():
+    during = {"timing": Timing.DURING, "after": [("tidy", UNKNOWN, None, Timing.DURING)]}
+    log = with_original(Life(response={"id": 1}, last=rows(), **during))
+    add_twins(log, Life(response={"id": 2}, after=[("tidy",)]))
+    assert not log.comparison.twins.differences(log.comparison.twins.originals["n200"])
+
+
+def test_a_single_twin_shows_that_an_object_with_a_change_in_doubt_needs_more():
+    log = with_original(Life(outcome=UNKNOWN, last=rows(), timing=Timing.DURING))
+    add_twins(log, Life())
+    assert log.comparison.twins.differences(log.comparison.twins.originals["n200"])
+
+
+@pytest.mark.parametrize(("response", "is_credible"), [(1, True), (2, False)])
+def test_a_twin_need_not_repeat_the_outcome_of_an_early_change_in_doubt(response, is_credible):
+    log = with_original(Life(before=[("tidy", UNKNOWN), ("pop", ACCEPTED, 1)], timing=Timing.DURING))
+    add_twins(log, Life(before=[("tidy",), ("pop", ACCEPTED, response)]))
+    assert log.comparison.twins.is_credible(log.comparison.twins.originals["n200"]) == is_credible
+
+
+def test_a_run_says_that_it_stopped_comparing_at_a_skipped_id():
+    log = with_original(Life(response={"id": 9}))
+    add_twins(log, Life(response={"id": 2}))
+    assert (concluded(log), omissions(log)) == (set(), {"add: skipping"})
+
+
+def test_an_object_that_is_found_to_be_lost_gets_no_further_twins():
+    log = with_original(Life(last=None))
+    add_twins(log, *[Life()] * TWINS_MIN)
+    assert concluded(log)
+    assert not log.comparison.twins.as_original("n200")
+
+
+@pytest.mark.parametrize(
+    ("last", "expires", "is_found"),
+    [(None, True, False), (None, False, True), (rows(1, 2), True, True), (Failure.TIMED_OUT, True, False)],
+)
+def test_only_an_object_that_is_gone_may_respond_otherwise_because_it_has_expired(last, expires, is_found):
+    log = with_original(Life(response={"id": 1}, last=last))
+    if expires:
+        log.comparison.habits["get"].learn_expiry(frozenset({"create"}), "")
+    add_twins(log, *[Life(response={"id": 2})] * TWINS_MIN)
+    assert bool(concluded(log)) == is_found
+
+
+@pytest.mark.parametrize(("size", "errors"), [(2, set()), (9, {"size: . after a further change"})])
+def test_a_read_in_which_objects_expire_is_left_out_but_no_other(size, errors):
+    log = with_original(Life(last=None), Declaration(name="size", reads=True))
+    log.comparison.habits["get"].learn_expiry(frozenset({"create"}), "")
+    log.read({Question("size", "n200"): size})
+    for number in range(TWINS_MIN):
+        log.add(Twinned(key := f"n{300 + number}", "n200"))
+        live(log, key, Life())
+        log.read({Question("size", key): 2})
+    assert concluded(log) == errors
+
+
+def test_a_change_whose_result_is_declared_unpredictable_may_be_refused():
+    log = with_original(Life(outcome=REJECTED), Declaration(name="add", ignore=("*",)))
+    add_twins(log, *[Life()] * TWINS_MIN)
+    log.add(Retried("n200", "full"))
+    assert not concluded(log)
