@@ -59,6 +59,7 @@ def compared(result):
     return total(result.established, CountKind.READS_COMPARED, "describe")
 
 
+@pytest.mark.sampled(4)
 @pytest.mark.parametrize("queue_s", [0.26, 0.7, 1000])
 @pytest.mark.parametrize("text", ["text 20..20", "1..2"])
 def test_a_queue_that_a_restart_drains_is_no_damage_and_no_habit(edition, queue_s, text):
@@ -80,6 +81,7 @@ def test_a_run_says_that_it_compared_nothing_if_no_read_has_shown_a_change(editi
     assert QUEUED_CHANGES not in {doubt.subject for doubt in doubts_of(result)}  # A search counts over all its runs.
 
 
+@pytest.mark.sampled(6)
 @pytest.mark.parametrize(("damage", "verdict"), [("", "VALID"), ("loses-row", "INVALID")])
 @pytest.mark.parametrize(
     "settings",
