@@ -7,6 +7,7 @@ from msgspec import structs
 from tests.harness.search.made_up import BASE, accepting, failure, finished, searched
 
 from seatrial.checkers.problems import Signature
+from seatrial.harness.output.report.summary import Complaint, Story
 from seatrial.harness.search.findings.identity import Cause
 from seatrial.harness.search.present.summary import format_junit, format_summary
 from seatrial.harness.search.work.purposes import Drawn, Study
@@ -358,3 +359,22 @@ def test_a_stale_read_is_not_listed_under_a_lost_write_and_earlier_entries_accep
     assert len(campaign.result().findings) == len(campaign.to_store(BASE)) == findings
     (entry,) = shrunk(searched(finished(lost, missed))).to_store(BASE)
     assert not searched(run, stored=[structs.replace(entry, accepted="known")]).result().findings
+
+
+@pytest.mark.parametrize(
+    ("second", "errors", "findings"),
+    [
+        ("replica-stuck", ("bad chunk 1", "bad chunk 2"), 1),
+        ("replica-stuck", ("bad chunk 1", "disk full"), 2),
+        ("replica-stuck", ("", ""), 2),
+        ("process-crashed", ("bad chunk 1", "bad chunk 1"), 2),
+    ],
+)
+def test_an_outage_that_quotes_the_error_of_a_worse_anomaly_is_listed_under_it(second, errors, findings):
+    def quoting(name, error):
+        seen = failure("kill", name=name)
+        complaint = Complaint(node=3, text=error, count=9, spared=(1, 2)) if error else None
+        return structs.replace(seen, story=Story(signature=seen.problem.signature, complaint=complaint))
+
+    campaign = searched(finished(*map(quoting, ("diverged", second), errors)))
+    assert (len(campaign.findings.grouped()), len(campaign.to_store(BASE))) == (findings, 2)

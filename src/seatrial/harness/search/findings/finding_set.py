@@ -367,7 +367,7 @@ class FindingSet:
         """
         groups: list[list[Finding]] = []
         for of_script in self._grouped_by_script(if_minimal=if_minimal):
-            group = next((group for group in groups if _is_same_stall(group[0].failure, of_script[0].failure)), None)
+            group = next((group for group in groups if _look_alike(group[0], of_script[0])), None)
             if group is None:
                 groups.append(of_script)
             else:
@@ -410,14 +410,22 @@ def _are_one(first: Finding, second: Finding, *, if_minimal: bool) -> bool:
     return _needs_the_same(first, second) or _needs_the_same(second, first)
 
 
-def _is_same_stall(first: Failure, second: Failure) -> bool:
-    """Return whether the nodes behaved alike in two stalls, and neither is blamed on a place or an error of its own."""
-    return first.stall is not None and first.stall is second.stall and _blame_for(first) == _blame_for(second)
+def _look_alike(worse: Finding, other: Finding) -> bool:
+    """Return whether an outage is another sign of a finding.
+
+    Either the nodes behaved alike in two stalls, or one run has shown both with the same error of the harmed node.
+    """
+    errors = [error for error in map(_error_behind, (worse.failure, other.failure)) if error]
+    if len(set(errors)) > 1:
+        return False
+    if worse.failure.stall is not None and worse.failure.stall is other.failure.stall:
+        return worse.signature.place == other.signature.place
+    return other.signature.harm is Harm.OUTAGE and worse.shows(other) and len(errors) == 2
 
 
-def _blame_for(failure: Failure) -> tuple[str, str]:
+def _error_behind(failure: Failure) -> str:
     complaint = failure.story.complaint if failure.story else None
-    return failure.problem.signature.place, template_of(complaint.text) if complaint else ""
+    return template_of(complaint.text) if complaint else ""
 
 
 def _may_explain(worse: Signature, other: Signature) -> bool:
