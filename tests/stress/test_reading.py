@@ -231,6 +231,7 @@ GO_PASSED = "=== RUN   TestA\n--- PASS: TestA (0.00s)\nPASS\n"
             rust_report(rust_panic("w", 2, "real") + rust_panic("t", 3, "on an `Err` value: Any { .. }")),
             "lib.rs:2: real",
         ),
+        (rust_report(rust_panic("w", 2, "real") + rust_panic("t", 3, "`Err` value: RecvError")), "lib.rs:2: real"),
         (rust_report("note: test did not panic as expected"), "test did not panic as expected"),
         (f"running 1 test\ntest t ... {rust_panic('t', 3, 'real')}FAILED\n\nfailures:\n\n{RUST_END}", "lib.rs:3: real"),
         ("=== RUN   ExampleSum\n--- FAIL: ExampleSum (0.00s)\ngot:\n4\nwant:\n5\nFAIL\n", "got: 4\nwant: 5"),
@@ -268,3 +269,11 @@ def test_numbers_and_addresses_make_no_new_failure_but_another_line_does():
 def test_a_usage_error_counts_only_if_no_test_ran(output, message):
     assert read(output, 2, ".").usage_error == message
     assert read(output, 0, ".").usage_error == ""
+
+
+def test_subtests_that_fail_at_different_lines_are_different_failures():
+    entries = {"a": 17, "b": 18, "c": 18}
+    output = "=== RUN   TestT\n"
+    output += "".join(f"=== RUN   TestT/{name}\n    a_test.go:{line}: wrong\n" for name, line in entries.items())
+    output += "--- FAIL: TestT (0.00s)\n" + "".join(f"    --- FAIL: TestT/{name} (0.00s)\n" for name in entries)
+    assert [failure.subtest for failure in read(output, 1, ".").failures] == ["TestT/a", "TestT/b"]

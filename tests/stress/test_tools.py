@@ -161,6 +161,14 @@ def test_a_go_test_that_needs_its_neighbour_is_stressed_there(go):
     assert go.result("verify", "found/1")["answer"] == "still fails"
 
 
+def test_a_subtest_that_always_fails_hides_no_flaky_one(go):
+    subtests = 't.Run("a", func(t *testing.T) { t.Error("always") })\n'
+    subtests += 't.Run("b", func(t *testing.T) { if rand.Intn(4) == 0 { t.Error("rarely") } })\n'
+    go.write("quorum_test.go", f'{GO_HEADER}import "math/rand"\nfunc TestA(t *testing.T) {{\n{subtests}}}\n')
+    findings = go.stress("go", "test", runs=20)["findings"]
+    assert [(one["subtest"], one["needs"]) for one in findings] == [("TestA/b", "order"), ("TestA/a", "nothing")]
+
+
 def test_below_go_test(go):
     done = run(go, "go", "test", "-cover", "-exec", shlex.join(RUNNER), ".")
     assert (done.returncode, "coverage: 100.0% of statements" in done.stdout) == (0, True), done

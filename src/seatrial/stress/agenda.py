@@ -1,4 +1,4 @@
-"""Decides what a free worker does next. `Agenda.next_task` lists the kinds of work, the most urgent first.
+"""Decides what a free worker does next. `Agenda._most_urgent` lists the kinds of work, the most urgent first.
 
 Invariant: no test takes the time in which the others would get their first holds.
 
@@ -91,37 +91,47 @@ class Agenda:
 
     def next_task(self, now_s: float) -> Task | None:
         """Return a task, or None if there is none now."""
-        choices: list[Callable[[float], Task | None]]
         if self.has_failed_fast:
-            choices = [self._follow_up]
+            task = self._follow_up(is_idle=True)
         elif self._is_focused:
-            choices = [self._follow_up, self._any_late_controls, self._turn_of_failing_case]
+            task = self._follow_up(is_idle=True) or self._late_controls(now_s, is_idle=True)
+            task = task or self._turn_of_failing_case(now_s)
         else:
-            choices = [self._first_schedule, self._follow_up, self._first_holds, self._due_late_controls]
-            choices += [self._due_costly_test, self._due_whole, self._turn]
-            choices += [self._any_late_controls, self._any_costly_test, self._any_whole]
-        for choose in choices:
-            if task := choose(now_s):
-                self._running.append(task)
-                return task
-        return None
+            task = self._most_urgent(now_s, is_idle=False) or self._most_urgent(now_s, is_idle=True)
+        self._running += [task] if task else []
+        return task
 
-    def _first_schedule(self, _: float) -> Task | None:
+    def _most_urgent(self, now_s: float, *, is_idle: bool) -> Task | None:
+        """Long work waits until it is due, unless the worker `is_idle` otherwise."""
+        return (
+            self._first_schedule()
+            or self._follow_up(is_idle=is_idle)
+            or self._first_holds(now_s)
+            or self._late_controls(now_s, is_idle=is_idle)
+            or self._costly_work(now_s, is_idle=is_idle)
+            or self._whole(now_s, is_idle=is_idle)
+            or self._turn(now_s)
+        )
+
+    def _first_schedule(self) -> Task | None:
         if not self._unstarted:
             return None
         track = self._unstarted.popleft()
         self._turns.append(track)
         return Scheduled(track.begin(self._main), WORK_BOUNDS_S[0] if self._has_rivals else math.inf)
 
-    def _follow_up(self, _: float) -> Task | None:
-        return self._take(self._waiting, FollowUp, lambda inquiry: True)
+    def _follow_up(self, *, is_idle: bool) -> Task | None:
+        """A follow-up takes dozens of runs, so that of a costly run waits like a costly test."""
+        return self._take(self._waiting, FollowUp, lambda inquiry: is_idle or not self._is_costly(FollowUp(inquiry)))
 
-    def _due_late_controls(self, now_s: float) -> Task | None:
-        is_late = self.timetable.is_past_main_share(now_s)
-        return self._take(self._waiting_late, LateControls, lambda one: is_late or self._has_had_holds(one.program))
+    def _late_controls(self, now_s: float, *, is_idle: bool) -> Task | None:
+        is_due = is_idle or self.timetable.is_past_main_share(now_s)
+        return self._take(self._waiting_late, LateControls, lambda one: is_due or self._has_had_holds(one.program))
 
-    def _any_late_controls(self, _: float) -> Task | None:
-        return self._take(self._waiting_late, LateControls, lambda inquiry: True)
+    def _is_costly(self, task: Task) -> bool:
+        if isinstance(task, Scheduled):
+            return task.drawn.track.is_costly
+        return self._has_rivals and task.inquiry.suspect.first.run.outcome.work_s > WORK_BOUNDS_S[0]
 
     def _take(
         self, waiting: list[Inquiry], kind: type[FollowUp | LateControls], is_due: Callable[[Inquiry], bool]
@@ -138,21 +148,24 @@ class Agenda:
         tracks = [track for track in self._turns if self._awaits_holds(track) and not track.is_costly]
         return self._next_among(tracks, self._main, now_s)
 
-    def _due_costly_test(self, now_s: float) -> Task | None:
-        """Finish a costly first schedule, or give a costly test its first holds, if the others can spare a worker."""
+    def _costly_work(self, now_s: float, *, is_idle: bool) -> Task | None:
+        """Follow up a costly run, finish a costly first schedule, or give a costly test its first holds."""
         awaiting = [track for track in self._turns if track.is_costly and self._awaits_holds(track)]
-        if not self._costly and not awaiting:
+        if not (self._waiting or self._costly or awaiting) or not (is_idle or self._can_spare_a_worker(now_s)):
             return None
+        return (
+            self._follow_up(is_idle=True) or self._put_off_schedule() or self._next_among(awaiting, self._main, now_s)
+        )
+
+    def _can_spare_a_worker(self, now_s: float) -> bool:
         others = [track for track in self._turns if track.source.is_concurrent and not track.is_costly]
-        taken = sum(isinstance(task, Scheduled) and task.drawn.track.is_costly for task in self._running)
-        is_due = (
-            taken < self._settings.jobs // 2
+        return (
+            sum(map(self._is_costly, self._running)) < self._settings.jobs // 2
             or now_s >= COSTLY_AFTER_SHARE * self._settings.time_limit_s
             or all(track.schedules >= AMPLE_SCHEDULES or not self._may_draw(track) for track in others)
         )
-        return (self._any_costly_test(now_s) or self._next_among(awaiting, self._main, now_s)) if is_due else None
 
-    def _any_costly_test(self, _: float) -> Task | None:
+    def _put_off_schedule(self) -> Task | None:
         """A test that may never end must not keep another costly one from finishing, so only the last has no bound."""
         if not self._costly:
             return None
@@ -161,19 +174,14 @@ class Agenda:
             return Scheduled(task.drawn)
         return Scheduled(task.drawn, WORK_BOUNDS_S[WORK_BOUNDS_S.index(task.work_s_max) + 1])
 
-    def _due_whole(self, now_s: float) -> Task | None:
-        is_late = self.timetable.is_past_main_share(now_s)
-        return self._whole(now_s, lambda program: is_late or now_s >= WHOLE_COST_FACTOR * whole_cost_s(program))
-
-    def _any_whole(self, now_s: float) -> Task | None:
-        return self._whole(now_s, lambda program: True)
-
-    def _whole(self, now_s: float, is_due: Callable[[ProgramTracks], bool]) -> Task | None:
+    def _whole(self, now_s: float, *, is_idle: bool) -> Task | None:
         """Begin the first schedule of a whole program, if its tests have had holds and the time suffices."""
+        is_late = is_idle or self.timetable.is_past_main_share(now_s)
         for program in self._unstarted_wholes:
-            if program.whole is None or not self._has_had_holds(program) or not is_due(program):
+            if program.whole is None or not self._has_had_holds(program):
                 continue
-            if now_s + whole_cost_s(program) < self._settings.time_limit_s:
+            cost_s = whole_cost_s(program)
+            if (is_late or now_s >= WHOLE_COST_FACTOR * cost_s) and now_s + cost_s < self._settings.time_limit_s:
                 self._unstarted_wholes.remove(program)
                 self._whole_turns.append(program.whole)
                 return Scheduled(program.whole.begin(self._main))
@@ -216,7 +224,9 @@ class Agenda:
         runs = self._settings.runs
         if runs and (track.started - self._uncounted_runs[track] >= runs or track.started >= ATTEMPTS_PER_RUN * runs):
             return False
+        # A subtest that always fails must not hide a race in one that passes.
         failures = [suspect.simplest.failure for suspect in track.suspects]
+        failures = [failure for failure in failures if not (failure.subtest and track.first.passed)]
         always_failing = {failure.test for failure in failures if result_without_holds(failure, track).has_failed}
         return not track.cannot_be_tested and len(always_failing) < track.tests
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
@@ -40,6 +41,14 @@ class Failure:
     @property
     def identity(self) -> Identity:
         return Identity(self.test, place_of(self.symptom, self.location, self.message))
+
+
+def distinct(failures: Iterable[Failure]) -> list[Failure]:
+    """Return the first failure of each identity."""
+    first: dict[Identity, Failure] = {}
+    for failure in failures:
+        first.setdefault(failure.identity, failure)
+    return list(first.values())
 
 
 def place_of(symptom: Symptom, location: Place, message: str) -> str:

@@ -65,19 +65,17 @@ def of_running_test(failure: Failure, output: str) -> Failure:
 
 
 def failed_tests(output: str, directory: str) -> Iterator[Failure]:
-    """Yield a failure for each top-level test that has reported one. Its sources are in `directory`."""
-    failed = [name for result, name in RESULT.findall(output) if result == "FAIL"]
-    failed_by_test: dict[str, set[str]] = {}
-    for name in failed:
-        failed_by_test.setdefault(name.partition("/")[0], set()).add(name)
+    """Yield a failure for each failed test that has no failed subtest. Its sources are in `directory`."""
+    failed = list(dict.fromkeys(name for result, name in RESULT.findall(output) if result == "FAIL"))
+    parents = {name[: slash.start()] for name in failed for slash in re.finditer("/", name)}
     _, *parts = HEADING.split(output) if HEADING.search(output) else re.split(r"--- FAIL: (\S+) \(", output)
-    logs_by_test: dict[str, list[tuple[str, str]]] = {}
+    logs: dict[str, list[str]] = {}
     for name, log in zip(parts[::2], parts[1::2], strict=True):
-        logs_by_test.setdefault(name.partition("/")[0], []).append((name, log))
-    for test, names in failed_by_test.items():
-        logs = [(name, log) for name, log in logs_by_test.get(test, []) if name in names]
-        name, failure = _failing_entry(logs, directory) or (max(sorted(names), key=len), _without_entry(test, logs))
-        yield _of_test(failure, name)
+        logs.setdefault(name, []).append(log)
+    for name in failed:
+        log = "".join(logs.get(name, ()))
+        if name not in parents:
+            yield _of_test(_failing_entry(log, directory) or _without_entry(name, log), name)
 
 
 def _of_test(failure: Failure, name: str) -> Failure:
@@ -87,32 +85,31 @@ def _of_test(failure: Failure, name: str) -> Failure:
     return replace(failure, test=test, subtest=name, message=f"{name}: {failure.message}")
 
 
-def _failing_entry(logs: list[tuple[str, str]], directory: str) -> tuple[str, Failure] | None:
-    """Return the entry with which a test has probably failed, and the name of the subtest that has written it.
+def _failing_entry(log: str, directory: str) -> Failure | None:
+    """Return the entry with which a test has probably failed.
 
     Go prints `t.Log` and `t.Error` alike, so the line of source decides.
     """
     certain, likely, others = [], [], []
-    for name, log in logs:
-        for entry in ENTRY.finditer(log):
-            source = linecache.getline(str(Path(directory, entry["file"])), int(entry["line"]))
-            if FAILING_CALL.search(source) or "Error Trace:" in entry["text"]:
-                certain.append((name, entry))
-            elif LOGGING_CALL.search(source) or LOG_LINE.search(entry["text"]):
-                others.append((name, entry))
-            else:
-                likely.append((name, entry))
+    for entry in ENTRY.finditer(log):
+        source = linecache.getline(str(Path(directory, entry["file"])), int(entry["line"]))
+        if FAILING_CALL.search(source) or "Error Trace:" in entry["text"]:
+            certain.append(entry)
+        elif LOGGING_CALL.search(source) or LOG_LINE.search(entry["text"]):
+            others.append(entry)
+        else:
+            likely.append(entry)
     candidates = [*certain, *reversed(likely), *reversed(others)]
     if not candidates:
         return None
-    name, entry = candidates[0]
+    entry = candidates[0]
     text = re.sub(r"(?s)Error Trace:.*?Error:|\n\s*Test: +\t\S+", "", entry["text"])  # Testify adds these.
     location = Place(entry["file"], int(entry["line"]))
-    return name, Failure(message=f"{location.describe()}: {text.strip()}", location=location)
+    return Failure(message=f"{location.describe()}: {text.strip()}", location=location)
 
 
-def _without_entry(test: str, logs: list[tuple[str, str]]) -> Failure:
-    example = EXAMPLE_OUTPUT.search("".join(log for _, log in logs)) if test.startswith("Example") else None
+def _without_entry(test: str, log: str) -> Failure:
+    example = EXAMPLE_OUTPUT.search(log) if test.startswith("Example") else None
     if example is None:
         return Failure(message="the test failed")
     return Failure(message=f"got: {example[1].strip()}\nwant: {example[2].strip()}")

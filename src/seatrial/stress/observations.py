@@ -113,13 +113,14 @@ def _native_result(failure: Failure, native: Run | None) -> ControlResult:
     if native.met_limit:
         return ControlResult(Seen.NOT_RUN, Obstacle.ENGINE_LIMIT, limit=native.outcome.limit)
     stopped_after_s = native.limit_s if native.outcome.ending is Ending.TIMEOUT else 0
-    if _has_passed(failure, native.reading) and not failure.is_after_test:
+    seen = seen_in(native.reading, failure)
+    has_passed = seen is Seen.PASSED and _has_passed(failure, native.reading) and not failure.is_after_test
+    if has_passed:  # Another test may have hung or crashed afterwards.
         return ControlResult(Seen.PASSED)
     if any(_is_alike_natively(failure, other) for other in native.reading.failures):
         return ControlResult(Seen.FAILED_ALIKE, stopped_after_s=stopped_after_s)
     if stopped_after_s:
         return ControlResult(Seen.NOT_RUN, Obstacle.DID_NOT_END, stopped_after_s=stopped_after_s)
-    seen = seen_in(native.reading, failure)
     return ControlResult(seen, Obstacle.NOT_REACHED if seen is Seen.NOT_RUN else None)
 
 
@@ -136,10 +137,10 @@ def seen_in(reading: Reading, failure: Failure) -> Seen:
         if other.identity.place == failure.identity.place and (other.test == failure.test or is_of_program):
             return Seen.FAILED_ALIKE
     failed_tests = {other.test for other in reading.failures}
-    if failure.test in failed_tests or (failed_tests and not failure.test):
-        return Seen.FAILED_OTHERWISE
     if _has_passed(failure, reading):
         return Seen.PASSED
+    if failure.test in failed_tests or (failed_tests and not failure.test):
+        return Seen.FAILED_OTHERWISE
     if "" in failed_tests:  # A failure without a name, such as a crash, may be that of this test.
         return Seen.FAILED_OTHERWISE
     is_not_reached = bool(failure.test) and reading.passed is not None
@@ -149,4 +150,5 @@ def seen_in(reading: Reading, failure: Failure) -> Seen:
 def _has_passed(failure: Failure, reading: Reading) -> bool:
     """A program can fail after its test has passed. If that test ran alone, the failure has its name."""
     has_failed = any(other.test == failure.test for other in reading.failures)
-    return failure.test in (reading.passed or ()) and not has_failed
+    passed = reading.passed or frozenset()
+    return failure.subtest in passed or (failure.test in passed and not has_failed)

@@ -14,7 +14,7 @@ from enum import Enum, auto
 from typing import Final
 
 from seatrial.stress import go_output, rust_output
-from seatrial.stress.failures import Failure
+from seatrial.stress.failures import Failure, distinct
 from seatrial.stress.result import Place, Symptom
 from seatrial.text.terminal import without_colors
 
@@ -156,10 +156,10 @@ def read(
     has_no_tests = status in FOUND_NO_TESTS and ran == 0
     named = list(_failed_tests(output, directory)) if status else []
     if report := _sanitizer_report(output, has_sanitizer):
-        failures = [replace(report, test=named[0].test)] if len(named) == 1 else [report]
+        failures = [replace(report, test=named[0].test)] if len({one.test for one in named}) == 1 else [report]
     elif status and not has_no_tests:
-        last_of_each_test = {failure.test: failure for failure in named}
-        failures = list(last_of_each_test.values()) or [_unnamed(output, status)]
+        last_of_each_test = {(failure.test, failure.subtest): failure for failure in named}
+        failures = distinct(last_of_each_test.values()) or [_unnamed(output, status)]
     elif pattern and (match := pattern.search(output)):
         start, end = output.rfind("\n", 0, match.start()) + 1, output.find("\n", match.end())
         failures = [Failure(message=output[start : end if end >= 0 else None])]

@@ -68,7 +68,9 @@ class Watch:
 
     def _has_passed(self, reading: Reading) -> bool:
         failed_tests = {failure.test for failure in reading.failures}
-        if failed_tests & {self._finding.test, ""} or (failed_tests and not self._is_named):
+        is_subtest = self.name != self._finding.test  # It passes even if another subtest fails.
+        has_failed = "" in failed_tests or (self._finding.test in failed_tests and not (is_subtest and reading.passed))
+        if has_failed or (failed_tests and not self._is_named):
             return False
         if reading.skipped_names.intersection(self._recipe.started):
             return False

@@ -19,7 +19,7 @@ from seatrial.engine.command import Command, Ending, Outcome, run, run_natively
 from seatrial.engine.explanation import Explanation
 from seatrial.engine.schedules import Schedule
 from seatrial.inputs.durations import format_ms
-from seatrial.stress.failures import Failure, Identity
+from seatrial.stress.failures import Failure, Identity, distinct
 from seatrial.stress.go_output import of_running_test
 from seatrial.stress.reading import Reading, Sanitizer, plain, read
 from seatrial.stress.result import Place, Symptom
@@ -162,7 +162,7 @@ class Reader:
         if outcome.ending in (Ending.DEADLOCK, Ending.TIMEOUT):
             failures.append(of_running_test(_hang_in(outcome), plain(output)))
         if self._test:
-            failures = [replace(failure, test=self._test) for failure in failures[:1]]
+            failures = distinct(replace(failure, test=self._test) for failure in failures)
             if not failures and reading.ran != 0:  # The exit status decides, whatever the test has printed.
                 reading = replace(reading, passed=(reading.passed or frozenset()) | {self._test})
         return replace(reading, failures=tuple(failures))

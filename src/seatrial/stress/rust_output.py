@@ -20,8 +20,10 @@ PANIC: Final = re.compile(
     r"(?P<text>(?:(?!note: |stack backtrace|thread '|Error: |FAILED$).+\n?)*)",
     re.MULTILINE,
 )
-# A panic with one of these texts only passes on that of another thread.
-RELAYED_PANIC: Final = re.compile(r"Any \{ \.\. \}|a scoped thread panicked|PoisonError|JoinError::Panic")
+# A panic with one of these texts is the effect of an earlier panic of another thread, if there is one.
+RELAYED_PANIC: Final = re.compile(
+    r"Any \{ \.\. \}|scoped thread panicked|Poison|JoinError|RecvError|SendError|Disconnected|value: (Timeout|Closed)"
+)
 RETURNED_ERROR: Final = re.compile(
     r"(?:^|\.\.\. )(Error: .*(?:\n(?!Error: |test \S+ \.\.\. |FAILED$|failures:$|Stack backtrace).*)*)", re.MULTILINE
 )

@@ -215,10 +215,13 @@ class Track:
         if not run.reading.failures and not self.last_line and not self.case.group:
             self.last_line = "".join(last_lines(run.outcome.output.decode(errors="replace"), 1))
         effort.failed.update({failure.identity for failure in run.reading.failures})
-        sightings = [Sighting(failure, run) for failure in run.reading.failures if self._is_new(failure, run)]
-        new = [Suspect(first=sighting, phase=drawn.phase, simplest=sighting) for sighting in sightings]
-        self.suspects += tuple(new)  # A follow-up may be reading the old tuple.
-        return new
+        known = len(self.suspects)
+        for failure in run.reading.failures:
+            if self._is_new(failure, run):
+                sighting = Sighting(failure, run)
+                # A follow-up may be reading the old tuple.
+                self.suspects += (Suspect(first=sighting, phase=drawn.phase, simplest=sighting),)
+        return list(self.suspects[known:])
 
     def _add_first(self, run: Run) -> None:
         # A test program has no cache of results, whatever its tests print.

@@ -38,6 +38,7 @@ def describe_need(finding: Finding) -> str:
     if not finding.is_shrunk and len(finding.holds) > HOLDS_NAMED:
         return f"fails with {plural(len(finding.holds), 'hold')}; the time ended before they were shrunk"
     pauses = [hold for hold in finding.holds if not hold.is_late_delivery]
+    pauses.sort(key=lambda hold: not hold.place.line)  # "In a library, at a.py:3" would read as one place.
     waits = list(dict.fromkeys(map(describe_hold, pauses)))
     more = f" and at {plural(len(waits) - HOLDS_NAMED, 'more place')}" if len(waits) > HOLDS_NAMED else ""
     who = "a thread waits" if len(pauses) == 1 else "threads wait"
@@ -62,7 +63,8 @@ def describe_callers(finding: Finding) -> list[str]:
 
 def _brief_calls_to(hold: ShownHold) -> list[str]:
     """Omit the packages and the middle of a long stack, so that the test's own line fits on the screen."""
-    frames = [structs.replace(one, function=PACKAGE.sub("", one.function)) for one in (hold.place, *hold.callers)]
+    by_line = {(one.file, one.line): one for one in (hold.place, *hold.callers)}  # A wrapper has its caller's line.
+    frames = [structs.replace(one, function=PACKAGE.sub("", one.function)) for one in by_line.values()]
     calls = list(map(_describe_call, frames))
     return calls if len(calls) <= CALLS_NAMED else [*calls[: CALLS_NAMED - 2], "…", *calls[-2:]]
 
