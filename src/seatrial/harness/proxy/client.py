@@ -103,6 +103,11 @@ class ProxyClient:
         proxies = await self._ask("GET", "/proxies")
         return any(proxy["counters"]["connections_adopted"] for proxy in proxies.values())
 
+    async def overdue_connections(self) -> int:
+        """Return the number of connections that the proxies have served late because they were overloaded."""
+        proxies = await self._ask("GET", "/proxies")
+        return sum(proxy["counters"]["connections_overdue"] for proxy in proxies.values())
+
     async def message_filter(self, method: str, number: int, rule: object = None) -> Any:
         """Attach (PUT), read (GET) or detach (DELETE) a message filter, and return its report."""
         return await self._ask(method, f"/filters/{number}", rule)

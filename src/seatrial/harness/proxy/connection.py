@@ -162,11 +162,6 @@ class Connection:
         source = node_of(self.caller) or route.source
         return None if source is None else (source, route.target)
 
-    @property
-    def is_held(self) -> bool:
-        """Whether a toxic has so far kept it from connecting to the server."""
-        return self._connecting is None
-
     def _link(self, stream: str) -> Link:
         proxy = self.proxy
         counters = proxy.counters.stream(stream)

@@ -64,6 +64,7 @@ class ProxyCounters:
     connections_open_now: int = 0
     connections_refused: int = 0
     connections_abandoned: int = 0
+    connections_overdue: int = 0  # those that waited long to be served, because the proxy was overloaded
     connections_reset: int = 0
     connections_adopted: int = 0  # those that its node opened to the address of another node's proxy
     callers_unknown: int = 0

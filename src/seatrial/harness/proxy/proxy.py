@@ -10,13 +10,13 @@ import asyncio
 import errno
 import re
 import socket
-import time
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
 from seatrial.env import Rng
 from seatrial.harness.proxy.addresses import Address, bound_address, listen, parse_upstream
+from seatrial.harness.proxy.backlog import Backlog
 from seatrial.harness.proxy.caller_lookup import Callers, numeric
 from seatrial.harness.proxy.connection import Connection
 from seatrial.harness.proxy.counters import ProxyCounters, ToxicCounters
@@ -30,7 +30,6 @@ from seatrial.harness.proxy.traffic_log import Segments
 if TYPE_CHECKING:
     from seatrial.harness.proxy.messages.sessions import MessageSessions
 
-ACCEPT_SECONDS_PER_TURN = 0.005  # A storm of connections must not delay the traffic and the control API.
 ACCEPT_PAUSE_SECONDS = 0.1
 UPSTREAM_POLL_SECONDS = 0.05
 # The number of toxic names whose counters each proxy keeps. The oldest removed toxics are evicted first.
@@ -64,6 +63,8 @@ class Proxy:
         self._toxics_added = 0
         self._listener: socket.socket | None = None
         self._accept_pause: asyncio.TimerHandle | None = None
+        self._backlog = Backlog(self.counters)
+        self._next_turn: asyncio.Handle | None = None
         self._refusing: tuple[Address, asyncio.Task[None]] | None = None
 
     @property
@@ -150,6 +151,7 @@ class Proxy:
         if self._listener is not None:
             self._accept_off()
             self._listener.close()
+            self._backlog.reset_all()
             self._listener = None
 
     def toxic(self, name: str) -> Toxic:
@@ -287,12 +289,12 @@ class Proxy:
 
     def _accept(self) -> None:
         assert self._listener is not None
-        deadline = time.monotonic() + ACCEPT_SECONDS_PER_TURN
-        while time.monotonic() < deadline:
+        during_hold = any(toxic.holds_all_connects for toxic in self.toxics)
+        while not self._backlog.is_full:
             try:
                 accepted, peer = self._listener.accept()
             except (BlockingIOError, InterruptedError, ConnectionAbortedError):
-                return
+                break
             except OSError as error:
                 # Out of descriptors or memory. The kernel keeps the connection queued, so retry after a pause.
                 assert error.errno in (errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM), error
@@ -300,14 +302,20 @@ class Proxy:
                 self._accept_off()
                 loop = asyncio.get_running_loop()
                 self._accept_pause = loop.call_later(ACCEPT_PAUSE_SECONDS, self._accept_on)
-                return
+                break
             accepted.setblocking(False)
-            # A node that is cut off may reconnect without pause. Those connections can wait in the kernel's queue,
-            # whereas a delay of the healthy links would be a fault that nobody has injected.
-            if self._open(accepted, peer[:2]).is_held:
-                return
+            self._backlog.add(accepted, peer[:2], during_hold=during_hold)
+        if self._next_turn is None:
+            self._open_next()
 
-    def _open(self, accepted: socket.socket, peer: tuple[str, int]) -> Connection:
+    def _open_next(self) -> None:
+        """Serve one connection in each turn of the event loop, so that a storm of them delays no other traffic."""
+        arrival = self._backlog.take()
+        self._next_turn = asyncio.get_running_loop().call_soon(self._open_next) if self._backlog else None
+        if arrival is not None:
+            self._open(arrival.socket, arrival.peer)
+
+    def _open(self, accepted: socket.socket, peer: tuple[str, int]) -> None:
         addresses = numeric(peer), numeric(accepted.getsockname()[:2])
         caller = None
         if self._needs_callers:
@@ -316,11 +324,10 @@ class Proxy:
             self.counters.callers_unknown += caller is None
         owner = self._owner_for(caller)
         owner.counters.connections_adopted += owner is not self
-        return owner._serve(accepted, addresses, caller)
+        owner._serve(accepted, addresses, caller)
 
-    def _serve(self, accepted: socket.socket, addresses: tuple[Address, Address], caller: str | None) -> Connection:
+    def _serve(self, accepted: socket.socket, addresses: tuple[Address, Address], caller: str | None) -> None:
         self._accepted += 1
         connection = Connection(self, number=self._accepted, addresses=addresses, caller=caller)
         self._connections[connection.number] = connection
         connection.start(accepted, self.toxics)
-        return connection

@@ -30,6 +30,11 @@ class Toxic:
     offers: Counter[str] = field(default_factory=Counter)  # the commits that it could have hit, by name if `each`
     counters: ToxicCounters = field(default_factory=ToxicCounters)
 
+    @property
+    def holds_all_connects(self) -> bool:
+        """Whether it keeps every new connection from reaching the server."""
+        return self.type_name == "hold" and self.stream == "upstream" and self.caller is None and self.toxicity >= 1
+
     def acts_on(self, *, rng: Rng, connection: int, caller: str | None) -> bool:
         """Return whether the toxic applies to this connection, which the node `caller` has opened.
 
