@@ -5,7 +5,15 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Any
 
-from seatrial.harness.cluster.status import UP, NodeStatus, agreed_leader, disagreement, majority_of
+from seatrial.harness.cluster.status import (
+    REPLICA,
+    UP,
+    NodeStatus,
+    agreed_leader,
+    disagreement,
+    majority_of,
+    without_claims_of,
+)
 
 
 def says(node: int, leader: int | None, *, group: str = "kv", **fields: Any) -> NodeStatus:
@@ -49,6 +57,17 @@ def test_a_leader_is_looked_for_in_the_group_that_was_asked_about() -> None:
 def test_terms_that_a_system_does_not_tell_count_as_equal() -> None:
     statuses = {node: [replace(says(node, 3), term=None)] for node in (1, 2, 3)}
     assert agreed_leader(statuses, "kv", [1, 2, 3]) == 3
+
+
+def test_an_excluded_node_does_not_hide_its_successor_if_there_are_only_roles() -> None:
+    roles = {1: "leader", 2: "leader", 3: REPLICA}
+    statuses = {
+        node: [NodeStatus(node=node, group="kv", role=role, leader=node if role == "leader" else None)]
+        for node, role in roles.items()
+    }
+    assert agreed_leader(statuses, "kv", roles) is None
+    assert agreed_leader(without_claims_of([1], statuses), "kv", roles) == 2
+    assert agreed_leader(without_claims_of([1, 3], statuses), "kv", roles) == 2
 
 
 def test_consensus_is_one_leader_and_equal_figures_on_all() -> None:

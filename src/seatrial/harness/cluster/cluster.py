@@ -38,6 +38,7 @@ from seatrial.harness.cluster.status import (
     agreed_leader,
     majority_of,
     shard_leaders,
+    without_claims_of,
 )
 from seatrial.harness.cluster.survival import Survival
 from seatrial.history import Assertion
@@ -531,7 +532,8 @@ class Cluster(NodeGroup):
         name = group or self.driver.group
 
         def decide(statuses: StatusByNode) -> int | None:
-            return next((one for one in self.leaders_in(statuses, group).values() if one in allowed), None)
+            leaders = self.leaders_in(without_claims_of(excluded, statuses), group)
+            return next((one for one in leaders.values() if one in allowed), None)
 
         whom = "" if allowed == set(self.nodes) else f" among {sorted(allowed)}"
         return await self.wait_until(f"leader of group {name}{whom}", timeout, decide)

@@ -7,7 +7,7 @@ the time that it is read.
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final, TypeAlias
 
 UP: Final = "up"  # the role of a responding node if the system does not report leaders
@@ -102,6 +102,18 @@ def agreed_leader(statuses: StatusByNode, group: str, nodes: Collection[int]) ->
         if len(followers) >= majority_of(len(nodes)):
             return node
     return None
+
+
+def without_claims_of(nodes: Collection[int], statuses: StatusByNode) -> StatusByNode:
+    """Return the statuses as if these nodes did not claim to lead.
+
+    If a system reports roles but no terms, the claim of a leader that is cut off would hide its successor.
+    """
+
+    def without_claim(status: NodeStatus) -> NodeStatus:
+        return replace(status, role=UP, leader=None) if status.role == "leader" else status
+
+    return {node: [*map(without_claim, said)] if node in nodes else said for node, said in statuses.items()}
 
 
 def shard_leaders(statuses: StatusByNode) -> dict[str, int]:
