@@ -37,6 +37,7 @@ from seatrial.cli.doctor.checklist import advice_on, probed_facts, run_checklist
 from seatrial.cli.doctor.ending import format_ending, format_entry
 from seatrial.cli.doctor.habits import find_habits, format_lines, watch_s_for
 from seatrial.cli.doctor.outsiders import joining_problem
+from seatrial.cli.doctor.restarts import stumbles_at_restart
 from seatrial.env import RealClock, Rng
 from seatrial.harness.cluster.driver import Driver, NoAnswer
 from seatrial.harness.cluster.driver_calls import ask
@@ -427,6 +428,9 @@ async def _examine(prepared: Prepared, directory: Path, report: Report, *, obser
             report.add("faults", limit)
         if observes and not problems:
             problems += await _report_behavior(cluster, prepared, report)
+        if observes and not problems and report.is_editable:
+            for stumble in await stumbles_at_restart(cluster):
+                report.add("note", stumble)
     return list(dict.fromkeys(problems))
 
 

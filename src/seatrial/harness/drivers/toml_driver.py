@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import re
 import shlex
 import shutil
 import signal
@@ -237,6 +238,15 @@ class TomlDriver(Driver):
         if not system.install or self.container or system.packages:
             return None
         return system.install.replace("{here}", shlex.quote(str(self._here))), self._here
+
+    @property
+    def joins_at_each_start(self) -> bool:
+        """Whether a node that already has data is still told to join the cluster."""
+        system = self._system
+        has_join_arguments = JOIN_SLOT in system.command or JOIN_SLOT not in system.first_command
+        words = [word for word in system.command if word != JOIN_SLOT]
+        names_first_node = any("{first_" in word or re.fullmatch(r"--?[\w-]*join[\w-]*(=.*)?", word) for word in words)
+        return (bool(system.join_arguments) and has_join_arguments) or names_first_node
 
     @property
     def has_program_of_host(self) -> bool:
