@@ -57,7 +57,6 @@ nav:
       - guides/inject-faults.md
       - guides/long-searches.md
       - guides/message-filters.md
-      - guides/rust.md
       - guides/named-systems.md
       - guides/images.md
       - guides/compose.md

@@ -2,6 +2,7 @@ package seatrial
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"net/http"
@@ -15,26 +16,50 @@ import (
 	"time"
 )
 
-// A Cluster is the cluster of one test. Its Try methods are safe for concurrent use.
+// A Cluster is a running cluster, as one test uses it. Its Try methods are safe for concurrent use.
 type Cluster struct {
-	t       testing.TB
-	ctx     context.Context
-	timeout time.Duration
-	process *process
-	failed  atomic.Bool // whether the test has received a verdict other than VALID
-	ready   struct {
-		Control   string
-		Nodes     []map[string]any
+	*instance
+	t         testing.TB
+	ctx       context.Context
+	testEnded atomic.Bool
+	faults    sync.Map // Its keys are the faults that the test has injected.
+}
+
+// An instance is the part of a cluster that all of its tests share.
+type instance struct {
+	name     string // of the test or the package that has started it
+	out      string
+	timeout  time.Duration
+	process  *process
+	reported atomic.Bool // whether a test has received a verdict other than VALID
+	stopped  atomic.Bool
+	ready    struct {
+		Control string
+		Nodes   []struct {
+			Node Node
+			HTTP string
+		}
 		Ports     map[Node]map[string]string
 		Variables map[string]string
 		Notices   []string
+		Traits    Traits
 	}
+	mutex   sync.Mutex // for the fields below
+	places  map[Node]place
+	removed []Node
+}
+
+// A place holds the addresses of a node.
+type place struct {
+	HTTP  string
+	Ports map[string]string
 }
 
 // Start starts a cluster, and returns when its nodes are ready and, if they have a status, have elected a leader. The
 // system is the path of a system file, or a name from `seatrial list systems`.
 //
-// The cluster is checked and stopped when the test ends.
+// The cluster is checked and stopped when the test ends. To use it in subtests, see [Cluster.For]. To use one cluster
+// in several tests, see [Shared].
 func Start(t testing.TB, system string, options ...StartOption) *Cluster {
 	t.Helper()
 	return StartContext(context.Background(), t, system, options...)
@@ -44,25 +69,50 @@ func Start(t testing.TB, system string, options ...StartOption) *Cluster {
 // The final check does not depend on ctx.
 func StartContext(ctx context.Context, t testing.TB, system string, options ...StartOption) *Cluster {
 	t.Helper()
+	if test, ok := t.(*testing.T); ok && test.Name() == "" {
+		exitOnMisuse("Start needs the testing.T of a running test, or nothing would check the cluster")
+	}
+	preventCaching()
+	cluster, err := startInstance(ctx, system, t.Name(), options)
+	if err != nil {
+		t.Fatalf("seatrial: %v", err)
+	}
+	if text := cluster.process.output.take(); text != "" {
+		t.Log(text)
+	}
+	c := &Cluster{instance: cluster, t: t, ctx: ctx}
+	cancelNotice := announceBeforeTimeout(t, cluster.out)
+	t.Cleanup(func() {
+		t.Helper()
+		defer cancelNotice()
+		defer c.testEnded.Store(true)
+		var notes []string
+		err := cluster.finish(failureOf(t), func(text string) { notes = append(notes, text) })
+		if err != nil {
+			t.Errorf("seatrial: %v", err)
+		}
+		for _, note := range notes {
+			t.Log(note)
+		}
+	})
+	return c
+}
+
+func startInstance(ctx context.Context, system, name string, options []StartOption) (*instance, error) {
 	settings := config{values: map[string]string{"--out": "runs"}, options: map[string]string{}, timeout: DefaultTimeout}
 	for _, option := range options {
 		option(&settings)
 	}
-	preventCaching()
-	c := &Cluster{t: t, ctx: ctx, timeout: settings.timeout}
+	c := &instance{name: name, out: settings.values["--out"], timeout: settings.timeout, places: map[Node]place{}}
 	var err error
-	if c.process, err = startProcess(ctx, settings.arguments(system, t.Name()), &c.ready); err != nil {
-		t.Fatalf("seatrial: cannot start %s: %v", system, err)
+	if c.process, err = startProcess(ctx, settings.arguments(system, name), &c.ready); err != nil {
+		return nil, fmt.Errorf("cannot start %s: %w", system, err)
 	}
-	c.logOutput()
+	for _, described := range c.ready.Nodes {
+		c.places[described.Node] = place{described.HTTP, c.ready.Ports[described.Node]}
+	}
 	announceOnce(c.ready.Notices)
-	cancelNotice := announceBeforeTimeout(t, settings.values["--out"])
-	t.Cleanup(func() {
-		t.Helper()
-		defer cancelNotice()
-		c.finish()
-	})
-	return c
+	return c, nil
 }
 
 func (c config) arguments(system, test string) []string {
@@ -118,18 +168,17 @@ type Verdict struct {
 // Valid reports whether every check was made and has passed.
 func (v Verdict) Valid() bool { return v.Validity == "VALID" }
 
-func (v Verdict) String() string {
-	lines := []string{"the run is " + v.Validity}
-	if v.Summary != "" {
-		lines = append(lines, v.Summary)
-	}
+func (v Verdict) String() string { return v.describe("the run is "+v.Validity, v.Summary) }
+
+// describe returns these lines, followed by the paths of the logs and the report.
+func (v Verdict) describe(lines ...string) string {
 	if v.RunDirectory != "" {
 		lines = append(lines, "logs: "+v.RunDirectory+"/nodes")
 	}
 	if v.Report != "" {
 		lines = append(lines, "report: "+v.Report)
 	}
-	return strings.Join(lines, "\n")
+	return strings.Join(slices.DeleteFunc(lines, func(line string) bool { return line == "" }), "\n")
 }
 
 // Verify heals all faults, stops all traffic and checks the run so far, as the end of the test does.
@@ -145,48 +194,66 @@ func (c *Cluster) Verify() {
 // TryVerify is like [Cluster.Verify], but returns the verdict. If that is not valid, the end of the test does not
 // check the run again, so a test can assert that a known bug is found.
 func (c *Cluster) TryVerify(ctx context.Context) (Verdict, error) {
-	verdict, err := c.verify(ctx, "")
-	c.failed.Store(err == nil && !verdict.Valid())
-	return verdict, err
+	checked, err := c.verify(ctx, "")
+	c.reported.Store(err == nil && !checked.Valid())
+	return checked.Verdict, err
 }
 
-func (c *Cluster) verify(ctx context.Context, failure string) (verdict Verdict, err error) {
+// A check is the response to a request for a verdict.
+type check struct {
+	Verdict
+	Findings string // the summary without the test's own failure
+}
+
+func (c *instance) verify(ctx context.Context, failure string) (checked check, err error) {
 	const steps = 10 // Each has the time limit.
 	body := object{"failure": failure, timeoutField: c.timeout.Seconds()}
-	err = c.send(ctx, steps*c.timeout, http.MethodPost, "/verify", body, &verdict)
-	return verdict, err
+	err = c.send(ctx, steps*c.timeout, http.MethodPost, "/verify", body, &checked)
+	return checked, err
 }
 
-func (c *Cluster) finish() {
-	c.t.Helper()
-	failure := ""
-	if isPanicking() {
-		failure = c.t.Name() + " panicked"
-	} else if c.t.Failed() {
-		failure = c.t.Name() + " failed"
+// finish makes the final check and stops the cluster. If a test has already failed, failure says so.
+func (c *instance) finish(failure string, log func(string)) error {
+	var checkError error
+	if !c.reported.Load() {
+		checkError = c.checkAtEnd(failure, log)
 	}
-	if !c.failed.Load() {
-		verdict, err := c.verify(context.Background(), failure)
-		for _, warning := range verdict.Warnings {
-			c.t.Logf("seatrial: warning: %s", warning)
-		}
-		if err != nil {
-			c.t.Errorf("seatrial: the run could not be checked: %v", err)
-		} else if !verdict.Valid() {
-			c.t.Errorf("seatrial: %v", verdict)
-		}
-	}
-	if err := c.process.stop(); err != nil {
-		c.t.Errorf("seatrial: %v", err)
-	}
-	c.logOutput()
-}
-
-func (c *Cluster) logOutput() {
-	c.t.Helper()
+	c.stopped.Store(true)
+	stopError := c.process.stop()
 	if text := c.process.output.take(); text != "" {
-		c.t.Log(text)
+		log(text)
 	}
+	return errors.Join(checkError, stopError)
+}
+
+func (c *instance) checkAtEnd(failure string, log func(string)) error {
+	checked, err := c.verify(context.Background(), failure)
+	if err != nil {
+		return fmt.Errorf("the run could not be checked: %w", err)
+	}
+	for _, warning := range checked.Warnings {
+		log("seatrial: warning: " + warning)
+	}
+	switch {
+	case failure != "" && checked.Findings != "":
+		log(checked.describe("seatrial: "+failure+", and the records of its cluster also show this:", checked.Findings))
+	case failure != "":
+		log(checked.describe("seatrial: " + failure + " with the error above, so the final reads were not made"))
+	case !checked.Valid():
+		return errors.New(checked.String())
+	}
+	return nil
+}
+
+// failureOf describes how a test has failed, or returns "". Only a cleanup of that test may call it.
+func failureOf(t testing.TB) string {
+	if isPanicking() {
+		return t.Name() + " panicked"
+	}
+	if t.Failed() {
+		return t.Name() + " failed"
+	}
+	return ""
 }
 
 // isPanicking reports whether a panic is unwinding this goroutine. A test counts as failed only after its cleanups.

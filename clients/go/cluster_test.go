@@ -68,15 +68,63 @@ func TestKeysNodesAndErrors(t *testing.T) {
 	}
 }
 
-func TestFiltersAndTraffic(t *testing.T) {
+func TestFiltersTrafficAndRecords(t *testing.T) {
 	t.Parallel()
 	c := seatrial.Start(t, "builtin", seatrial.Out(t.TempDir()))
 	traffic := c.Traffic(seatrial.Load{Workloads: []string{"set"}, Rate: 20})
 	filter := c.Filter(seatrial.Filter{Direction: seatrial.Incoming}, c.Others(c.WaitForLeader())[0])
 	filter.WaitForMessages(2)
+	filter.Heal()
 	traffic.Progress(5)
+	orders := c.Topic("orders", 2)[1]
+	offset := orders.Produce("a")
+	if records := orders.Fetch(offset); len(records) != 1 || records[0] != (seatrial.Record{Offset: offset, Value: "a"}) {
+		t.Errorf("the partition has the records %v", records)
+	}
 	if matched, figures := filter.Matched(), traffic.Performance(); matched < 2 || figures.Acknowledged < 5 {
 		t.Errorf("%d messages matched, and the traffic has %+v", matched, figures)
+	}
+}
+
+var shared = seatrial.Share(raft, seatrial.Out(os.Getenv("OUT")), seatrial.Nodes(1))
+
+func TestMain(m *testing.M) {
+	switch os.Getenv("ENDING") {
+	case "shared":
+		os.Exit(shared.Run(m))
+	case "without-a-test":
+		seatrial.Start(&testing.T{}, raft)
+	}
+	os.Exit(m.Run())
+}
+
+func cluster(t *testing.T) *seatrial.Cluster {
+	if os.Getenv("ENDING") == "shared" {
+		return shared.For(t)
+	}
+	return seatrial.Start(t, raft, seatrial.Out(os.Getenv("OUT")), seatrial.Nodes(1))
+}
+
+func TestTheFaultsOfASubtestEndWithIt(t *testing.T) {
+	t.Parallel()
+	c := seatrial.Start(t, raft, seatrial.Out(t.TempDir()))
+	t.Run("split", func(t *testing.T) { c.For(t).PartitionGroups([]seatrial.Node{1}, []seatrial.Node{2}) })
+	t.Run("write", func(t *testing.T) { c.For(t).Put("x", "1") })
+}
+
+func TestASharedClusterIsCheckedAfterTheLastTest(t *testing.T) {
+	output := runChild(t, "ENDING=shared", "OUT="+t.TempDir())
+	if !strings.Contains(output, "PASS") || !strings.Contains(output, "linearizability: INVALID") {
+		t.Error(output)
+	}
+}
+
+func TestAWrongWayOfSharingIsExplained(t *testing.T) {
+	for _, ending := range []string{"without-a-test", "after-its-test"} {
+		output := runChild(t, "ENDING="+ending, "OUT="+t.TempDir())
+		if !strings.Contains(output, "seatrial.Share") || strings.Contains(output, "panic") {
+			t.Error(output)
+		}
 	}
 }
 
@@ -86,7 +134,7 @@ func TestChild(t *testing.T) {
 	if ending == "" {
 		t.Skip("only TestFailures runs this")
 	}
-	c := seatrial.Start(t, raft, seatrial.Out(os.Getenv("OUT")), seatrial.Nodes(1))
+	c := cluster(t)
 	os.Stdout.WriteString("listening: " + c.Address(1, "http") + "\n")
 	switch ending {
 	case "error":
@@ -95,7 +143,10 @@ func TestChild(t *testing.T) {
 		panic("wrong")
 	case "sigkill":
 		syscall.Kill(os.Getpid(), syscall.SIGKILL)
-	case "lost-write":
+	case "after-its-test":
+		t.Run("first", func(t *testing.T) { c = seatrial.Start(t, raft, seatrial.Out(t.TempDir()), seatrial.Nodes(1)) })
+		c.Put("x", "1")
+	case "lost-write", "shared":
 		c.Put("x", "1")
 		c.Kill(1)
 		c.Wipe(1)
@@ -114,7 +165,7 @@ func runChild(t *testing.T, variables ...string) string {
 }
 
 func TestFailures(t *testing.T) {
-	// This test is not parallel, because each child builds the system again.
+	t.Parallel()
 	for ending, want := range map[string]string{
 		"error": "report: ", "panic": "TestChild panicked", "sigkill": "", "lost-write": "linearizability: INVALID",
 	} {
@@ -124,6 +175,9 @@ func TestFailures(t *testing.T) {
 			address := regexp.MustCompile(`listening: (\S+)`).FindStringSubmatch(output)
 			if address == nil || !strings.Contains(output, want) {
 				t.Fatalf("the output lacks %q:\n%s", want, output)
+			}
+			if ending != "lost-write" && strings.Contains(output, "VALID") {
+				t.Errorf("the test's own failure got a verdict:\n%s", output)
 			}
 			for deadline := time.Now().Add(time.Minute); ; time.Sleep(50 * time.Millisecond) {
 				reports, _ := filepath.Glob(out + "/*-TestChild-*/report.html")

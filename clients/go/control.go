@@ -55,7 +55,10 @@ func (c *Cluster) TryRequest(ctx context.Context, method, path string, body, res
 	return c.send(ctx, c.timeout, method, path, body, result)
 }
 
-func (c *Cluster) send(ctx context.Context, wait time.Duration, method, path string, body, result any) error {
+func (c *instance) send(ctx context.Context, wait time.Duration, method, path string, body, result any) error {
+	if c.stopped.Load() {
+		return fmt.Errorf("the cluster has stopped with %s; %s", c.name, howToShare)
+	}
 	ctx, cancel := context.WithTimeout(ctx, wait+responseMargin)
 	defer cancel()
 	var encoded bytes.Buffer
@@ -106,11 +109,19 @@ func (c *Cluster) wait(ctx context.Context, path string, body object, result any
 	return c.send(ctx, limit, http.MethodPost, path, body, result)
 }
 
+func (c *instance) timeoutOf(limits []Limit) time.Duration {
+	return limited(object{timeoutField: c.timeout}, limits)[timeoutField].(time.Duration)
+}
+
 func (c *Cluster) must(err error) {
 	c.t.Helper()
-	if err != nil {
-		c.t.Fatalf("seatrial: %v", err)
+	if err == nil {
+		return
 	}
+	if c.testEnded.Load() {
+		exitOnMisuse(fmt.Sprintf("the cluster of %s was used after that test had ended", c.t.Name()))
+	}
+	c.t.Fatalf("seatrial: %v", err)
 }
 
 func (c *Cluster) request(method, path string, body, result any) {

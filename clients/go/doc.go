@@ -24,7 +24,7 @@
 //
 // # The end of a test
 //
-// When a test ends, the package heals all faults, reads the keys back and checks the run. A crashed node, a lost write
-// or a check that could not be made fails the test. The nodes' logs and a report of a failed test stay in the
-// directory runs. The cluster also stops if the test's process is killed.
+// When a test ends, the package heals all faults, reads the keys back and checks the run. A crashed node, a lost write,
+// a fault that could not work or a check that could not be made fails the test. The nodes' logs and a report of a
+// failed test stay in the directory runs. The cluster also stops if the test's process is killed.
 package seatrial

@@ -1,6 +1,7 @@
 package seatrial
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"net/http"
@@ -20,7 +21,9 @@ func (c *Cluster) inject(body object) *Fault {
 	c.t.Helper()
 	var result struct{ ID int }
 	c.request(http.MethodPost, "/faults", body, &result)
-	return &Fault{c, fmt.Sprint("/faults/", result.ID)}
+	fault := &Fault{c, fmt.Sprint("/faults/", result.ID)}
+	c.faults.Store(fault, nil)
+	return fault
 }
 
 // Inject starts any fault of `seatrial list faults` on these nodes. The settings may be nil.
@@ -123,12 +126,16 @@ func (c *Cluster) HealAll() {
 
 // Heal ends the fault. It does nothing if the fault has already ended.
 func (f *Fault) Heal() {
-	c := f.cluster
-	c.t.Helper()
-	err := c.TryRequest(c.ctx, http.MethodDelete, f.path, nil, nil)
-	if failure := (*Error)(nil); !errors.As(err, &failure) || failure.Status != http.StatusNotFound {
-		c.must(err)
+	f.cluster.t.Helper()
+	f.cluster.must(f.heal(f.cluster.ctx))
+}
+
+func (f *Fault) heal(ctx context.Context) error {
+	err := f.cluster.TryRequest(ctx, http.MethodDelete, f.path, nil, nil)
+	if failure := (*Error)(nil); errors.As(err, &failure) && failure.Status == http.StatusNotFound {
+		return nil
 	}
+	return err
 }
 
 // Matched returns the number of messages that a filter has matched.

@@ -33,13 +33,13 @@ func (c *Cluster) Delete(key string, options ...KeyOption) {
 
 // TryPut is like [Cluster.Put], but returns an error. See [Error.Definite] for whether the write may take effect.
 func (c *Cluster) TryPut(ctx context.Context, key, value string, options ...KeyOption) error {
-	return c.operate(ctx, "put", object{"key": key, "value": value}, options, nil)
+	return c.operate(ctx, "/kv/put", object{"key": key, "value": value}, options, nil)
 }
 
 // TryGet is like [Cluster.Get], but returns an error.
 func (c *Cluster) TryGet(ctx context.Context, key string, options ...KeyOption) (value string, ok bool, err error) {
 	var result struct{ Value *string }
-	if err := c.operate(ctx, "get", object{"key": key}, options, &result); err != nil || result.Value == nil {
+	if err := c.operate(ctx, "/kv/get", object{"key": key}, options, &result); err != nil || result.Value == nil {
 		return "", false, err
 	}
 	return *result.Value, true, nil
@@ -47,7 +47,7 @@ func (c *Cluster) TryGet(ctx context.Context, key string, options ...KeyOption) 
 
 // TryDelete is like [Cluster.Delete], but returns an error.
 func (c *Cluster) TryDelete(ctx context.Context, key string, options ...KeyOption) error {
-	return c.operate(ctx, "delete", object{"key": key}, options, nil)
+	return c.operate(ctx, "/kv/delete", object{"key": key}, options, nil)
 }
 
 // Unchecked excludes keys from the checks, because the test also changes them with its own client. In a pattern, *
@@ -57,14 +57,14 @@ func (c *Cluster) Unchecked(patterns ...string) {
 	c.request(http.MethodPost, "/kv/unchecked", object{"keys": append([]string{}, patterns...)}, nil)
 }
 
-func (c *Cluster) operate(ctx context.Context, name string, body object, options []KeyOption, result any) error {
-	for field, text := range body {
-		if !utf8.ValidString(text.(string)) { // JSON would replace the invalid bytes.
+func (c *Cluster) operate(ctx context.Context, path string, body object, options []KeyOption, result any) error {
+	for field, value := range body {
+		if text, ok := value.(string); ok && !utf8.ValidString(text) { // JSON would replace the invalid bytes.
 			return fmt.Errorf("the %s %q is not valid UTF-8", field, text)
 		}
 	}
 	for _, option := range options {
 		option.applyToKey(body)
 	}
-	return c.wait(ctx, "/kv/"+name, body, result)
+	return c.wait(ctx, path, body, result)
 }

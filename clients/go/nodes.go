@@ -13,14 +13,16 @@ type Node int
 
 const pollInterval = 50 * time.Millisecond
 
-// Nodes returns the nodes with which the cluster was started.
+// Nodes returns the members of the cluster, whether they run or not.
 func (c *Cluster) Nodes() []Node { return c.Others() }
 
-// Others returns all nodes except these.
+// Others returns all members except these.
 func (c *Cluster) Others(except ...Node) []Node {
+	c.mutex.Lock()
+	defer c.mutex.Unlock()
 	var nodes []Node
-	for node := range c.ready.Ports {
-		if !slices.Contains(except, node) {
+	for node := range c.places {
+		if !slices.Contains(except, node) && !slices.Contains(c.removed, node) {
 			nodes = append(nodes, node)
 		}
 	}
@@ -28,12 +30,19 @@ func (c *Cluster) Others(except ...Node) []Node {
 	return nodes
 }
 
+func (c *Cluster) placeOf(node Node) place {
+	c.mutex.Lock()
+	defer c.mutex.Unlock()
+	return c.places[node]
+}
+
 // Address returns the "host:port" at which your own client reaches one of the ports in the system's file.
 func (c *Cluster) Address(node Node, port string) string {
 	c.t.Helper()
-	address, ok := c.ready.Ports[node][port]
+	ports := c.placeOf(node).Ports
+	address, ok := ports[port]
 	if !ok {
-		c.t.Fatalf("seatrial: node %d has no port %q; the ports are %v", node, port, c.ready.Ports)
+		c.must(fmt.Errorf("node %d has no port %q; its ports are %v", node, port, ports))
 	}
 	return address
 }
@@ -41,13 +50,11 @@ func (c *Cluster) Address(node Node, port string) string {
 // URL returns the base URL of a node's HTTP endpoint.
 func (c *Cluster) URL(node Node) string {
 	c.t.Helper()
-	for _, described := range c.ready.Nodes {
-		if url, ok := described["http"].(string); ok && described["node"] == float64(node) {
-			return url
-		}
+	url := c.placeOf(node).HTTP
+	if url == "" {
+		c.must(fmt.Errorf("node %d has no HTTP endpoint; use Address", node))
 	}
-	c.t.Fatalf("seatrial: node %d has no HTTP endpoint; use Address", node)
-	return ""
+	return url
 }
 
 // Log returns the standard output and then the standard error of a node, across its restarts.
@@ -65,6 +72,9 @@ func (c *Cluster) change(action string, nodes []Node) {
 
 // Kill sends SIGKILL to these nodes at the same time. They stay down until [Cluster.Restart] or the end of the test.
 func (c *Cluster) Kill(nodes ...Node) { c.t.Helper(); c.change("kill", nodes) }
+
+// PowerFailure is like [Cluster.Kill], but the nodes also lose every write that they have not synced, however old.
+func (c *Cluster) PowerFailure(nodes ...Node) { c.t.Helper(); c.change("power-failure", nodes) }
 
 // Terminate stops these nodes with SIGTERM.
 func (c *Cluster) Terminate(nodes ...Node) { c.t.Helper(); c.change("terminate", nodes) }
@@ -159,7 +169,7 @@ func (c *Cluster) WaitUntil(description string, condition func(map[Node]Status) 
 
 // TryWaitUntil is like [Cluster.WaitUntil], but returns [ErrTimeout] if the condition is not met in time.
 func (c *Cluster) TryWaitUntil(ctx context.Context, description string, condition func(map[Node]Status) bool, limit ...Limit) error {
-	timeout := limited(object{timeoutField: c.timeout}, limit)[timeoutField].(time.Duration)
+	timeout := c.timeoutOf(limit)
 	deadline, seen := time.Now().Add(timeout), ""
 	for {
 		statuses, err := c.statuses(ctx)

@@ -58,7 +58,7 @@ func Timeout(limit time.Duration) StartOption {
 // A LeaderOption is an option of [Cluster.WaitForLeader].
 type LeaderOption interface{ applyToLeader(object) }
 
-// A KeyOption is an option of [Cluster.Put], [Cluster.Get] and [Cluster.Delete].
+// A KeyOption is an option of [Cluster.Put], [Cluster.Get], [Cluster.Delete] and the methods of [Partition].
 type KeyOption interface{ applyToKey(object) }
 
 // A Limit is the time limit of one call. It is also a [LeaderOption] and a [KeyOption].
@@ -94,9 +94,13 @@ func Not(nodes ...Node) LeaderOption { return addNodes("other_than", nodes) }
 // Among accepts only one of these nodes as the leader.
 func Among(nodes ...Node) LeaderOption { return addNodes("among", nodes) }
 
-// Group selects the Raft group, in a system that has several.
+// Group selects the Raft group, in a system that has several. An empty name selects the default group.
 func Group(name string) LeaderOption {
-	return leaderOption(func(body object) { body["group"] = name })
+	return leaderOption(func(body object) {
+		if name != "" {
+			body["group"] = name
+		}
+	})
 }
 
 type keyOption func(object)

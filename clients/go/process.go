@@ -16,12 +16,12 @@ import (
 )
 
 const (
-	apiVersion   = 1                // the oldest version of the control API that has all routes of this package
+	apiVersion   = 2                // the oldest version of the control API that has all routes of this package
 	startTimeout = 35 * time.Minute // It exceeds the limits that `seatrial up` puts on a build and on a start.
 	stopTimeout  = time.Minute
 	helloTimeout = 5 * time.Minute
 	linesKept    = 100
-	installHint  = "install Seatrial 0.9 or later with `pip install .` in its checkout, or with `pip install` and its " +
+	installHint  = "install the Seatrial that this copy came from, or a later one, with `pip install .` in its checkout, or with `pip install` and its " +
 		"wheel; then put `seatrial` on the PATH, or set SEATRIAL_BIN to its path"
 )
 

@@ -3,6 +3,7 @@
 import json
 import re
 import shutil
+import zipfile
 from pathlib import Path
 
 import pytest
@@ -34,7 +35,8 @@ def test_a_suite_passes(examples, language, system):
 def test_a_passing_suite_says_once_that_the_edition_is_missing(examples, language):
     system = examples / "raft/raftkv.toml"
     system.write_text(re.sub(r"(?m)^edition.*", "", system.read_text()))
-    assert run(language, TEST[language], examples / f"raft-tests-{language}").count("has no edition") == 1
+    command = {"go": "go test -run OfAllNodes", "rust": "cargo test of_all_nodes"}[language]
+    assert run(language, command, examples / f"raft-tests-{language}").count("has no edition") == 1
 
 
 @languages
@@ -43,6 +45,37 @@ def test_a_suite_finds_a_planted_mistake(examples, language):
     directory = examples / f"raft-tests-{language}"
     output = run(language, command, directory, passes=False, SEATRIAL_OPTIONS="mistake=ack-by-index")
     assert "linearizability: INVALID" in output and Path(re.search(r"report: (\S+)", output)[1]).is_file()
+
+
+# Each mistake with a part of the name of the test that finds it, in Go and in Rust.
+FOUND_BY = {
+    "half-is-majority": {"go": "HalfOfTheNodes", "rust": "neither_half"},
+    "long-lease": {"go": "DeposedLeader", "rust": "deposed_leader"},
+    "match-at-reply": {"go": "LateResponse", "rust": "late_response"},
+    "no-prev-term": {"go": "ReturningLeader", "rust": "returning_leader"},
+    "old-term-commit": {"go": "EarlierTerm", "rust": "earlier_term"},
+    "vote-by-length": {"go": "OlderLog", "rust": "older_log"},
+}
+
+
+@pytest.mark.sampled(2)
+@languages
+@pytest.mark.parametrize("mistake", FOUND_BY)
+def test_a_suite_finds_each_mistake_that_a_script_can_show(examples, language, mistake):
+    command = {"go": "go test -run", "rust": "cargo test"}[language] + f" {FOUND_BY[mistake][language]}"
+    directory = examples / f"raft-tests-{language}"
+    assert "report: " in run(language, command, directory, passes=False, SEATRIAL_OPTIONS=f"mistake={mistake}")
+
+
+@languages
+def test_a_suite_expects_no_more_than_the_system_declares(examples, language):
+    source, system = examples / "raft/raftkv.c", examples / "raft/raftkv.toml"
+    source.write_text(source.read_text().replace("    load();", '    unlink("wal"); load();'))
+    command = {"go": "go test -v -run RestartOfAll", "rust": "cargo test restart_of_all"}[language]
+    directory = examples / f"raft-tests-{language}"
+    assert "linearizability: INVALID" in run(language, command, directory, passes=False)
+    system.write_text(f"survives_on_all_nodes = []\n{system.read_text()}")
+    assert "does not list kill in survives_on_all_nodes" in run(language, command, directory)
 
 
 @languages
@@ -71,14 +104,40 @@ def test_the_guide_works_in_a_new_project_and_the_system_is_built_once(tmp_path,
     (tmp_path / "store.toml").write_text(system)
     # Each of the two tests runs in a process of its own.
     for name in ("a", "b"):
-        path = tmp_path / (f"{name}/store_test.go" if language == "go" else f"tests/{name}.rs")
+        path = tmp_path / (f"{name}/failover_test.go" if language == "go" else f"tests/{name}.rs")
         path.parent.mkdir(exist_ok=True)
-        path.write_text(test.replace('"store.toml', '"../store.toml') if language == "go" else test)
-    run(language, {"go": "go mod init store", "rust": "cargo init --lib --vcs none --name store"}[language], tmp_path)
-    command = json.loads(run(language, f"seatrial library {language} --json", tmp_path))["command"]
-    assert command in page
-    run(language, command, tmp_path)
+        path.write_text(test)
+    create = {"go": "go mod init example.com/store", "rust": "cargo init --lib --vcs none --name store"}[language]
+    run(language, create, tmp_path)
+    command, printed = re.search(r"(?s)\$ (seatrial library .*?)\n(.*?)```", page).groups()
+    assert run(language, command, tmp_path) == printed
+    if language == "rust":
+        run(language, printed.splitlines()[-1], tmp_path)
     run(language, {"go": "go test ./...", "rust": "cargo test --tests"}[language], tmp_path)
     assert (tmp_path / "builds").read_text() == "\n"
     if language == "go":
-        assert "cached" not in run(language, "go test ./...", tmp_path)
+        assert "cached" not in run(language, "go test ./a", tmp_path)
+
+
+def test_the_users_of_a_module_that_follows_the_guide_can_install_it_and_tidy_their_own(tmp_path):
+    module, versions, user = tmp_path / "module", tmp_path / "proxy/example.com/store/@v", tmp_path / "user"
+    for directory in (module / "cmd/store", versions, user):
+        directory.mkdir(parents=True)
+    run("go", "go mod init example.com/store && seatrial library go --package", module)
+    test = re.search(r"(?s)```go\n(.*?)```", (ROOT / "docs/guides/go.md").read_text())[1]
+    (module / "store_test.go").write_text(test.replace("package clustertest", "package store"))
+    (module / "store.go").write_text("package store\nconst X = 1\n")
+    (module / "cmd/store/main.go").write_text("package main\nfunc main() {}\n")
+    shutil.copy(module / "go.mod", versions / "v1.0.0.mod")
+    (versions / "v1.0.0.info").write_text(json.dumps({"Version": "v1.0.0"}))
+    (versions / "list").write_text("v1.0.0\n")
+    with zipfile.ZipFile(versions / "v1.0.0.zip", "w") as archive:
+        for path in filter(Path.is_file, module.rglob("*")):
+            archive.write(path, f"example.com/store@v1.0.0/{path.relative_to(module)}")
+    (user / "main.go").write_text('package main\nimport "example.com/store"\nfunc main() { println(store.X) }\n')
+    settings = {"GOPROXY": (tmp_path / "proxy").as_uri(), "GOSUMDB": "off", "GOFLAGS": "-modcacherw"}
+    settings |= {"GOMODCACHE": str(tmp_path / "cache"), "GOBIN": str(tmp_path / "bin")}
+    run("go", "go install example.com/store/cmd/store@v1.0.0", tmp_path, **settings)
+    assert "example.com/store v1.0.0" in run(
+        "go", "go mod init user && go mod tidy && go list -m all", user, **settings
+    )

@@ -1,4 +1,4 @@
-"""Run the commands of the tutorial in Rust, whose build takes too long for the test of all pages."""
+"""Run the commands of the example on openraft, whose build takes too long for the test of all pages."""
 
 import os
 import re
@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).resolve().parents[2]
-PAGE = (ROOT / "docs/guides/rust.md").read_text()
+PAGE = (ROOT / "docs/guides/rust-tests.md").read_text().partition("## An example on openraft")[2]
 ENVIRONMENT = os.environ | {"PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"}
 COMMANDS = re.findall(r"^\$ (.*)$", PAGE, flags=re.MULTILINE)
 

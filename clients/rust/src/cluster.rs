@@ -2,19 +2,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
 use std::ops::Deref;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use std::{env, fmt, thread};
 
-use serde::Deserialize;
-use serde_json::json;
-
-use crate::handle::Ready;
+use crate::error::add_postscript;
+use crate::final_check::FinalCheck;
 use crate::process::Process;
-use crate::{Error, Handle, Result};
-
-/// The number of steps of a check, each of which has the time limit.
-const VERIFY_STEPS: u32 = 10;
+use crate::{at_exit, lock, Error, Handle, Result, Validity};
 
 /// The settings of a cluster that is about to start.
 #[derive(Clone, Debug)]
@@ -81,6 +76,8 @@ impl Builder {
     }
 
     /// Starts the cluster, and returns when its nodes are ready and, if they have a status, have elected a leader.
+    ///
+    /// On another operating system than Linux, it returns [`Error::NotSupported`].
     pub fn start(self) -> Result<Cluster> {
         let mut arguments = vec!["--control=127.0.0.1:0".to_owned(), "--control-token=".to_owned()];
         arguments.extend(self.values.iter().map(|(flag, value)| format!("{flag}={value}")));
@@ -88,17 +85,33 @@ impl Builder {
         arguments.extend(self.install.then(|| "--install".to_owned()));
         arguments.extend(self.flags);
         let (process, ready) = Process::start(&arguments)?;
-        let ready: Arc<Ready> = Arc::new(serde_json::from_value(ready)?);
-        announce_once(&ready.notices);
-        let handle = Handle { ready, timeout: self.timeout, via: None, retries: true };
-        Ok(Cluster { handle, process, last_verdict: Mutex::new(None) })
+        let handle = Handle::new(serde_json::from_value(ready)?, self.timeout);
+        announce_once(&handle.shared.ready.notices);
+        let check = Arc::new(FinalCheck::new(self.values["--test"].clone(), handle.clone()));
+        at_exit::register(&check);
+        Ok(Cluster { handle, process, check, is_checked: false })
+    }
+
+    /// Starts the cluster, runs a test on it, and checks it unless the test has failed.
+    ///
+    /// A drop cannot see which error a test is returning, and its panic would replace an error from another crate.
+    /// This method always reports the test's own error first.
+    pub fn run<T, E: fmt::Debug>(self, test: impl FnOnce(&Cluster) -> Result<T, E>) -> Result<T> {
+        let mut cluster = self.start()?;
+        let outcome = match test(&cluster) {
+            Ok(value) if cluster.check.has_reported_failure() => Ok(value),
+            Ok(value) => cluster.verify().map(|()| value),
+            Err(error) => Err(Error::Test(format!("{error:?}{}", cluster.after_failure("failed")))),
+        };
+        cluster.is_checked = true;
+        outcome
     }
 }
 
 /// Prints each notice once for all tests. It avoids `eprintln!`, whose text is hidden if the test passes.
 fn announce_once(notices: &[String]) {
     static ANNOUNCED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
-    let mut announced = ANNOUNCED.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut announced = lock(&ANNOUNCED);
     for notice in notices {
         if announced.insert(notice.clone()) {
             let line = format!("seatrial: warning: {notice}\n");
@@ -113,7 +126,10 @@ fn default_out() -> PathBuf {
     program.ancestors().find(is_target).map_or_else(|| "runs".into(), |target| target.join("seatrial"))
 }
 
-/// The cluster of one test. Its operations are those of [`Handle`].
+/// A running cluster. Its operations are those of [`Handle`].
+///
+/// Several tests can share one in a `static`. It is then checked when their process exits, which fails `cargo test`
+/// unless the run is valid.
 ///
 /// # Panics
 ///
@@ -122,7 +138,8 @@ fn default_out() -> PathBuf {
 pub struct Cluster {
     handle: Handle,
     process: Process,
-    last_verdict: Mutex<Option<Validity>>,
+    check: Arc<FinalCheck>,
+    is_checked: bool,
 }
 
 impl Cluster {
@@ -149,29 +166,31 @@ impl Cluster {
     ///
     /// Unless the run is valid, the nodes' logs and a report are kept, and the error is [`Error::NotValid`].
     pub fn verify(&self) -> Result<()> {
-        let verdict = self.check("", false)?;
-        *self.last_verdict.lock().unwrap_or_else(PoisonError::into_inner) = Some(verdict.validity);
-        verdict.into_result()
+        self.remember(self.check.verify())
     }
 
-    fn check(&self, failure: &str, keep: bool) -> Result<Verdict> {
-        let body = json!({"failure": failure, "keep": keep, "timeout_s": self.timeout.as_secs_f64()});
-        let verdict: Verdict = self.within(self.timeout.saturating_mul(VERIFY_STEPS)).send("POST", "/verify", body)?;
-        verdict.warnings.iter().for_each(|warning| eprintln!("seatrial: warning: {warning}"));
-        Ok(verdict)
+    /// Checks the records of a test that has failed, and returns the lines to print after its error.
+    fn after_failure(&self, how: &str) -> String {
+        if self.check.has_reported_failure() {
+            return String::new();
+        }
+        match self.check.check(&format!("{} {how}", self.check.name), false) {
+            Ok(verdict) => verdict.postscript(),
+            Err(error) => format!("\nseatrial: the run could not be checked: {error}"),
+        }
     }
 
-    fn finish(&mut self) -> Result<()> {
-        let last = *self.last_verdict.get_mut().unwrap_or_else(PoisonError::into_inner);
-        if last.is_some_and(|validity| validity != Validity::Valid) {
-            return Ok(());
+    /// Makes the check of a drop. The test may be returning an error, so its logs are kept unless it has verified.
+    fn check_at_drop(&self, last_error: Option<&str>) -> Result<()> {
+        let may_have_failed = last_error.is_some() || self.check.last_validity().is_none();
+        let verdict = self.check.check("", may_have_failed)?;
+        match last_error {
+            _ if verdict.validity != Validity::Valid => return verdict.into_result(),
+            Some(message) => add_postscript(message.to_owned(), verdict.postscript()),
+            None if may_have_failed => eprintln!("seatrial: the files of this test are kept:{}", verdict.postscript()),
+            None => {}
         }
-        // Without a call of `verify`, the test may be returning an error, so its logs are kept in any case.
-        let verdict = self.check(if thread::panicking() { "the test panicked" } else { "" }, last.is_none())?;
-        if verdict.validity == Validity::Valid && last.is_none() {
-            eprintln!("seatrial: {verdict}");
-        }
-        verdict.into_result()
+        Ok(())
     }
 }
 
@@ -191,57 +210,21 @@ impl fmt::Debug for Cluster {
 
 impl Drop for Cluster {
     fn drop(&mut self) {
-        let checked = self.finish();
-        match checked.and(self.process.stop()) {
-            Err(error) if thread::panicking() => eprintln!("seatrial: {error}"),
-            Err(error) => panic!("seatrial: {error}"),
-            Ok(()) => {}
+        let last_error = self.last_error();
+        let mut checked = Ok(());
+        if !self.is_checked && !self.check.has_reported_failure() {
+            if thread::panicking() {
+                eprintln!("{}", self.after_failure("panicked").trim_start());
+            } else {
+                checked = self.check_at_drop(last_error.as_deref());
+            }
         }
-    }
-}
-
-/// The outcome of a check.
-#[derive(Clone, Copy, Debug, Deserialize, PartialEq, Eq)]
-#[serde(rename_all = "UPPERCASE")]
-pub enum Validity {
-    /// Every check was made, and has passed.
-    Valid,
-    /// A check has found a violation.
-    Invalid,
-    /// A check could not be made.
-    Unknown,
-}
-
-/// The result of checking a run.
-#[derive(Clone, Debug, Deserialize)]
-#[non_exhaustive]
-pub struct Verdict {
-    /// The outcome.
-    pub validity: Validity,
-    /// The checks that did not pass.
-    pub summary: String,
-    /// Remarks that do not affect the outcome, such as a fault that had no effect.
-    pub warnings: Vec<String>,
-    /// The directory with the nodes' logs and the history.
-    pub run_directory: Option<PathBuf>,
-    /// The HTML report.
-    pub report: Option<PathBuf>,
-}
-
-impl Verdict {
-    fn into_result(self) -> Result<()> {
-        match self.validity {
-            Validity::Valid => Ok(()),
-            _ => Err(Error::NotValid(Box::new(self))),
+        match (checked.and(self.process.stop()), last_error) {
+            (Ok(()), _) => {}
+            (Err(error), _) if thread::panicking() => eprintln!("seatrial: {error}"),
+            // The panic replaces the error that the test may be returning.
+            (Err(error), Some(own)) => panic!("the test's last call failed: {own}\nseatrial: after that, {error}"),
+            (Err(error), None) => panic!("seatrial: {error}"),
         }
-    }
-}
-
-impl fmt::Display for Verdict {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "the run is {}", format!("{:?}", self.validity).to_uppercase())?;
-        self.summary.lines().try_for_each(|line| write!(f, "\n{line}"))?;
-        self.run_directory.iter().try_for_each(|path| write!(f, "\nlogs: {}", path.join("nodes").display()))?;
-        self.report.iter().try_for_each(|path| write!(f, "\nreport: {}", path.display()))
     }
 }

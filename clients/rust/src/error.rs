@@ -1,3 +1,4 @@
+use std::cell::RefCell;
 use std::{fmt, io};
 
 use crate::Verdict;
@@ -34,23 +35,45 @@ pub enum Error {
     },
     /// The run is INVALID or UNKNOWN.
     NotValid(Box<Verdict>),
+    /// The test of [`Builder::run`](crate::Builder::run) has returned this error.
+    Test(String),
     /// The control API could not be reached, or its response could not be read.
     Io(io::Error),
 }
 
-impl fmt::Display for Error {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+thread_local! {
+    /// The message of the error that a test may be returning, and the lines that its dropped cluster adds to that.
+    static POSTSCRIPT: RefCell<(String, String)> = RefCell::default();
+}
+
+/// Lets the error with this message end with further lines. A test prints its error only after all drops.
+pub(crate) fn add_postscript(message: String, lines: String) {
+    let _ = POSTSCRIPT.try_with(|postscript| postscript.replace((message, lines)));
+    // It fails if the thread is ending.
+}
+
+impl Error {
+    pub(crate) fn message(&self) -> String {
         match self {
             Self::Install(message)
             | Self::Process(message)
             | Self::Timeout(message)
             | Self::Unavailable { message, .. }
             | Self::Refused(message)
+            | Self::Test(message)
             | Self::NotSupported(message)
-            | Self::Rejected { message, .. } => f.write_str(message),
-            Self::NotValid(verdict) => verdict.fmt(f),
-            Self::Io(error) => write!(f, "a request to `seatrial up` failed: {error}"),
+            | Self::Rejected { message, .. } => message.clone(),
+            Self::NotValid(verdict) => verdict.to_string(),
+            Self::Io(error) => format!("a request to `seatrial up` failed: {error}"),
         }
+    }
+}
+
+impl fmt::Display for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let message = self.message();
+        let (described, lines) = POSTSCRIPT.try_with(|postscript| postscript.borrow().clone()).unwrap_or_default();
+        write!(f, "{message}{}", if described == message { &lines } else { "" })
     }
 }
 

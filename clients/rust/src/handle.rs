@@ -1,14 +1,16 @@
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
+use std::thread::{self, ThreadId};
 use std::time::Duration;
 
 use serde::de::DeserializeOwned;
 use serde::Deserialize;
 use serde_json::{json, Value};
 
-use crate::{Error, Node, Result};
+use crate::members::{MemberChanges, Place};
+use crate::{lock, Error, Node, Result, Traits};
 
 /// A response may take this much longer than its wait, because a node's start has a limit of its own.
 const RESPONSE_MARGIN: Duration = Duration::from_secs(5 * 60);
@@ -17,12 +19,22 @@ const RESPONSE_MARGIN: Duration = Duration::from_secs(5 * 60);
 #[derive(Debug, Deserialize)]
 pub(crate) struct Ready {
     pub control: String,
-    pub nodes: Vec<Value>,
+    pub nodes: Vec<Place>,
     pub ports: BTreeMap<Node, BTreeMap<String, String>>,
     #[serde(default)]
     pub variables: BTreeMap<String, String>,
     #[serde(default)]
     pub notices: Vec<String>,
+    pub traits: Traits,
+}
+
+/// The state that all handles of one cluster share.
+#[derive(Debug)]
+pub(crate) struct Shared {
+    pub ready: Ready,
+    pub member_changes: Mutex<MemberChanges>,
+    /// The error of each thread whose last call has failed. Its test may be returning that error.
+    last_errors: Mutex<HashMap<ThreadId, String>>,
 }
 
 /// The operations on a running cluster. A [`Cluster`](crate::Cluster) dereferences to its handle.
@@ -38,13 +50,33 @@ pub(crate) struct Ready {
 /// ```
 #[derive(Clone, Debug)]
 pub struct Handle {
-    pub(crate) ready: Arc<Ready>,
+    pub(crate) shared: Arc<Shared>,
     pub(crate) timeout: Duration,
     pub(crate) via: Option<Node>,
     pub(crate) retries: bool,
+    pub(crate) group: Option<String>,
 }
 
 impl Handle {
+    pub(crate) fn new(mut ready: Ready, timeout: Duration) -> Self {
+        for place in &mut ready.nodes {
+            place.ports = ready.ports.remove(&place.node).unwrap_or_default();
+        }
+        let shared = Arc::new(Shared { ready, member_changes: Mutex::default(), last_errors: Mutex::default() });
+        Self { shared, timeout, via: None, retries: true, group: None }
+    }
+
+    /// Returns what the system's file declares.
+    pub fn traits(&self) -> &Traits {
+        &self.shared.ready.traits
+    }
+
+    /// Returns a handle whose waits for a leader, statuses and transfers concern this Raft group.
+    #[must_use]
+    pub fn in_group(&self, group: &str) -> Self {
+        Self { group: Some(group.to_owned()), ..self.clone() }
+    }
+
     /// Returns a handle whose waits and requests have this time limit.
     #[must_use]
     pub fn within(&self, timeout: Duration) -> Self {
@@ -53,23 +85,43 @@ impl Handle {
 
     /// Returns the address of the control API, which also serves a live page of the cluster.
     pub fn control_url(&self) -> &str {
-        &self.ready.control
+        &self.shared.ready.control
     }
 
     /// Returns the connection strings that the system declares, such as `DATABASE_URL`.
     pub fn variables(&self) -> &BTreeMap<String, String> {
-        &self.ready.variables
+        &self.shared.ready.variables
     }
 
     /// Sends any request to the control API, and returns the response.
     pub fn request(&self, method: &str, path: &str, body: Value) -> Result<Value> {
-        self.send(method, path, body)
+        self.call(method, path, body)
     }
 
     /// Sends a request that has a time limit.
     pub(crate) fn wait<T: DeserializeOwned>(&self, path: &str, mut body: Value) -> Result<T> {
         body["timeout_s"] = json!(self.timeout.as_secs_f64());
-        self.send("POST", path, body)
+        self.call("POST", path, body)
+    }
+
+    /// Sends a request of the test.
+    pub(crate) fn call<T: DeserializeOwned>(&self, method: &str, path: &str, body: Value) -> Result<T> {
+        self.remember(self.send(method, path, body))
+    }
+
+    /// Notes the outcome of this thread's latest call, and returns it.
+    pub(crate) fn remember<T>(&self, outcome: Result<T>) -> Result<T> {
+        let thread = thread::current().id();
+        match &outcome {
+            Ok(_) => lock(&self.shared.last_errors).remove(&thread),
+            Err(error) => lock(&self.shared.last_errors).insert(thread, error.message()),
+        };
+        outcome
+    }
+
+    /// Returns the error of this thread's latest call, if that has failed.
+    pub(crate) fn last_error(&self) -> Option<String> {
+        lock(&self.shared.last_errors).get(&thread::current().id()).cloned()
     }
 
     pub(crate) fn send<T: DeserializeOwned>(&self, method: &str, path: &str, body: Value) -> Result<T> {
@@ -90,7 +142,7 @@ impl Handle {
 
     /// Makes one exchange in HTTP/1.0, whose response ends with the connection. Returns its status and body.
     fn exchange(&self, method: &str, path: &str, body: &Value) -> io::Result<(u16, Vec<u8>)> {
-        let host = self.ready.control.trim_start_matches("http://");
+        let host = self.control_url().trim_start_matches("http://");
         let body = if body.is_null() { String::new() } else { body.to_string() };
         let request =
             format!("{method} {path} HTTP/1.0\r\nHost: {host}\r\nContent-Length: {}\r\n\r\n{body}", body.len());

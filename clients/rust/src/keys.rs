@@ -26,17 +26,17 @@ impl Handle {
     /// From its first `put` or `delete`, all operations on a key must be linearizable, and the key is read again when
     /// the run is checked. If you also change the key with your own client, call [`unchecked`](Self::unchecked).
     pub fn put(&self, key: &str, value: &str) -> Result<()> {
-        self.operate("put", json!({"key": key, "value": value})).map(drop)
+        self.operate("/kv/put", json!({"key": key, "value": value})).map(drop)
     }
 
     /// Reads a key, and returns `None` if it does not exist.
     pub fn get(&self, key: &str) -> Result<Option<String>> {
-        Ok(serde_json::from_value(self.operate("get", json!({"key": key}))?["value"].take())?)
+        Ok(serde_json::from_value(self.operate("/kv/get", json!({"key": key}))?["value"].take())?)
     }
 
     /// Deletes a key.
     pub fn delete(&self, key: &str) -> Result<()> {
-        self.operate("delete", json!({"key": key})).map(drop)
+        self.operate("/kv/delete", json!({"key": key})).map(drop)
     }
 
     /// Excludes keys from the checks, because the test also changes them with its own client. In the pattern, `*`
@@ -45,9 +45,9 @@ impl Handle {
         self.request("POST", "/kv/unchecked", json!({"keys": [pattern]})).map(drop)
     }
 
-    fn operate(&self, name: &str, mut body: Value) -> Result<Value> {
+    pub(crate) fn operate(&self, path: &str, mut body: Value) -> Result<Value> {
         body["via"] = json!(self.via);
         body["retries"] = json!(self.retries);
-        self.wait(&format!("/kv/{name}"), body)
+        self.wait(path, body)
     }
 }

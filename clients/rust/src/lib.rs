@@ -20,9 +20,10 @@
 //!
 //! # The end of a test
 //!
-//! [`Cluster::verify`] heals all faults, reads the keys back and checks the run. A crashed node, a lost write or a check
-//! that could not be made is an error. Dropping the cluster makes the same check, panics if it fails, and stops the
-//! nodes. The cluster also stops if the test's process is killed.
+//! [`Cluster::verify`] heals all faults, reads the keys back and checks the run. A crashed node, a lost write, a
+//! fault that could not work or a check that could not be made is an error. Dropping the cluster makes the same check,
+//! panics if it fails, and stops the nodes. A cluster that is never dropped, such as one that several tests share in a
+//! `static`, is checked when the process exits. The cluster also stops if the process is killed.
 //!
 //! # Asynchronous tests
 //!
@@ -36,23 +37,40 @@
 //! # Ok(()) }
 //! ```
 
-#![forbid(unsafe_code)]
+#![deny(unsafe_code)]
 #![warn(missing_docs)]
 
+#[allow(unsafe_code)]
+mod at_exit;
 mod cluster;
 mod error;
 mod faults;
+mod final_check;
 mod handle;
 mod keys;
+mod members;
 mod nodes;
+#[cfg_attr(not(target_os = "linux"), path = "process_elsewhere.rs")]
 mod process;
+mod topics;
 mod traffic;
+mod traits;
 
-pub use cluster::{Builder, Cluster, Validity, Verdict};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+pub use cluster::{Builder, Cluster};
 pub use error::{Error, Result};
 pub use faults::{Direction, Fault, Filter};
+pub use final_check::{Validity, Verdict};
 pub use handle::Handle;
 pub use nodes::{Node, Nodes, Status, Statuses};
 /// The settings of [`Handle::inject`] and the bodies of [`Handle::request`] are JSON.
 pub use serde_json::{json, Value};
+pub use topics::{Partition, Record};
 pub use traffic::{Load, Performance, Traffic};
+pub use traits::Traits;
+
+/// Locks a mutex even if another test has panicked while it held it.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -6,7 +6,8 @@ use std::{fmt, iter, thread};
 use serde::{Deserialize, Serialize};
 use serde_json::{json, Value};
 
-use crate::{Error, Handle, Result};
+use crate::members::Place;
+use crate::{lock, Error, Handle, Result};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -81,12 +82,13 @@ struct Found<T> {
 
 /// Nodes and leaders.
 impl Handle {
-    /// Returns the nodes with which the cluster was started.
+    /// Returns the members of the cluster, whether they run or not.
     pub fn nodes(&self) -> Vec<Node> {
-        self.ready.ports.keys().copied().collect()
+        let removed = lock(&self.shared.member_changes).removed.clone();
+        self.places().iter().map(|place| place.node).filter(|node| !removed.contains(node)).collect()
     }
 
-    /// Returns all nodes except these.
+    /// Returns all members except these.
     pub fn others(&self, except: impl Nodes) -> Vec<Node> {
         let except = except.into_nodes();
         self.nodes().into_iter().filter(|node| !except.contains(node)).collect()
@@ -94,15 +96,23 @@ impl Handle {
 
     /// Returns the `host:port` at which your own client reaches one of the ports in the system's file.
     pub fn address(&self, node: Node, port: &str) -> Result<&str> {
-        let ports = &self.ready.ports;
-        let address = ports.get(&node).and_then(|of_node| of_node.get(port)).map(String::as_str);
-        address.ok_or_else(|| Error::NotSupported(format!("node {node} has no port {port}; the ports are {ports:?}")))
+        let ports = self.place_of(node).map(|place| &place.ports);
+        let address = ports.and_then(|ports| ports.get(port)).map(String::as_str);
+        let missing =
+            || format!("node {node} has no port {port}; its ports are {:?}", ports.cloned().unwrap_or_default());
+        self.remember(address.ok_or_else(|| Error::NotSupported(missing())))
     }
 
     /// Returns the base URL of a node's HTTP endpoint.
     pub fn url(&self, node: Node) -> Result<&str> {
-        let url = self.ready.nodes.iter().find(|one| one["node"] == node.0).and_then(|one| one["http"].as_str());
-        url.ok_or_else(|| Error::NotSupported(format!("node {node} has no HTTP endpoint; use `address`")))
+        let url = self.place_of(node).and_then(|place| place.http.as_deref());
+        self.remember(
+            url.ok_or_else(|| Error::NotSupported(format!("node {node} has no HTTP endpoint; use `address`"))),
+        )
+    }
+
+    fn place_of(&self, node: Node) -> Option<&Place> {
+        self.places().into_iter().find(|place| place.node == node)
     }
 
     /// Returns the standard output and then the standard error of a node, across its restarts.
@@ -117,6 +127,11 @@ impl Handle {
     /// Sends SIGKILL to these nodes at the same time. They stay down until they are restarted or the run is checked.
     pub fn kill(&self, nodes: impl Nodes) -> Result<()> {
         self.change("kill", nodes)
+    }
+
+    /// Like [`kill`](Self::kill), but the nodes also lose every write that they have not synced, however old.
+    pub fn power_failure(&self, nodes: impl Nodes) -> Result<()> {
+        self.change("power-failure", nodes)
     }
 
     /// Stops these nodes with SIGTERM.
@@ -151,16 +166,24 @@ impl Handle {
 
     /// Queries all nodes.
     pub fn statuses(&self) -> Result<Statuses> {
-        let list: Vec<Status> = self.send("GET", "/status", Value::Null)?;
+        let list: Vec<Status> = self.call("GET", &self.of_group("/status"), Value::Null)?;
         Ok(list.into_iter().map(|status| (status.node, status)).collect())
     }
 
     /// Returns the leader that a majority of the nodes confirms now, if there is one.
     pub fn leader(&self) -> Result<Option<Node>> {
-        self.send("GET", "/leader", Value::Null).map(|found: Found<_>| found.node)
+        self.call("GET", &self.of_group("/leader"), Value::Null).map(|found: Found<_>| found.node)
     }
 
-    fn wait_for(&self, condition: Value) -> Result<Node> {
+    /// Returns the path with a query that selects this handle's group.
+    fn of_group(&self, path: &str) -> String {
+        let Some(group) = &self.group else { return path.to_owned() };
+        let escaped: Vec<String> = group.bytes().map(|byte| format!("%{byte:02X}")).collect();
+        format!("{path}?group={}", escaped.concat())
+    }
+
+    fn wait_for(&self, mut condition: Value) -> Result<Node> {
+        condition["group"] = json!(self.group);
         self.wait("/leader", condition).map(|found: Found<_>| found.node)
     }
 
@@ -181,7 +204,7 @@ impl Handle {
 
     /// Waits for the leader of a Raft group, in a system that has several.
     pub fn wait_for_leader_of(&self, group: &str) -> Result<Node> {
-        self.wait_for(json!({"group": group}))
+        self.in_group(group).wait_for_leader()
     }
 
     /// Waits until all nodes agree on the leader, the term and their positions in the log.
@@ -200,7 +223,7 @@ impl Handle {
             if began.elapsed() >= self.timeout {
                 let mut message = format!("waited {:?} in vain until {description}; last seen:", self.timeout);
                 message.extend(statuses.values().map(|status| format!("\n  {status:?}")));
-                return Err(Error::Timeout(message));
+                return self.remember(Err(Error::Timeout(message)));
             }
             thread::sleep(POLL_INTERVAL);
         }

@@ -9,22 +9,24 @@ use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixStream};
 use std::process::{Child, Command};
 use std::sync::mpsc::{channel, Receiver, RecvTimeoutError};
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use serde_json::{json, Value};
 
-use crate::{Error, Result};
+use crate::{lock, Error, Result};
 
 /// The oldest version of the control API that has all routes of this crate.
-const API_VERSION: u64 = 1;
+const API_VERSION: u64 = 2;
 const HELLO_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 /// It exceeds the limits that `seatrial up` puts on a build and on a start.
 const START_TIMEOUT: Duration = Duration::from_secs(35 * 60);
 const STOP_TIMEOUT: Duration = Duration::from_secs(60);
-const INSTALL_HINT: &str = "install Seatrial 0.9 or later with `pip install .` in its checkout, or with `pip install` \
-                            and its wheel; then put `seatrial` on the PATH, or set SEATRIAL_BIN to its path";
+const INSTALL_HINT: &str =
+    "install the Seatrial that this copy came from, or a later one, with `pip install .` in its \
+                            checkout, or with `pip install` and its wheel; then put `seatrial` on the PATH, or set \
+                            SEATRIAL_BIN to its path";
 
 /// A `seatrial up` whose standard streams are one socket. It ends when this side of the socket is closed.
 pub(crate) struct Process {
@@ -78,7 +80,7 @@ impl Process {
     }
 
     fn next_line(&self, deadline: Instant) -> Result<String, RecvTimeoutError> {
-        let lines = self.lines.lock().unwrap_or_else(PoisonError::into_inner);
+        let lines = lock(&self.lines);
         lines.recv_timeout(deadline.saturating_duration_since(Instant::now()))
     }
 
@@ -117,7 +119,7 @@ struct Launcher {
 
 fn launcher_address() -> Result<SocketAddr> {
     static LAUNCHER: Mutex<Option<Launcher>> = Mutex::new(None);
-    let mut shared = LAUNCHER.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut shared = lock(&LAUNCHER);
     let running = shared.take().and_then(|mut one| matches!(one.child.try_wait(), Ok(None)).then_some(one));
     let launcher = shared.insert(running.map_or_else(start_launcher, Ok)?);
     Ok(SocketAddr::from_abstract_name(&launcher.name)?)

@@ -65,7 +65,7 @@ impl Traffic {
 
     /// Returns the figures of the load so far.
     pub fn performance(&self) -> Result<Performance> {
-        self.handle.send("GET", &format!("{}/performance", self.path), Value::Null)
+        self.handle.call("GET", &format!("{}/performance", self.path), Value::Null)
     }
 }
 

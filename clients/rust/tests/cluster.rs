@@ -1,7 +1,8 @@
 use std::panic::{catch_unwind, AssertUnwindSafe};
 use std::path::PathBuf;
+use std::process::Command;
 use std::time::Duration;
-use std::{fs, net::TcpStream};
+use std::{env, fs, net::TcpStream};
 
 use seatrial::{Builder, Cluster, Direction, Error, Filter, Load, Node, Result, Validity};
 
@@ -73,6 +74,47 @@ fn a_test_that_returns_early_keeps_its_logs() -> Result<()> {
     let (builder, out) = one_node("early");
     drop(builder.name("early").start()?);
     assert!(out.join("last-early/report.html").is_file());
+    Ok(())
+}
+
+#[test]
+fn the_error_of_a_test_comes_first_and_gets_no_verdict() {
+    let returned = || -> Result<()> { one_node("own").0.start()?.kill(Node(9)) };
+    let message = format!("{:?}", returned().unwrap_err());
+    assert!(message.starts_with("there is no node 9") && message.contains("\nreport: "), "{message}");
+
+    let message = one_node("foreign").0.run(|_| "x".parse::<u32>()).unwrap_err().to_string();
+    assert!(message.starts_with("ParseIntError") && !message.contains("VALID"), "{message}");
+}
+
+#[test]
+fn a_failing_drop_repeats_the_error_that_it_replaces() {
+    let test = || -> Result<()> {
+        let cluster = one_node("replaced").0.start()?;
+        lose_a_write(&cluster)?;
+        cluster.kill(Node(9))
+    };
+    let message = catch_unwind(test).unwrap_err().downcast::<String>().unwrap();
+    assert!(message.find("there is no node 9").unwrap() < message.find("INVALID").unwrap(), "{message}");
+}
+
+#[test]
+#[ignore = "the next test runs it in a process of its own"]
+fn leak_a_cluster() -> Result<()> {
+    let cluster = Box::leak(Box::new(one_node("leak").0.start()?));
+    if env::var_os("LOSE").is_some() {
+        lose_a_write(cluster)?;
+    }
+    Ok(())
+}
+
+#[test]
+fn a_cluster_that_is_never_dropped_is_checked_at_the_exit() -> Result<()> {
+    let mut child = Command::new(env::current_exe()?);
+    assert!(child.args(["--ignored", "leak_a_cluster"]).output()?.status.success());
+    let failed = child.env("LOSE", "1").output()?;
+    assert_eq!(failed.status.code(), Some(101));
+    assert!(String::from_utf8_lossy(&failed.stderr).contains("linearizability: INVALID"));
     Ok(())
 }
 

@@ -43,11 +43,12 @@ FORMER_PAGES: Final = {
     "reference": "reference/cli reference/pytest-plugin reference/systems reference/workloads reference/outcomes "
     "reference/faults reference/histories reference/files",
     "report": "start/search",
+    "rust": "guides/rust-tests",
     "search-and-ci": "start/search",
     "server-design": "server/design",
     "simulator": "server/simulation",
     "sql-databases": "guides/named-systems",
-    "start/rust": "guides/rust",
+    "start/rust": "guides/rust-tests",
     "testing-with-pytest": "guides/pytest",
     "testing-your-own-cluster": "start/describe",
     "tutorial/1-first-trial": "guides/inject-faults",

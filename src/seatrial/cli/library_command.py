@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import shlex
 from json import dumps
 from pathlib import Path
@@ -18,6 +19,9 @@ LANGUAGES: Final = {
     "rust": ("Cargo.toml", 'name = "seatrial"', "cargo add --dev seatrial --path {}"),
 }
 LEFT_OUT: Final = {"target", "runs", "tests", "testdata", "Cargo.lock", "cluster_test.go"}
+PACKAGE_DIRECTORY: Final = Path("internal", "seatrial")
+PACKAGE_MARK: Final = "// Package seatrial gives each test a cluster of its own"  # the beginning of doc.go
+MODULE_LINE: Final = re.compile(r"""^\s*module\s+(?:\(\s*)?["`]?([^\s"`()]+?)["`]?\s*(?://.*)?$""", re.MULTILINE)
 
 
 def library_files(language: str) -> dict[Path, bytes]:
@@ -27,22 +31,71 @@ def library_files(language: str) -> dict[Path, bytes]:
     return {path: (root / path).read_bytes() for path in paths if LEFT_OUT.isdisjoint(path.parts)}
 
 
-def library_command(language: str, directory: Path | None, *, json: bool = False) -> int:
-    """Copy a library, or update an earlier copy, and print how to depend on it. Return the exit status."""
+def library_command(language: str, directory: Path | None, *, package: bool = False, json: bool = False) -> int:
+    """Copy a library, or update an earlier copy, and print how to depend on it. Return the exit status.
+
+    With `package`, the copy is a package of the Go module around it, and not a module of its own.
+    """
     if language not in LANGUAGES:
         print_error(unknown_name_message("language", language, LANGUAGES), "usage")
         return USAGE_ERROR
+    if package and language != "go":
+        print_error("--package applies only to Go; omit it", "usage")
+        return USAGE_ERROR
+    if package:
+        return _copy_as_package(directory or PACKAGE_DIRECTORY, json=json)
     name, mark, command = LANGUAGES[language]
     directory = directory or Path("third_party", f"seatrial-{language}")
-    manifest = directory / name
-    is_copy = manifest.is_file() and mark in manifest.read_text(errors="replace").splitlines()
-    if directory.exists() and not is_copy and (not directory.is_dir() or any(directory.iterdir())):
-        return print_error(f"{directory} already holds other files; choose a new directory for the library")
-    for path, content in library_files(language).items():
-        (directory / path).parent.mkdir(parents=True, exist_ok=True)
-        (directory / path).write_bytes(content)
+    if mark not in _text(directory / name).splitlines() and _is_taken(directory):
+        return _reject_taken(directory)
+    _write(library_files(language), directory)
     # Go takes a path for a module's name, unless it begins with a dot or a slash.
     command = command.format(shlex.quote(os.path.join(".", directory)))  # noqa: PTH118
     text = f"The library is in {directory}. To depend on it, run this in the directory of your {name}:\n  {command}"
     print(dumps({"directory": str(directory), "command": command}) if json else text)
     return 0
+
+
+def _copy_as_package(directory: Path, *, json: bool) -> int:
+    """Copy the Go library into a module, which then needs no `replace`. That line would break the module's users."""
+    if (directory / "go.mod").exists():
+        return print_error(f"{directory} holds a module; choose a new directory for the package")
+    if not _text(directory / "doc.go").startswith(PACKAGE_MARK) and _is_taken(directory):
+        return _reject_taken(directory)
+    import_path = _import_path_of(directory.resolve())
+    if import_path is None:
+        return print_error(f"{directory} is in no Go module; run this in the directory of your go.mod")
+    files = library_files("go")
+    del files[Path("go.mod")]
+    examples = Path("example_test.go")
+    files[examples] = files[examples].replace(b'\t"seatrial"\n', f'\t"{import_path}"\n'.encode())
+    _write(files, directory)
+    text = f'The library is in {directory}. Import it in your tests:\n  import "{import_path}"'
+    print(dumps({"directory": str(directory), "import": import_path}) if json else text)
+    return 0
+
+
+def _import_path_of(package: Path) -> str | None:
+    for root in package.parents:
+        if (root / "go.mod").is_file():
+            module = MODULE_LINE.search(_text(root / "go.mod"))
+            return f"{module[1]}/{package.relative_to(root).as_posix()}" if module else None
+    return None
+
+
+def _text(path: Path) -> str:
+    return path.read_text("utf-8-sig", errors="replace") if path.is_file() else ""
+
+
+def _is_taken(directory: Path) -> bool:
+    return directory.exists() and (not directory.is_dir() or any(directory.iterdir()))
+
+
+def _reject_taken(directory: Path) -> int:
+    return print_error(f"{directory} already holds other files; choose a new directory for the library")
+
+
+def _write(files: dict[Path, bytes], directory: Path) -> None:
+    for path, content in files.items():
+        (directory / path).parent.mkdir(parents=True, exist_ok=True)
+        (directory / path).write_bytes(content)

@@ -532,6 +532,13 @@ def up(
         Option(help="The name of the one test that owns the cluster, and that ends with POST /verify."),
     ] = "",
     install: Annotated[bool, Option("--install", help="First run the `install` command of the system's file.")] = False,
+    track_writes: Annotated[
+        bool | None,
+        Option(
+            "--track-writes/--no-track-writes",
+            help="Let a power failure lose any unsynced write since the start. It slows writes. Default: with --test.",
+        ),
+    ] = None,
     out: Annotated[
         Path | None, Option(help="The directory for the logs and reports that are kept. Default: runs.")
     ] = None,
@@ -583,6 +590,7 @@ def up(
         record=record,
         test=test,
         installs=install,
+        tracks_writes=track_writes,
         out=out,
         ends_with_stdin=exit_on_stdin_eof,
     )

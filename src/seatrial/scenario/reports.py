@@ -52,7 +52,9 @@ def write_run(
     for node in cluster.nodes if copies_logs else ():
         logs = run.node(node)
         if whole_logs:
-            copy_logs(cluster.log_files(node), logs)
+            outputs = cluster.log_files(node)
+            commands = [path.with_name(run.command_line(node).name) for path in outputs[:1]]
+            copy_logs([*outputs, *commands], logs)
             continue
         logs.mkdir(parents=True, exist_ok=True)
         (logs / "stderr.log").write_text(cluster.log_tail(node, LOG_LINES_KEPT), "utf-8", "backslashreplace")

@@ -1,12 +1,13 @@
 """The `install` command of a system file."""
 
+import asyncio
 import json
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
 from seatrial.harness.cluster.errors import CannotRunHere
-from seatrial.harness.drivers.install_command import install_once, is_needless
+from seatrial.harness.drivers.install_command import install_once, is_needless, without_installs
 from seatrial.harness.drivers.toml_driver import TomlDriver
 
 
@@ -19,6 +20,23 @@ def test_it_runs_once_for_each_run_of_a_suite(tmp_path):
     with ThreadPoolExecutor(6) as pool:
         list(pool.map(lambda suite: install_once("echo >> count", tmp_path, suite), "aaabbb"))
     assert (tmp_path / "count").read_text() == "\n\n"
+
+
+def test_different_commands_in_one_directory_do_not_overlap(tmp_path):
+    commands = [f"mkdir busy && sleep 0.02 && rmdir busy # {number}" for number in range(4)]
+    with ThreadPoolExecutor(4) as pool:
+        list(pool.map(lambda command: install_once(command, tmp_path, command), commands))
+
+
+def test_it_waits_for_a_node_that_is_starting(tmp_path):
+    async def start_a_node():
+        async with without_installs(tmp_path), without_installs(tmp_path):
+            install = asyncio.ensure_future(asyncio.to_thread(install_once, "test -e started", tmp_path, "a"))
+            await asyncio.sleep(0.1)
+            (tmp_path / "started").touch()
+        await install
+
+    asyncio.run(start_a_node())
 
 
 def test_every_cluster_gets_the_output_of_a_failure(tmp_path):

@@ -1,5 +1,6 @@
 """A cluster that belongs to one test: its keys, its nodes, its final verdict and the files that it keeps."""
 
+import asyncio
 import json
 import os
 import shutil
@@ -13,6 +14,9 @@ from pathlib import Path
 import httpx
 import pytest
 from tests import warm
+
+from seatrial.harness.workloads.base import Endpoint
+from seatrial.harness.workloads.kafka.aiokafka_final_reads import create_topic
 
 pytestmark = [pytest.mark.slow, pytest.mark.full]
 RAFT = Path(__file__).parents[3] / "examples/raft"
@@ -74,6 +78,14 @@ def raft(tmp_path_factory):
         pytest.skip("the example requires a C compiler")
     directory = tmp_path_factory.mktemp("raft")
     subprocess.run(["cc", "-o", directory / "raftkv", RAFT / "raftkv.c"], check=True)
+    return shutil.copy(RAFT / "raftkv.toml", directory)
+
+
+def variant(directory, old, new):
+    """Build the example with one change to its source, and return its system file."""
+    source = (RAFT / "raftkv.c").read_text()
+    assert old in source
+    subprocess.run(["cc", "-o", directory / "raftkv", "-xc", "-"], input=source.replace(old, new).encode(), check=True)
     return shutil.copy(RAFT / "raftkv.toml", directory)
 
 
@@ -166,6 +178,81 @@ def test_lost_data_is_found_by_the_final_reads(raft, tmp_path):
         post(control, "/nodes/wipe", nodes=[1, 2, 3])
         verdict = post(control, "/verify")
         assert verdict["validity"] == "INVALID" and "linearizability: INVALID" in verdict["summary"]
+
+
+@pytest.mark.parametrize("syncs", [True, False])
+def test_a_power_failure_loses_an_earlier_write_unless_it_was_synced(raft, tmp_path, syncs):
+    system = raft if syncs else variant(tmp_path, 'if (unsynced) must(!fdatasync(wal), "sync");', "")
+    with up(system, tmp_path, "--nodes", "1") as control:
+        post(control, "/kv/put", key="x", value="1")
+        time.sleep(1.1)  # The fault `power-failure` would take the write as written back by now.
+        post(control, "/nodes/power-failure", nodes=[1])
+        verdict = post(control, "/verify")
+        assert verdict["validity"] == ("VALID" if syncs else "INVALID"), verdict["summary"]
+
+
+def test_a_power_failure_is_rejected_if_writes_are_not_tracked(raft, tmp_path):
+    with up(raft, tmp_path, "--nodes", "1", "--no-track-writes") as control:
+        error = control.post("/nodes/power-failure", json={"nodes": [1]}).json()
+        assert error["code"] == "not-supported" and "--track-writes" in error["error"]
+
+
+def test_a_power_failure_cannot_pass_if_the_data_is_outside_the_data_directory(tmp_path):
+    with up(python_store(tmp_path, LAGGING_STORE, "0"), tmp_path, "--nodes", "1") as control:
+        post(control, "/kv/put", key="x", value="1")
+        post(control, "/faults", fault="power-failure", target=[1])
+        verdict = post(control, "/verify")
+        assert verdict["validity"] == "UNKNOWN" and "keep their data in {data_dir}" in verdict["summary"]
+
+
+def test_a_network_fault_is_rejected_if_the_nodes_bypass_the_proxies(raft, tmp_path):
+    direct = 'sprintf(peers[i].address, "%.*s.%d:7000", (int)(strrchr(argv[3], 46) - argv[3]), argv[3], i);'
+    system = variant(tmp_path, "    load();", f"for (int i = 1; i <= nodes; i++) {direct} load();")
+    with up(system, tmp_path) as control:
+        response = control.post("/faults", json={"fault": "partition", "groups": [[1]]})
+        assert response.status_code == 409 and "bypass the proxies: node" in response.json()["error"]
+
+
+def test_a_network_fault_that_meets_no_traffic_only_gives_a_warning(tmp_path):
+    with up(python_store(tmp_path, REFUSING_STORE), tmp_path, "--nodes", "2") as control:
+        post(control, "/faults", fault="partition", groups=[[1]])
+        verdict = post(control, "/verify")
+        assert verdict["validity"] == "VALID" and "had no effect" in verdict["warnings"][-1]
+
+
+def test_the_failure_of_a_test_does_not_make_its_system_invalid(raft, tmp_path):
+    with up(raft, tmp_path, "--nodes", "1") as control:
+        verdict = post(control, "/verify", failure="it failed")
+        assert (verdict["validity"], verdict["findings"]) == ("UNKNOWN", "")
+        assert "<dd>a/test</dd>" in Path(verdict["report"]).read_text()
+        assert "raftkv 1 " in Path(verdict["run_directory"], "nodes/1/command.txt").read_text()
+
+
+@pytest.mark.parametrize("loses", [False, True])
+def test_records_are_checked(tmp_path, loses):
+    with up("builtin", tmp_path, "--nodes", "1") as control:
+        post(control, "/topics", topic="t", partitions=2)
+        assert [post(control, "/topics/produce", topic="t", partition=1, value=v)["offset"] for v in "7b"] == [0, 1]
+        assert post(control, "/topics/fetch", topic="t", partition=1)["records"][0] == {"offset": 0, "value": "7"}
+        assert post(control, "/topics/leader", topic="t") == {"node": 1}
+        for body, text in [
+            ({}, "already produced"),
+            ({"topic": "u"}, "not created"),
+            ({"partition": 2}, "no partition"),
+        ]:
+            assert text in control.post("/topics/produce", json={"topic": "t", "value": "b"} | body).json()["error"]
+        if loses:
+            post(control, "/nodes/kill", nodes=[1])
+            post(control, "/nodes/wipe", nodes=[1])
+            post(control, "/nodes/start", nodes=[1])
+            create_topic_with_own_client(control, "t", 2)
+        verdict = post(control, "/verify")
+        assert verdict["validity"] == ("INVALID" if loses else "VALID"), verdict["summary"]
+
+
+def create_topic_with_own_client(control, topic, partitions):
+    endpoints = [Endpoint(id=node["node"], kafka=node["kafka"]) for node in control.get("/nodes").json()]
+    asyncio.run(create_topic(endpoints, topic, partitions=partitions, replication=1, timeout=60))
 
 
 def test_a_cluster_that_does_not_recover_is_unknown(raft, tmp_path):

@@ -1,80 +1,102 @@
 use std::thread;
 use std::time::Duration;
 
-use seatrial::{json, Load, Result};
+use seatrial::{json, Error, Result};
 
-use crate::{expect, expect_no_election_among, expect_no_write_via, start, write};
+use crate::store::{start, Need, WATCH};
 
 #[test]
 fn the_majority_keeps_serving() -> Result<()> {
-    let cluster = start(3)?;
-    let minority = cluster.others(cluster.wait_for_leader()?)[0];
-    let split = cluster.partition(minority)?;
-    write(&cluster, 1..=3)?;
-    expect_no_election_among(&cluster, minority)?;
+    let store = start!(3);
+    let minority = store.others(store.find_leader()?)[0];
+    let split = store.partition(minority)?;
+    store.write(1..=3)?;
+    store.expect_no_election_among(minority)?;
     split.heal()?;
-    cluster.wait_for_consensus()?;
-    expect(&cluster, 1..=3)?;
-    cluster.verify()
+    store.settle()?;
+    store.expect(1..=3)?;
+    store.verify()
 }
 
 #[test]
 fn a_leader_in_the_minority_commits_nothing() -> Result<()> {
-    let cluster = start(3)?;
-    let old = cluster.wait_for_leader()?;
-    let split = cluster.partition(old)?;
-    // If the leader changed just before the partition, `old` would redirect a client to the majority.
-    cluster.wait_until("the old leader follows no node of the majority", |statuses| {
-        statuses[&old].error.is_none() && statuses[&old].leader.is_none_or(|leader| leader == old)
-    })?;
-    expect_no_write_via(&cluster, old);
-    cluster.wait_for_leader_other_than(old)?;
-    write(&cluster, 1..=3)?;
+    let store = start!(5);
+    let old = store.find_leader()?;
+    let minority = [old, store.others(old)[0]];
+    let split = store.partition(minority)?;
+    if store.traits().has_status {
+        // If the leader changed just before the partition, `old` would redirect a client to the majority.
+        store.wait_until("the old leader follows no node of the majority", |statuses| {
+            statuses[&old].error.is_none() && statuses[&old].leader.is_none_or(|leader| minority.contains(&leader))
+        })?;
+    }
+    store.expect_no_write_via(old);
+    store.find_leader_other_than(minority)?;
+    store.write(1..=3)?;
     split.heal()?;
-    expect(&cluster, 1..=3)?;
-    cluster.verify()
+    store.expect(1..=3)?;
+    store.verify()
+}
+
+#[test]
+fn a_deposed_leader_serves_no_stale_read() -> Result<()> {
+    let store = start!(3, Need::LinearizableKeys);
+    store.put("x", "0")?;
+    // A lease that is too long still ends soon after the election, so there are several tries.
+    for round in 1..=4 {
+        store.settle()?;
+        let old = store.find_leader()?;
+        let split = store.partition(old)?;
+        store.via(store.find_leader_other_than(old)?).put("x", &round.to_string())?;
+        match store.via(old).once().within(WATCH / 5).get("x") {
+            Err(Error::Unavailable { .. }) => {}
+            value => assert_eq!(value?, Some(round.to_string()), "the deposed leader served a stale read"),
+        }
+        split.heal()?;
+    }
+    store.verify()
 }
 
 #[test]
 fn neither_half_of_a_symmetric_partition_serves() -> Result<()> {
-    let cluster = start(4)?;
-    write(&cluster, 1..=1)?;
-    let nodes = cluster.nodes();
-    let split = cluster.partition_groups([&nodes[..2], &nodes[2..]])?;
-    expect_no_write_via(&cluster, nodes[0]);
-    expect_no_write_via(&cluster, nodes[2]);
-    expect_no_election_among(&cluster, &nodes)?;
+    let store = start!(4);
+    store.write(1..=1)?;
+    let nodes = store.nodes();
+    let split = store.partition_groups([&nodes[..2], &nodes[2..]])?;
+    store.expect_no_write_via(nodes[0]);
+    store.expect_no_write_via(nodes[2]);
+    store.expect_no_election_among(&nodes)?;
     split.heal()?;
-    write(&cluster, 2..=2)?;
-    expect(&cluster, 1..=2)?;
-    cluster.verify()
+    store.write(2..=2)?;
+    store.expect(1..=2)?;
+    store.verify()
 }
 
 #[test]
 fn cascading_partitions_end_the_service_only_with_the_majority() -> Result<()> {
-    let cluster = start(3)?;
+    let store = start!(5);
     let mut cut_off = Vec::new();
-    for round in 1..=2 {
-        let leader = cluster.wait_for_leader_other_than(&cut_off)?;
-        write(&cluster, round..=round)?;
-        cluster.partition(leader)?;
+    for round in 1..=3 {
+        let leader = store.find_leader_other_than(&cut_off)?;
+        store.write(round..=round)?;
+        store.partition(leader)?;
         cut_off.push(leader);
     }
-    expect_no_write_via(&cluster, cluster.others(&cut_off)[0]);
-    cluster.heal_all()?;
-    write(&cluster, 3..=3)?;
-    expect(&cluster, 1..=3)?;
-    cluster.verify()
+    store.expect_no_write_via(store.others(&cut_off)[0]);
+    store.heal_all()?;
+    store.write(4..=4)?;
+    store.expect(1..=4)?;
+    store.verify()
 }
 
 #[test]
 fn a_flapping_partition_loses_no_write() -> Result<()> {
-    let cluster = start(3)?;
-    let traffic = cluster.traffic(Load::of(["set"]))?;
+    let store = start!(3);
+    let traffic = store.traffic(store.load())?;
     traffic.progress(10)?;
-    let flapping = cluster.inject("flapping", json!({"period_ms": 1200}), cluster.wait_for_leader()?)?;
+    let flapping = store.inject("flapping", json!({"period_ms": 1200}), store.find_leader()?)?;
     thread::sleep(Duration::from_secs(3));
     flapping.heal()?;
     traffic.progress(10)?;
-    cluster.verify()
+    store.verify()
 }

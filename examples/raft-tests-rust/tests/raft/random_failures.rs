@@ -2,7 +2,7 @@ use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 use seatrial::{Node, Result};
 
-use crate::{expect, start, write};
+use crate::store::start;
 
 #[derive(Clone, Copy, Debug)]
 enum Failure {
@@ -18,24 +18,24 @@ fn step() -> impl Strategy<Value = (Failure, Option<Node>)> {
 }
 
 fn survive(steps: &[(Failure, Option<Node>)]) -> Result<()> {
-    let cluster = start(3)?;
+    let store = start!(3);
     for (n, &(failure, victim)) in (1..).zip(steps) {
-        let node = victim.map_or_else(|| cluster.wait_for_leader(), Ok)?;
+        let node = victim.map_or_else(|| store.find_leader(), Ok)?;
         match failure {
-            Failure::Kill => cluster.kill(node)?,
-            Failure::Pause => cluster.pause(node)?,
-            Failure::Partition => drop(cluster.partition(node)?),
+            Failure::Kill => store.kill(node)?,
+            Failure::Pause => store.pause(node)?,
+            Failure::Partition => drop(store.partition(node)?),
         }
-        cluster.wait_for_leader_other_than(node)?;
-        write(&cluster, n..=n)?;
+        store.find_leader_other_than(node)?;
+        store.write(n..=n)?;
         match failure {
-            Failure::Kill => cluster.restart(node)?,
-            Failure::Pause => cluster.resume(node)?,
-            Failure::Partition => cluster.heal_all()?,
+            Failure::Kill => store.restart(node)?,
+            Failure::Pause => store.resume(node)?,
+            Failure::Partition => store.heal_all()?,
         }
-        expect(&cluster, 1..=n)?;
+        store.expect(1..=n)?;
     }
-    cluster.verify()
+    store.verify()
 }
 
 /// Each case starts a cluster, so there are few. `PROPTEST_CASES` and `PROPTEST_RNG_SEED` select others.

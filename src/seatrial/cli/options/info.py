@@ -76,23 +76,27 @@ def examples(
 def library(
     language: Annotated[str, Argument(help="The language: go or rust.")],
     directory: Annotated[
-        Path | None, Argument(help="The destination directory. Default: third_party/seatrial-LANGUAGE.")
+        Path | None,
+        Argument(help="The destination. Default: third_party/seatrial-LANGUAGE, or internal/seatrial with --package."),
     ] = None,
     *,
+    package: Annotated[
+        bool, Option("--package", help="Copy the Go library as a package of your module, which needs no `replace`.")
+    ] = False,
     json: Json = False,
 ) -> int:
     """Copy the library for tests in Go or Rust into a project.
 
-    It prints the command that adds the dependency. Run it again to update the copy.
+    It prints how to depend on the copy. Run it again to update the copy.
 
     Example:
 
     \b
-        seatrial library go
+        seatrial library go --package
     """
     from seatrial.cli.library_command import library_command
 
-    return library_command(language, directory, json=json)
+    return library_command(language, directory, package=package, json=json)
 
 
 def schema(

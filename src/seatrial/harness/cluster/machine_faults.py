@@ -214,6 +214,11 @@ class Machines(ABC):
         the surviving writes are chosen at random instead.
         """
 
+    @property
+    def tracks_writes_from_start(self) -> bool:
+        """Whether a power failure can also lose the writes from long before it."""
+        return False
+
     async def track_writes(self, nodes: Sequence[int], written_back_s: float) -> None:
         """Wait until the power of these nodes can be cut at once. Otherwise `cut_power` may wait first."""
         return

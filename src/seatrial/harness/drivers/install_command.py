@@ -1,16 +1,22 @@
 """Runs the `install` command of a system file for `seatrial up --install`, once for each run of a test suite.
 
-Invariant: clusters that start at the same time wait for one run of the command, and all get its result.
+Invariant: clusters that start at the same time wait for one run of the command, and all get its result. In one
+directory, only one command runs at a time, and none runs while a node is starting from the files that it builds.
 """
 
 from __future__ import annotations
 
+import asyncio
+import errno
 import fcntl
 import hashlib
 import json
+import os
 import re
 import subprocess
 import time
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager, contextmanager
 from pathlib import Path
 from typing import IO, Final
 
@@ -38,15 +44,17 @@ def is_needless(command: str, driver: TomlDriver) -> bool:
 
 def install_once(command: str, directory: Path, run_id: str) -> None:
     """Run a shell command in a directory, unless it has run there for `run_id`. Raises CannotRunHere if it failed."""
-    name = hashlib.sha256(repr((str(directory), command)).encode()).hexdigest()[:24]
+    name = hashlib.sha256(repr((str(directory.resolve()), command)).encode()).hexdigest()[:24]
     record = cache_directory() / "installs" / f"{name}.json"
     try:
         record.parent.mkdir(parents=True, exist_ok=True)
         with record.open("a+") as file:
-            _lock(file, command)
+            _lock(file.fileno(), command)
             errors = _read(file)
             if run_id not in errors:
-                errors[run_id] = _run(command, directory)
+                with _opened(directory) as descriptor:
+                    _lock(descriptor, command)
+                    errors[run_id] = _run(command, directory)
                 file.truncate(0)
                 json.dump(dict([*errors.items()][-RUNS_KEPT:]), file)
     except OSError as error:
@@ -55,15 +63,48 @@ def install_once(command: str, directory: Path, run_id: str) -> None:
         raise CannotRunHere(errors[run_id])
 
 
-def _lock(file: IO[str], command: str) -> None:
+@asynccontextmanager
+async def without_installs(directory: Path) -> AsyncIterator[None]:
+    """Wait until no `install` command runs in a directory, and let none start during the block.
+
+    The command of another test process could otherwise replace a node's program just as the node starts.
+    """
     deadline = time.monotonic() + TIMEOUT_S
-    while True:
-        try:
-            return fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError:
+    with _opened(directory) as descriptor:
+        while not _try_lock(descriptor, fcntl.LOCK_SH):
             if time.monotonic() > deadline:
-                raise CannotRunHere(f"another process is still running `{command}`") from None
+                raise CannotRunHere(f"another process is still running an `install` command in {directory}")
+            await asyncio.sleep(LOCK_POLL_S)
+        yield
+
+
+@contextmanager
+def _opened(directory: Path) -> Iterator[int]:
+    """Open a directory as its own lock, which is then the same for every user and every cache."""
+    descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        yield descriptor
+    finally:
+        os.close(descriptor)
+
+
+def _lock(descriptor: int, command: str) -> None:
+    deadline = time.monotonic() + TIMEOUT_S
+    while not _try_lock(descriptor, fcntl.LOCK_EX):
+        if time.monotonic() > deadline:
+            raise CannotRunHere(f"another process is still running `{command}`")
         pause(LOCK_POLL_S)
+
+
+def _try_lock(descriptor: int, kind: int) -> bool:
+    try:
+        fcntl.flock(descriptor, kind | fcntl.LOCK_NB)
+    except BlockingIOError:
+        return False
+    except OSError as error:
+        if error.errno != errno.EBADF:  # NFS cannot lock a directory, so only the lock of the record applies there.
+            raise
+    return True
 
 
 def _read(file: IO[str]) -> dict[str, str]:

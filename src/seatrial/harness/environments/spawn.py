@@ -165,7 +165,7 @@ def _keep_logs(cluster: ProcessCluster) -> list[str]:
     kept = RunDirectory(cluster.spec.keep_logs_in)
     try:
         for node in cluster.nodes:
-            copy_logs(cluster.log_files(node), kept.node(node))
+            copy_logs([*cluster.log_files(node), cluster.run.command_line(node)], kept.node(node))
     except OSError as error:
         return [f"the logs could not be kept: {error}"]
     return [f"logs: {kept.root / 'nodes'}"]

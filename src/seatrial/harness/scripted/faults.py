@@ -43,7 +43,7 @@ class FaultLog:
         self._records = records
         self._majority = majority
         self._numbers = 0
-        self._open: dict[tuple[str, int], FaultEvent] = {}  # by fault and node
+        self._open: dict[tuple[str, int], tuple[FaultEvent, dict[str, Any]]] = {}  # by fault and node
         self._readers: dict[int, tuple[FaultEvent, Reader | None]] = {}  # of the active faults' evidence, by id
 
     def inject(
@@ -91,16 +91,20 @@ class FaultLog:
             began, description=end.description, targets=end.targets, bit=end.bit, evidence=end.evidence, rules=rules
         )
 
-    def begin(self, fault: str, node: int) -> None:
-        """Record that `fault` began on the node, unless it is already active there. Call `end` when it is over."""
+    def begin(self, fault: str, node: int, **outcome: Any) -> None:
+        """Record that `fault` began on the node, unless it is already active there. Call `end` when it is over.
+
+        `outcome` holds fields of its `heal` event. By default, that says that the fault took effect.
+        """
         if (fault, node) not in self._open:
-            self._open[fault, node] = self.inject(fault, f"{fault} node {node}", (node,))
+            self._open[fault, node] = self.inject(fault, f"{fault} node {node}", (node,)), {"bit": True, **outcome}
 
     def end(self, faults: Sequence[str], node: int) -> None:
         """Record that each of `faults` was healed on the node. Faults that are not active there are skipped."""
         for fault in faults:
-            if began := self._open.pop((fault, node), None):
-                self.heal(began, bit=True)
+            if (fault, node) in self._open:
+                began, outcome = self._open.pop((fault, node))
+                self.heal(began, **outcome)
 
     def _note(self, event: FaultEvent, **changes: Any) -> FaultEvent:
         event = replace(event, time_ns=self._records.now_ns(), majority=self._majority(), **changes)

@@ -8,6 +8,7 @@ Invariant: each fault is healed exactly once, by the task that injected it.
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from dataclasses import dataclass, field
@@ -18,7 +19,9 @@ from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.faults.base import Injection
 from seatrial.harness.faults.messages import Messages
 from seatrial.harness.faults.plan import build_fault
+from seatrial.harness.scripted.errors import NotSupported
 from seatrial.scenario import ScenarioCluster
+from seatrial.scenario.control.fault_obstacles import bypasses_of, direct_peer_connections, obstacles_in_evidence
 from seatrial.scenario.messages import no_match
 
 BEGIN_TIMEOUT_S = 60.0
@@ -34,6 +37,7 @@ class ActiveFault:
     injection: Injection | None = None  # set once the fault is injected
     links: Sequence[Link] | None = None
     expires: bool = False  # whether it has a duration
+    needs_proxies: bool = False  # whether it acts on the traffic between nodes
     began_ns: int = 0
     ended_ns: int | None = None
     over: asyncio.Event = field(default_factory=asyncio.Event)
@@ -61,10 +65,11 @@ class Remarks(NamedTuple):
 
 
 class ActiveFaults:
-    """The active faults of one cluster."""
+    """The active faults of one cluster. With `rejects_bypasses`, a network fault is rejected if it cannot work."""
 
-    def __init__(self, cluster: ScenarioCluster) -> None:
+    def __init__(self, cluster: ScenarioCluster, *, rejects_bypasses: bool = False) -> None:
         self._cluster = cluster
+        self._may_have_bypasses = rejects_bypasses
         self._numbers = 0
         self._tasks: dict[int, tuple[ActiveFault, asyncio.Task[None]]] = {}
         self.by_id: dict[int, ActiveFault] = {}  # including those that have ended
@@ -92,6 +97,11 @@ class ActiveFaults:
         built = build_fault(fault, settings)
         if isinstance(built, Messages) and (mismatch := built.mismatch(self._cluster.driver, self._cluster.nodes)):
             raise ValueError(mismatch)
+        needs_proxies = built.needs in ("links", "messages")
+        if needs_proxies and self._may_have_bypasses:
+            if bypasses := await direct_peer_connections(self._cluster):
+                raise ClusterError("\n".join(bypasses))
+            self._may_have_bypasses = False  # The search is slow, so only `obstacles` repeats it.
         links = [link for link in target if isinstance(link, tuple)] if isinstance(target, list) else []
         context: AbstractAsyncContextManager[Injection] = (
             _on_links(self._cluster, fault, links, settings)
@@ -100,6 +110,7 @@ class ActiveFaults:
         )
         self._numbers += 1
         active = ActiveFault(id=self._numbers, fault=fault, links=links or None, expires=duration_s is not None)
+        active.needs_proxies = needs_proxies
         begun: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
         async def live() -> None:
@@ -125,6 +136,20 @@ class ActiveFaults:
         await asyncio.wait_for(asyncio.shield(begun), BEGIN_TIMEOUT_S)
         return active
 
+    async def cut_power(self, nodes: Sequence[int]) -> None:
+        """Kill the nodes, and discard every write that they have not synced. They stay down. Raises ClusterError."""
+        cluster = self._cluster
+        if reason := cluster.unsupported_reason("power"):
+            raise NotSupported(reason)
+        if not cluster.machines.tracks_writes_from_start:
+            raise NotSupported("this power failure requires `seatrial up --track-writes`, which a test has by default")
+        if down := [node for node in nodes if cluster.node_state(node).state == "down"]:
+            raise ValueError(f"node {down[0]} is already down, so its power cannot fail")
+        cut = await cluster.machines.cut_power(nodes, written_back_s=math.inf)
+        evidence = {**cut.counted, "note": "; ".join(cut.notes)} | ({"unused": True} if cut.saw_no_writes else {})
+        for node in nodes:
+            cluster._faults.begin("power-failure", node, bit=cut.observed, evidence=evidence)
+
     async def end(self, number: int) -> ActiveFault | None:
         """Heal a fault, or return None if no active fault has this number. Raises ClusterError."""
         if number not in self._tasks:
@@ -144,6 +169,15 @@ class ActiveFaults:
             except ClusterError as error:
                 remarks.doubts.append(f"the filter '{injection.description}' failed: {error}")
         return remarks
+
+    async def obstacles(self) -> list[str]:
+        """Return the reasons why some of the faults could not work."""
+        obstacles = list(obstacles_in_evidence(self._cluster))
+        on_links = [fault.injection for fault in self.by_id.values() if fault.needs_proxies and fault.injection]
+        if on_links:
+            took_effect = any(injection.bit is not False for injection in on_links)
+            obstacles += await bypasses_of(self._cluster, faults_took_effect=took_effect)
+        return obstacles
 
     async def until_expired(self) -> None:
         """Wait for the end of the faults that have a duration. A verdict reports those that are still active then."""

@@ -27,7 +27,7 @@
     GET    /events                     the fault events as JSON lines; ?follow=true keeps streaming
     POST   /verify                     heal the cluster and check the whole run; after a failure, keep a report
 
-`scripted_routes` has the routes for keys, nodes and logs. Every error is JSON {"error"}.
+`scripted_routes` has the routes for keys, topics, nodes and logs. Every error is JSON {"error"}.
 `harness.output.view.http` checks access.
 """
 
@@ -67,7 +67,9 @@ from seatrial.scenario import ScenarioCluster
 from seatrial.scenario.control.active_faults import ActiveFault, ActiveFaults
 from seatrial.scenario.control.keys import Keys
 from seatrial.scenario.control.planned_faults import PlannedFaults
+from seatrial.scenario.control.proxy_load import with_proxy_overload
 from seatrial.scenario.control.scripted_routes import NotFound, ScriptedRoutes, require_nodes
+from seatrial.scenario.control.topics import Topics
 from seatrial.scenario.control.traffics import Traffics
 from seatrial.scenario.control.verification import Verification
 
@@ -75,7 +77,7 @@ Endpoint: TypeAlias = Callable[[Request], Awaitable[Response]]
 Body = TypeVar("Body", bound=msgspec.Struct)
 Count = Annotated[int, msgspec.Meta(ge=1)]
 
-API_VERSION = 1  # It grows when routes are added, so that a library can tell whether this release is too old for it.
+API_VERSION = 2  # It grows when routes are added, so that a library can tell whether this release is too old for it.
 EVENTS_PAUSE_S = 0.1
 RATES_NS = 60_000_000_000
 RATES_PAUSE_S = 1.0
@@ -192,11 +194,12 @@ class ControlApi:
         self._user_faults = user_faults
         self._cluster = cluster
         self._token = token
-        self.faults = ActiveFaults(cluster)
+        self.faults = ActiveFaults(cluster, rejects_bypasses=bool(test))
         self.traffics = Traffics(cluster, runs, about or {})
         self.keys = Keys(cluster)
+        self.topics = Topics(cluster)
         self.verification = Verification(
-            cluster, self.faults, self.traffics, self.keys, directory=runs, about=about or {}, test=test
+            cluster, self.faults, self.traffics, self.keys, self.topics, directory=runs, about=about or {}, test=test
         )
         self.is_verified = False  # whether `POST /verify` was the last request that could change anything
         self._test = test
@@ -213,10 +216,10 @@ class ControlApi:
     @property
     def expects_verdict(self) -> bool:
         """Whether a later request may ask for a verdict, which needs the statuses and reports any crash."""
-        return bool(self._test or self.traffics.by_id or self.keys.are_used)
+        return bool(self._test or self.traffics.by_id or self.keys.are_used or self.topics.are_used)
 
     def _routes(self) -> list[Route]:
-        scripted = ScriptedRoutes(self._cluster, self.keys)
+        scripted = ScriptedRoutes(self._cluster, self.faults, self.keys, self.topics)
         waits = {
             "/leader": self.wait_for_leader,
             "/consensus": self.wait_for_consensus,
@@ -233,6 +236,11 @@ class ControlApi:
             "/kv/get": scripted.get,
             "/kv/delete": scripted.delete,
             "/kv/unchecked": scripted.unchecked,
+            "/transfer": scripted.transfer,
+            "/topics": scripted.create_topic,
+            "/topics/produce": scripted.produce,
+            "/topics/fetch": scripted.fetch,
+            "/topics/leader": scripted.partition_leader,
         }
         return [
             *PAGE,
@@ -275,11 +283,14 @@ class ControlApi:
                 return refused(404, str(error))
             except ValueError as error:
                 return refused(400, str(error))
+            except Refused as error:
+                return JsonResponse({"error": str(error), "code": "refused", "definite": error.definite}, 409)
             except OperationError as error:
-                code = "refused" if isinstance(error, Refused) else "unavailable"
-                return JsonResponse({"error": str(error), "code": code, "definite": error.definite}, 409)
+                text = await with_proxy_overload(self._cluster, str(error))
+                return JsonResponse({"error": text, "code": "unavailable", "definite": error.definite}, 409)
             except TimeoutError as error:
-                return JsonResponse({"error": str(error), "code": "timeout"}, 409)
+                text = await with_proxy_overload(self._cluster, str(error))
+                return JsonResponse({"error": text, "code": "timeout"}, 409)
             except NotSupported as error:
                 return JsonResponse({"error": str(error), "code": "not-supported"}, 409)
             except ClusterError as error:
@@ -463,7 +474,8 @@ class ControlApi:
         body = await _optional_body(request, Wait)
         async with self._changing_members:
             node = await self._cluster.members.add(timeout=body.timeout_s)
-        return JsonResponse({**describe(self._cluster, node), "members": self._cluster.nodes}, 201)
+        added = {"ports": ports_of(self._cluster, node), "members": self._cluster.nodes}
+        return JsonResponse(describe(self._cluster, node) | added, 201)
 
     async def remove_member(self, request: Request) -> Response:
         node, body = request.path_params["node"], await _optional_body(request, Wait)
@@ -517,13 +529,17 @@ class ControlApi:
 
     async def verify(self, request: Request) -> Response:
         body = await _optional_body(request, VerifyRequest)
+        return JsonResponse(await self.verify_run(body.timeout_s, failure=body.failure, keep=body.keep))
+
+    async def verify_run(
+        self, timeout_s: float, *, failure: str = "", keep: bool = False, doubts: Sequence[str] = ()
+    ) -> dict[str, Any]:
+        """Suspend the faults of `--faults`, and make the check of `Verification.verify`."""
         async with self._without_planned_faults():
-            doubts = [self.planned.error] if self.planned and self.planned.error else []
-            verdict = await self.verification.verify(
-                body.timeout_s, failure=body.failure, keep=body.keep, doubts=doubts
-            )
+            doubts = [*doubts, self.planned.error] if self.planned and self.planned.error else doubts
+            verdict = await self.verification.verify(timeout_s, failure=failure, keep=keep, doubts=doubts)
         self.is_verified = True
-        return JsonResponse(verdict)
+        return verdict
 
     async def records(self, request: Request) -> Response:
         body = parse_struct_json(await request.body(), FeedRequest)
@@ -622,6 +638,12 @@ def _committed(nodes: Sequence[Mapping[str, Any]]) -> int:
     for group, statuses_of_node in (pair for node in nodes for pair in node["groups"].items()):
         by_group[group] = max(by_group.get(group, 0), statuses_of_node["commit_index"] or 0)
     return sum(by_group.values())
+
+
+def ports_of(cluster: ScenarioCluster, node: int) -> dict[str, str]:
+    """Return the address at which a client reaches each port of a node."""
+    place = cluster.addresses(node)
+    return {name: str(address) for name, address in {**place.ports, **place.clients}.items()}
 
 
 def describe(cluster: ScenarioCluster, node: int) -> dict[str, Any]:

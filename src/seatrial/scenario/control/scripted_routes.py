@@ -1,12 +1,15 @@
-"""The routes of the control API with which a test scripts a scenario: keys, nodes, statuses and logs.
+"""The routes of the control API with which a test scripts a scenario: keys, topics, nodes, statuses and logs.
 
 GET    /status                     each node's role, term, leader and indexes; ?group=NAME selects a Raft group
-    GET    /leader                     the leader that a majority confirms now, or null
+GET    /leader                     the leader that a majority confirms now, or null; it takes ?group=NAME too
 GET    /nodes/NODE/log             the end of a node's output; ?lines=100
-POST   /nodes/ACTION               {"nodes": [1, 2]}: kill, terminate, start, restart, pause, resume, wipe
-                                   or expect-crash
+POST   /nodes/ACTION               {"nodes": [1, 2]}: kill, terminate, start, restart, pause, resume, wipe,
+                                   power-failure or expect-crash
+POST   /transfer                   {"node": 2}: make this node the leader
 POST   /kv/put, /kv/get, /kv/delete    {"key": "x", "value": "1", "via": 2}: use the system's own client
 POST   /kv/unchecked               {"keys": ["own-*"]}: the test changes these keys with another client
+POST   /topics                     {"topic": "t", "partitions": 2}: create a Kafka topic whose records are checked
+POST   /topics/produce, /topics/fetch, /topics/leader    {"topic": "t", "partition": 0, "value": "a"}
 """
 
 from __future__ import annotations
@@ -21,12 +24,16 @@ from starlette.requests import Request
 from starlette.responses import Response
 
 from seatrial.harness.cluster.errors import ClusterError
+from seatrial.harness.faults.machine import PowerFailure
 from seatrial.harness.output.view.http import JsonResponse
 from seatrial.inputs.structs import parse_struct_json
 from seatrial.inputs.suggestions import unknown_name_message
 from seatrial.lifetimes.cancellation import finish_all
 from seatrial.scenario import ScenarioCluster
+from seatrial.scenario.control.active_faults import ActiveFaults
 from seatrial.scenario.control.keys import Keys
+from seatrial.scenario.control.leadership import transfer_leadership
+from seatrial.scenario.control.topics import Topics
 
 LOG_BYTES_MAX: Final = 1 << 24  # of each of a node's two outputs
 Seconds = Annotated[float, msgspec.Meta(gt=0, le=86_400)]
@@ -53,6 +60,38 @@ class UncheckedRequest(msgspec.Struct, kw_only=True, forbid_unknown_fields=True)
     keys: list[str]
 
 
+class TopicRequest(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
+    """The body of `POST /topics`."""
+
+    topic: Annotated[str, msgspec.Meta(pattern=r"^[A-Za-z0-9._-]{1,249}\Z")]
+    partitions: Annotated[int, msgspec.Meta(ge=1, le=1000)] = 1
+    timeout_s: Seconds = 30.0
+
+
+class PartitionRequest(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
+    """The body of `POST /topics/leader`. Only `POST /topics/produce` heeds `retries`."""
+
+    topic: str
+    partition: Annotated[int, msgspec.Meta(ge=0)] = 0
+    via: int | None = None
+    retries: bool = True
+    timeout_s: Seconds = 30.0
+
+
+class ProduceRequest(PartitionRequest, kw_only=True):
+    value: str
+
+
+class FetchRequest(PartitionRequest, kw_only=True):
+    offset: Annotated[int, msgspec.Meta(ge=0)] = 0
+
+
+class TransferRequest(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
+    node: int
+    group: str | None = None
+    timeout_s: Seconds = 30.0
+
+
 class NodesRequest(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     """The body of `POST /nodes/ACTION`. Without `timeout_s`, a start has the system's `start_timeout`."""
 
@@ -71,8 +110,10 @@ def require_nodes(cluster: ScenarioCluster, nodes: Iterable[int]) -> None:
 class ScriptedRoutes:
     """The handlers of these routes. `ControlApi` adds them, with its checks of access and its errors."""
 
-    def __init__(self, cluster: ScenarioCluster, keys: Keys) -> None:
+    def __init__(self, cluster: ScenarioCluster, faults: ActiveFaults, keys: Keys, topics: Topics) -> None:
         self._cluster = cluster
+        self._faults = faults
+        self._topics = topics
         self._keys = keys
 
     async def status(self, request: Request) -> Response:
@@ -84,7 +125,7 @@ class ScriptedRoutes:
     async def leader(self, request: Request) -> Response:
         if not self._cluster.driver.tells_leader:
             raise ClusterError(f"{self._cluster.system} has no status, so only a wait for its leader can find one")
-        return JsonResponse({"node": await self._cluster.leader()})
+        return JsonResponse({"node": await self._cluster.leader(request.query_params.get("group"))})
 
     async def log(self, request: Request) -> Response:
         node, lines = request.path_params["node"], request.query_params.get("lines", "")
@@ -113,11 +154,21 @@ class ScriptedRoutes:
             "wipe": cluster.wipe,
             "expect-crash": expect_crash,
         }
-        if name not in actions:
-            raise NotFound(unknown_name_message("action on nodes", name, actions))
+        if name not in (names := [*actions, PowerFailure.name]):
+            raise NotFound(unknown_name_message("action on nodes", name, names))
         body = parse_struct_json(await request.body(), NodesRequest)
         require_nodes(cluster, body.nodes)
-        await finish_all(map(actions[name], dict.fromkeys(body.nodes)))
+        nodes = list(dict.fromkeys(body.nodes))
+        if name == PowerFailure.name:
+            await self._faults.cut_power(nodes)
+        else:
+            await finish_all(map(actions[name], nodes))
+        return JsonResponse({})
+
+    async def transfer(self, request: Request) -> Response:
+        body = parse_struct_json(await request.body(), TransferRequest)
+        require_nodes(self._cluster, [body.node])
+        await transfer_leadership(self._cluster, body.node, body.group, body.timeout_s)
         return JsonResponse({})
 
     async def put(self, request: Request) -> Response:
@@ -138,9 +189,31 @@ class ScriptedRoutes:
         self._keys.leave_unchecked(parse_struct_json(await request.body(), UncheckedRequest).keys)
         return JsonResponse({})
 
-    def _how(self, body: KeyRequest) -> dict[str, Any]:
+    async def create_topic(self, request: Request) -> Response:
+        body = parse_struct_json(await request.body(), TopicRequest)
+        await self._topics.create(body.topic, body.partitions, body.timeout_s)
+        return JsonResponse({}, 201)
+
+    async def produce(self, request: Request) -> Response:
+        body = parse_struct_json(await request.body(), ProduceRequest)
+        offset = await self._topics.produce(body.topic, body.partition, body.value, **self._how(body))
+        return JsonResponse({"offset": offset})
+
+    async def fetch(self, request: Request) -> Response:
+        body = parse_struct_json(await request.body(), FetchRequest)
+        records = await self._topics.fetch(body.topic, body.partition, body.offset, **self._where(body))
+        return JsonResponse({"records": records})
+
+    async def partition_leader(self, request: Request) -> Response:
+        body = parse_struct_json(await request.body(), PartitionRequest)
+        return JsonResponse({"node": await self._topics.leader(body.topic, body.partition, **self._where(body))})
+
+    def _how(self, body: KeyRequest | PartitionRequest) -> dict[str, Any]:
+        return self._where(body) | {"retries": body.retries}
+
+    def _where(self, body: KeyRequest | PartitionRequest) -> dict[str, Any]:
         require_nodes(self._cluster, () if body.via is None else [body.via])
-        return {"via": body.via, "timeout": body.timeout_s, "retries": body.retries}
+        return {"via": body.via, "timeout": body.timeout_s}
 
 
 def _end_of(path: Path) -> str:

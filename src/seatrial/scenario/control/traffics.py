@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any
 
 from seatrial.checkers.base import Validity, Verdict
+from seatrial.fault_traits import Trait
 from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.scripted.errors import CheckFailed
@@ -163,10 +164,14 @@ class Traffics:
             checks.live_records.clear()
         during = [event for event in self._cluster.records.faults if event.time_ns >= since_ns]
         for event in during:
+            note = (event.evidence or {}).get("note")
             if unmatched := unmatched_filters([event]):
                 warnings += unmatched
             elif event.bit is False:
-                warnings.append(f"the fault '{event.description}' had no effect")
+                reason = f": {note}" if note else ""
+                warnings.append(f"the fault '{event.description}' had no effect{reason}")
+            elif note and event.has(Trait.LOSES_UNSYNCED_DATA):
+                warnings.append(f"the fault '{event.description}' did not reach all data: {note}")
         return warnings
 
     def _unhealed(self) -> list[str]:

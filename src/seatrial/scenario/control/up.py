@@ -16,12 +16,12 @@ import socket
 import stat
 import sys
 from asyncio.subprocess import Process
-from collections.abc import Mapping, Sequence
-from contextlib import AsyncExitStack, nullcontext, suppress
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, nullcontext, suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
-from typing import Any, cast
+from typing import Any, TypeAlias, cast
 
 from seatrial import __version__
 from seatrial.applications.process import FAULTS, default_name
@@ -33,7 +33,7 @@ from seatrial.harness.cluster.node import KafkaLogin
 from seatrial.harness.cluster.spec import ENVIRONMENTS
 from seatrial.harness.drivers import registry as drivers
 from seatrial.harness.drivers.etcd import EtcdDriver
-from seatrial.harness.drivers.install_command import install_once, is_needless
+from seatrial.harness.drivers.install_command import install_once, is_needless, without_installs
 from seatrial.harness.drivers.notices import announce_notices, notices_about
 from seatrial.harness.drivers.packages import installer
 from seatrial.harness.drivers.toml_driver import TomlDriver
@@ -57,8 +57,9 @@ from seatrial.history import Json
 from seatrial.inputs import plugins
 from seatrial.lifetimes import cancellation
 from seatrial.scenario import ScenarioCluster, local
-from seatrial.scenario.control.api import API_VERSION, ControlApi, describe
+from seatrial.scenario.control.api import API_VERSION, ControlApi, describe, ports_of
 from seatrial.scenario.control.planned_faults import PlannedFaults
+from seatrial.scenario.control.traits import traits_of
 from seatrial.scenario.control.verification import failed_test, new_run_path, unknown
 from seatrial.scenario.reports import describe_system
 from seatrial.text.terminal import printable, printable_line
@@ -68,9 +69,13 @@ TOPIC_TIMEOUT_S = 30.0
 WATCH_INTERVAL_S = 0.1
 STOP_TIMEOUT_S = 6.0
 OWNED_STOP_TIMEOUT_S = 40.0  # No person is waiting then, so there is time to keep the logs on a busy host.
+UNFINISHED_CHECK_S = 20.0  # for the whole check of a cluster whose test has left without one
+UNFINISHED_STEP_S = 5.0
 STATUS_INTERVAL_S = 0.2
 POLL_S = 0.05  # between the status queries of a test's wait
+NOT_FINISHED = "the test did not finish, or left its cluster without the final check"
 SUITE_VARIABLE = "SEATRIAL_SUITE"  # The clusters with the same value run a system's `install` only once.
+StartGuard: TypeAlias = Callable[[], AbstractAsyncContextManager[None]]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -89,6 +94,7 @@ class UpOptions:
         test: The name of the test that owns the cluster. A crash is then left to `POST /verify`, and an end without
             that request counts as a failure.
         installs: Whether to run the `install` command of the system's file first.
+        tracks_writes: Whether a power failure can lose any write since a node's start. None means only for a test.
         out: The directory for the runs that are kept.
         ends_with_stdin: Whether to stop at the end of the standard input.
     """
@@ -113,6 +119,7 @@ class UpOptions:
     record: Path | None = None
     test: str = ""
     installs: bool = False
+    tracks_writes: bool | None = None
     out: Path | None = None
     ends_with_stdin: bool = False
 
@@ -195,13 +202,12 @@ async def _live(options: UpOptions, ending: Ending) -> int:
     """Run until the end is requested, the command ends or a node exits by itself. Return the exit status."""
     of_nodes, of_programs = _split_faults(options)
     seed = secrets.randbits(32) if options.seed is None else options.seed
-    if options.installs:
-        await _install(options)
+    start_guard = await _install(options) if options.installs else nullcontext
     trial = _trial(replace(options, faults=of_nodes, seed=seed))
     session = options.record and RecordingSession.of(options.record, options.system)
     listening = listen(options.control, options.token, "--control")
     runs = options.out or (options.directory or Path()) / "runs"
-    async with local(
+    starting = local(
         system=options.system,
         version=options.version,
         environment=options.environment,
@@ -209,10 +215,11 @@ async def _live(options: UpOptions, ending: Ending) -> int:
         options=_options(options),
         directory=options.directory,
         keep_logs_in=None if options.directory else new_run_path(runs, options.test),
-        needs=host_needs(),
+        needs=host_needs() | ({"power"} if _tracks_writes(options) else set()),
         well_known=not options.test,  # A late client of one test must not reach the cluster of the next.
         seed=seed if options.faults else options.seed or 0,
-    ) as cluster:
+    )
+    async with _guarded(starting, start_guard) as cluster:
         about = _about(options, cluster)
         control = ControlApi(cluster, options.token, options.user_faults, runs=runs, about=about, test=options.test)
         control.planned = PlannedFaults(cluster, trial, of_programs) if trial or of_programs else None
@@ -236,28 +243,49 @@ async def _live(options: UpOptions, ending: Ending) -> int:
         except (ClusterError, SetupFailed, CheckFailed) as error:
             _keep(control, [] if isinstance(error, CheckFailed) else [unknown(str(error))])
             raise
-        for crash in crashes:
+        for crash in () if options.test and control.is_verified else crashes:  # A verdict has already reported them.
             print_error(str(crash))
         if status and not (ending.requested.is_set() or crashes):
             _keep(control, [failed_test(f"`{shlex.join(options.command)}` exited with status {status}")])
         elif (crashes or options.test) and not control.is_verified:
-            _keep(control, [unknown("the test did not finish")] if options.test else [])
+            _keep(control, [unknown(NOT_FINISHED)] if options.test else [])
     return EXIT_STATUS[verdict_of_exits(crashes).validity.name] if crashes else status
 
 
-async def _install(options: UpOptions) -> None:
-    """Run the `install` command of the system's file, unless it is needless. Raises CannotRunHere."""
+def _tracks_writes(options: UpOptions) -> bool:
+    is_wanted = bool(options.test) if options.tracks_writes is None else options.tracks_writes
+    return is_wanted and machine_lacks("power") is None
+
+
+@asynccontextmanager
+async def _guarded(
+    starting: AbstractAsyncContextManager[ScenarioCluster], start_guard: StartGuard
+) -> AsyncIterator[ScenarioCluster]:
+    """Run a cluster during the block, and start each of its nodes within `start_guard`."""
+    async with AsyncExitStack() as stack:
+        async with start_guard():
+            cluster = await stack.enter_async_context(starting)
+        cast(ProcessCluster, cluster._inner).start_guard = start_guard
+        yield cluster
+
+
+async def _install(options: UpOptions) -> StartGuard:
+    """Run the `install` command of the system's file, unless it is needless. Raises CannotRunHere.
+
+    Return the guard that keeps the commands of other tests from rebuilding the system while a node starts.
+    """
     if plugins.suffix_of(options.system) != ".toml":
-        return
+        return nullcontext
     driver = drivers.by_name(options.system, options.version, _options(options))
     if not (isinstance(driver, TomlDriver) and (build := driver.build_command())):
-        return
+        return nullcontext
     if is_needless(build[0], driver):
         note = f"note: `{build[0]}` was not run, because it cannot build anything here and {driver.program} is present"
         print(printable(note), file=sys.stderr, flush=True)
-        return
+        return nullcontext
     suite = os.environ.get(SUITE_VARIABLE) or secrets.token_hex(8)
     await installer.interruptibly(partial(install_once, *build, suite))
+    return partial(without_installs, build[1])
 
 
 async def _prepare(options: UpOptions, cluster: ScenarioCluster) -> None:
@@ -310,6 +338,8 @@ async def _serve(
                     await asyncio.wait_for(ending.requested.wait(), WATCH_INTERVAL_S)
                     break
             status = await _stop_command(command)
+            if options.test and ending.by_stdin and not control.is_verified:
+                await _verify_unfinished(control)
     finally:
         rates.cancel()
     await control.stop()
@@ -322,6 +352,14 @@ async def _serve(
     for text in cluster.node_checks.take_unmatched_filters():
         print(printable(f"warning: {text}"), file=sys.stderr, flush=True)
     return status
+
+
+async def _verify_unfinished(control: ControlApi) -> None:
+    """Check the cluster of a test that has left without a final check, and keep its logs and its report."""
+    with suppress(TimeoutError):  # The records are then checked without the cluster.
+        async with asyncio.timeout(UNFINISHED_CHECK_S):
+            verdict = await control.verify_run(UNFINISHED_STEP_S, doubts=[NOT_FINISHED])
+            _print_paths(verdict)
 
 
 def _ends_by_crash(cluster: ScenarioCluster, control: ControlApi) -> bool:
@@ -337,9 +375,15 @@ def _keep(control: ControlApi, verdicts: Sequence[Verdict]) -> None:
     try:
         kept = control.verification.keep([*verdicts, *control.verification.recorded_verdicts()])
     except OSError as error:
-        lines = [f"the logs and the report could not be kept: {error}; choose another directory with --out"]
+        text = f"the logs and the report could not be kept: {error}; choose another directory with --out"
+        print(printable(text), file=sys.stderr, flush=True)
     else:
-        lines = [f"logs: {kept['run_directory']}/nodes", *([f"report: {kept['report']}"] if kept["report"] else [])]
+        _print_paths(kept)
+
+
+def _print_paths(kept: Mapping[str, Any]) -> None:
+    lines = [f"logs: {kept['run_directory']}/nodes"] if kept["run_directory"] else []
+    lines += [f"report: {kept['report']}"] if kept["report"] else []
     print(*map(printable, lines), sep="\n", file=sys.stderr, flush=True)
 
 
@@ -351,7 +395,7 @@ def _about(options: UpOptions, cluster: ScenarioCluster) -> dict[str, Json]:
     words += ["--system-version", options.version] if options.version else []
     words += ["--faults", ",".join(options.faults)] if options.faults else []
     replay = shlex.join([*words, "--", *options.command] if options.command else words)
-    about = describe_system(cluster, options.system, options.version)
+    about = describe_system(cluster, options.system, options.version) | ({"test": options.test} if options.test else {})
     return about | {"seed": cluster.seed, "replay": replay, "nodes": len(cluster.nodes), "environment": environment}
 
 
@@ -454,12 +498,6 @@ def _login(login: KafkaLogin) -> dict[str, str]:
     return {name: value for name, value in values.items() if value}
 
 
-def _ports(cluster: ScenarioCluster, node: int) -> dict[str, str]:
-    """Return the address at which a client reaches each port of a node."""
-    place = cluster.addresses(node)
-    return {name: str(address) for name, address in {**place.ports, **place.clients}.items()}
-
-
 def _servers(nodes: Sequence[Mapping[str, Any]]) -> str:
     return ",".join(node["kafka"] for node in nodes if "kafka" in node)
 
@@ -472,7 +510,8 @@ def _format_addresses(options: UpOptions, cluster: ScenarioCluster, listening: s
     if options.json:
         values: dict[str, Any] = {"control": control, "nodes": nodes, "version": __version__, "api": API_VERSION}
         values["notices"] = [*map(printable_line, notices_about(cluster.driver))]
-        values["ports"] = {node: _ports(cluster, node) for node in cluster.nodes}
+        values["traits"] = traits_of(cluster)
+        values["ports"] = {node: ports_of(cluster, node) for node in cluster.nodes}
         values |= {"url": cluster.url, "variables": cluster.variables} if cluster.variables else {}
         values |= {f"kafka_{name}": value for name, value in _login(login).items()}
         return json_library.dumps({"bootstrap_servers": servers, **values} if servers else values)

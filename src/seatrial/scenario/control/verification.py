@@ -26,6 +26,8 @@ from seatrial.scenario import ScenarioCluster
 from seatrial.scenario.cluster import DIGEST_TIMEOUT_S
 from seatrial.scenario.control.active_faults import ActiveFaults
 from seatrial.scenario.control.keys import OWN_CLIENT, Keys
+from seatrial.scenario.control.proxy_load import with_proxy_overload
+from seatrial.scenario.control.topics import Topics
 from seatrial.scenario.control.traffics import Traffics
 from seatrial.scenario.reports import write_run
 
@@ -33,7 +35,7 @@ NAME_LENGTH_MAX: Final = 80
 
 
 def failed_test(text: str) -> Verdict:
-    """Return the verdict of a test that has reported its own failure."""
+    """Return the verdict of a command that has reported its own failure."""
     anomaly = Anomaly(name="test-failed", message=text.strip().partition("\n")[0], detail={"failure": text})
     return Verdict(checker="test", validity=Validity.INVALID, anomalies=(anomaly,))
 
@@ -65,12 +67,14 @@ class Verification:
         faults: ActiveFaults,
         traffics: Traffics,
         keys: Keys,
+        topics: Topics,
         *,
         directory: Path,
         about: Mapping[str, Json],
         test: str,
     ) -> None:
         self._cluster, self._faults, self._traffics, self._keys = cluster, faults, traffics, keys
+        self._topics = topics
         self._directory = directory.absolute()
         self._about = about
         self._name = _run_name(test)
@@ -82,23 +86,27 @@ class Verification:
 
         Args:
             timeout_s: The time limit of each step.
-            failure: The test's own failure. The cluster is then left as it is, and only its records are checked.
+            failure: The test's own failure. The cluster is then left as it is, and only its records are checked. The
+                test may be at fault, so the verdict is INVALID only if those show an anomaly. `findings` omits the
+                failure, which the test has already printed.
             keep: Whether to write a report even if the verdict is VALID. It replaces the test's last such report.
             doubts: Further reasons why the verdict cannot be VALID.
         """
         async with self._lock:
             remarks = await self._faults.review(0)
-            verdicts = [failed_test(failure)] if failure else await self._examine(timeout_s)
+            verdicts = [] if failure else await self._examine(timeout_s)
             await self._traffics.stop_all()
             await self._cluster.sample_statuses()
-            verdicts += map(unknown, [*remarks.doubts, *doubts])
-            verdicts = _without_repeats([*self.recorded_verdicts(), *verdicts])
+            verdicts += map(unknown, [*remarks.doubts, *await self._faults.obstacles(), *doubts])
+            of_cluster = _without_repeats([*self.recorded_verdicts(), *verdicts])
+            verdicts = [unknown(failure), *of_cluster] if failure else of_cluster
             validity = merge(verdicts)
             warnings = [*self._traffics.take_warnings(0), *remarks.warnings, *self._keys.warnings()]
             all_warnings = list(dict.fromkeys([*self._cluster.start_notes, *warnings]))
             result = {
                 "validity": validity.name,
                 "summary": self._summary(verdicts),
+                "findings": self._summary(of_cluster),
                 "warnings": all_warnings,
                 "run_directory": None,
                 "report": None,
@@ -114,20 +122,29 @@ class Verification:
     async def _examine(self, timeout_s: float) -> list[Verdict]:
         """Heal the cluster, and run the checks that send requests."""
         cluster = self._cluster
-        verdicts = await _step("the faults could not be healed", self._faults.end_all())
+        verdicts = await self._step("the faults could not be healed", self._faults.end_all())
         if self._crashes():  # A crash explains more than the waits that would fail after it.
             return verdicts
-        verdicts += await _step("the nodes could not be started", cluster.heal_everything(timeout_s))
+        verdicts += await self._step("the nodes could not be started", cluster.heal_everything(timeout_s))
         if not verdicts and cluster.driver.tells_leader:
-            verdicts += await _step("the healed cluster did not recover", cluster.wait_for_leader(timeout_s))
+            verdicts += await self._step("the healed cluster did not recover", cluster.wait_for_leader(timeout_s))
         if verdicts:
             return verdicts
         await self._traffics.stop_all()
-        verdicts += await _step("a final read failed", self._keys.read_back(timeout_s))
+        verdicts += await self._step("a final read failed", self._keys.read_back(timeout_s))
+        verdicts += await self._step("a final fetch failed", self._topics.read_back(timeout_s))
         verdicts += await self._traffics.judge_remaining(timeout_s)
         if cluster.driver.tells_leader and all(verdict.validity is Validity.VALID for verdict in verdicts):
             verdicts += await self._compare_replicas(timeout_s)
         return verdicts
+
+    async def _step(self, failure: str, work: Awaitable[object]) -> list[Verdict]:
+        """Await a step, and return the UNKNOWN verdict that explains its failure, if it fails."""
+        try:
+            await work
+        except (ClusterError, TimeoutError) as error:
+            return [unknown(await with_proxy_overload(self._cluster, f"{failure}: {error}"))]
+        return []
 
     async def _compare_replicas(self, timeout_s: float) -> list[Verdict]:
         cluster = self._cluster
@@ -141,7 +158,8 @@ class Verification:
         compared = cluster._judged("replica-equality") if difference.in_state else []
         states = "".join(f"\n  node {node}: {state}" for node, state in cluster.last_state().items())
         reason = f"the healed nodes did not agree within {timeout_s:g} s ({difference.text}); last seen:{states}"
-        return [one for one in compared if one.validity is Validity.INVALID] or [unknown(reason)]
+        invalid = [one for one in compared if one.validity is Validity.INVALID]
+        return invalid or [unknown(await with_proxy_overload(cluster, reason))]
 
     def _crashes(self) -> list[NodeExited]:
         """Return the exits that neither a fault nor the test has caused or announced."""
@@ -159,7 +177,7 @@ class Verification:
         if not any(one.checker == of_exits.checker and one.validity >= of_exits.validity for one in verdicts):
             verdicts.insert(0, of_exits)
         self._of_keys = self._keys.verdicts()
-        verdicts += self._of_keys
+        verdicts += [*self._of_keys, *self._topics.verdicts()]
         if cluster.driver.tells_leader and any(sample.role for sample in cluster.records.statuses):
             verdicts += cluster._judged("raft-invariants")
         return _without_repeats(verdicts)
@@ -184,12 +202,3 @@ class Verification:
 
 def _without_repeats(verdicts: Sequence[Verdict]) -> list[Verdict]:
     return [verdict for at, verdict in enumerate(verdicts) if verdict not in verdicts[:at]]
-
-
-async def _step(failure: str, work: Awaitable[object]) -> list[Verdict]:
-    """Await a step, and return the UNKNOWN verdict that explains its failure, if it fails."""
-    try:
-        await work
-    except (ClusterError, TimeoutError) as error:
-        return [unknown(f"{failure}: {error}")]
-    return []

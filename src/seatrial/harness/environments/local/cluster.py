@@ -11,7 +11,7 @@ import os
 import signal
 from collections import Counter
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
-from contextlib import AbstractAsyncContextManager, AsyncExitStack, suppress
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, nullcontext, suppress
 from dataclasses import replace
 from operator import methodcaller
 from pathlib import Path
@@ -68,6 +68,8 @@ class ProcessCluster(Nodes, Cluster):
         self.make_places: Callable[[int], Awaitable[Mapping[int, Node]]] | None = None
         self.proxies: Links | None = None  # The proxies between the nodes.
         self.network: Network | None = None
+        # Each later start of a node takes place in a block of this context manager.
+        self.start_guard: Callable[[], AbstractAsyncContextManager[None]] = nullcontext
         self._filters: list[NodeFilters] = []  # filters of the active faults
         self._filter_numbers = itertools.count(1)
         # For each node, the task that tells the proxies of its last exit.
@@ -175,7 +177,8 @@ class ProcessCluster(Nodes, Cluster):
         # The proxy notices by itself that the node is back, but only some milliseconds later.
         if was_refusing and self.driver.connects_to_itself:
             await self._set_down(node, down=False)
-        await super().start(node, timeout)
+        async with self.start_guard():
+            await super().start(node, timeout)
         if was_refusing and self.node_state(node).state != "down":
             await self._set_down(node, down=False)
         for filters in list(self._filters):

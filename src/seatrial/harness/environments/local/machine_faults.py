@@ -241,6 +241,10 @@ class LocalMachines(Machines):
     async def power_off(self, nodes: Sequence[int], written_back_s: float = WRITTEN_BACK_S) -> int:
         return (await self.cut_power(nodes, written_back_s)).counted["writes_lost"]
 
+    @property
+    def tracks_writes_from_start(self) -> bool:
+        return "power" in self._needs
+
     async def track_writes(self, nodes: Sequence[int], written_back_s: float) -> None:
         self.check("power")
         self._reject_asynchronous_io(nodes)

@@ -295,6 +295,7 @@ class RunSummary(msgspec.Struct, frozen=True, kw_only=True):
     validity: str = UNFINISHED
     seed: int | None = None
     replay: str = ""
+    test: str = ""  # the name of the test in Go or Rust that owned the cluster
     system: str = ""
     program: str | None = None  # the path of the program that was tested
     changed_files: tuple[str, ...] = ()  # the user's files that differ from those of the run that this one replays
