@@ -207,7 +207,7 @@ type check struct {
 
 func (c *instance) verify(ctx context.Context, failure string) (checked check, err error) {
 	const steps = 10 // Each has the time limit.
-	body := object{"failure": failure, timeoutField: c.timeout.Seconds()}
+	body := object{"failure": failure, "blames_system": false, timeoutField: c.timeout.Seconds()}
 	err = c.send(ctx, steps*c.timeout, http.MethodPost, "/verify", body, &checked)
 	return checked, err
 }

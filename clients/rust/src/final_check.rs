@@ -61,7 +61,8 @@ impl FinalCheck {
 
     fn request(&self, failure: &str, keep: bool) -> Result<Verdict> {
         let timeout = self.handle.timeout;
-        let body = json!({"failure": failure, "keep": keep, "timeout_s": timeout.as_secs_f64()});
+        let body =
+            json!({"failure": failure, "blames_system": false, "keep": keep, "timeout_s": timeout.as_secs_f64()});
         self.handle.within(timeout.saturating_mul(VERIFY_STEPS)).send("POST", "/verify", body)
     }
 }

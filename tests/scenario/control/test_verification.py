@@ -222,7 +222,7 @@ def test_a_network_fault_that_meets_no_traffic_only_gives_a_warning(tmp_path):
 
 def test_the_failure_of_a_test_does_not_make_its_system_invalid(raft, tmp_path):
     with up(raft, tmp_path, "--nodes", "1") as control:
-        verdict = post(control, "/verify", failure="it failed")
+        verdict = post(control, "/verify", failure="it failed", blames_system=False)
         assert (verdict["validity"], verdict["findings"]) == ("UNKNOWN", "")
         assert "<dd>a/test</dd>" in Path(verdict["report"]).read_text()
         assert "raftkv 1 " in Path(verdict["run_directory"], "nodes/1/command.txt").read_text()

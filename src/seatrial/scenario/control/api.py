@@ -167,6 +167,7 @@ class VerifyRequest(Wait):
     """The body of `POST /verify`. The fields are the arguments of `Verification.verify`."""
 
     failure: str = ""
+    blames_system: bool = True
     keep: bool = False
 
 
@@ -528,16 +529,13 @@ class ControlApi:
         return JsonResponse(verdict)
 
     async def verify(self, request: Request) -> Response:
-        body = await _optional_body(request, VerifyRequest)
-        return JsonResponse(await self.verify_run(body.timeout_s, failure=body.failure, keep=body.keep))
+        return JsonResponse(await self.verify_run(await _optional_body(request, VerifyRequest)))
 
-    async def verify_run(
-        self, timeout_s: float, *, failure: str = "", keep: bool = False, doubts: Sequence[str] = ()
-    ) -> dict[str, Any]:
+    async def verify_run(self, asked: VerifyRequest, doubts: Sequence[str] = ()) -> dict[str, Any]:
         """Suspend the faults of `--faults`, and make the check of `Verification.verify`."""
         async with self._without_planned_faults():
             doubts = [*doubts, self.planned.error] if self.planned and self.planned.error else doubts
-            verdict = await self.verification.verify(timeout_s, failure=failure, keep=keep, doubts=doubts)
+            verdict = await self.verification.verify(**msgspec.structs.asdict(asked), doubts=doubts)
         self.is_verified = True
         return verdict
 

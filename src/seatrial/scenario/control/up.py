@@ -57,7 +57,7 @@ from seatrial.history import Json
 from seatrial.inputs import plugins
 from seatrial.lifetimes import cancellation
 from seatrial.scenario import ScenarioCluster, local
-from seatrial.scenario.control.api import API_VERSION, ControlApi, describe, ports_of
+from seatrial.scenario.control.api import API_VERSION, ControlApi, VerifyRequest, describe, ports_of
 from seatrial.scenario.control.planned_faults import PlannedFaults
 from seatrial.scenario.control.traits import traits_of
 from seatrial.scenario.control.verification import failed_test, new_run_path, unknown
@@ -358,7 +358,7 @@ async def _verify_unfinished(control: ControlApi) -> None:
     """Check the cluster of a test that has left without a final check, and keep its logs and its report."""
     with suppress(TimeoutError):  # The records are then checked without the cluster.
         async with asyncio.timeout(UNFINISHED_CHECK_S):
-            verdict = await control.verify_run(UNFINISHED_STEP_S, doubts=[NOT_FINISHED])
+            verdict = await control.verify_run(VerifyRequest(timeout_s=UNFINISHED_STEP_S), doubts=[NOT_FINISHED])
             _print_paths(verdict)
 
 

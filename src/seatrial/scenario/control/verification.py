@@ -35,7 +35,7 @@ NAME_LENGTH_MAX: Final = 80
 
 
 def failed_test(text: str) -> Verdict:
-    """Return the verdict of a command that has reported its own failure."""
+    """Return the verdict of a test that has reported its own failure."""
     anomaly = Anomaly(name="test-failed", message=text.strip().partition("\n")[0], detail={"failure": text})
     return Verdict(checker="test", validity=Validity.INVALID, anomalies=(anomaly,))
 
@@ -81,14 +81,16 @@ class Verification:
         self._of_keys: list[Verdict] = []  # from the last check
         self._lock = asyncio.Lock()
 
-    async def verify(self, timeout_s: float, *, failure: str, keep: bool, doubts: Sequence[str] = ()) -> dict[str, Any]:
+    async def verify(
+        self, timeout_s: float, *, failure: str, blames_system: bool, keep: bool, doubts: Sequence[str] = ()
+    ) -> dict[str, Any]:
         """Heal the cluster, check it, and return the verdict with a summary and warnings.
 
         Args:
             timeout_s: The time limit of each step.
-            failure: The test's own failure. The cluster is then left as it is, and only its records are checked. The
-                test may be at fault, so the verdict is INVALID only if those show an anomaly. `findings` omits the
-                failure, which the test has already printed.
+            failure: The test's own failure. The cluster is then left as it is, and only its records are checked.
+                `findings` omits the failure, which the test has already printed.
+            blames_system: Whether that failure makes the verdict INVALID. Otherwise it only prevents VALID.
             keep: Whether to write a report even if the verdict is VALID. It replaces the test's last such report.
             doubts: Further reasons why the verdict cannot be VALID.
         """
@@ -99,7 +101,8 @@ class Verification:
             await self._cluster.sample_statuses()
             verdicts += map(unknown, [*remarks.doubts, *await self._faults.obstacles(), *doubts])
             of_cluster = _without_repeats([*self.recorded_verdicts(), *verdicts])
-            verdicts = [unknown(failure), *of_cluster] if failure else of_cluster
+            of_test = failed_test if blames_system else unknown
+            verdicts = [of_test(failure), *of_cluster] if failure else of_cluster
             validity = merge(verdicts)
             warnings = [*self._traffics.take_warnings(0), *remarks.warnings, *self._keys.warnings()]
             all_warnings = list(dict.fromkeys([*self._cluster.start_notes, *warnings]))
