@@ -349,7 +349,8 @@ async def _serve(
     with suppress(ClusterError) if options.test else nullcontext():  # The verdict of a test reports such a failure.
         await control.faults.end_all()
     _print_exits(cluster)
-    for text in cluster.node_checks.take_unmatched_filters():
+    unmatched = cluster.node_checks.take_unmatched_filters()
+    for text in () if options.test and control.is_verified else unmatched:  # A verdict has already listed them.
         print(printable(f"warning: {text}"), file=sys.stderr, flush=True)
     return status
 
