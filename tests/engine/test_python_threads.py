@@ -43,6 +43,13 @@ def publish():
 threading.Thread(target=publish).start()
 assert is_complete or not is_ready
 """
+TIMED_WAIT = """
+import os, threading, time
+threading.Thread(target=lambda: (time.sleep(0.001), os.getpgid(0))).start()
+began = time.monotonic()
+threading.Event().wait(0.005)
+assert time.monotonic() - began >= 0.005
+"""
 STUCK = """
 import json, sys, threading, traceback
 def wait():
@@ -65,6 +72,13 @@ def test_a_hold_switches_threads_and_has_its_line(engine, tmp_path, python):
     outcome = run(command, Schedule(1, (Hold(Place(Where.BEFORE_CALL, "getpgid"), 1, 4_000_000),)))
     assert outcome.status == 1 and outcome.elapsed_ns < 5_000_000
     assert Explanation(outcome).holds[0].text == "before its call of getpgid at case.py:7"
+
+
+@pytest.mark.parametrize("python", PYTHONS)
+def test_a_wait_that_is_as_long_as_the_interval_between_switches_does_not_end_early(engine, tmp_path, python):
+    hold = Hold(Place(Where.BEFORE_CALL, "getpgid"), 1, 4_000_000)
+    outcome = run(command_of(python, tmp_path, TIMED_WAIT), Schedule(1, (hold,)))
+    assert (outcome.holds, outcome.status) == ((hold,), 0)
 
 
 @pytest.mark.skipif(sys.version_info >= (3, 13), reason="these locks call no library unless they must wait")

@@ -7,7 +7,7 @@ import sys
 import pytest
 from tests.engine.short_races import build, command_of, first_failure, line_of
 
-from seatrial.engine.command import Command, Ending
+from seatrial.engine.command import Command, Ending, run
 from seatrial.engine.schedules import Schedule
 from seatrial.engine.stored import ENVIRONMENT, RECORD, Record, Stored
 from seatrial.text.surrogates import decode_json, encode_json
@@ -86,6 +86,17 @@ print(*(open(name).read() for name in ("appended", "new", "/tmp/link-of-a-test")
     (tmp_path / "found" / ENVIRONMENT).unlink()
     stored = Stored.open(tmp_path / "found")
     assert not stored.has_environment and not stored.is_exact(stored.replay())
+
+
+def test_the_bundle_can_have_the_files_of_a_second_schedule(python, tmp_path):
+    code = "import os; name = str(os.urandom(1)[0] % 2); print(name); open(name)"
+    for name in ("0", "1"):
+        (tmp_path / name).touch()
+    command = Command.here([*python, "-c", code], directory=str(tmp_path), environment={})
+    first = run(command, Schedule(0)).stdout
+    other = next(Schedule(seed) for seed in range(1, 60) if run(command, Schedule(seed)).stdout != first)
+    assert Stored.create(tmp_path / "one", command, Schedule(0)).run(other).status == 1
+    assert Stored.create(tmp_path / "both", command, Schedule(0), also=other).run(other).status == 0
 
 
 def test_a_changed_record_is_foreign_and_a_damaged_one_is_named(races, tmp_path):

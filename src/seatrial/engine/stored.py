@@ -31,7 +31,7 @@ from seatrial.engine.blocks.symbols import add_go_symbols
 from seatrial.engine.build import require_platform
 from seatrial.engine.bundle import ENGINE, Bundle
 from seatrial.engine.command import Command, Ending, Outcome, cannot_start, on_this_host, run_with, settings_of
-from seatrial.engine.execution import Settings
+from seatrial.engine.execution import Execution, Settings
 from seatrial.engine.explanation import COMMAND_NODE, Explanation
 from seatrial.engine.inspector import CannotInspect, Inspector, gdb_command, inspecting
 from seatrial.engine.schedules import Hold, Schedule
@@ -83,23 +83,30 @@ class Stored:
     bundle: Bundle
 
     @classmethod
-    def create(cls, directory: Path, command: Command, schedule: Schedule) -> JustStored:
-        """Run the command once more, and store that run in a directory. Raises CannotRunHere, OSError or ValueError."""
+    def create(cls, directory: Path, command: Command, schedule: Schedule, also: Schedule | None = None) -> JustStored:
+        """Run the command once more, and store that run in a directory. Raises CannotRunHere, OSError or ValueError.
+
+        The bundle gets the files of the schedule `also` too. A failure may come before a test has opened all of its.
+        """
         program = command.program()
         if failure := cannot_start(command, program):
             raise ValueError(os.fsdecode(failure.stderr).strip())
         command = msgspec.structs.replace(command, directory=os.path.realpath(command.directory))
-        with on_this_host(command, settings_of(command, schedule, str(program))) as settings:
-            outcome = run_with(command, schedule, replace(settings, omits_paths=False))
+        settings, outcome = _run_with_paths(command, schedule, str(program))
+        used = Execution(inputs=[*outcome.execution.inputs], paths=[*outcome.execution.paths])
+        if also is not None:
+            _, other = _run_with_paths(command, also, str(program))
+            used.inputs += other.execution.inputs
+            used.paths += other.execution.paths
         directory.mkdir(parents=True, exist_ok=True)
         shutil.rmtree(directory / bundles.DIRECTORY, ignore_errors=True)
         packing.pack(
             directory,
-            outcome.execution,
+            used,
             command=command.arguments,
             shares=list(settings.mounts or ()),
             variables=[],
-            sharing=Sharing(map(Path, (command.directory, *command.writable)), outcome.execution.inputs),
+            sharing=Sharing(map(Path, (command.directory, *command.writable)), used.inputs),
         )
         record = Record(
             command=msgspec.structs.replace(command, environment={}),
@@ -167,7 +174,7 @@ class Stored:
         """Run the stored files under any schedule. Raises CannotRunHere or ValueError.
 
         It takes today's engine, so that its results can be compared with those of a new build. The bundle has only the
-        files that the stored run has used.
+        files that were used when it was created.
         """
         command = msgspec.structs.replace(self.command, limit_s=min(limit_s, self.command.limit_s))
         settings = settings_of(command, schedule, self.record.program, work_s_max)
@@ -242,6 +249,11 @@ class JustStored(Stored):
     """A run that this process has stored, with its outcome."""
 
     outcome: Outcome
+
+
+def _run_with_paths(command: Command, schedule: Schedule, program: str) -> tuple[Settings, Outcome]:
+    with on_this_host(command, settings_of(command, schedule, program)) as settings:
+        return settings, run_with(command, schedule, replace(settings, omits_paths=False))
 
 
 def _write_privately(path: Path, text: str) -> None:

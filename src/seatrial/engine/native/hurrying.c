@@ -10,14 +10,13 @@
  */
 #include "blocks.h"
 #include "command.h"
+#include "stacks.h"
 
 #define NAP_NS_MAX (160 * MICROSECOND) /* A shorter wait does not measure time: it lets other threads run. */
 #define NAPS_PER_HOLD 4                /* Go takes a goroutine from a held thread only after a nap. */
 #define PAUSES_PER_TURN 64             /* A back-off looks only after several of them. */
 #define SPIN_NS (20 * MICROSECOND)
 #define SPIN_NS_MAX (5 * MILLISECOND)
-#define SWITCH_INTERVAL_NS (5 * MILLISECOND) /* Python's default */
-#define SWITCH_TOLERANCE_NS (20 * MICROSECOND)
 
 static u64 working_turns; /* Those that did not end in a spin. */
 
@@ -57,9 +56,8 @@ static bool hurry_waking_thread(void) {
  * time and these holds are shorter, so the interpreter would never switch threads. */
 static bool awaits_interpreter(const Thread *t) {
     const Call *call = &t->call;
-    if (!t->blocked || t->dead || t->process->paused || !t->process->is_python || !call->futex) return false;
-    u64 duration = call->deadline - call->began;
-    return duration <= SWITCH_INTERVAL_NS && duration > SWITCH_INTERVAL_NS - SWITCH_TOLERANCE_NS;
+    if (!t->blocked || t->dead || t->process->paused || !call->futex || call->deadline == NEVER) return false;
+    return is_in_python_runtime(t, call->futex);
 }
 
 static bool hurry_python_thread(void) {

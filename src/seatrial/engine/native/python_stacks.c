@@ -37,7 +37,7 @@ enum { SAME_LINE = 10, NO_COLUMNS = 13, LONG_FORM = 14, NO_LOCATION = 15 };
 
 /* The addresses of some variables of an interpreter. */
 typedef struct Python {
-    u64 runtime, version, code_type;
+    u64 runtime, runtime_size, version, code_type;
     const Layout *layout; /* NULL if the version is not known. */
 } Python;
 
@@ -55,8 +55,11 @@ static void *read_section(int file, const Elf64_Ehdr *header, size_t index, uint
     return content;
 }
 
-static void note_symbol(Python *python, const char *name, u64 address) {
-    if (!strcmp(name, "_PyRuntime")) python->runtime = address;
+static void note_symbol(Python *python, const char *name, u64 address, u64 size) {
+    if (!strcmp(name, "_PyRuntime")) {
+        python->runtime = address;
+        python->runtime_size = size;
+    }
     if (!strcmp(name, "Py_Version")) python->version = address;
     if (!strcmp(name, "PyCode_Type")) python->code_type = address;
 }
@@ -74,7 +77,7 @@ static void find_symbols(Python *python, const Mapping *mapping) {
         char *names = symbols ? read_section(file, &header, table.sh_link, SHT_STRTAB, &texts) : NULL;
         for (size_t i = 0; names && i < table.sh_size / sizeof *symbols; i++)
             if (symbols[i].st_shndx != SHN_UNDEF && symbols[i].st_name < texts.sh_size)
-                note_symbol(python, names + symbols[i].st_name, base + symbols[i].st_value);
+                note_symbol(python, names + symbols[i].st_name, base + symbols[i].st_value, symbols[i].st_size);
         free(names);
         free(symbols);
     }
@@ -93,6 +96,18 @@ static const Python *find_python(const Thread *t) {
     for (size_t i = 0; i < LENGTH(layouts); i++)
         if (major_and_minor == (u64)(3 << 8 | layouts[i].minor)) found.layout = &layouts[i];
     return memcpy(allocate(sizeof found), &found, sizeof found);
+}
+
+static const Python *python_of(const Thread *t) {
+    Process *process = t->process;
+    if (process->is_python && !process->python) process->python = find_python(t);
+    return process->python;
+}
+
+/* Return whether an address is in the interpreter's own state. Its global lock is there, and no lock of the program. */
+bool is_in_python_runtime(const Thread *t, u64 address) {
+    const Python *python = python_of(t);
+    return python && address - python->runtime < python->runtime_size;
 }
 
 static u64 innermost_python_frame(const Thread *t, const Python *python) {
@@ -164,13 +179,11 @@ static void report_frame(const Thread *t, const Python *python, u64 frame) {
 
 /* Report the frames of the thread whose stack has just been reported, the innermost first. */
 void report_python_frames(const Thread *t) {
-    Process *process = t->process;
-    if (!process->is_python) return;
-    process->python = process->python ?: find_python(t);
-    if (!process->python || !process->python->layout) return;
-    u64 frame = innermost_python_frame(t, process->python);
+    const Python *python = python_of(t);
+    if (!python || !python->layout) return;
+    u64 frame = innermost_python_frame(t, python);
     for (int depth = 0; frame && depth < FRAMES_MAX; depth++) {
-        report_frame(t, process->python, frame);
-        frame = word_at(t, frame + process->python->layout->previous);
+        report_frame(t, python, frame);
+        frame = word_at(t, frame + python->layout->previous);
     }
 }

@@ -32,6 +32,7 @@ bool read_unindexed_frames(const Thread *t, Modules *modules);
 Unwound unwind(const Thread *t, const Modules *modules, Registers *frame);
 
 /* python_stacks.c */
+bool is_in_python_runtime(const Thread *t, u64 address);
 void report_python_frames(const Thread *t);
 
 /* stacks.c */
