@@ -65,12 +65,26 @@ def test_a_field_that_has_no_part_in_the_anomaly_is_not_named(tmp_path):
 
 
 @pytest.mark.parametrize("shape", [events, intervals])
+@pytest.mark.parametrize("position", range(4))
+def test_a_refused_cas_is_named_only_if_the_read_could_have_seen_it(tmp_path, shape, position):
+    operations = [("write", "x", 2, {}), ("write", "x", 3, {}), ("read", "x", 2, {})]
+    operations.insert(position, ("cas", "x", [7, 2], {"applied": False}))
+    _, (message,) = checked(tmp_path, shape(*operations))
+    assert ("'applied'" in message) == (position == 2)
+
+
+@pytest.mark.parametrize("shape", [events, intervals])
 def test_keys_that_only_look_the_same_are_explained(tmp_path, shape):
     history = shape(("write", COMPOSED, 1, {}), ("read", DECOMPOSED, 1, {}), ("read", "other", 1, {}))
     stored, messages = checked(tmp_path, history)
     hint = r"the keys 'caf\xe9' and 'cafe\u0301' differ only in their Unicode normalization"
     assert sorted(hint in message for message in messages) == [False, True]
     assert hint in stored.warnings[-1]
+
+
+def test_long_keys_are_shown_where_they_differ(tmp_path):
+    stored, _ = checked(tmp_path, events(("write", "x" * 99 + COMPOSED, 1, {}), ("read", "x" * 99 + DECOMPOSED, 1, {})))
+    assert r"xcaf\xe9' and …'x" in stored.warnings[-1] and r"xcafe\u0301'" in stored.warnings[-1]
 
 
 def test_so_are_those_of_transactions(tmp_path):

@@ -192,7 +192,7 @@ def _judge(
     if not stored.has_invocations and "holds" in verdict.stats:
         verdict = replace(verdict, stats=levels.without_real_time(verdict.stats))
     if verdict.anomalies and (stored.twins or stored.readings):
-        hints = Hints(stored.twins, stored.readings)
+        hints = Hints(stored.twins, stored.readings, stored.history)
         verdict = replace(verdict, anomalies=tuple(hints.added_to(one, stored.ops) for one in verdict.anomalies))
     verdict = replace(
         verdict,
