@@ -50,6 +50,11 @@ def test_below_other_tables_the_error_gives_the_advice(tmp_path, table):
         driver_of(tmp_path, f'{SYSTEM}{table}\nedition = "0.9"\n')
 
 
+def test_an_edition_without_quotes_gets_the_advice_too(tmp_path):
+    with pytest.raises(ValueError, match=r"edition is below \[endpoints\].*move it up"):
+        driver_of(tmp_path, f"{SYSTEM}{ENDPOINTS}edition = 0.9\n")
+
+
 @pytest.mark.parametrize(
     "text",
     [

@@ -315,7 +315,8 @@ def _misplaced_in(text: str, table: dict[str, Any]) -> list[MisplacedKey]:
     def is_meant(one: MisplacedKey) -> bool:
         is_placeholder = f"{{{one.key}}}" in text
         is_already_set = one.key in ("name", "command") and one.key in table
-        return is_placeholder or is_already_set or not suits_top_level(one, SystemFile)
+        is_unquoted_edition = one.key == "edition" and isinstance(one.value, float)
+        return is_placeholder or is_already_set or not (is_unquoted_edition or suits_top_level(one, SystemFile))
 
     return [one for one in misplaced_keys(text, table, SystemFile) if not is_meant(one)]
 
