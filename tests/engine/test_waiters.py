@@ -4,9 +4,9 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from msgspec.structs import replace
 from tests.engine.short_races import first_failure, has_failed, schedules
 
+from seatrial.engine.blocks.sources import Sources
 from seatrial.engine.command import Command, Ending, run
 from seatrial.engine.explanation import Explanation
 from seatrial.engine.schedules import LOOPBACK, Hold, Place, Planner, Schedule, Survey, Where
@@ -29,9 +29,9 @@ def holds_at(command, comment):
     """Return a hold at each block of the line with a comment."""
     line = next(number for number, text in enumerate(SOURCE.read_text().splitlines(), 1) if f"/* {comment} */" in text)
     survey = run(command, Schedule(1, survey=Survey.ALL))
-    holds = tuple(Hold(Place(Where.BLOCK, *each.block), 1, 1) for each in survey.execution.block_visits)
-    explained = Explanation(run(command, Schedule(1, holds))).holds
-    return tuple(replace(held.hold, duration_ns=MS) for held in explained if held.frame.line == str(line))
+    blocks = [each.block for each in survey.execution.block_visits]
+    locations = Sources(Path(command.program())).locate_offsets(block.offset for block in blocks)
+    return tuple(Hold(Place(Where.BLOCK, *block), 1, MS) for block in blocks if locations[block.offset].line == line)
 
 
 @pytest.mark.parametrize("name", ["spin", "back_off"])
@@ -41,8 +41,22 @@ def test_a_spinning_thread_sees_the_state_that_a_hold_exposes(case, name):
     assert not any(has_failed(outcome) for _, outcome in schedules(case(name, "sound"), 4))
 
 
+@pytest.mark.parametrize("name", ["count", "count_pauses"])
+def test_a_thread_that_counts_its_rounds_waits_repeatably(case, name, tmp_path):
+    assert run(case(name, "sound"), Schedule(1)).status == 0
+    outcome = run(case(name), Schedule(1, holds_at(case(name), "the late store")))
+    assert outcome.status == 1 and outcome.spin_places
+    stored = Stored.create(tmp_path, case(name), Schedule(1, outcome.holds))
+    assert Stored.open(tmp_path).replay().output == stored.outcome.output == outcome.output
+
+
+def test_a_worker_that_is_busy_until_it_is_stopped_lets_time_pass(case):
+    outcome = run(case("busy_worker"), Schedule(1))
+    assert (outcome.ending, outcome.status) == (Ending.EXITED, 0)
+
+
 def test_a_hold_that_makes_a_thread_poll_is_released_and_is_not_drawn_again(case):
-    command, planner = case("count_rounds", "sound"), Planner(1)
+    command, planner = case("long_rounds", "sound"), Planner(1)
     holds = holds_at(command, "the second step")[:1]
     outcome = run(command, Schedule(1, holds, Survey.ALL))
     assert (outcome.ending, outcome.status, outcome.holds, outcome.released) == (Ending.EXITED, 0, (), holds)
@@ -54,14 +68,14 @@ def test_a_hold_that_makes_a_thread_poll_is_released_and_is_not_drawn_again(case
 
 def test_polling_that_continues_without_the_hold_ends_the_run(case):
     hold = Hold(Place(Where.BEFORE_CALL, "futex"), 1, MS)
-    outcome = run(case("count_rounds", spin_s=1), Schedule(1, (hold,)))
+    outcome = run(case("long_rounds", spin_s=1), Schedule(1, (hold,)))
     assert outcome.ending is Ending.LIMIT and "has computed for 1 s" in outcome.limit
 
 
-def test_a_long_computation_during_a_hold_keeps_the_hold(case):
+def test_a_long_computation_during_a_hold_keeps_the_hold_and_lets_no_timeout_expire(case):
     hold = Hold(Place(Where.BEFORE_CALL, "getpgid"), 1, MS)
     outcome = run(case("compute", spin_s=60), Schedule(1, (hold,)))
-    assert (outcome.ending, outcome.holds, outcome.released) == (Ending.EXITED, (hold,), ())
+    assert (outcome.status, outcome.holds, outcome.released, outcome.spin_places) == (0, (hold,), (), ())
 
 
 @pytest.mark.parametrize("protocol", ["udp", "tcp"])
@@ -85,7 +99,7 @@ def test_late_delivery_replays_and_the_stored_program_takes_other_schedules(case
     assert stored.run(Schedule(2)).status == 0
 
 
-@pytest.mark.parametrize("name", ["calls", "count_rounds"])
+@pytest.mark.parametrize("name", ["calls", "compute"])
 def test_a_run_ends_when_its_work_is_used_up(case, name):
     outcome = run(case(name, spin_s=600), Schedule(1), work_s_max=0.05)
     assert outcome.ending is Ending.COSTLY and outcome.work_s > 0.05

@@ -25,6 +25,7 @@ import msgspec
 from seatrial.engine import contacts, layers, polling
 from seatrial.engine.blocks.cache import disassembling, table_directory
 from seatrial.engine.blocks.marks import has_any_mark
+from seatrial.engine.coverage import Block
 from seatrial.engine.denials import DenialCause, Denials, denials_of
 from seatrial.engine.execution import Execution, Settings, execute_until, host_mounts, mounts_in_order
 from seatrial.engine.schedules import Hold, Schedule
@@ -108,6 +109,7 @@ class Outcome:
         output: Both streams, in the order of their writes.
         holds: Those that took place, in that order.
         released: Those that made another thread poll, so that the run went on without them.
+        spin_places: The blocks at which a thread slept if it passed them often. A replay needs them too.
         contacts: The services that it tried to reach, on this host or on others.
     """
 
@@ -118,6 +120,7 @@ class Outcome:
     stderr: bytes = b""
     holds: tuple[Hold, ...] = ()
     released: tuple[Hold, ...] = ()
+    spin_places: tuple[Block, ...] = ()
     contacts: tuple[str, ...] = ()
     denials: Denials = field(default_factory=Denials)
     execution: Execution = field(default_factory=Execution, repr=False)
@@ -279,26 +282,34 @@ def run_with(
     cancel: threading.Event | None = None,
     engine: Path | None = None,
 ) -> Outcome:
-    """Run a command with complete settings. A bundle's `engine` gets only holds that are known to cause no polling."""
+    """Run a command with complete settings. With a bundle's `engine`, it is a replay, which is run just as given."""
 
-    def attempt(holds: Sequence[Hold], polling_max_ns: int | None) -> polling.Attempt:
-        changed = replace(settings, holds=[hold.encode() for hold in holds], polling_max_ns=polling_max_ns)
+    def attempt(plan: polling.Plan) -> polling.Attempt:
+        changed = replace(
+            settings,
+            holds=[hold.encode() for hold in plan.holds],
+            spin_places=plan.spin_places,
+            finds_spins=plan.finds_spins,
+            polling_max_ns=plan.polling_max_ns,
+        )
         execution, output, _ = execute_until(command.arguments, changed, cancel.is_set if cancel else bool, engine)
-        return polling.Attempt(tuple(holds), execution, output)
+        return polling.Attempt(plan, execution, output)
 
+    given = polling.Plan(schedule.holds, tuple(settings.spin_places))
     if engine:
-        holds, execution, output = attempt(schedule.holds, None)
+        plan, execution, output = attempt(given)
     else:
         known_hashes = _known_hashes_of(str(settings.program))
         settings = replace(settings, known_hashes=tuple(known_hashes))
-        holds, execution, output = polling.without_polling(attempt, schedule.holds, command.arguments)
+        plan, execution, output = polling.loops_of(command.directory, command.arguments).run(attempt, given)
         known_hashes.extend(execution.hashed)
     for path, reason in execution.read_only.items():
         is_needed = path in layers.TEMPORARY or Path(str(settings.directory)).is_relative_to(path)
         departures = execution.departures.refused if is_needed else execution.departures.absent
         departures.append(f"writes to {path}, on which Linux mounts no overlay ({reason})")
-    released = tuple(hold for hold in schedule.holds if hold not in holds) if holds != schedule.holds else ()
-    return replace(Outcome.of(execution, Schedule(schedule.seed, holds), output), released=released)
+    outcome = Outcome.of(execution, Schedule(schedule.seed, plan.holds), output)
+    released = tuple(hold for hold in schedule.holds if hold not in plan.holds) if plan.holds != schedule.holds else ()
+    return replace(outcome, released=released, spin_places=plan.spin_places)
 
 
 def run_natively(

@@ -65,6 +65,8 @@ class Settings:
         surveys: The blocks whose visits are counted, as a `schedules.Survey`.
         work_max_ns: The work after which the run is stopped, as `native/pace.c` counts that.
         polling_max_ns: The CPU time after which a thread that makes no system call during a hold ends the run.
+        spin_places: The blocks at which a thread sleeps if it passes them often (see `polling`).
+        finds_spins: Whether a long turn ends the run, so that it can be repeated with a further such block.
         stop_at_hold: The number of holds after which the `inspector` takes over.
         is_unscheduled: Whether the command only gets the sandbox, and runs natively in it.
         ends_at_deadlock: Whether such a run ends when every thread has waited for some time without a timeout.
@@ -110,6 +112,8 @@ class Settings:
     surveys: int | None = None
     work_max_ns: int | None = None
     polling_max_ns: int | None = None
+    spin_places: Sequence[Block] = ()
+    finds_spins: bool = False
     stop_at_hold: int | None = None
     is_unscheduled: bool = False
     ends_at_deadlock: bool = False
@@ -174,7 +178,10 @@ class Execution:
         lag_ns: The furthest that the run has been behind its virtual time.
         work_ns: A fixed price for each stop of a thread, plus `computing_ns`, the CPU time of the programs' own code.
         messages: The number of messages that a command has sent on loopback.
-        is_concurrent: Whether a command has run a second thread or process. For a goroutine, that takes a survey.
+        is_concurrent: Whether a command has run a thread, goroutine or process of its own beside another.
+        spin_place: The block that the engine proposes at that ending instead.
+        spun_ns: The virtual time from the first sleep at a spin place to the end of the last.
+        has_used_up_spins: Whether the threads have slept there so often that they were left to run freely.
         hashed: For each program that the engine has had to hash, the hash and the state of its file.
         polled_for: The positions in `Settings.holds` of the holds that were active at the ending "polling".
         stream_changes: The positions in the output at which stderr takes over from stdout, or stdout from stderr.
@@ -205,6 +212,9 @@ class Execution:
     computing_ns: int = 0
     messages: int = 0
     is_concurrent: bool = False
+    spin_place: Block | None = None
+    spun_ns: int = 0
+    has_used_up_spins: bool = False
     hashed: list[str] = field(default_factory=list)
     polled_for: list[int] = field(default_factory=list)
     held: list[Held] = field(default_factory=list)
@@ -329,6 +339,7 @@ def _options(settings: Settings) -> list[str]:
     given = {name: value for name, value in values.items() if isinstance(value, int | Path) and value is not False}
     options = [f"--{name}={1 if value is True else value}" for name, value in given.items()]
     options += [f"--hold={hold}" for hold in settings.holds]
+    options += [f"--spin_place={place.program} {place.offset}" for place in settings.spin_places]
     options += [f"--known_hash={known}" for known in settings.known_hashes]
     options += [f"--stand_in={path}" for path in sorted(settings.stand_ins)]
     for path, source in mounts_in_order(settings).items():
@@ -399,8 +410,6 @@ def _parse_of_command(execution: Execution, kind: str, rest: str) -> None:
         execution.messages = int(rest)
     elif kind == "concurrent":
         execution.is_concurrent = True
-    elif kind == "polled_for":
-        execution.polled_for.append(int(rest))
     elif kind == "stream":
         execution.stream_changes.append(int(rest))
     elif kind == "waiting":
@@ -414,3 +423,15 @@ def _parse_of_command(execution: Execution, kind: str, rest: str) -> None:
         execution.denied.append((int(first), second))
     elif kind == "killed":
         execution.signal = int(rest)
+    else:
+        _parse_of_polling(execution, kind, rest)
+
+
+def _parse_of_polling(execution: Execution, kind: str, rest: str) -> None:
+    if kind == "polled_for":
+        execution.polled_for.append(int(rest))
+    elif kind == "spin_place":
+        execution.spin_place = execution.coverage.block_at(*map(int, rest.split()))
+    elif kind == "spun":
+        spun_ns, has_used_up_spins = map(int, rest.split())
+        execution.spun_ns, execution.has_used_up_spins = spun_ns, bool(has_used_up_spins)

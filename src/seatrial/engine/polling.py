@@ -1,58 +1,117 @@
-"""Releases a hold that makes another thread poll without a system call.
+"""Lets a command go on although one of its threads loops without a system call until another thread acts.
 
-`native/spin.c` lets time pass for a thread whose state repeats. A loop that counts its rounds, or whose rounds are
-long, cannot be stopped at a point that a replay would find again. So the run is repeated without the hold, which is the
-same as to release it at once.
+`native/spin.c` lets time pass for a thread whose state repeats. A loop that counts its rounds, or does some work in
+each, cannot be interrupted at a point that a replay would find again. So a long turn ends the run, which is repeated:
 
-Invariant: a hold is released only if a single turn during it computes several times as much as the whole run does
-without it. The time at which the engine looks changes only the cost of that answer.
+1. with a *spin place*, a block of the loop at which the thread sleeps after a few rounds (`native/spin_places.c`);
+2. if that does not help and a thread was held, without that hold, which is the same as to release it at once;
+3. otherwise as it was, because the thread is probably computing.
+
+Invariant: every outcome replays exactly from its holds and its spin places. CPU time only starts the search for them,
+and a computation that the test waits for gives the same run whether or not the engine has interrupted it.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Hashable, Sequence
+from collections.abc import Callable
+from functools import cache
 from typing import Final, NamedTuple
 
+from seatrial.engine.coverage import Block
 from seatrial.engine.execution import Execution
 from seatrial.engine.schedules import Hold
 
-TURN_NS_MIN: Final = 100_000_000
-FACTOR: Final = 4
+LONG_TURN_NS: Final = 200_000_000  # of CPU time, as in `native/spin.c`
+POLLING_FACTOR: Final = 4  # A turn polls for a hold if it computes this many times as much as the run does without it.
+SPIN_PLACES_MAX: Final = 4
+USELESS_PLACES_MAX: Final = 2  # After this many, a test is taken to compute, and is not interrupted for further ones.
 
-_computing_ns: dict[Hashable, int] = {}  # of the latest run of each test that has needed no release
+
+class Plan(NamedTuple):
+    """The settings in which the attempts of one run differ. See `execution.Settings`."""
+
+    holds: tuple[Hold, ...]
+    spin_places: tuple[Block, ...] = ()
+    finds_spins: bool = False
+    polling_max_ns: int | None = None
 
 
 class Attempt(NamedTuple):
-    holds: tuple[Hold, ...]
+    plan: Plan
     execution: Execution
     output: bytes
 
     @property
-    def polls(self) -> bool:
-        return self.execution.ending == "polling"
+    def has_exited(self) -> bool:
+        return self.execution.ending == "exited"
 
     @property
-    def longest_usual_turn_ns(self) -> int:
-        return max(TURN_NS_MIN, FACTOR * self.execution.computing_ns)
+    def was_cut(self) -> bool:
+        return self.execution.ending in ("interrupted", "costly")
+
+    @property
+    def confirms_spin_places(self) -> bool:
+        """Whether the threads only waited at them.
+
+        A sleep in a computation could make a timer expire. So a failure counts only if the sleeps have lasted no longer
+        than the loop is known to run.
+        """
+        if not self.has_exited or self.execution.has_used_up_spins:
+            return False
+        return self.execution.status == 0 or self.execution.spun_ns <= LONG_TURN_NS
 
 
-def without_polling(
-    attempt: Callable[[Sequence[Hold], int], Attempt], holds: Sequence[Hold], test: Hashable
-) -> Attempt:
-    """Return the run with as many of the holds as cause no polling.
+Attempting = Callable[[Plan], Attempt]
 
-    `attempt` runs with some holds, and ends at a turn that computes for the given time during one.
-    """
-    turn_ns = max(TURN_NS_MIN, FACTOR * _computing_ns.get(test, 0))
-    held = attempt(holds, turn_ns)
-    if held.polls:
-        others = [hold for number, hold in enumerate(holds) if number not in held.execution.polled_for]
-        released = without_polling(attempt, others, test)
-        if released.execution.ending != "exited" or released.longest_usual_turn_ns <= turn_ns:
+
+class Loops:
+    """What the runs of one test have shown about its long turns, so that later runs need fewer attempts."""
+
+    def __init__(self) -> None:
+        self._spin_places: tuple[Block, ...] = ()
+        self._useless_places = 0
+        self._least_computing_ns: int | None = None
+
+    def run(self, attempt: Attempting, given: Plan) -> Attempt:
+        """Return the attempt that counts."""
+        places = tuple(dict.fromkeys([*given.spin_places, *self._spin_places]))
+        longest_turn_ns = max(LONG_TURN_NS, POLLING_FACTOR * (self._least_computing_ns or 0))
+        plan = Plan(given.holds, places, self._useless_places < USELESS_PLACES_MAX, longest_turn_ns)
+        made = attempt(plan)
+        if made.execution.spin_place:
+            made = self._with_further_places(attempt, made)
+        made = self._without_polled_holds(attempt, made)
+        if made.has_exited:
+            computing_ns = made.execution.computing_ns
+            self._least_computing_ns = min(computing_ns, self._least_computing_ns or computing_ns)
+        return made
+
+    def _with_further_places(self, attempt: Attempting, first: Attempt) -> Attempt:
+        made = first
+        while (place := made.execution.spin_place) and len(made.plan.spin_places) < SPIN_PLACES_MAX:
+            made = attempt(made.plan._replace(spin_places=(*made.plan.spin_places, place)))
+        if made.was_cut:
+            return made
+        if made.confirms_spin_places:
+            self._spin_places = made.plan.spin_places
+            return made
+        self._useless_places += 1
+        return attempt(first.plan._replace(finds_spins=False))
+
+    def _without_polled_holds(self, attempt: Attempting, held: Attempt) -> Attempt:
+        if not held.execution.polled_for:
+            return held
+        plan = held.plan._replace(finds_spins=False)
+        others = tuple(hold for number, hold in enumerate(plan.holds) if number not in held.execution.polled_for)
+        released = self._without_polled_holds(attempt, attempt(plan._replace(holds=others)))
+        longest_turn_ns = POLLING_FACTOR * released.execution.computing_ns
+        if not released.has_exited or longest_turn_ns <= (plan.polling_max_ns or 0):
             return released
-        held = attempt(holds, released.longest_usual_turn_ns)  # The test computes much anyway.
-        if held.polls:
-            return released
-    if held.execution.ending == "exited":
-        _computing_ns[test] = held.execution.computing_ns
-    return held
+        patient = attempt(plan._replace(polling_max_ns=longest_turn_ns))  # The test computes much anyway.
+        return released if patient.execution.ending in ("polling", "failed") else patient
+
+
+@cache
+def loops_of(_directory: str, _arguments: tuple[str, ...]) -> Loops:
+    """Return what this process has learned about a command."""
+    return Loops()

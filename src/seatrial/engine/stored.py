@@ -31,6 +31,7 @@ from seatrial.engine.blocks.symbols import add_go_symbols
 from seatrial.engine.build import require_platform
 from seatrial.engine.bundle import ENGINE, Bundle
 from seatrial.engine.command import Command, Ending, Outcome, cannot_start, on_this_host, run_with, settings_of
+from seatrial.engine.coverage import Block
 from seatrial.engine.execution import Execution, Settings
 from seatrial.engine.explanation import COMMAND_NODE, Explanation
 from seatrial.engine.inspector import CannotInspect, Inspector, gdb_command, inspecting
@@ -60,6 +61,7 @@ class Record(msgspec.Struct, frozen=True, kw_only=True):
         layers: The mounts of the bundle that were writable.
         tables: The directory of the tables of basic blocks.
         held: The process of each hold that took place.
+        spin_places: Those of the run, if it had any.
     """
 
     format: Literal[1] = 1
@@ -72,6 +74,7 @@ class Record(msgspec.Struct, frozen=True, kw_only=True):
     elapsed_ns: int
     digest: str
     held: list[int]
+    spin_places: list[Block] | msgspec.UnsetType = msgspec.UNSET
 
 
 @dataclass(frozen=True)
@@ -118,6 +121,7 @@ class Stored:
             elapsed_ns=outcome.elapsed_ns,
             digest=outcome.digest,
             held=[held.process for held in outcome.execution.held],
+            spin_places=list(outcome.spin_places) or msgspec.UNSET,
         )
         _write_privately(directory / ENVIRONMENT, json.dumps(command.environment))
         # Unlike msgspec, json allows arguments that are not UTF-8.
@@ -238,6 +242,7 @@ class Stored:
             mounts={path: mounts[path] for path in sorted(mounts)},
             layers=frozenset(record.layers),
             tables=Path(record.tables),
+            spin_places=record.spin_places or (),
         )
 
     def _run(self, settings: Settings, cancel: threading.Event | None) -> Outcome:

@@ -6,13 +6,17 @@
 #include <pthread.h>
 #include <semaphore.h>
 #include <stdatomic.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <time.h>
 #include <unistd.h>
 
 static int is_sound;
 static atomic_int is_ready, value, announced, queued;
 static sem_t work;
+static long rounds;
+static int slots_per_round;
 
 static void *publish(void *unused) {
     usleep(1000);
@@ -30,14 +34,38 @@ static int spin(int pauses) {
     return !value;
 }
 
+static int spin_and_count(int pauses) {
+    pthread_t thread;
+    pthread_create(&thread, NULL, publish, NULL);
+    for (; !is_ready; rounds++)
+        if (pauses) pause_cpu();
+    printf("%ld rounds\n", rounds);
+    return !value;
+}
+
+static void *work_until_ready(void *unused) {
+    for (unsigned seed = 1; !is_ready;) rounds += rand_r(&seed);
+    return unused;
+}
+
+static int stop_busy_worker(void) {
+    pthread_t thread;
+    pthread_create(&thread, NULL, work_until_ready, NULL);
+    sleep(2);
+    is_ready = 1;
+    return pthread_join(thread, NULL);
+}
+
 static void *poll_queue(void *unused) {
     sem_wait(&work);
-    for (long rounds = 0; announced > queued; rounds++) continue;
+    while (announced > queued)
+        for (int slot = 0; slot < slots_per_round; slot++) rounds++;
     return unused;
 }
 
 /* The worker polls only if it runs between the two steps. Without the second, it polls forever. */
-static int count_rounds(void) {
+static int poll_in_long_rounds(void) {
+    slots_per_round = 100000;
     pthread_t thread;
     sem_init(&work, 0, 1);
     pthread_create(&thread, NULL, poll_queue, NULL);
@@ -47,16 +75,17 @@ static int count_rounds(void) {
 }
 
 static void *compute(void *unused) {
-    usleep(1);
-    for (volatile long i = 0; i < 300000000; i++) continue;
+    for (volatile long i = 0; i < 400000000; i++) continue;
+    sem_post(&work);
     return unused;
 }
 
 static int await_computation(void) {
     pthread_t thread;
+    sem_init(&work, 0, 0);
     pthread_create(&thread, NULL, compute, NULL);
     getpgid(0);
-    return pthread_join(thread, NULL);
+    return sem_timedwait(&work, &(struct timespec){.tv_sec = time(NULL) + 5}) != 0;
 }
 
 static int loop_back(int type) {
@@ -79,7 +108,10 @@ int main(int argc, char **argv) {
     is_sound = argc > 2;
     if (!strcmp(argv[1], "spin")) return spin(0);
     if (!strcmp(argv[1], "back_off")) return spin(40);
-    if (!strcmp(argv[1], "count_rounds")) return count_rounds();
+    if (!strcmp(argv[1], "long_rounds")) return poll_in_long_rounds();
+    if (!strcmp(argv[1], "count")) return spin_and_count(0);
+    if (!strcmp(argv[1], "count_pauses")) return spin_and_count(1);
+    if (!strcmp(argv[1], "busy_worker")) return stop_busy_worker();
     if (!strcmp(argv[1], "compute")) return await_computation();
     if (!strcmp(argv[1], "udp")) return loop_back(SOCK_DGRAM);
     if (!strcmp(argv[1], "tcp")) return loop_back(SOCK_STREAM);

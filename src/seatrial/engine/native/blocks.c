@@ -211,7 +211,7 @@ void rearm(Block *block) {
     set_armed(block, true, NULL);
 }
 
-static Block *block_at(const Process *process, u64 address) {
+Block *block_at(const Process *process, u64 address) {
     const Code *code = code_at(process, address);
     return code ? block_with_offset(code->program, code->offset + address - code->start) : NULL;
 }
@@ -222,8 +222,21 @@ static void count_visit(Block *block) {
     if (block->visits < UINT32_MAX) block->visits++;
 }
 
-static bool spins_during_hold(Thread *t) {
-    return is_command() ? await_planned_holds(t) : await_held_threads(t);
+/* Called at a `pause`. Return whether it keeps its breakpoint, because the thread may be waiting for another. */
+static bool counts_pause(Thread *t, const Block *block) {
+    if (!is_command()) return await_held_threads(t);
+    if (await_planned_holds(t, block)) return true;
+    if (!block->is_spin_place || !counts_spins()) return false;
+    visit_spin_place(t, block);
+    return true;
+}
+
+/* Called when the thread stands at a spin place, and its process has lost that breakpoint. */
+static Visit pass_spin_place(Thread *t, Block *block) {
+    if (!counts_spins()) return PASSED_BLOCK;
+    bool sleeps = visit_spin_place(t, block);
+    if (sleeps || step_instruction(t)) rearm(block);
+    return sleeps ? HELD_AT_BLOCK : PASSED_BLOCK;
 }
 
 /* Called at a SIGTRAP. Unless the result is NO_BLOCK, the program must not receive the signal. */
@@ -234,7 +247,7 @@ Visit visit_block(Thread *t) {
     if (!block) return NO_BLOCK;
     const Entry *entry = entry_of(block);
     size_t pause_bytes = entry->traits & PAUSE ? pause_size(entry->code) : 0;
-    if (pause_bytes && replace_opcode(t, address, entry, BREAKPOINT, BREAKPOINT) && spins_during_hold(t)) {
+    if (pause_bytes && replace_opcode(t, address, entry, BREAKPOINT, BREAKPOINT) && counts_pause(t, block)) {
         count_visit(block);
         set_pc(t->tid, address + pause_bytes);
         return is_delayed(t, SPINNING_IDLY) ? HELD_AT_BLOCK : PASSED_BLOCK;
@@ -249,6 +262,7 @@ Visit visit_block(Thread *t) {
         return shared->budget < 0 ? HELD_AT_BLOCK : PASSED_BLOCK; /* A loop that polls it must let others run. */
     }
     set_pc(t->tid, address);
+    if (block->is_spin_place && !(entry->traits & PAUSE)) return pass_spin_place(t, block);
     if (is_command() && !(entry->traits & PAUSE)) return visit_planned_block(t, block) ? HELD_AT_BLOCK : PASSED_BLOCK;
     if (!block->disarmed) { /* Otherwise another process was first. */
         block->disarmed = true;

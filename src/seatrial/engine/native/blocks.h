@@ -30,6 +30,7 @@ typedef struct Block {
     uint32_t visits;     /* Each arming adds at most one. */
     uint32_t last_visit; /* In a command, the block loses its breakpoint for good at this visit. */
     bool disarmed;
+    bool is_spin_place;
     bool stalls_others; /* Another thread has spun while one was held here. */
 } Block;
 
@@ -65,6 +66,7 @@ typedef enum { NO_BLOCK, PASSED_BLOCK, HELD_AT_BLOCK } Visit;
 void instrument_image(Thread *t);
 void instrument_mapping(Thread *t, u64 start);
 Block *block_with_offset(Program *program, u64 offset);
+Block *block_at(const Process *process, u64 address);
 const Code *code_at(const Process *process, u64 address);
 const Block *own_block_at(const Process *process, u64 address);
 void rearm(Block *block);

@@ -46,12 +46,22 @@ void add_ethernet_device(void);
 /* hurrying.c */
 void allow_hurrying(void);
 void note_end_of_turn(Thread *t);
-bool await_planned_holds(Thread *t);
+bool await_planned_holds(Thread *t, const struct Block *pause);
 bool advance_without_waiting(void);
 
 /* layers.c */
 bool mount_layer(int lower, const char *path, size_t number);
 bool is_in_layer(const struct stat *status);
+
+/* spin_places.c */
+bool add_spin_place(const char *text);
+void mark_spin_places(struct Program *program, u64 hash);
+bool counts_spins(void);
+bool has_spun_enough(Thread *t, const struct Block *block);
+bool visit_spin_place(Thread *t, const struct Block *block);
+const struct Block *better_spin_place(const struct Block *best, const struct Block *other);
+_Noreturn void abandon_for_spin_place(const struct Block *block);
+void report_spins(void);
 
 /* stand_ins.c */
 bool make_stand_ins(int lower, const char *path, const char *copies);
@@ -63,6 +73,7 @@ void wake_dormant_blocks(const Thread *t);
 bool visit_planned_block(Thread *t, struct Block *block);
 bool hold_at_call(Thread *t, bool has_returned);
 u64 delay_on_loopback(void);
+bool may_await_another(const Thread *t);
 bool is_any_thread_held(void);
 _Noreturn void abandon_for_polling(void);
 void stop_at_chosen_hold(void);

@@ -88,6 +88,7 @@ typedef struct {
     bool paused;
     bool leader_first;           /* Linux offers a process's signal to the main thread first. */
     bool is_subreaper;           /* The harness has started it, as the parent of a node's program. */
+    bool lacks_spin_place;       /* It has computed for long in code without blocks. */
     bool is_python;              /* Only the processes of a command count. */
     const struct Python *python; /* Its interpreter, once a stack has been read. */
     struct Program *image;       /* Its program, if that has breakpoints (blocks.h). */
@@ -167,7 +168,8 @@ typedef struct Thread {
     const struct Hold *hold;  /* The planned hold that has ended its latest step, if any. */
     struct Block *resumes_at; /* The block of that hold, whose visit has been counted already. */
     int hurried_naps;         /* The number of its waits that were cut short since a planned hold began. */
-    int pauses;               /* The number of `pause` instructions that it has passed in this turn during a hold. */
+    int spins;                /* The number of its counted visits in this turn, at a `pause` or a spin place. */
+    u64 spinning_since;       /* The start of its latest series of sleeps at spin places, or 0. */
     u64 seen_turns;           /* The number of other threads' turns whose effects it has seen while it spins. */
     u64 cycle_steps;          /* If its latest turn ended in a cycle of states, the steps that it took to find that. */
     struct Block *held_at;    /* The block at which its latest turn has ended, if any. */
@@ -203,7 +205,7 @@ typedef struct {
     u64 template;                         /* The engine that keeps the template of the harness, or 0. */
     const char *report, *trace, *capture, *flow, *import, *export;
     const char *directory, *program, *tables; /* These and the next line are for a command (command.h). */
-    u64 date, user, group, surveys, stop_at_hold, is_unscheduled, ends_at_deadlock, omits_paths;
+    u64 date, user, group, surveys, stop_at_hold, is_unscheduled, ends_at_deadlock, omits_paths, finds_spins;
     u64 work_max, polling_max; /* See pace.c and spin.c. Each is in nanoseconds, or 0. */
     char **shares, **sources, **stand_ins, **known_hashes, **command;
     bool *is_layer; /* For each share. */

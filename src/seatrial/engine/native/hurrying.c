@@ -14,7 +14,6 @@
 
 #define NAP_NS_MAX (160 * MICROSECOND) /* A shorter wait does not measure time: it lets other threads run. */
 #define NAPS_PER_HOLD 4                /* Go takes a goroutine from a held thread only after a nap. */
-#define PAUSES_PER_TURN 64             /* A back-off looks only after several of them. */
 #define SPIN_NS (20 * MICROSECOND)
 #define SPIN_NS_MAX (5 * MILLISECOND)
 
@@ -26,14 +25,18 @@ void allow_hurrying(void) {
 }
 
 void note_end_of_turn(Thread *t) {
-    if (is_delayed(t, SPINNING_IDLY)) t->seen_turns = working_turns;
-    else working_turns++;
+    if (is_delayed(t, SPINNING_IDLY)) {
+        t->seen_turns = working_turns;
+        return;
+    }
+    t->spinning_since = 0;
+    working_turns++;
 }
 
 /* Called at a `pause`. Return whether a thread is held. This one then sleeps if it has paused often in its turn. */
-bool await_planned_holds(Thread *t) {
+bool await_planned_holds(Thread *t, const Block *pause) {
     if (!is_any_thread_held()) return false;
-    if (++t->pauses < PAUSES_PER_TURN) return true;
+    if (!has_spun_enough(t, pause)) return true;
     u64 until = NOW + SPIN_NS_MAX;
     EACH_THREAD(other) {
         if (other->hold && !other->dead) until = MIN(until, other->delayed_until);

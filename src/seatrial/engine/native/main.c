@@ -40,6 +40,10 @@ static void add_hold(const char *text) {
     if (!add_planned_hold(text)) usage();
 }
 
+static void add_place_of_spin(const char *text) {
+    if (!add_spin_place(text)) usage();
+}
+
 /* Take the previous share from another path of the host. */
 static void set_source(char *path) {
     if (!options.share_count) usage();
@@ -86,6 +90,8 @@ static void parse(int argc, char **argv) {
         {"omits_paths", 1, NULL, 'm'},
         {"work_max_ns", 1, NULL, 'W'},
         {"polling_max_ns", 1, NULL, 'X'},
+        {"finds_spins", 1, NULL, 'f'},
+        {"spin_place", 1, NULL, 'q'},
         {"hold", 1, NULL, 'o'},
         {"layer", 1, NULL, 'l'},
         {"stand_in", 1, NULL, 'N'},
@@ -139,6 +145,8 @@ static void parse(int argc, char **argv) {
         case 'm': options.omits_paths = number(optarg); break;
         case 'W': options.work_max = number(optarg); break;
         case 'X': options.polling_max = number(optarg); break;
+        case 'f': options.finds_spins = number(optarg); break;
+        case 'q': add_place_of_spin(optarg); break;
         case 'o': add_hold(optarg); break;
         case 'l': add_layer(optarg); break;
         case 'N': options.stand_ins[options.stand_in_count++] = optarg; break;

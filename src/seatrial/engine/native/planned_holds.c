@@ -54,7 +54,7 @@ static void append(Blocks *list, Block *block) {
 }
 
 static uint32_t surveyed_visits(uint32_t traits) {
-    if (options.surveys == NO_SURVEY) return 0;
+    if (options.surveys == NO_SURVEY) return traits & STARTS_GOROUTINE ? 1 : 0; /* It shows concurrency. */
     if (traits & PYTHON_LOCK) return SURVEYED_PYTHON_LOCKS;
     if (options.surveys == SURVEY_OF_LOCKS) return traits & (NEAR_SYNC | STARTS_GOROUTINE) ? SURVEYED_BRIEFLY : 0;
     if (traits & NEAR_SYNC) return SURVEYED_NEAR_SYNC;
@@ -77,6 +77,7 @@ void plan_blocks(Program *program, u64 hash) {
         block->disarmed = false;
         hold->block = block;
     }
+    mark_spin_places(program, hash);
 }
 
 /* A parent that waits for its child, such as a shell, gains nothing if the child is held. */
@@ -145,6 +146,11 @@ u64 delay_on_loopback(void) {
         longest = MAX(longest, hold->duration);
     }
     return longest ? longest - draw(NETWORK, longest / 2) : 0;
+}
+
+/* Return whether the thread could be waiting for another one of the test's own. */
+bool may_await_another(const Thread *t) {
+    return could_be_overtaken(t) && (is_concurrent || shows_concurrency(t));
 }
 
 bool is_any_thread_held(void) {

@@ -90,6 +90,7 @@ _Noreturn void finish(const char *how, int status) {
     }
     report_pace();
     report_visits();
+    report_spins();
     report_contacts();
     report("end %s %d %lu %lu %016lx", how, status, shared ? NOW : 0, calls, hash);
     bool written = !fclose(report_file);

@@ -2,7 +2,8 @@
  *
  * A real timer interrupts such a thread, and the engine single-steps it. If its state repeats, it is waiting for
  * another thread, and the number of rounds does not matter. It is then parked in the least state of its cycle, which
- * does not depend on when the timer fired. Any other thread continues until it reaches the limit on CPU time.
+ * does not depend on when the timer fired. Any other thread continues until it reaches the limit on CPU time,
+ * unless it is a command's and polling.py can help it.
  */
 #include "blocks.h"
 #include "command.h"
@@ -15,13 +16,20 @@
 #define STEPS_MAX 8192
 #define SETTLING_STEPS 8
 #define STACK_BYTES 256
-#define BLOCKED_PATIENCE 5 /* A busy host may keep a thread from running for a while. */
+#define LONG_TURN_NS (200 * MILLISECOND) /* as in polling.py */
+#define BLOCKED_PATIENCE 5               /* A busy host may keep a thread from running for a while. */
 
 typedef struct {
     Regs regs;
     Vectors vectors;
     char stack[STACK_BYTES];
 } State;
+
+typedef struct {
+    u64 steps; /* The length of the longest cycle that is looked for. */
+    bool is_strict;
+    const Block *place; /* The best spin place among the instructions so far. */
+} Search;
 
 static u64 cpu_at_start; /* That of the running thread's process, shortly after the start of a long turn. */
 
@@ -81,18 +89,30 @@ static bool has_passed_breakpoint(const Thread *t) {
     return peek(t, get_pc(t->tid) - BREAKPOINT_ADVANCE, &code, sizeof code) && code == BREAKPOINT_INSTRUCTION;
 }
 
-static int find_cycle(Thread *t, u64 limit) {
+static u64 hash_of_state(const State *state) {
+    u64 words[sizeof *state / sizeof(u64)], hash = 0;
+    memcpy(words, state, sizeof words);
+    for (size_t i = 0; i < LENGTH(words); i++) hash = mix(hash, words[i]);
+    return hash;
+}
+
+/* A loop that counts in memory has some states that repeat. In a strict search, all states of a round must do so. */
+static int find_cycle(Thread *t, Search *search) {
     State first, least, state;
-    bool cyclic = false;
-    for (u64 steps = 0; steps < (cyclic ? 2 * limit : limit); steps++) {
+    u64 period = 0, round_hashes[2] = {0};
+    for (u64 steps = 0; steps < (period ? 3 * search->steps : search->steps); steps++) {
         read_state(t, &state);
         if (!is_steppable(t, PC(state.regs))) break;
+        search->place = better_spin_place(search->place, block_at(t->process, PC(state.regs)));
         if (steps <= SETTLING_STEPS) {
             first = least = state;
         } else {
-            cyclic |= !memcmp(&state, &first, sizeof state);
+            u64 distance = steps - SETTLING_STEPS;
+            if (distance <= 2 * period || !period) round_hashes[period > 0] += hash_of_state(&state);
+            if (!period && !memcmp(&state, &first, sizeof state)) period = distance;
+            bool has_repeated_round = distance >= 2 * period && round_hashes[0] == round_hashes[1];
             int order = memcmp(&state, &least, sizeof state);
-            if (cyclic && !order) {
+            if (period && !order && (has_repeated_round || !search->is_strict)) {
                 t->cycle_steps = steps;
                 return SPINNING;
             }
@@ -106,9 +126,9 @@ static int find_cycle(Thread *t, u64 limit) {
     return 0;
 }
 
-static int step_through(Thread *t, u64 limit) {
+static int step_through(Thread *t, Search *search) {
     u64 mask = allow_only_faults(t);
-    int stop = find_cycle(t, limit);
+    int stop = find_cycle(t, search);
     swap_signal_mask(t, mask);
     return stop;
 }
@@ -136,26 +156,49 @@ int resume_spinning(Thread *t) {
     u64 steps = t->cycle_steps;
     t->cycle_steps = 0;
     if (!steps || !is_any_thread_held() || options.inspector || pending_signals(t, true)) return 0;
-    return step_through(t, MIN(2 * steps, STEPS_MAX));
+    return step_through(t, &(Search){.steps = MIN(2 * steps, STEPS_MAX), .is_strict = true});
+}
+
+static u64 computed_in_turn(const Thread *t, u64 ticks) {
+    return ticks > 2 ? cpu_time(t->process) - cpu_at_start : 0;
 }
 
 /* Return whether the thread has computed for so long during a planned hold that it may be polling. */
-static bool may_poll_for_hold(const Thread *t, u64 ticks) {
-    if (!options.polling_max || ticks <= 2 || !is_any_thread_held()) return false;
-    return cpu_time(t->process) > cpu_at_start + options.polling_max;
+static bool may_poll_for_hold(u64 computed) {
+    return options.polling_max && computed > options.polling_max && is_any_thread_held();
+}
+
+/* Return whether to look for a spin place. A process that had none is not examined again. */
+static bool may_have_spin_place(const Thread *t, u64 computed) {
+    if (!options.finds_spins || computed <= LONG_TURN_NS || t->process->lacks_spin_place) return false;
+    return counts_spins() && t->process->image && may_await_another(t);
+}
+
+/* Search with all steps, because it must not depend on the host's load whether a cycle is found. If there is none, end
+ * the run for polling.py. */
+static int examine_long_turn(Thread *t, u64 computed) {
+    Search search = {.steps = STEPS_MAX, .is_strict = true};
+    int stop = step_through(t, &search);
+    if (stop || !is_steppable(t, get_pc(t->tid))) return stop;
+    if (search.place && may_have_spin_place(t, computed)) abandon_for_spin_place(search.place);
+    if (may_poll_for_hold(computed)) abandon_for_polling();
+    t->process->lacks_spin_place = true;
+    return 0;
 }
 
 /* Examine a thread that is overdue. Return SPINNING, a stop that the caller must handle, or 0 if it makes progress.
  *
  * Most such threads only compute, and stepping is slow. So the probes become rarer, and longer, as `ticks` grows. */
 int probe(Thread *t, u64 *ticks) {
-    bool may_poll;
+    u64 computed;
+    bool is_suspect;
     for (;;) {
         *ticks += 1;
         check_progress(t, *ticks);
         check_work();
-        may_poll = may_poll_for_hold(t, *ticks);
-        if (may_poll || !(*ticks & (*ticks - 1))) break;
+        computed = computed_in_turn(t, *ticks);
+        is_suspect = may_poll_for_hold(computed) || may_have_spin_place(t, computed);
+        if (is_suspect || !(*ticks & (*ticks - 1))) break;
         int stop = next_stop(t, true);
         if (stop != OVERDUE) return stop;
     }
@@ -167,8 +210,7 @@ int probe(Thread *t, u64 *ticks) {
         return next_stop(t, false);
     }
     if (pending_signals(t, false) & SIGNAL_BIT(SIGTRAP) && has_passed_breakpoint(t)) return 0;
-    if (!may_poll) return step_through(t, MIN(*ticks * STEPS_PER_TICK, STEPS_MAX));
-    stop = step_through(t, STEPS_MAX); /* It must not depend on the host's load whether a cycle is found first. */
-    if (!stop && is_steppable(t, get_pc(t->tid))) abandon_for_polling();
-    return stop;
+    if (is_suspect) return examine_long_turn(t, computed);
+    bool is_strict = is_command() && computed <= LONG_TURN_NS; /* A command has better means until then. */
+    return step_through(t, &(Search){.steps = MIN(*ticks * STEPS_PER_TICK, STEPS_MAX), .is_strict = is_strict});
 }

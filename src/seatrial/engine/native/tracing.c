@@ -166,7 +166,7 @@ void resume(Thread *t) {
     u64 ticks = 0;
     t->signalled = false;
     t->held_at = NULL;
-    t->pauses = 0;
+    t->spins = 0;
     for (int signal = 0; !t->dead;) {
         int stop = run_to_stop(t, signal, &ticks);
         if (stop == SPINNING) park(t);

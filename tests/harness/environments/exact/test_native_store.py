@@ -70,6 +70,16 @@ def test_the_sound_twin_passes_although_its_threads_are_held(checkout):
     assert re.search(r"code:[0-9a-f]{8}.*the block at 0x", (checkout / "sound/faults.jsonl").read_text())
 
 
+@pytest.mark.parametrize("omitted", ["holds", "coverage"])
+def test_a_trial_can_do_without_holds_or_coverage(checkout, omitted):
+    settings = 'system = "shelf.toml"\nenvironment = "exact"\nworkloads = ["set"]\nnodes = 1\nduration_s = 2\nrate = 50'
+    (checkout / f"no-{omitted}.toml").write_text(f"{settings}\n{omitted} = false\n")
+    done = seatrial(checkout, f"run no-{omitted}.toml --out no-{omitted}")
+    assert done.returncode == 0, done
+    coverage = Coverage.of_run(checkout / f"no-{omitted}")
+    assert (bool(coverage.holds), bool(coverage.first_visits())) == (omitted != "holds", omitted != "coverage")
+
+
 @pytest.mark.parametrize(
     "command",
     [
