@@ -5,6 +5,8 @@ import threading
 from collections import Counter
 from typing import NamedTuple
 
+import pytest
+
 from seatrial.engine.command import Ending, Outcome
 from seatrial.engine.schedules import DELAYS_NS, Hold, Place, Schedule, Where
 from seatrial.stress.agenda import Agenda
@@ -127,6 +129,15 @@ def test_later_phases_wait_until_every_concurrent_test_has_had_holds():
     simulation = Simulation({f"test{number}": 0.1 for number in range(200)}, time_limit_s=60)
     last_first_hold_s = max(step.time_s for step in simulation.steps[:400])
     assert 39 < last_first_hold_s < simulation.starts_of(Phase.DELAYS)[0]
+
+
+def test_holds_come_first_only_if_the_time_cannot_suffice_for_all_first_schedules():
+    def scheduled_and_held(tests):
+        tracks = Simulation({f"test{number}": 0.1 for number in range(tests)}, time_limit_s=10).programs[0].tracks
+        return sum(track.schedules > 0 for track in tracks), sum(track.held > 0 for track in tracks)
+
+    assert scheduled_and_held(95)[0] == 95
+    assert scheduled_and_held(200) == pytest.approx((50, 50), abs=1)
 
 
 def test_with_runs_every_schedule_varies_the_order_and_the_program_runs_whole_after_the_holds():

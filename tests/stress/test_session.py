@@ -98,6 +98,18 @@ def test_two_bugs_of_one_test_are_two_findings_which_verify_tells_apart(project)
     assert "only another failure of this test remains" in result["findings"][0]["evidence"]
 
 
+@pytest.mark.full
+def test_the_stored_program_has_the_files_that_only_a_passing_run_opens(project):
+    project.write("late", "")
+    source = TWO_BUGS.replace("assert(coin[0] % 3);", 'assert(coin[0] % 3 && fopen("late", "r"));')
+    project.compile(source, "-DSECOND=1", "-include", "stdio.h")
+    project.stress("./test", runs=20, options=["-x", "--out=found"])
+    project.compile(source.replace("getrandom(coin, 2, 0)", "coin[0] = 1"), "-DSECOND=1", "-include", "stdio.h")
+    (verified,) = project.result("verify", "found")["findings"]
+    assert verified["answer"] == "fixed"
+    assert verified["measured"]["schedules"] > 0
+
+
 def line_of(finding):
     return finding["place"]["line"]
 

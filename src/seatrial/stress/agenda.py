@@ -8,6 +8,7 @@ With `fails_fast`, a failure is followed up at once, and only its own case gets 
 from __future__ import annotations
 
 import math
+import statistics
 from collections import Counter, deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
@@ -26,6 +27,7 @@ from seatrial.stress.tracks import Drawn, Inquiry, ProgramTracks, Track
 WORK_BOUNDS_S: Final = (0.5, 4, math.inf)
 COSTLY_AFTER_SHARE: Final = 0.4  # Until this share of the time, costly tests get at most half of the workers.
 AMPLE_SCHEDULES: Final = 64  # They get all workers sooner if every other concurrent test has had this many.
+TYPICAL_TESTS_MIN: Final = 30  # The cost of a first schedule is estimated from at least this many.
 HOLD_ATTEMPTS: Final = 8  # A test that has reached no hold in this many schedules no longer keeps the others waiting.
 SEQUENTIAL_WEIGHT: Final = 64  # A test without concurrency gets an eighth as many schedules.
 WHOLE_COST_FACTOR: Final = 3  # A program runs whole once the session has lasted this many times as long as that takes.
@@ -103,6 +105,8 @@ class Agenda:
 
     def _most_urgent(self, now_s: float, *, is_idle: bool) -> Task | None:
         """Long work waits until it is due, unless the worker `is_idle` otherwise."""
+        if self._cannot_start_all(now_s) and (task := self._follow_up(is_idle=False) or self._first_holds(now_s)):
+            return task
         return (
             self._first_schedule()
             or self._follow_up(is_idle=is_idle)
@@ -112,6 +116,14 @@ class Agenda:
             or self._whole(now_s, is_idle=is_idle)
             or self._turn(now_s)
         )
+
+    def _cannot_start_all(self, now_s: float) -> bool:
+        """If some test will get no schedule anyway, holds are worth more than further first schedules."""
+        costs_s = [track.schedule_s for track in self._turns if track.schedules] if self._unstarted else []
+        if len(costs_s) < TYPICAL_TESTS_MIN:
+            return False
+        needed_s = len(self._unstarted) * statistics.median(costs_s) / self._settings.jobs
+        return now_s + needed_s > self._settings.time_limit_s
 
     def _first_schedule(self) -> Task | None:
         if not self._unstarted:

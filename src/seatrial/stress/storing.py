@@ -95,7 +95,8 @@ class Store:
         directory = self._scratch / f"failure-{next(self._numbers)}"
         try:
             command = track.runner.command_until(hangs.limit_to_store(track.runner, run, track.durations))
-            stored = Stored.create(directory, command, run.schedule)
+            # `verify` runs the stored program under new schedules, so it also needs the files of one that passes.
+            stored = Stored.create(directory, command, run.schedule, also=track.passing_schedule)
             if track.runner.read(stored.schedule, stored.outcome).failure_of(suspect.identity) is None:
                 note = "it did not fail again when it was stored; a file that it reads may have changed"
                 return replace(kept, notes=(note,))

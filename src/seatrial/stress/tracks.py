@@ -140,6 +140,7 @@ class Track:
         self.suspects: tuple[Suspect, ...] = ()
         self.unheld: list[Reading] = []
         self.harmless: set[str] = set()
+        self.passing_schedule: Schedule | None = None
         self.native: Run | None = None
         self.sample: Run | None = None
 
@@ -257,6 +258,7 @@ class Track:
         self.durations = self.durations.after(run)
         if not run.reading.failures:
             self.harmless.update(run.outcome.refused)
+            self.passing_schedule = self.passing_schedule or run.schedule
         if run.schedule.holds:
             return
         if len(self.unheld) < CONTROL_SCHEDULES or _identities(run.reading) not in map(_identities, self.unheld):

@@ -171,7 +171,7 @@ def _remarks(result: StressResult, *, verbose: bool) -> Iterator[Paragraph]:
     keep = 0 if result.findings else 1
     if costly := [case for case in result.cases if case.is_costly]:
         names = _names(result, sorted(costly, key=lambda case: (case.schedules > 0, -case.wall_s)), verbose=verbose)
-        yield row("costly", f"{names}, which ran last", keep=keep, rank=EXTRAS)
+        yield row("costly", f"{names}: put off until the others had had holds", keep=keep, rank=EXTRAS)
     if result.sufficient_time_limit_s:
         limit = as_option(result.sufficient_time_limit_s)
         yield row("time", f"--time-limit {limit} would probably suffice to give every test holds", keep=1, rank=CAUSES)
