@@ -263,6 +263,7 @@ class Bench:
 
 class Sessions:
     @SEEDS
+    @pytest.mark.sampled(1)
     async def test_each_fault_leaves_the_rows_that_it_claims(self, cluster, seeds):
         with closing(Bench(cluster, self.client)) as bench:
             for seed in seeds:

@@ -85,6 +85,7 @@ def transaction_records(rng, write):
 @pytest.mark.full
 @pytest.mark.parametrize("cases", CASES)
 @pytest.mark.parametrize("model", WRITES)
+@pytest.mark.sampled(2)
 def test_transactions(model, cases, tmp_path):
     decided = []
     for seed in range(cases):
@@ -115,6 +116,7 @@ def test_the_search_for_a_serial_order_of_many_clients(cases, tmp_path):
 @pytest.mark.full
 @pytest.mark.parametrize("cases", CASES)
 @pytest.mark.parametrize("model", ["kv", "sessions", "log"])
+@pytest.mark.sampled(2)
 def test_registers_and_logs(model, cases, tmp_path):
     path, plain = tmp_path / "history", 0
     for seed in range(cases):
@@ -177,6 +179,7 @@ def test_the_report_of_a_long_history_has_its_anomalies_and_faults(long_file, mo
 
 @pytest.mark.full
 @pytest.mark.parametrize("megabytes", [70, 100, 130, 230])
+@pytest.mark.sampled(1)
 def test_a_lack_of_memory_is_never_invalid(long_file, megabytes):
     command = [sys.executable, "-m", "seatrial", "check", long_file, "--model=list-append", "--consistency=PL-1"]
     limited = ["sh", "-c", f'ulimit -v {megabytes}000 && exec "$@"', "sh", *command]

@@ -68,6 +68,7 @@ def test_the_suspects_give_the_verdict_of_the_whole_history(tmp_path: Path) -> N
 @pytest.mark.full
 @pytest.mark.parametrize(("stale", "validity"), [(0.0, Validity.VALID), (0.01, Validity.INVALID)])
 @pytest.mark.parametrize("form", ["json", "edn"])
+@pytest.mark.sampled(2)
 def test_most_of_a_long_history_is_left_out(stale: float, validity: Validity, form: str, tmp_path: Path) -> None:
     path = write(tmp_path / "history", long_history(600, "append", stale=stale), form)
     lines = path.read_text().splitlines()

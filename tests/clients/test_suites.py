@@ -24,6 +24,7 @@ def examples(tmp_path):
 
 @languages
 @pytest.mark.parametrize("system", ["raft", "etcd"])
+@pytest.mark.sampled(2)
 def test_a_suite_passes(examples, language, system):
     if system == "etcd" and shutil.which("etcd") is None:
         pytest.skip("this test requires etcd")
@@ -32,6 +33,7 @@ def test_a_suite_passes(examples, language, system):
 
 
 @languages
+@pytest.mark.sampled(1)
 def test_a_passing_suite_says_once_that_the_edition_is_missing(examples, language):
     system = examples / "raft/raftkv.toml"
     system.write_text(re.sub(r"(?m)^edition.*", "", system.read_text()))
@@ -40,6 +42,7 @@ def test_a_passing_suite_says_once_that_the_edition_is_missing(examples, languag
 
 
 @languages
+@pytest.mark.sampled(1)
 def test_a_suite_finds_a_planted_mistake(examples, language):
     command = {"go": "go test -run Uncommitted", "rust": "cargo test overwritten"}[language]
     directory = examples / f"raft-tests-{language}"
@@ -68,6 +71,7 @@ def test_a_suite_finds_each_mistake_that_a_script_can_show(examples, language, m
 
 
 @languages
+@pytest.mark.sampled(1)
 def test_a_suite_expects_no_more_than_the_system_declares(examples, language):
     source, system = examples / "raft/raftkv.c", examples / "raft/raftkv.toml"
     source.write_text(source.read_text().replace("    load();", '    unlink("wal"); load();'))

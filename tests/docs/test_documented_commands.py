@@ -292,6 +292,7 @@ def check_page(page: Page, tmp_path: Path, tmp_path_factory: pytest.TempPathFact
 @pytest.mark.full
 @pytest.mark.timeout(2 * COMMAND_S_MAX)
 @pytest.mark.parametrize("page", list(filter(commands_of, PAGES)), ids=name_of)
+@pytest.mark.sampled(6)
 def test_every_command_on_the_page_works(page, tmp_path, tmp_path_factory):
     check_page(page, tmp_path, tmp_path_factory)
 
@@ -314,6 +315,7 @@ def long_searches():
 @pytest.mark.slow
 @pytest.mark.full
 @pytest.mark.parametrize(("page", "words"), list(long_searches()))
+@pytest.mark.sampled(1)
 def test_a_search_finds_the_bug_that_its_page_states(page: Path, words: list[str], tmp_path: Path) -> None:
     skip_unless_installed(words)
     shutil.copytree(ROOT / "examples", tmp_path / "examples")

@@ -24,6 +24,7 @@ DEADLINE_S = 300
 @pytest.mark.external
 @pytest.mark.timeout(2 * DEADLINE_S)
 @pytest.mark.parametrize("language", ["node", "go", "java"])
+@pytest.mark.sampled(1)
 def test_an_application_is_tested_in_its_own_language(language: str, tmp_path: Path) -> None:
     program = FETCH[language].split()[0]
     if shutil.which(program) is None:

@@ -61,6 +61,7 @@ def on_linux(directory, *arguments):
 @pytest.mark.skipif(not Path("/proc/net/if_inet6").exists(), reason="this kernel has no IPv6")
 @pytest.mark.parametrize("count", [15, pytest.param(1000, marks=pytest.mark.timeout(900))])
 @pytest.mark.parametrize("topic", TOPICS)
+@pytest.mark.sampled(2)
 def test_generated_calls_have_the_same_results(topic, count, engine, tmp_path):
     program = [PROGRAMS / "generated_calls.py", topic]
     actual = under_engine(engine, *program, 0, count)[1].strip().split("\n\n")
@@ -103,11 +104,13 @@ def test_a_mutex_with_priority_inheritance_behaves_as_on_linux(engine, tmp_path)
 
 
 @pytest.mark.parametrize("case", CUT_CONNECTIONS)
+@pytest.mark.sampled(2)
 def test_tcp_gives_up_when_its_options_say_so(case, engine):
     assert under_engine(engine, PROGRAMS / "cut_connections.py", case)[1].strip() == CUT_CONNECTIONS[case]
 
 
 @pytest.mark.parametrize("case", [case for case in CUT_CONNECTIONS if case != "all_retries"])
+@pytest.mark.sampled(2)
 def test_linux_gives_up_with_the_same_results(case):
     output = subprocess.check_output([*PYTHON, PROGRAMS / "cut_connections.py", case], text=True, timeout=120)
     assert output.split()[0] == CUT_CONNECTIONS[case].split()[0]

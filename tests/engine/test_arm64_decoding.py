@@ -57,6 +57,7 @@ def test_a_function_with_an_unknown_instruction_gets_no_breakpoint():
 @pytest.mark.parametrize(
     "flags", ["-O0", "-O2 -mno-outline-atomics", "-O2 -march=armv8.3-a -mbranch-protection=standard"]
 )
+@pytest.mark.sampled(1)
 def test_the_blocks_of_a_program_are_those_that_objdump_shows(flags, tmp_path):
     program = tmp_path / "races"
     compiler = ["aarch64-linux-gnu-gcc", "-w", "-pthread", *flags.split()]

@@ -121,6 +121,7 @@ def replayed(run):
 @pytest.mark.usefixtures("engine")
 class TestUnderTheEngine:
     @pytest.mark.parametrize("seed", range(20))
+    @pytest.mark.sampled(3)
     def test_any_use_of_files_repeats_after_they_are_deleted(self, seed, tmp_path):
         rng, files = random.Random(seed), tmp_path / "files"
         paths = random_tree(files, rng)
@@ -166,6 +167,7 @@ class TestUnderTheEngine:
             "*(char *)mmap(0, 1, PROT_WRITE, MAP_SHARED, f, 0) = *v[1];",
         ],
     )
+    @pytest.mark.sampled(1)
     def test_the_digest_covers_paths_offsets_and_final_files(self, statement, tmp_path):
         source = "#include <fcntl.h>\n#include <sys/mman.h>\n#include <unistd.h>\nint main(int c, char **v) {"
         source += f'int f = open("file", O_RDWR | O_CREAT, 0600); ftruncate(f, 999); {statement} }}'

@@ -67,6 +67,7 @@ def test_a_stripped_go_program_has_lines_too(as_node, stripped_go, tmp_path):
 @pytest.mark.external
 @needs_go
 @pytest.mark.parametrize("twin", ["sound", "buggy"])
+@pytest.mark.sampled(1)
 def test_the_lines_of_a_go_program_agree_with_its_own_coverage_tool(twin, as_node, stripped_go, tmp_path):
     ours = lines_of(as_node, tmp_path, [stripped_go, "gap", twin])
     shutil.copy(PROGRAMS / "races.go", tmp_path)

@@ -99,6 +99,7 @@ def test_time_stands_still_nothing_can_be_written_and_a_crash_stops(as_node, deb
 
 @needs("gdb")
 @pytest.mark.parametrize("seed", range(20))
+@pytest.mark.sampled(2)
 def test_no_sequence_of_commands_changes_the_execution(seed, as_node, debuggee, tmp_path, capfd):
     choices = ["break add", "tbreak tick", "break write", "break mmap", "watch ticks", "awatch total", "delete"]
     choices += ["continue", "next", "step", "finish", "stepi 40", "nexti 9", "thread 2", "thread 4", "backtrace"] * 2

@@ -36,6 +36,7 @@ def program(tmp_path_factory):
         ("spins", "spins without a system call", "await_flag"),
     ],
 )
+@pytest.mark.sampled(2)
 def test_an_endless_loop_is_cheap_and_its_function_is_named(mode, error, place, program, as_node):
     execution, _ = as_node(program, mode, preempt=False)
     loops = endless(execution.loops, healed_ns=0)
@@ -74,6 +75,7 @@ def test_a_node_that_moves_data_or_waits_does_not_use_up_its_calls(program, as_n
     ("mode", "loop", "function"),
     [("rereads-forever", "node 1 loops", "read_again"), ("reopens", "(node 1) seems to loop", "await_file")],
 )
+@pytest.mark.sampled(1)
 def test_a_search_names_the_line_at_which_a_node_loops_at_its_start(mode, loop, function, program, engine, tmp_path):
     (tmp_path / "s.toml").write_text(f'name = "s"\ncommand = ["{program}", "{mode}"]\n{ADDRESSES}')
     options = "--system s.toml --env exact --nodes 1 --seed 1 --budget 1s --repeat 1 --jobs 1 --out found --json"

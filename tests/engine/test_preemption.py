@@ -73,6 +73,7 @@ def line_of_gap(name):
 
 
 @pytest.mark.parametrize("bug", ["gap", "order", "wake", "fork"])
+@pytest.mark.sampled(2)
 def test_a_thread_bug_in_a_stripped_c_program_is_found_and_repeats(bug, as_node, tmp_path):
     coverage = assert_only_the_bug_is_found(as_node, build_c(tmp_path, "-O2", "-s"), bug)
     assert all(re.fullmatch(r"program at 0x[0-9a-f]+", place) for place in places_of_holds(coverage))
@@ -126,6 +127,7 @@ def test_installed_programs_compute_the_same_with_breakpoints_and_no_single_thre
 
 @pytest.mark.skipif(not shutil.which("objdump"), reason="objdump is not installed")
 @pytest.mark.parametrize("name", ["bash", "gzip"])
+@pytest.mark.sampled(1)
 def test_every_block_starts_at_an_instruction_that_objdump_lists(name, engine):
     from seatrial.engine.blocks.functions import Program
     from seatrial.engine.blocks.tables import find_blocks

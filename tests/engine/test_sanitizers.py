@@ -69,6 +69,7 @@ def assert_reports_only_the_bug(as_node, program, message, stack):
         ("undefined", "undefined behavior at program.c:12: signed integer overflow", "runtime error"),
     ],
 )
+@pytest.mark.sampled(1)
 def test_a_c_program_with_a_sanitizer(sanitizer, message, stack, as_node, tmp_path):
     (tmp_path / "program.c").write_text(C_PROGRAM)
     command = ["cc", "-w", "-g", "-pthread", f"-fsanitize={sanitizer}", "-o", "program", "program.c"]

@@ -47,6 +47,7 @@ def lines_in_gdb(program, addresses):
 @pytest.mark.slow
 @pytest.mark.full
 @pytest.mark.parametrize("build", BUILDS)
+@pytest.mark.sampled(2)
 def test_lines_agree_with_gdb(tmp_path, build):
     *command, source = build.split()
     for tool in (command[0], "gdb"):

@@ -95,6 +95,7 @@ int main(int argc, char **argv) { *argv[1] == 'v' ? vote() : *argv[1] == 'c' ? c
 
 @pytest.mark.full
 @pytest.mark.parametrize("flags", ["-g -O0", "-g -O2", "-g -O2 -static", "-g -O2 -static-pie", "-O2 -static"])
+@pytest.mark.sampled(2)
 def test_a_bad_pointer_is_blamed_on_the_function_that_used_it(flags, as_node, tmp_path):
     (tmp_path / "hooks.c").write_text(BAD_POINTERS)
     subprocess.run(["cc", "-w", *flags.split(), "-o", "hooks", "hooks.c"], cwd=tmp_path, check=True)

@@ -47,6 +47,7 @@ async def test_the_log_client_works_in_the_simulator(cluster: Any) -> None:
 
 
 @pytest.mark.parametrize(("environment", "workloads"), [("local", "log"), ("sim", "log,groups,transactions,compacted")])
+@pytest.mark.sampled(1)
 def test_the_kafka_workloads_run(environment: str, workloads: str, tmp_path: Path) -> None:
     command = [
         sys.executable,

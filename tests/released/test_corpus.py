@@ -104,6 +104,7 @@ def test_the_broken_store_fails(name, programs, tmp_path):
 
 
 @pytest.mark.parametrize(("script", "passes"), list(cases()))
+@pytest.mark.sampled(8)
 def test_the_user_passes(script, passes, programs, tmp_path):
     done = run_in_corpus(script, programs, tmp_path)
     assert (done.returncode == 0) is passes, f"{script}\n{done.stdout[-4000:]}{done.stderr[-2000:]}"

@@ -31,6 +31,7 @@ http.server.HTTPServer((host, 7000), Handler).serve_forever()
 @pytest.mark.parametrize(
     ("flaw", "expected"), [("none", []), ("term", ["reported the term 0"]), ("join", ["joins the cluster again"])]
 )
+@pytest.mark.sampled(1)
 def test_a_stumble_is_named_and_its_remedy_works(tmp_path, flaw, expected):
     (tmp_path / "node.py").write_text(NODE)
     command = [sys.executable, "-IS", "./node.py", "{peer_host}", "{data_dir}", flaw]

@@ -225,6 +225,7 @@ def test_a_line_is_suggested_before_the_first_wait_even_if_the_cluster_then_fail
 @pytest.mark.slow
 @pytest.mark.full
 @pytest.mark.parametrize(("patience_s", "converges"), [(90, True), (1, False)])
+@pytest.mark.sampled(1)
 def test_a_stale_read_of_the_audit_suggests_the_weakest_level_if_the_store_keeps_it(patience_s, converges, tmp_path):
     """The nodes of this store exchange their data every 40 s."""
     store = {"system": f"{Path(__file__).parents[2]}/harness/planted/driver.py:Gossip", "options": {"bug": "lazy"}}

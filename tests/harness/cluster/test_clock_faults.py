@@ -113,6 +113,7 @@ def test_the_code_is_its_source_assembled(tmp_path: Path) -> None:
     "fault", ['"clock-skew"\nsettings = { offset_ms = -3_600_000 }', '"clock-jump"\nsettings = { every_ms = 50 }']
 )
 @pytest.mark.parametrize(("manner", "verdict"), [("Careful", "VALID"), ("Latest", "INVALID")])
+@pytest.mark.sampled(2)
 def test_who_trusts_the_clock_to_order_writes_is_caught(fault: str, manner: str, verdict: str, tmp_path: Path) -> None:
     plan = tmp_path / "plan.toml"
     plan.write_text(f"[[plan]]\ntarget = [1]\nat_us = 1_000_000\nduration_us = 2_000_000\nkind = {fault}\n")

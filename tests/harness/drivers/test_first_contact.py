@@ -165,6 +165,7 @@ def test_doctor_tells_a_stale_read_after_a_restart_from_a_lost_write(tmp_path, c
 @pytest.mark.slow
 @pytest.mark.full
 @pytest.mark.parametrize("workload", ["kv", "set"])
+@pytest.mark.sampled(1)
 def test_doctor_shows_a_write_with_a_read_of_it(tmp_path, capsys, workload):
     _, report = doctor(describe(tmp_path), capsys, "--nodes", "1", "--workload", workload)
     assert report["read"] == [report["write"][0].replace("write", "read")]

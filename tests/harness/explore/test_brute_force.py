@@ -113,6 +113,7 @@ def loses_data_in_the_plan(code, run, modes):
     "modes", [["power"], pytest.param(["kill", "power", "rollback"], marks=pytest.mark.full)], ids=",".join
 )
 @pytest.mark.parametrize("seeds", [range(8), pytest.param(range(8, 100), marks=pytest.mark.full)])
+@pytest.mark.sampled(1)
 def test_the_plan_finds_a_loss_in_a_store_with_phases_exactly_if_brute_force_does(seeds, modes):
     verdicts = set()
     for seed in seeds:
@@ -137,6 +138,7 @@ def breaks_invariant(seed, directory, **fault):
 
 @pytest.mark.full
 @pytest.mark.parametrize("seed", range(2, 24))
+@pytest.mark.sampled(3)
 def test_an_exploration_finds_a_failure_exactly_if_brute_force_does(explore, tmp_path, seed):
     calls, new = generated_program.generate(seed)
     faults = ({way: index} for way in ("fail_at", "crash_at") for index in range(len(calls)))

@@ -52,6 +52,7 @@ def statuses(verdict):
 
 @pytest.mark.full
 @pytest.mark.parametrize("bug", BUGS)
+@pytest.mark.sampled(3)
 def test_a_planted_bug_is_reported_once_at_its_site(explore, bug):
     mode, symptom, site = BUGS[bug]
     store = {"directory-not-synced": "FilePerKey", "mapping-not-synced": "Mapped"}.get(bug, "Store")
@@ -151,6 +152,7 @@ def test_two_bugs_do_not_hide_each_other_and_a_fixed_one_does_not_replay(explore
 
 @pytest.mark.full
 @pytest.mark.parametrize(("synchronous", "modes"), [("EXTRA", set()), ("FULL", {"rollback"}), ("OFF", {"power"})])
+@pytest.mark.sampled(1)
 def test_sqlite_is_as_durable_as_its_documentation_states(explore, synchronous, modes):
     faults = "power" if synchronous == "OFF" else "power,rollback"
     verdict = explore("--system", SQLITE, "--option", f"synchronous={synchronous}", "--faults", faults)
@@ -160,6 +162,7 @@ def test_sqlite_is_as_durable_as_its_documentation_states(explore, synchronous, 
 
 @pytest.mark.full
 @pytest.mark.parametrize("bug", ["", "short-write-ignored"])
+@pytest.mark.sampled(1)
 def test_a_replica_that_acknowledges_a_short_write_spreads_its_loss(explore, bug):
     verdict = explore("--system", QUORUM, "--nodes", 3, "--option", f"bug={bug}", "--faults", "short", "--jobs", 2)
     assert verdict["validity"] == ("INVALID" if bug else "VALID"), verdict["summary"]

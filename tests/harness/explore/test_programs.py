@@ -103,6 +103,7 @@ def test_a_script_is_found_after_the_options_of_its_interpreter(command, is_scri
 
 @pytest.mark.full
 @pytest.mark.parametrize(("way", "validity"), [("atomic", "VALID"), ("in-place", "INVALID"), ("garbage", "UNKNOWN")])
+@pytest.mark.sampled(1)
 def test_a_store_that_speaks_json_lines_is_explored(explore, project, way, validity):
     verdict = explore("--system", f"exec:{sys.executable} -S store.py {{data_dir}} {way}", "--faults", "kill")
     assert verdict["validity"] == validity
@@ -140,6 +141,7 @@ def test_a_newline_in_a_name_starts_no_line_of_the_output(explore):
 @pytest.mark.external
 @pytest.mark.skipif(not shutil.which("strace"), reason="requires strace")
 @pytest.mark.parametrize(("mode", "bug"), [("kill", "echo new > conf"), ("power", "echo new > tmp && mv tmp conf")])
+@pytest.mark.sampled(1)
 def test_a_script_tells_the_bug_from_a_fix_and_from_a_program_that_cannot_run(explore, project, mode, bug):
     (project / "edit.sh").write_text(bug)
     (finding,) = explore(*SETUP, "--faults", mode, "--", "sh", "edit.sh")["findings"]

@@ -76,6 +76,7 @@ def test_what_a_users_client_loses_its_checker_finds(ran: Ran, tmp_path: Path) -
     ("workload", "checker"),
     [("txn", "list-append (txn)"), ("queue", "total-queue (queue)"), ("stream", "partition-log (stream)")],
 )
+@pytest.mark.sampled(1)
 def test_transactions_queues_and_streams_are_lost_where_writers_do_not_compare(
     workload: str, checker: str, ran: Ran, tmp_path: Path
 ) -> None:

@@ -58,6 +58,7 @@ def test_the_driver_of_the_guide_passes_without_faults(tmp_path: Path) -> None:
 
 @needs("nats", "nats-server")
 @pytest.mark.parametrize(("workload", "client"), [("stream", "Stream"), ("queue", "Queue")])
+@pytest.mark.sampled(1)
 def test_nats_keeps_what_it_acknowledged(workload: str, client: str, tmp_path: Path) -> None:
     for file in ("nats_jetstream.py", "nats_streams.py"):
         shutil.copy(ROOT / "src/seatrial/systems" / file, tmp_path)
@@ -75,6 +76,7 @@ def test_nats_keeps_what_it_acknowledged(workload: str, client: str, tmp_path: P
         ("stream", "Stream", "partition-log"),
     ],
 )
+@pytest.mark.sampled(1)
 def test_what_redis_loses_is_found_in_every_kind_of_data(
     workload: str, client: str, checker: str, tmp_path: Path
 ) -> None:

@@ -113,6 +113,7 @@ def inject(build, tmp_path):
 
 @real
 @pytest.mark.parametrize("system", SYSTEMS)
+@pytest.mark.sampled(1)
 def test_each_action_takes_effect_at_a_reached_point_and_none_at_another(system, inject):
     reached = [
         Failpoint(nth=3),

@@ -26,5 +26,6 @@ def test_the_sound_store_is_valid(tmp_path):
     [(*RAFT, "--option", "bug=leader-only"), GOSSIP, (*GOSSIP, "--option", "bug=lazy", "--convergence-timeout", "90s")],
     ids=["leader-only", "gossip", "lazy"],
 )
+@pytest.mark.sampled(1)
 def test_a_sound_store_of_another_shape_is_valid(system, tmp_path):
     assert_valid(tmp_path, *system, "--faults", "kill", "--duration", "15s")

@@ -51,6 +51,7 @@ def rows():
 
 
 @pytest.mark.parametrize("bug", rows())
+@pytest.mark.sampled(4)
 def test_run_check_and_a_search_give_the_verdict(bug, seatrial, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     row, run = ROWS[bug], RunDirectory(tmp_path / "run")
@@ -96,6 +97,7 @@ def is_expected(row, failure):
 @pytest.mark.full
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("part", range(PARTS))
+@pytest.mark.sampled(1)
 def test_a_users_test_fails_with_the_bug(part, tmp_path):
     bugs = [bug for bug, row in ROWS.items() if row.in_pytest is not None][part::PARTS]
     failures = failures_in_pytest(bugs, tmp_path)

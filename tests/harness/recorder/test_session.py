@@ -63,6 +63,7 @@ def store(request, tmp_path):
     return tmp_path / "lists.py", ["lists.py", "client"], "LPOP"
 
 
+@pytest.mark.sampled(1)
 def test_a_planted_mistake_is_found_from_a_recording_shrunk_and_verified(tmp_path, store):
     source, test, forgotten = store
     recorded = seatrial(tmp_path, *UP, "--", sys.executable, *test)

@@ -52,6 +52,7 @@ def kept_runs_of(campaign, now_us):
 @pytest.mark.slow
 @pytest.mark.full
 @pytest.mark.parametrize(("each_s", "traces", "traced"), [(0, True, 2), (0, False, 0), (60, True, 1)])
+@pytest.mark.sampled(1)
 def test_the_worst_finding_is_traced_and_the_others_while_there_is_time(campaign, each_s, traces, traced):
     kept_runs_of(campaign, count(step=each_s * 10**6).__next__).complete_at_end(traces=traces)
     directories = dict.fromkeys(first.example.directory for first, *_ in campaign.findings.grouped())

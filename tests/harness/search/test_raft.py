@@ -41,6 +41,7 @@ def anomalies_of(verdict):
 
 @pytest.mark.full
 @pytest.mark.parametrize(("mistakes", "validity"), [("old-term-commit", "INVALID"), ("none", "VALID")])
+@pytest.mark.sampled(1)
 def test_cutting_off_each_new_leader_leads_to_figure_8(raft, result_of, tmp_path, mistakes, validity):
     cut = {"kind": "isolate", "settings": {"mode": "reset"}}
     reactions = [
@@ -113,6 +114,7 @@ def test_an_episode_keeps_its_execution_when_the_later_ones_are_cut_off(raft, re
 
 @pytest.mark.full
 @pytest.mark.parametrize("variant", ["none", "late-noop"])
+@pytest.mark.sampled(1)
 def test_a_default_search_passes_a_sound_raft(raft, result_of, variant):
     assert result_of("search", *raft(variant), "--repeat", 12)["validity"] == "VALID"
 

@@ -58,6 +58,7 @@ def test_a_plan_that_would_never_run_the_newer_build_is_rejected():
     ("newer", "validity"),
     [("hex", "INVALID"), ("compatible", "VALID"), ("sound", "UNKNOWN")],
 )
+@pytest.mark.sampled(1)
 def test_a_newer_build_must_read_the_older_ones_data(newer, validity, ledger, result_of):
     ledger("sound")
     verdict = result_of("run", *ledger(newer), "--upgrade-from", "sound.toml", "--duration", "2s")
@@ -73,6 +74,7 @@ def test_a_newer_build_must_read_the_older_ones_data(newer, validity, ledger, re
 @pytest.mark.external
 @pytest.mark.skipif(not shutil.which("node"), reason="requires Node.js")
 @pytest.mark.parametrize(("header", "validity"), [("  ", "VALID"), ("v2", "INVALID")])
+@pytest.mark.sampled(1)
 def test_after_a_downgrade_the_older_build_must_read_the_newer_ones_data(header, validity, tmp_path, result_of):
     """The newer build begins its file with a header. The older build skips only white space."""
     older = (EXAMPLES / "registers.js").read_text()

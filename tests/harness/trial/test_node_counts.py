@@ -15,6 +15,7 @@ from seatrial.harness.trial.settings.prepared import Prepared
 @pytest.mark.slow
 @pytest.mark.full
 @pytest.mark.parametrize("nodes", [1, 2, 4, 5, 7])
+@pytest.mark.sampled(1)
 def test_a_sound_cluster_of_any_size_is_valid(nodes: int, tmp_path: Path) -> None:
     faults = ("kill", "partition") if nodes > 2 else ("pause",)
     trial = Trial(environment="sim", nodes=nodes, faults=faults, duration_s=3.0, rate=10.0, seed=nodes)

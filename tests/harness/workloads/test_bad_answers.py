@@ -105,6 +105,7 @@ async def survive(workload, endpoints, mutations):
     ("name", "use"),
     [("log", "test"), *((name, "run") for name in ("groups", "log", "consumers", "compacted", "transactions"))],
 )
+@pytest.mark.sampled(2)
 def test_mutated_kafka_answers(name, use):
     async def run():
         mutations = Mutations(one_in=8)

@@ -142,6 +142,7 @@ def test_open_has_its_own_limit_and_the_schema_is_created_once():
         pytest.param("", f"java -cp {GSON} {{}}/Client.java", id="java"),
     ],
 )
+@pytest.mark.sampled(2)
 def test_the_examples_work(build, command, tmp_path):
     tool = (build or command).split()[0]
     if not shutil.which(tool) or (tool == "java" and not GSON.exists()):

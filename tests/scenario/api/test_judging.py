@@ -103,6 +103,7 @@ def test_traffic_goes_on_through_a_fault_and_is_judged_by_its_own_checkers(simul
 
 
 @pytest.mark.full
+@pytest.mark.sampled(1)
 def test_traffic_runs_on_processes_and_on_other_systems(run_any: Run) -> None:
     async def scenario(cluster: ScenarioCluster) -> None:
         async with cluster.traffic(kv=True, log=cluster.system == "own") as traffic:

@@ -89,6 +89,7 @@ def seatrial(build, tmp_path):
         ("command", {"command-failed", "assertion-failed"}),
     ],
 )
+@pytest.mark.sampled(1)
 def test_a_template_is_the_workload(bug, anomalies, seatrial, tmp_path):
     options = ("--faults", "kill", "--duration", "4s", "--seed", "1", "--out", "run", "--json")
     done = seatrial("run", "--compose", "compose.yaml", *options, bug=bug)

@@ -69,6 +69,7 @@ def run(workload, bug="", fault=partition, **settings):
 
 @pytest.mark.full
 @pytest.mark.parametrize(("workload", "bug", "anomaly"), BUGS)
+@pytest.mark.sampled(2)
 def test_a_correct_node_passes_and_a_planted_bug_is_found(workload, bug, anomaly, monkeypatch):
     run(workload)
     monkeypatch.setattr(runner, "QUIET_S_MAX", 0.5)

@@ -138,6 +138,7 @@ def test_a_power_failure_loses_what_redis_in_an_image_did_not_sync(appendfsync, 
 
 @real
 @pytest.mark.parametrize(("appendfsync", "validity"), [("no", "INVALID"), ("always", "VALID")])
+@pytest.mark.sampled(1)
 def test_redis_in_an_image_is_explored(appendfsync, validity, build, tmp_path):
     system = redis_system(build, tmp_path, appendfsync)
     verdict = seatrial(

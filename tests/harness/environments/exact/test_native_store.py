@@ -87,6 +87,7 @@ def test_a_trial_can_do_without_holds_or_coverage(checkout, omitted):
         "search --faults kill",
     ],
 )
+@pytest.mark.sampled(1)
 def test_the_lines_of_runs_that_were_deleted_are_in_the_lcov_file(command, checkout, tmp_path):
     options = "--system shelf.toml --workload set --repeat 1 --seed 1 --json --lcov"
     done = seatrial(checkout, f"{command} {options}", str(tmp_path / "all.info"))

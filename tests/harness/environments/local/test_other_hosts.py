@@ -38,6 +38,7 @@ main()
 @pytest.mark.external
 @pytest.mark.parametrize("environment", ["local", "sim"])
 @pytest.mark.parametrize("python", PYTHONS or [NO_PYTHON])
+@pytest.mark.sampled(1)
 def test_runs_and_the_pytest_plugin_work_on_another_python(python, environment, tmp_path):
     def run(*words):
         done = subprocess.run([python, *words], cwd=tmp_path, capture_output=True, text=True, timeout=100)

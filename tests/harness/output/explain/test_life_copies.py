@@ -67,6 +67,7 @@ def disks_of(events, writes):
 @pytest.mark.parametrize(
     "seed", [0, *(pytest.param(seed, marks=[pytest.mark.slow, pytest.mark.full]) for seed in (1, 3, 8))]
 )
+@pytest.mark.sampled(8)
 def test_each_copy_is_found_and_none_is_invented(name, seed):
     rng = random.Random(seed)
     writes = generated(rng, 40 + 15 * seed)

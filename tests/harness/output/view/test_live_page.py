@@ -38,6 +38,7 @@ def page(control: httpx.Client) -> Iterator[Any]:
         ("#cut-clients-1", "cut-clients", "running"),
     ],
 )
+@pytest.mark.sampled(1)
 def test_a_node_s_buttons_do_and_undo(page: Any, control: httpx.Client, button: str, fault: str, state: str) -> None:
     node = int(button[-1])
     page.click(button)

@@ -104,6 +104,7 @@ def run_items(directory, names, old="", new="", *, has_status=True, features=Non
 
 
 @pytest.mark.parametrize("has_status", [True, False])
+@pytest.mark.sampled(1)
 def test_the_sound_store_passes_every_item_that_it_has_the_operations_for(engine, tmp_path, has_status):
     items = run_items(tmp_path, CHECKLIST, has_status=has_status)
     assert {name: item.detail for name, item in items.items() if item.state != "passed"}.keys() == {"member-replaced"}
@@ -112,6 +113,7 @@ def test_the_sound_store_passes_every_item_that_it_has_the_operations_for(engine
 
 
 @pytest.mark.parametrize(("relays", "state"), [(False, "passed"), (True, "not tested")])
+@pytest.mark.sampled(1)
 def test_an_item_is_not_charged_with_the_loss_of_the_leader(engine, tmp_path, monkeypatch, relays, state):
     """Node 1 always leads first, and every other leader has forgotten the keys. `relays` hides who leads."""
     monkeypatch.setattr(Facts, "has_known_leader", False if relays else Facts.has_known_leader)
@@ -123,6 +125,7 @@ def test_an_item_is_not_charged_with_the_loss_of_the_leader(engine, tmp_path, mo
 
 
 @pytest.mark.parametrize("name", MISTAKES)
+@pytest.mark.sampled(4)
 def test_an_item_fails_with_its_mistake(engine, tmp_path, name):
     old, new, anomaly = MISTAKES[name]
     item = run_items(tmp_path, [name], old, new)[name]
@@ -134,6 +137,7 @@ def test_an_item_fails_with_its_mistake(engine, tmp_path, name):
     [("", "passed", "twins"), (ADD_AGAIN, "failed", "answer-changed")],
     ids=["sound", "twice"],
 )
+@pytest.mark.sampled(1)
 def test_late_replies_compare_declared_operations_with_twins(engine, tmp_path, mistake, state, text):
     old = "    if (role != LEADER) return;\n"
     item = run_items(tmp_path, ["late-replies"], old, old + mistake, features=COUNTERS, declared=OPERATIONS)[
@@ -148,6 +152,7 @@ def test_a_weakly_consistent_store_gets_no_large_value_that_would_leave_its_run_
 
 
 @pytest.mark.parametrize(("kept", "state"), [(2 << 20, "passed"), (1 << 20, "failed")])
+@pytest.mark.sampled(1)
 def test_a_truncated_large_value_fails_its_item_even_beside_stale_reads(engine, tmp_path, kept, state):
     """The store returns the start of the padded large value. It also has stale reads at first, without any fault."""
     old = "    Item *item = find(c->key, 0);\n    char body[32];\n"
@@ -175,6 +180,7 @@ def test_a_store_that_keeps_only_the_number_has_not_shown_a_large_value(engine, 
     ("vote", "state", "text"),
     [("return 0;", "not tested", "never accepted a write"), ("abort();", "failed", "process-crashed")],
 )
+@pytest.mark.sampled(1)
 def test_a_cluster_without_a_leader_says_so_and_its_panic_is_a_finding(engine, tmp_path, has_status, vote, state, text):
     old = "static int on_vote(Message *m) {"
     item = run_items(tmp_path, ["replication"], old, f"{old} {vote}", has_status=has_status)["replication"]
@@ -182,6 +188,7 @@ def test_a_cluster_without_a_leader_says_so_and_its_panic_is_a_finding(engine, t
 
 
 @pytest.mark.parametrize(("refuses_until_ms", "is_skipped"), [(10**9, True), (8000, False)])
+@pytest.mark.sampled(1)
 def test_the_other_items_do_not_run_on_a_cluster_that_accepts_no_write(engine, tmp_path, refuses_until_ms, is_skipped):
     old = '    if (strcmp(method, "PUT"))'
     refusal = f'if (now - (began = began ?: now) < {refuses_until_ms}) return respond(c, 503, "", "read-only");'
@@ -194,6 +201,7 @@ def test_the_other_items_do_not_run_on_a_cluster_that_accepts_no_write(engine, t
     ("mistake", "name"),
     [("no-prev-term", "stale-log"), ("vote-by-length", "stale-log"), ("half-is-majority", "even-split")],
 )
+@pytest.mark.sampled(3)
 def test_an_item_of_edition_0_9_fails_with_its_mistake(engine, tmp_path, mistake, name, has_status):
     names = [name] if has_status else ["replication", name]
     item = run_items(tmp_path, names, has_status=has_status, options={"mistake": mistake})[name]
@@ -203,6 +211,7 @@ def test_an_item_of_edition_0_9_fails_with_its_mistake(engine, tmp_path, mistake
 @pytest.mark.parametrize(
     ("mistake", "state"), [("none", "passed"), ("no-prev-term", "failed"), ("vote-by-length", "failed")]
 )
+@pytest.mark.sampled(1)
 def test_the_stale_log_is_the_leaders_even_if_nothing_reveals_the_leader(engine, tmp_path, monkeypatch, mistake, state):
     monkeypatch.setattr(Facts, "has_known_leader", False)
     item = run_items(tmp_path, ["stale-log"], has_status=False, options={"mistake": mistake})["stale-log"]
@@ -229,6 +238,7 @@ def test_a_stall_after_quick_changes_of_leader_is_a_failure_without_a_status(eng
     ],
     ids=["refused", "ignored-for-longer-than-the-trial"],
 )
+@pytest.mark.sampled(1)
 def test_a_store_that_a_large_value_stops_fails_its_item(engine, tmp_path, answer, options):
     """The leader refuses or ignores the value and all later writes, until the item's kill replaces it."""
     old = 'if (size > REQUEST_BYTES_MAX) respond(c, 413, "", "too large");'
@@ -238,6 +248,7 @@ def test_a_store_that_a_large_value_stops_fails_its_item(engine, tmp_path, answe
 
 
 @pytest.mark.parametrize("environment", ["exact", "local"])
+@pytest.mark.sampled(1)
 def test_a_failed_write_reaches_a_store_that_renames_a_temporary_file(engine, tmp_path, environment):
     new = 'must(!fsync(wal) && !rename(name, "wal"), "sync");'
     items = run_items(tmp_path, ["write-failed"], CHECKED_RENAME, new, features=RENAMED_LOG, environment=environment)

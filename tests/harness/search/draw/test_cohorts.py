@@ -133,6 +133,7 @@ def test_a_short_search_starts_no_further_cohort_that_would_far_outlast_its_budg
 @pytest.mark.slow
 @pytest.mark.full
 @pytest.mark.parametrize(("budget_s", "objects"), [(20, 80), (60, 200)])
+@pytest.mark.sampled(1)
 def test_the_first_cohort_is_shrunk_after_the_first_trial_and_before_a_cohort_with_replicas(
     budget_s, objects, tmp_path
 ):

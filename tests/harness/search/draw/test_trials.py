@@ -25,6 +25,7 @@ def trials():
 
 @pytest.mark.full
 @pytest.mark.parametrize("environment", ["local", "netns", "exact"])
+@pytest.mark.sampled(1)
 def test_every_fault_and_size_gives_valid_trials_or_is_rejected_at_once(environment):
     searched = set()
     for seed, kind in enumerate(registry.names()):

@@ -100,6 +100,7 @@ def compiled(source, directory, *flags):
 @pytest.mark.full
 @pytest.mark.external
 @pytest.mark.parametrize("tool", TOOLS)
+@pytest.mark.sampled(1)
 def test_a_report_has_the_same_identity_in_every_form(tool, tmp_path):
     variable, error, function = TOOLS[tool]
     program = compiled(C_PROGRAM, tmp_path, "-g", f"-fsanitize={tool}")

@@ -59,6 +59,7 @@ def complaints_about(case):
 @pytest.mark.slow
 @pytest.mark.full
 @pytest.mark.parametrize("first", range(0, STORES, SLICE))
+@pytest.mark.sampled(1)
 def test_each_habit_with_each_damage_gets_the_right_verdict(first):
     cases = map(drawn, range(first, min(first + SLICE, STORES)))
     assert not [complaint for case in cases for complaint in complaints_about(case)]
@@ -83,6 +84,7 @@ def test_each_habit_with_each_damage_gets_the_right_verdict(first):
         pytest.param(5251, id="the only damaged object is one of the calibration, and in doubt"),
     ],
 )
+@pytest.mark.sampled(4)
 def test_three_habits_together_hide_no_damage(number):
     assert result_of(drawn(number))[1].served
     assert not list(complaints_about(drawn(number)))

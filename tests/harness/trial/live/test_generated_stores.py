@@ -60,6 +60,7 @@ def test_some_generated_stores_get_the_right_verdict():
 @pytest.mark.slow
 @pytest.mark.full
 @pytest.mark.parametrize("first", range(QUICK, STORES, 100))
+@pytest.mark.sampled(1)
 def test_many_generated_stores_get_the_right_verdict(first):
     assert not complaints_about(range(first, min(first + 100, STORES)))
 

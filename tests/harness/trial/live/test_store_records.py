@@ -128,6 +128,7 @@ def row_of(number):
 @pytest.mark.slow
 @pytest.mark.full
 @pytest.mark.parametrize("first", range(SLICES))
+@pytest.mark.sampled(3)
 def test_each_store_gets_the_stored_requests_log_and_verdict(first):
     rows = [row_of(number) for number in range(first, STORES, SLICES)]
     header, *stored = RECORDS.read_text().splitlines()

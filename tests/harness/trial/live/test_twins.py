@@ -183,6 +183,7 @@ def test_a_harmless_habit_is_no_damage(habit):
 @pytest.mark.slow
 @pytest.mark.full
 @pytest.mark.parametrize("seed", range(STORES))
+@pytest.mark.sampled(5)
 def test_a_generated_sound_store_passes(seed):
     rng = random.Random(seed)
     store = JournalStore(*rng.sample(HABITS, rng.choice((1, 2, 4))))
@@ -192,6 +193,7 @@ def test_a_generated_sound_store_passes(seed):
 @pytest.mark.slow
 @pytest.mark.full
 @pytest.mark.parametrize("damage", DAMAGES)
+@pytest.mark.sampled(2)
 def test_drawn_objects_show_the_damage_beside_varying_fields(damage):
     store = JournalStore(damage, "times", "random-ids", "terms", "revisions")
     assert DAMAGES[damage] in errors_of(store, *["kill"] * 4, objects=30)
@@ -200,6 +202,7 @@ def test_drawn_objects_show_the_damage_beside_varying_fields(damage):
 @pytest.mark.slow
 @pytest.mark.full
 @pytest.mark.parametrize(("damage", "changes"), [("refuses", 2), ("reuses-ids", 3), ("deferred-wipes", 3)])
+@pytest.mark.sampled(1)
 def test_such_a_finding_shrinks_recurs_and_explains_its_objects(damage, changes):
     store, cohort = JournalStore(damage), trial("kill", "kill", objects=20)
     (problem,) = (one for one in store.run(cohort).problems.values() if one.signature.error == DAMAGES[damage])

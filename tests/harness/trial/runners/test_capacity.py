@@ -33,6 +33,7 @@ def test_the_quota_of_a_container_limits_the_cores(tmp_path):
         ("open(os.environ['DATA'], 'w').close()", "/elsewhere"),
     ],
 )
+@pytest.mark.sampled(2)
 def test_a_run_shows_what_a_second_cluster_would_share(habit, shared, tmp_path, monkeypatch):
     monkeypatch.setattr(socket, "inet_ntop", None)  # Importing PySyncObj replaces it by a function for Windows.
     (tmp_path / "store.py").write_text(f"import os, socket, sys\n{habit}\n{STORE}")

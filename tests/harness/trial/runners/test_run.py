@@ -243,6 +243,7 @@ def test_a_stored_trial_runs_again_and_its_history_can_be_checked_again(tmp_path
 
 @pytest.mark.full
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM, signal.SIGKILL])
+@pytest.mark.sampled(1)
 def test_nothing_is_left_when_the_run_is_ended(number: signal.Signals, tmp_path: Path) -> None:
     options = ["--workload", "kv", "--faults", "pause", "--duration", "60s", "--out", str(tmp_path / "run")]
     history = RunDirectory(tmp_path / "run").history

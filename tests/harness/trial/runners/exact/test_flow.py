@@ -113,6 +113,7 @@ def check_sentence(fact, times):
 
 
 @pytest.mark.parametrize(("form", "seed"), [("json", 1), ("struct", 2), ("base64", 3), ("json", 4)])
+@pytest.mark.sampled(1)
 def test_every_fact_agrees_with_the_stores_own_log(tmp_path, form, seed):
     lives = lives_of(tmp_path, form, seed)
     assert sum(life.breach is not None for life in lives.values()) >= 0.9 * len(lives)

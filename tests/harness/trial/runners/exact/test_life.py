@@ -145,6 +145,7 @@ def debug(run, capsys):
 @pytest.mark.slow
 @pytest.mark.full
 @pytest.mark.parametrize("has_bundle", [False, True])
+@pytest.mark.sampled(1)
 def test_debug_finishes_a_run_once_and_then_goes_on(has_bundle, unfinished, raft, capsys):
     run, signature = unfinished
     if has_bundle:

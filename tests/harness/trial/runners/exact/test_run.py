@@ -149,6 +149,7 @@ def test_partitions_reach_udp_but_not_unix_sockets(bug, validity, tmp_path):
         ("zookeeper", "mvn"),
     ],
 )
+@pytest.mark.sampled(1)
 def test_a_named_system_replays(system, program, tmp_path):
     if not shutil.which(program):
         pytest.skip(f"{program} is not installed")
