@@ -152,6 +152,7 @@ def test_of_two_failures_with_one_identity_the_one_that_needs_less_remains():
         ([RACE], CONSTANT, Standing.REPEATED),
         ([RACE], replace(CONSTANT, identity=Identity("", "a.go:9")), Standing.REPEATED),
         ([RACE], replace(CONSTANT, identity=Identity("put", "a.go:9")), Standing.COUNTS),
+        ([RACE], replace(CONSTANT, identity=Identity("get", "b.go:1")), Standing.COUNTS),
         ([DELAYED], RACE, Standing.REPEATED),
         ([DELAYED], CONSTANT, Standing.COUNTS),
     ],
@@ -173,6 +174,15 @@ def test_a_test_that_needs_its_neighbours_must_have_been_tested_with_them():
     assert verdict([ONLY_ALONE]) == verdict(whole_schedules=0) == verdict(whole_obstacles=limit) == "VALID"
     assert verdict([ONLY_ALONE], whole_schedules=0) == verdict([ONLY_ALONE], whole_obstacles=limit) == "UNKNOWN"
     assert verdict([ONLY_ALONE], [replace(CONSTANT, without_engine=PASSED)]) == "UNKNOWN"
+
+
+def test_each_failure_of_a_whole_program_is_judged():
+    other = replace(CONSTANT, identity=Identity("put", "a.go:20"))
+    assert standings(judged([ONLY_ALONE], [RACE, other]))[1:] == [Standing.COUNTS, Standing.COUNTS]
+
+
+def test_an_obstacle_is_named_before_the_lack_of_schedules_that_it_causes():
+    assert judged(schedules=0, obstacles=(Doubt(Cause.CANNOT_START),)).cases[0].doubt.cause is Cause.CANNOT_START
 
 
 def test_a_test_that_skips_itself_alone_is_judged_in_its_whole_program():

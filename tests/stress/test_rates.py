@@ -61,3 +61,11 @@ def test_the_measurement_ends_at_its_last_failure():
 def test_without_a_measured_failure_nothing_suffices_and_more_time_is_asked_for():
     assert rates.schedules_needed(Rate(0, 500)) is None
     assert rates.schedules_in_all(Rate(0, 500)) > rates.schedules_in_all(Rate(7, 500)) > 1400
+
+
+def test_no_more_schedules_are_asked_for_than_the_chance_needs():
+    needed = rates.schedules_needed(Rate(7, 700))
+    assert (700 / (700 + needed / 2)) ** 7 <= rates.CHANCE < (700 / (700 + (needed - 1) / 2)) ** 7
+    assert rates.schedules_in_all(Rate(1, 100)) == 700 + needed
+    needed = rates.schedules_needed_by_counts(Rate(1, 100))
+    assert 0.995**needed <= rates.CHANCE < 0.995 ** (needed - 1)

@@ -8,6 +8,7 @@ import signal
 import socket
 import stat
 import subprocess
+import sys
 import time
 from pathlib import Path
 
@@ -51,6 +52,15 @@ int main(void) {
     work(locks + 1);
     pthread_join(thread, NULL);
 }
+"""
+# It starts a test program as nextest does: through the runner, first for its list, and then for each test.
+NEXTEST = """import json, os, subprocess, sys
+if "-vV" in sys.argv:
+    sys.exit(print("host: any"))
+program = [*json.loads(sys.argv[3].partition("runner=")[2]), os.path.abspath("program")]
+os.environ.update(NEXTEST="1", NEXTEST_BINARY_ID="a::b")
+for name in subprocess.check_output([*program, "--list", "--format", "terse"], text=True).split()[::2]:
+    subprocess.run([*program, "--exact", name.rstrip(":"), "--nocapture"], check=True)
 """
 TWO_BUGS = """#include <assert.h>
 #include <sys/random.h>
@@ -263,6 +273,17 @@ def test_a_failure_names_the_service_that_it_could_not_reach(project):
         result = project.stress("bash", "-c", f"echo > /dev/tcp/127.0.0.1/{port}", runs=1)
     assert result["validity"] == "UNKNOWN"
     assert f"tried to reach 127.0.0.1:{port}" in result["reason"]
+
+
+@pytest.mark.full
+def test_each_test_that_nextest_starts_is_a_case(project):
+    project.write("cargo", f"#!{sys.executable}\n{NEXTEST}")
+    project.write("program", '#!/bin/sh\n[ "$1" = --list ] && echo "good: test" "bad: test" || [ "$2" = good ]\n')
+    for name in ("cargo", "program"):
+        (project.root / name).chmod(0o755)
+    result = project.stress("./cargo", "nextest", "run", runs=1)
+    states = [(case["group"], case["name"], case["state"]) for case in result["cases"]]
+    assert states == [("a::b", "bad", "failed"), ("a::b", "good", "passed")]
 
 
 def test_a_pattern_fails_a_program_that_exits_with_zero(project):
