@@ -203,7 +203,7 @@ def _scripts_in(
     for finding in findings:
         by_run: dict[str, list[ListedFinding]] = {}
         for part in (finding, *finding.related):
-            is_asked_for = not named or anomaly or part.run_directory == finding.run_directory
+            is_asked_for = not named or anomaly or part.has_own_script or part.run_directory == finding.run_directory
             if is_asked_for and part.signature in wanted:
                 by_run.setdefault(part.run_directory, []).append(part)
         scripts += [(finding, parts) for parts in by_run.values()]

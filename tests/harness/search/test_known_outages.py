@@ -11,9 +11,11 @@ from tests.harness.trial.shrinking.pretend import LOST
 
 from seatrial.checkers.problems import MAJORITY_STALLS, NO_RECOVERY, Doubt, DoubtKind, Harm, Signature
 from seatrial.checkers.stops import StopKind
+from seatrial.cli.verify_subjects import _scripts_in
 from seatrial.harness.search.checklist.judging import ItemState
 from seatrial.harness.search.findings.stalls import Stall
 from seatrial.harness.search.present.summary import format_summary
+from seatrial.harness.search.record.directory import Listing
 from seatrial.harness.search.record.journal import journals_in
 from seatrial.harness.search.resuming import replayed
 from seatrial.harness.search.work.purposes import Control, Item
@@ -106,12 +108,15 @@ def test_wrong_data_in_a_trial_that_ended_early_is_a_finding_whose_entry_has_the
 
 
 @pytest.mark.parametrize(("stall", "findings"), [(Stall.FAILED_ELECTIONS, 1), (None, 2)])
-def test_stalls_that_look_alike_are_one_finding_with_an_entry_each(tmp_path, stall, findings):
+def test_stalls_that_look_alike_are_one_finding_with_an_entry_and_a_verified_script_each(tmp_path, stall, findings):
     def rule(trial, kinds):
         return stalls_after_kill(trial, kinds) or [HANGS] * ("pause" in kinds)
 
     result = search_in(tmp_path / "a", pool_with(rule, stall), budget_s=10)
     assert len(result.findings) == findings
     assert ("also seen as no-recovery after pause" in format_summary("s", result)) == (findings == 1)
+    listing = Listing.of(tmp_path / "a")
+    scripts = _scripts_in(listing, tmp_path / "a", named=listing.findings[0], anomaly=None)
+    assert [parts[0].anomaly for _, parts in scripts] == [MAJORITY_STALLS, *[NO_RECOVERY] * (findings == 1)]
     accepted = search_in(tmp_path / "b", pool_with(rule, stall), budget_s=10, findings=accept_all(tmp_path / "a"))
     assert (accepted.findings, len(accepted.accepted)) == ([], 2)

@@ -366,7 +366,7 @@ class FindingSet:
         `if_minimal` assumes that a script which is not yet shrunk needs all its faults.
         """
         groups: list[list[Finding]] = []
-        for of_script in self._grouped_by_script(if_minimal=if_minimal):
+        for of_script in self.grouped_by_script(if_minimal=if_minimal):
             group = next((group for group in groups if _look_alike(group[0], of_script[0])), None)
             if group is None:
                 groups.append(of_script)
@@ -374,7 +374,7 @@ class FindingSet:
                 group += of_script
         return groups
 
-    def _grouped_by_script(self, *, if_minimal: bool = False) -> list[list[Finding]]:
+    def grouped_by_script(self, *, if_minimal: bool = False) -> list[list[Finding]]:
         """Return the problems that one script shows. Each such group needs an entry of its own."""
         groups: list[list[Finding]] = []
         for finding in self.reported():
@@ -387,7 +387,7 @@ class FindingSet:
 
     def new_entries(self) -> Iterator[tuple[Finding, list[Finding]]]:
         """Yield the first problem of each group that has no entry, with the others that its new entry also names."""
-        for group in self._grouped_by_script():
+        for group in self.grouped_by_script():
             if new := [finding for finding in group if self.entry_of(finding) is None]:
                 yield new[0], new[1:]
 

@@ -32,6 +32,7 @@ class ListedFinding(msgspec.Struct, frozen=True):
     after: tuple[str, ...] = ()
     related: tuple[ListedFinding, ...] = ()
     number: int = 0
+    has_own_script: bool = False
 
     @property
     def signature(self) -> Signature:

@@ -47,6 +47,7 @@ class ShownFinding(ShownGroup, frozen=True, kw_only=True):
     story_lines: list[StoryLine] = []  # `story` without its broken rule, and with the time and the kind of each line
     life: Life | None = None
     suspects: tuple[str, ...] = ()
+    has_own_script: bool = False  # whether it only looks like the finding that lists it, so `verify` must run both
     complaint: str = ""  # a sentence that quotes the error which only the faulty node logged
     item: str = ""  # the item of the checklist that has shown it, if any
     scenario: str = ""  # a sentence on what that item does

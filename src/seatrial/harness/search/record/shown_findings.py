@@ -6,6 +6,8 @@ import shlex
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 
+from msgspec import structs
+
 from seatrial.checkers.problems import Signature
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.output.rundir import RunDirectory
@@ -78,7 +80,7 @@ class FindingDescriptions:
             is_new=not accepted and self.findings.entry_of(finding) is None,
             accepted=accepted,
             also=[other.signature.anomaly for other in related],
-            related=[self._described(other) for other in related],
+            related=self._described_related(related),
             story=story_of(failure, self.routine),
             story_lines=lines_of_story(failure, self.routine),
             life=failure.story.life if failure.story else None,
@@ -91,6 +93,10 @@ class FindingDescriptions:
             reproduction=finding.reproduction and finding.reproduction.rate,
             verify=shlex.join(["seatrial", "verify", str(example.directory)]),
         )
+
+    def _described_related(self, related: Sequence[Finding]) -> list[ShownFinding]:
+        with_scripts = [first for first, *_ in self.findings.grouped_by_script()] if related else []
+        return [structs.replace(self._described(one), has_own_script=one in with_scripts) for one in related]
 
     def _origin_of(self, finding: Finding) -> ItemFailure | None:
         """Return the item whose run is a finding's example or was shrunk to it, or else the first that has shown it."""
