@@ -4,7 +4,7 @@ import pytest
 from tests.checkers.answers.logs import Log, rows
 
 from seatrial.checkers.answers import account
-from seatrial.checkers.answers.log import Declaration, Failure, Twinned, TwinPurpose, TwinsEnded
+from seatrial.checkers.answers.log import Declaration, Failure, Reading, Twinned, TwinPurpose, TwinsEnded
 
 NAMES = Declaration(name="names", reads=True, has_key=False)
 ROWS, GONE = {"get: rows"}, {"get is gone"}
@@ -29,12 +29,15 @@ def across_fault(log, operations, before, after):
     return log
 
 
-def try_twin(log, answer, changes=("create", "add", "tidy"), earlier=(), **keyless):
+def try_twin(log, answer, changes=("create", "add", "compact"), first=..., **keyless):
+    """Add a twin. Before its last change, it gives the answer `first`, or else the one that n2 had before the fault."""
     log.add(Twinned.of("n7", "n2", TwinPurpose.QUEUE))
-    for operation in changes:
+    for operation in changes[:-1]:
         log.change(operation, "n7")
-    for one in (*earlier, answer):
-        log.read({"n7": one}, **keyless)
+    of_original = (one for one in log.entries if isinstance(one, Reading) and one.question.key == "n2")
+    log.read({"n7": next((one.replies[0].value for one in of_original), rows()) if first is ... else first})
+    log.change(changes[-1], "n7")
+    log.read({"n7": answer}, **keyless)
     log.add(TwinsEnded.of(TwinPurpose.QUEUE))
 
 
@@ -179,7 +182,7 @@ def test_without_a_fault_a_pending_change_may_make_any_difference():
     ],
 )
 def test_an_object_may_lose_only_what_its_twin_lacks(after, twin, suspects):
-    log = across_fault(Log(), "tidy", rows(1, 2, 3), after)
+    log = across_fault(Log(), "compact", rows(1, 2, 3), after)
     (mismatch,) = log.comparison.decisions.suspects()
     assert log.comparison.pairs.late_effects.lacks_twin(mismatch)
     try_twin(log, twin)
@@ -191,33 +194,55 @@ def test_an_object_may_lose_only_what_its_twin_lacks(after, twin, suspects):
     ("first", "last", "suspects"), [(rows(), rows(1), set()), (rows(), None, {"get"}), (None, None, set())]
 )
 def test_a_deleted_object_must_not_return_if_its_twin_has_come_and_gone(first, last, suspects):
-    log = across_fault(Log(), "tidy", None, rows(1))
-    try_twin(log, last, earlier=[first])
+    log = across_fault(Log(), "compact", None, rows(1))
+    try_twin(log, last, first=first)
     assert log.suspects == suspects
 
 
 def test_a_difference_that_a_twin_has_explained_does_not_hide_a_later_loss():
-    log = across_fault(Log(), "tidy", rows(1, 2, 3), rows(1, 2))
-    try_twin(log, rows(1, 2))
+    log = across_fault(Log(), "compact", rows(1, 2, 3), rows(1, 2))
+    try_twin(log, rows(1, 2), ("create", "add", "pop"))
+    assert not log.suspects
     log.fault()
     log.check({"n2": rows(1)})
     assert log.suspects == ROWS
 
 
 @pytest.mark.parametrize(
-    ("after", "changes", "is_decided"),
+    ("after", "first", "last", "is_decided"),
     [
-        (rows(), ("create", "add", "tidy", "tidy"), True),
-        (rows(), ("create", "tidy"), False),
-        (rows(1, 2), ("create", "tidy"), True),
+        (rows(), rows(1), rows(), True),
+        (rows(), rows(), rows(), False),
+        (None, rows(), None, True),
+        (None, None, None, False),
+        (None, Failure.TIMED_OUT, Failure.TIMED_OUT, False),
+        (rows(1, 2), None, None, True),
     ],
 )
-def test_a_twin_that_has_refused_a_change_leaves_a_loss_undecided(after, changes, is_decided):
-    log = Log()
-    log.change("look", "n2")
-    try_twin(across_fault(log, "tidy", rows(1), after), after, changes)
+def test_a_twin_that_never_had_what_was_lost_leaves_that_undecided(after, first, last, is_decided):
+    log = across_fault(Log(), "compact", rows(1), after)
+    try_twin(log, last, first=first)
     assert not log.suspects
     assert bool(list(account.doubts(log.comparison, (), ()))) != is_decided
+
+
+@pytest.mark.parametrize(
+    ("after", "suspects"),
+    [
+        (rows(1, 2, 7, size=3), set()),
+        (rows(1, 2, 2, size=3), ROWS | {"get: size"}),
+        (rows(7, size=3), ROWS),
+        (rows(1, 7, size=2), ROWS),
+    ],
+)
+def test_the_value_of_a_pending_change_explains_all_but_a_loss(after, suspects):
+    log = Log()
+    log.change("create", "n2")
+    log.queue("add", "n2", {"value": 7})
+    log.read({"n2": rows(1, 2, size=2)})
+    log.fault()
+    log.check({"n2": after})
+    assert log.suspects == suspects
 
 
 def unlisted(operation, after=("n4",)):
@@ -258,7 +283,7 @@ def test_another_object_may_push_one_with_a_pending_change_out_of_a_page():
 def test_an_object_that_may_expire_is_compared_despite_a_pending_change(twin, is_suspect):
     log = Log()
     log.change("lease", "n2")
-    try_twin(across_fault(log, "compact", rows(1, 2), rows(1)), twin)
+    try_twin(across_fault(log, "compact", rows(1, 2), rows(1)), twin, ("lease", "create", "add", "compact"))
     log.add(Twinned.of("n8", "n2", TwinPurpose.EXPIRY))
     for operation in ("lease", "create", "add"):
         log.change(operation, "n8")
@@ -303,5 +328,46 @@ def test_the_twin_of_one_object_explains_nothing_about_another():
     log.read({"n2": rows(1), "n3": rows(1)})
     log.fault()
     log.check({"n2": rows(), "n3": rows()})
-    try_twin(log, rows(), ["create"])
+    try_twin(log, rows(), ["create", "compact"])
     assert [one.question.key for one in log.comparison.decisions.suspects()] == ["n3"]
+
+
+@pytest.mark.parametrize(
+    ("after", "last", "suspects"),
+    [
+        (rows("a", "b", id=3), rows("x", "y", id=7), {"get: id"}),
+        (rows("b", id=2), rows("x", "y", id=7), ROWS),
+        (rows("b", id=2), rows("y", id=7), set()),
+        (rows(id=2), rows("y", id=7), ROWS),
+        (rows("a", "b", id=3), rows("x", "y", id=8), set()),
+    ],
+)
+def test_values_that_the_server_chooses_may_change_only_as_those_of_the_twin_do(after, last, suspects):
+    log = across_fault(Log(), "compact", rows("a", "b", id=2), after)
+    try_twin(log, last, first=rows("x", "y", id=7))
+    assert log.suspects == suspects
+
+
+def test_a_twin_that_has_not_caught_up_proves_no_loss():
+    log = across_fault(Log(), "compact", rows(1, 2, 3), rows(3))
+    try_twin(log, rows(1, 2), first=rows(1, 2))
+    assert not log.suspects
+
+
+@pytest.mark.parametrize(
+    ("operation", "after", "is_decided"),
+    [("compact", rows(3), True), ("compact", rows(2, 3), False), ("tidy", rows(2, 3), True)],
+)
+def test_a_smaller_loss_than_a_change_without_a_key_causes_is_undecided(operation, after, is_decided):
+    log = across_fault(Log(), operation, rows(1, 2, 3), after)
+    try_twin(log, rows(3), ("create", "add", operation))
+    assert not log.suspects
+    assert bool(list(account.doubts(log.comparison, (), ()))) != is_decided
+
+
+@pytest.mark.parametrize(("after", "is_compared"), [(rows(1, 2), True), (rows(1), False)])
+def test_an_object_that_an_earlier_change_without_a_key_may_have_altered_is_not_compared(after, is_compared):
+    log = Log()
+    log.queue("compact")
+    comparison = across_fault(log, "", rows(1, 2), after).comparison
+    assert (account.totals(comparison)[1], bool(comparison.pairs.queued.uncompared)) == (is_compared, not is_compared)

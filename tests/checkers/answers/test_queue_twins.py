@@ -72,9 +72,9 @@ NEVER = 1e6
     ("changes", "stages"),
     [
         ("create add add tidy", ["create", "add add", "tidy"]),
-        ("create compact add tidy add compact", ["create", "add", "tidy add", "compact compact"]),
-        ("create add" + " tidy" * 8, ["create", "add tidy tidy", *["tidy"] * 6]),
-        ("create add" + " compact" * 30, ["create", "add", " ".join(["compact"] * 24)]),
+        ("create compact add tidy add compact", ["create", "add", "tidy add", "compact", "compact"]),
+        ("create add" + " tidy" * 8, ["create", "add", "tidy tidy", *["tidy"] * 6]),
+        ("create add" + " compact" * 30, ["create", "add", "compact", " ".join(["compact"] * 23)]),
     ],
 )
 def test_the_first_change_and_each_pending_one_begin_a_stage(changes, stages):

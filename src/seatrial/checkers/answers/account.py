@@ -83,7 +83,9 @@ def doubts(comparison: Comparison, allowed: Collection[str], mild: Collection[st
         if signature.anomaly not in exempt and not is_decided:
             yield _ended_by_expiry(mismatch)
     if ANSWER_CHANGED not in allowed:
-        yield from map(_without_queue_twin, sorted({one.read for one in comparison.pairs.late_effects.without_twin}))
+        yield from map(
+            _not_decided_by_queue_twin, sorted({one.read for one in comparison.pairs.late_effects.undecided})
+        )
     if must_decide and ANSWER_CHANGED not in allowed:
         yield from (one.text for one in _undecided_expiries(comparison))
 
@@ -92,10 +94,10 @@ def _not_decided(mismatch: Mismatch) -> str:
     return f"not decided: {summary_of(mismatch)}, but the run could not confirm or refute that"
 
 
-def _without_queue_twin(read: str) -> str:
+def _not_decided_by_queue_twin(read: str) -> str:
     return (
-        f"not decided: whether a change that was answered with 202 explains what {read} lost in a fault, because the "
-        "system refused the same changes for a new object; declare settles_within in the reads"
+        f"not decided: whether a change that was answered with 202 explains what {read} lost in a fault, because a "
+        "new object with the same changes never had that, or lost more; declare settles_within in the reads"
     )
 
 

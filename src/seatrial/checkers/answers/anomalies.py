@@ -16,6 +16,7 @@ from seatrial.checkers.answers.criteria import HabitCost
 from seatrial.checkers.answers.fields import Answer, describe_differences
 from seatrial.checkers.answers.habits import EXISTENCE
 from seatrial.checkers.answers.log import PREFIX, UNUSED_KEY
+from seatrial.checkers.answers.queued import QUEUE_WAIT_S_MAX
 from seatrial.checkers.answers.rules import (
     ANSWER_CHANGED,
     DIFFERENT_ANSWERS,
@@ -57,8 +58,19 @@ def anomalies_of(comparison: Comparison, origin_ns: int, script: str = "") -> It
                 by_paths.setdefault(frozenset(finding.mismatch.differences), finding)
             for finding in list(by_paths.values())[:LISTED_MAX]:
                 anomaly = _anomaly(finding, origin_ns)
-                message = anomaly.message + _advice(finding.mismatch, comparison)
+                message = anomaly.message + _note_on_queue(finding.mismatch) + _advice(finding.mismatch, comparison)
                 yield replace(anomaly, message=message, detail={**anomaly.detail, **shared})
+
+
+def _note_on_queue(mismatch: Mismatch) -> str:
+    """Return the clause that names the changes which were pending, or ""."""
+    names = sorted({change.operation for changes in mismatch.pending.values() for change in changes})
+    if not names:
+        return ""
+    return (
+        f"; {' and '.join(names)} had been answered with 202, which does not explain this unless it can take over "
+        f"{QUEUE_WAIT_S_MAX:g} s to show (then declare settles_within in the read)"
+    )
 
 
 def _advice(mismatch: Mismatch, comparison: Comparison) -> str:

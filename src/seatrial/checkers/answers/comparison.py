@@ -275,11 +275,11 @@ class Comparison:
         last = pairs.since_last_change(question)
         if not (last and habits.declared.has_key and self.objects.has_fault_followed(last.position)):
             return
-        if pairs.had_pending(last):
-            is_as_before = bool(replies.answers) and not pairs.over_time(replies, last, self.survey.latest)
-            if self.objects.changes(question.key) and not (is_as_before and habits.exists(last.answers[0])):
-                pairs.queued.uncompared.add(question.key)
-        elif ANY_HEADER not in self.settings.criteria.withheld_excuses and pairs.earlier(question):
+        may_be_queued = pairs.had_pending(last) and not habits.exists(last.answers[0])
+        if self.objects.changes(question.key) and (may_be_queued or self._may_queue_have_altered(replies, last)):
+            pairs.queued.uncompared.add(question.key)
+        warns_of_headers = ANY_HEADER not in self.settings.criteria.withheld_excuses and not pairs.had_pending(last)
+        if warns_of_headers and pairs.earlier(question):
             for mismatch in rules.changed_headers(replies, last, habits, self.objects.volatile(question.key)):
                 self.decisions.tolerate(self._finding(mismatch), Edition.V0_9)
 
@@ -296,8 +296,14 @@ class Comparison:
         if self.objects.is_expiring(question.key) and (self.settings.has_cohort or self._compares.expiry_at_same_age):
             unchanged_since = self.expiries.check(replies)
             return unchanged_since if self._compares.expiring_objects else None
-        is_gone = not any(map(self.habits[question.read].exists, replies.answers))
-        return None if earlier and is_gone and self.pairs.had_pending(earlier) else earlier
+        return None if earlier and self._may_queue_have_altered(replies, earlier) else earlier
+
+    def _may_queue_have_altered(self, replies: Replies, earlier: Replies) -> bool:
+        """Return whether an object's answer has changed, and a change of it was pending at the earlier replies."""
+        if not self.pairs.queued.has_any:
+            return False
+        has_changed = not replies.answers or bool(self.pairs.over_time(replies, earlier, self.survey.latest))
+        return has_changed and bool(self.pairs.queued.pending(replies.question.key, earlier))
 
     def _has_vanished_in_doubt(self, replies: Replies, habits: Habits) -> bool:
         """Return whether an object is gone after a change that was in doubt or deferred, but could not delete it."""

@@ -7,8 +7,8 @@ either, so it looks at what they do without a fault:
 - The objects that no fault has met show the *effects* of operations, such as that `add-row` adds values at `rows.*`.
 - If those do not explain the difference, a twin gets the same changes, and is read until it has had time to show them.
 
-Invariant: a value that both the earlier answer and the twin have must survive, unless the object's own queued
-operations have removed values from that field without a fault.
+Invariant: only a difference between two answers about the same object shows an effect. A twin has other ids and times
+than its original, and that explains nothing.
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import Enum, auto
+from itertools import pairwise
 from typing import Final, NamedTuple, TypeAlias
 
 from seatrial.checkers.answers.fields import Answer, field_of, without_ids
@@ -26,6 +27,7 @@ from seatrial.checkers.answers.log import Change, Declaration, Question
 from seatrial.checkers.answers.objects import Objects
 from seatrial.checkers.answers.queued import QueuedChanges
 from seatrial.checkers.answers.rules import Mismatch, Replies
+from seatrial.checkers.answers.written import marks_of, start_of
 
 _EMPTY_CONTAINERS: Final = frozenset({"[]", "{}"})  # These give way to the first element, and so are no values.
 
@@ -57,19 +59,19 @@ class _UnfaultedAnswer(NamedTuple):
     pending: frozenset[str]
 
 
+class _TwinReading(NamedTuple):
+    """The replies about a twin after so many changes. All those without a key count as one."""
+
+    changes: int
+    replies: Replies
+
+
 @dataclass(slots=True)
 class _TwinExperiment:
-    """One experiment with twins.
-
-    Attributes:
-        twins: The key of each original's twin.
-        latest: The last replies to each question while they were watched.
-        existed: The questions to which any of those replies showed an object.
-    """
+    """The key of each original's twin, and the readings of each question while those were watched."""
 
     twins: dict[str, str] = field(default_factory=dict)
-    latest: dict[Question, Replies] = field(default_factory=dict)
-    existed: set[Question] = field(default_factory=set)
+    readings: dict[Question, list[_TwinReading]] = field(default_factory=dict)
 
     def covers(self, mismatch: Mismatch) -> bool:
         return bool(mismatch.pending) and self.twins.keys() >= mismatch.pending.keys()
@@ -82,7 +84,7 @@ class LateEffects:
     """The effects that operations have had without a fault, and the twins of the objects with queued changes.
 
     Attributes:
-        without_twin: The reads that have lost something, and whose twin did not accept the same changes.
+        undecided: The reads that have lost something, and whose twin neither proves nor explains that.
     """
 
     def __init__(
@@ -103,7 +105,7 @@ class LateEffects:
         self._causes: defaultdict[tuple[str, Effect], set[frozenset[str]]] = defaultdict(set)
         self._current = _TwinExperiment()
         self._ended: dict[_Baseline, _TwinExperiment] = {}
-        self.without_twin: set[Question] = set()
+        self.undecided: set[Question] = set()
 
     # -- the effects of operations
 
@@ -111,9 +113,8 @@ class LateEffects:
         """Learn from the last replies of any survey."""
         question, objects = replies.question, self._objects
         if self._current.twins:
-            self._current.latest[question] = replies
-            if any(map(self._habits[question.read].exists, replies.answers)):
-                self._current.existed.add(question)
+            changes = len(objects.changes(question.key)) + bool(objects.keyless_changes(question.key))
+            self._current.readings.setdefault(question, []).append(_TwinReading(changes, replies))
         has_other_causes = objects.has_met_fault(question.key) or objects.keyless_changes(question.key)
         if replies.answers and objects.is_settled(question.key) and not has_other_causes:
             self._learn_effects(replies)
@@ -156,7 +157,21 @@ class LateEffects:
         effects = _effects_of(mismatch, self._habits[read])
         if effects == {_CREATES}:
             return is_creation_pending or is_known(read, _CREATES)
-        return may_reset or is_known(read, _DELETES) or all(is_known(read, one) for one in effects)
+        if may_reset or is_known(read, _DELETES) or all(is_known(read, one) for one in effects):
+            return True
+        has_lost_elements = any(one.kind is EffectKind.REMOVES and "*" in one.path for one in effects)
+        return not (has_lost_elements or _is_loss(mismatch, self._habits[read])) and self._has_gained_value_of(
+            changes, mismatch
+        )
+
+    def _has_gained_value_of(self, changes: Sequence[Change], mismatch: Mismatch) -> bool:
+        """Return whether the later answer itself shows that one of the object's own changes has been applied."""
+        assert mismatch.actual is not None
+        own = (one for one in changes if self._declared[one.operation].has_key)
+        sent = {value for one in own for _, value in marks_of(one, self._declared[one.operation])}
+        old, new = _values_in(mismatch.expected), _values_in(mismatch.actual)
+        gained = [value for path, values in new.items() for value in values - old[path]]
+        return any(value in sent or start_of(value) in sent for value in gained)
 
     # -- twins
 
@@ -173,39 +188,90 @@ class LateEffects:
         return self._allows(self._current, mismatch)
 
     def _allows(self, experiment: _TwinExperiment, mismatch: Mismatch) -> bool:
-        """Return whether the last answers about the twins allow a mismatch. So does a twin without an answer."""
+        """Return whether the answers about the twins allow a mismatch. So does a twin without an answer."""
         read, key = mismatch.question
-        if not self._declared[read].has_key:
-            listing = experiment.latest.get(mismatch.question)
-            named = self._listings.named_by(listing) if listing and listing.answers else set()
-            return named.isdisjoint(experiment.twins[original] for original in mismatch.pending)
-        twin = experiment.latest.get(Question(read, experiment.twins[key]))
-        if twin is None or not twin.answers:
-            return True
         habits = self._habits[read]
-        if _effects_of(mismatch, habits) == {_CREATES}:  # A twin that has never existed may still be in the queue.
-            return habits.exists(twin.answers[0]) or twin.question not in experiment.existed
-        return _is_between(mismatch, twin.answers[0], habits)
+        if not habits.declared.has_key:
+            listings = [one.replies for one in experiment.readings.get(mismatch.question, ()) if one.replies.answers]
+            named = self._listings.named_by(listings[-1]) if listings else set()
+            return named.isdisjoint(experiment.twins[original] for original in mismatch.pending)
+        readings = experiment.readings.get(Question(read, experiment.twins[key]))
+        if not (readings and readings[-1].replies.answers):
+            return True
+        exists = habits.exists(readings[-1].replies.answers[0])
+        effects = _effects_of(mismatch, habits)
+        if effects == {_CREATES}:  # A twin that has never existed may still be in the queue.
+            return exists or not any(habits.exists(answer) for one in readings for answer in one.replies.answers)
+        if habits.exists(mismatch.expected) and not exists:
+            return True
+        return effects != {_DELETES} and _is_like_twin(mismatch, self._since_pending(mismatch, readings), habits)
+
+    def _since_pending(self, mismatch: Mismatch, readings: Sequence[_TwinReading]) -> list[Answer]:
+        """Return a twin's answers from the last one before it got any of the changes that were pending."""
+        key = mismatch.question.key
+        changes = self._objects.changes(key)
+        done = next((index for index, one in enumerate(changes) if one in mismatch.pending[key]), len(changes))
+        answered = [one for one in readings if one.replies.answers]
+        earlier = [one.replies.answers[0] for one in answered if one.changes <= done]
+        later = [one.replies.answers[0] for one in answered if one.changes > done]
+        return [earlier[-1] if earlier else Answer(None, key), *later]
 
     def conclude(self, mismatches: Iterable[Mismatch]) -> None:
         """End the experiment, and decide those of the mismatches whose objects have had twins."""
         for mismatch in filter(self._current.covers, mismatches):
             self._ended[_baseline_of(mismatch)] = self._current
-            is_loss_allowed = self._has_lost_values(mismatch) and self.is_like_twins(mismatch)
-            if is_loss_allowed and not all(map(self._has_faithful_twin, mismatch.pending)):
-                self.without_twin.add(mismatch.question)
+            if not (_is_loss(mismatch, self._habits[mismatch.question.read]) and self.is_like_twins(mismatch)):
+                continue
+            have_twins_had_it = all(self._has_twin_had_it(key, mismatch) for key in mismatch.pending)
+            if self._has_lost_only_part(mismatch) or not have_twins_had_it:
+                self.undecided.add(mismatch.question)
         self._current = _TwinExperiment()
 
-    def _has_lost_values(self, mismatch: Mismatch) -> bool:
-        effects = _effects_of(mismatch, self._habits[mismatch.question.read])
-        return any(effect.kind is EffectKind.REMOVES for effect in effects)
+    def _has_lost_only_part(self, mismatch: Mismatch) -> bool:
+        """Return whether an object has kept values that a single change without a key took from its twin.
 
-    def _has_faithful_twin(self, original: str) -> bool:
-        """Return whether the twin has refused none of the changes. One that has lacks values for that reason alone."""
-        of_original = filter(self._is_change, self._objects.changes(original))
-        of_twin = filter(self._is_change, self._objects.changes(self._current.twins[original]))
-        acknowledged = Counter(one.operation for one in of_original if one.is_acknowledged)
-        return acknowledged <= Counter(one.operation for one in of_twin)
+        The fault may have interrupted that change. But no read shows when one is done, so it may also be long past.
+        """
+        read, key = mismatch.question
+        has_keyless = any(not self._declared[one.operation].has_key for one in mismatch.pending.get(key, ()))
+        if not has_keyless or mismatch.actual is None or EXISTENCE in mismatch.differences:
+            return False
+        readings = self._current.readings.get(Question(read, self._current.twins[key]), [])
+        series = list(map(_values_in, self._since_pending(mismatch, readings)))
+        for path in map(without_ids, mismatch.differences):
+            counts, kept = [values[path].total() for values in series], _values_in(mismatch.actual)[path].total()
+            after_losses = [later for earlier, later in pairwise(counts) if later < earlier]
+            if after_losses and max(after_losses[0], counts[-1]) < kept:
+                return True
+        return False
+
+    def _has_twin_had_it(self, original: str, mismatch: Mismatch) -> bool:
+        """Return whether a twin has ever had what an object has lost. It may have refused a change, or lag behind."""
+        read, twin = mismatch.question.read, self._current.twins[original]
+        has_key = self._declared[read].has_key
+        existing = [
+            answer
+            for question, readings in self._current.readings.items()
+            for reading in readings
+            for answer in reading.replies.answers
+            if question.key == twin and (question.read == read or not has_key)
+            if self._habits[question.read].exists(answer)
+        ]
+        if not (has_key and mismatch.actual) or EXISTENCE in mismatch.differences:
+            return bool(existing)
+        old, of_twin = _values_in(mismatch.expected), list(map(_values_in, existing))
+        return all(any(one[path].total() >= old[path].total() for one in of_twin) for path in _shrunk(mismatch))
+
+
+def _shrunk(mismatch: Mismatch) -> list[str]:
+    """Return the paths of a mismatch at which the later answer has fewer values."""
+    old, new = _values_in(mismatch.expected), _values_in(mismatch.actual or Answer(None, mismatch.question.key))
+    return [path for path in map(without_ids, mismatch.differences) if new[path].total() < old[path].total()]
+
+
+def _is_loss(mismatch: Mismatch, habits: Habits) -> bool:
+    effects = _effects_of(mismatch, habits)
+    return effects == {_DELETES} or (effects != {_CREATES} and bool(_shrunk(mismatch)))
 
 
 def _baseline_of(mismatch: Mismatch) -> _Baseline:
@@ -255,15 +321,30 @@ def _effects_of(mismatch: Mismatch, habits: Habits) -> set[Effect]:
     return _effects_at(mismatch.differences, mismatch.expected, mismatch.actual)
 
 
-def _is_between(mismatch: Mismatch, twin: Answer, habits: Habits) -> bool:
-    """Return whether an object has lost only what its twin lacks, and has changed only where its twin differs."""
-    before, after = mismatch.expected, mismatch.actual
-    if habits.exists(before) and not habits.exists(twin):
+def _is_like_twin(mismatch: Mismatch, twin: Sequence[Answer], habits: Habits) -> bool:
+    """Return whether a twin that has given these answers has changed as an existing object has, at every path."""
+    assert mismatch.actual is not None
+    altered = {field_of(path) for earlier, later in pairwise(twin) for path in habits.compare(earlier, later)}
+    old, new, series = _values_in(mismatch.expected), _values_in(mismatch.actual), list(map(_values_in, twin))
+    for path in mismatch.differences:
+        place = without_ids(path)
+        if old[place] != new[place]:
+            is_alike = _have_moved_alike(old[place], new[place], [values[place] for values in series])
+        else:  # Only the order or the grouping of values differs, or a list has become empty.
+            is_alike = field_of(path) in altered or path not in habits.compare(mismatch.actual, twin[-1])
+        if not is_alike:
+            return False
+    return True
+
+
+def _have_moved_alike(old: Counter[str], new: Counter[str], twin: Sequence[Counter[str]]) -> bool:
+    """Return whether the values of a twin at one path allow those of an object to have changed from `old` to `new`."""
+    may_lag = all(values.total() < old.total() for values in twin)
+    if may_lag or new == twin[-1]:
         return True
-    if after is None or EXISTENCE in mismatch.differences:
+    removed = sum((earlier - later for earlier, later in pairwise(twin)), Counter[str]())
+    has_added = any(later - earlier for earlier, later in pairwise(twin))
+    if new - old and not has_added:
         return False
-    of_twin = _effects_at(habits.compare(before, twin), before, twin)
-    if not _effects_of(mismatch, habits) <= of_twin:
-        return False
-    old, new, kept = _values_in(before), _values_in(after), _values_in(twin)
-    return all(old[path] & kept[path] <= new[path] for path in map(without_ids, mismatch.differences))
+    has_same_values = old in twin  # Those that the server chooses differ, and so can only be counted.
+    return old - new <= removed if has_same_values else (old - new).total() <= removed.total()

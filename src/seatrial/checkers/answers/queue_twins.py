@@ -57,7 +57,7 @@ class QueueTwins:
             yield Send(stage)
             yield from self._read_while(self._is_any_unchanged, self._stage_s)
         if keyless := self._keyless_changes():
-            yield Send([keyless])
+            yield from self._send_keyless(keyless)
         if keyless or any(map(self._planner.is_awaiting_queue, self._twins.values())):
             yield from self._await_explanation()
         yield TwinsEnded.of(TwinPurpose.QUEUE)
@@ -73,7 +73,7 @@ class QueueTwins:
         changes = self._planner.changes_of(original, self._twins[original])
         of_original = self._pairs.objects.changes(original)
         pending = [index for index, one in enumerate(of_original) if one in self._pending[original]]
-        starts = sorted({0, 1, *pending[-SINGLE_CHANGES_MAX:]})
+        starts = sorted({0, 1, *pending[:1], *pending[-SINGLE_CHANGES_MAX:]})
         first, *later = (changes[start:end] for start, end in zip_longest(starts, starts[1:]))
         return [first, *filter(None, later)]
 
@@ -83,6 +83,16 @@ class QueueTwins:
         steps = [Step(one.operation, one.value) for one in max(by_original, key=len)[-KEYLESS_CHANGES_MAX:]]
         requests = self._planner.requests
         return [PlannedChange(requests.new_key(), step, requests.nodes) for step in steps]
+
+    def _send_keyless(self, changes: Sequence[PlannedChange]) -> Iterator[Action]:
+        """Send the first request of each operation before the others, to see what a single one does."""
+        firsts: dict[str, PlannedChange] = {}
+        repeated = [one for one in changes if firsts.setdefault(one.step.operation, one) is not one]
+        before = self._answers()
+        yield Send([list(firsts.values())])
+        if repeated:
+            yield from self._read_while(lambda: self._answers() == before, self._stage_s)
+            yield Send([repeated])
 
     def _is_any_unchanged(self) -> bool:
         return any(map(self._planner.is_queue_worth_awaiting, self._twins.values()))

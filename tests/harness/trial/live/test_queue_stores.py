@@ -138,6 +138,7 @@ def test_maintenance_that_no_read_shows_hides_no_loss(has_key, damage, verdict):
     result, _ = outcome_of(QueueCase(damage=damage, has_key=has_key, objects=None))
     assert verdict_of(result) == verdict
     assert damage or compared(result) >= 5
+    assert all("maintain had been answered with 202" in one.message for one in result.problems.values())
 
 
 @pytest.mark.parametrize(("damage", "verdict"), [("", "VALID"), ("forgets", "INVALID")])
