@@ -371,3 +371,15 @@ def test_an_object_that_an_earlier_change_without_a_key_may_have_altered_is_not_
     log.queue("compact")
     comparison = across_fault(log, "", rows(1, 2), after).comparison
     assert (account.totals(comparison)[1], bool(comparison.pairs.queued.uncompared)) == (is_compared, not is_compared)
+
+
+def test_a_later_change_that_was_done_explains_nothing_by_its_effect_on_the_twin():
+    log = Log()
+    log.change("create", "n2")
+    log.queue("tidy", "n2")
+    log.change("add", "n2")
+    log.read({"n2": rows(1)})
+    log.fault()
+    log.check({"n2": rows(1, 1)})
+    try_twin(log, rows(1), ("create", "tidy", "add"), first=rows())
+    assert log.suspects == ROWS

@@ -72,7 +72,7 @@ NEVER = 1e6
     ("changes", "stages"),
     [
         ("create add add tidy", ["create", "add add", "tidy"]),
-        ("create compact add tidy add compact", ["create", "add", "tidy add", "compact", "compact"]),
+        ("create compact add tidy add compact", ["create", "add", "tidy", "add", "compact", "compact"]),
         ("create add" + " tidy" * 8, ["create", "add", "tidy tidy", *["tidy"] * 6]),
         ("create add" + " compact" * 30, ["create", "add", "compact", " ".join(["compact"] * 23)]),
     ],

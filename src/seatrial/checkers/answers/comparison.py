@@ -22,6 +22,7 @@ from seatrial.checkers.answers.decisions import Decisions
 from seatrial.checkers.answers.excuses import Excuses
 from seatrial.checkers.answers.expiries import Expiries
 from seatrial.checkers.answers.habits import Habits
+from seatrial.checkers.answers.late_effects import is_loss
 from seatrial.checkers.answers.learning import Learner
 from seatrial.checkers.answers.log import Question, RunSettings, SurveyKind, TwinPurpose
 from seatrial.checkers.answers.objects import Objects
@@ -276,7 +277,7 @@ class Comparison:
         if not (last and habits.declared.has_key and self.objects.has_fault_followed(last.position)):
             return
         may_be_queued = pairs.had_pending(last) and not habits.exists(last.answers[0])
-        if self.objects.changes(question.key) and (may_be_queued or self._may_queue_have_altered(replies, last)):
+        if self.objects.changes(question.key) and (may_be_queued or self._changed_while_pending(replies, last)):
             pairs.queued.uncompared.add(question.key)
         warns_of_headers = ANY_HEADER not in self.settings.criteria.withheld_excuses and not pairs.had_pending(last)
         if warns_of_headers and pairs.earlier(question):
@@ -296,14 +297,18 @@ class Comparison:
         if self.objects.is_expiring(question.key) and (self.settings.has_cohort or self._compares.expiry_at_same_age):
             unchanged_since = self.expiries.check(replies)
             return unchanged_since if self._compares.expiring_objects else None
-        return None if earlier and self._may_queue_have_altered(replies, earlier) else earlier
+        changed = self._changed_while_pending(replies, earlier) if earlier else []
+        return None if any(is_loss(one, self.habits[question.read]) for one in changed) else earlier
 
-    def _may_queue_have_altered(self, replies: Replies, earlier: Replies) -> bool:
-        """Return whether an object's answer has changed, and a change of it was pending at the earlier replies."""
+    def _changed_while_pending(self, replies: Replies, earlier: Replies) -> list[Mismatch]:
+        """Return an object's differences from earlier replies, if a change of it was pending at those."""
         if not self.pairs.queued.has_any:
-            return False
-        has_changed = not replies.answers or bool(self.pairs.over_time(replies, earlier, self.survey.latest))
-        return has_changed and bool(self.pairs.queued.pending(replies.question.key, earlier))
+            return []
+        found = self.pairs.over_time(replies, earlier, self.survey.latest)
+        found += self.pairs.with_pending(
+            rules.failed_reads(replies, earlier, self.habits[replies.question.read]), earlier
+        )
+        return [mismatch for mismatch in found if mismatch.pending]
 
     def _has_vanished_in_doubt(self, replies: Replies, habits: Habits) -> bool:
         """Return whether an object is gone after a change that was in doubt or deferred, but could not delete it."""

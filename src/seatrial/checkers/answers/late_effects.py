@@ -160,7 +160,7 @@ class LateEffects:
         if may_reset or is_known(read, _DELETES) or all(is_known(read, one) for one in effects):
             return True
         has_lost_elements = any(one.kind is EffectKind.REMOVES and "*" in one.path for one in effects)
-        return not (has_lost_elements or _is_loss(mismatch, self._habits[read])) and self._has_gained_value_of(
+        return not (has_lost_elements or is_loss(mismatch, self._habits[read])) and self._has_gained_value_of(
             changes, mismatch
         )
 
@@ -207,10 +207,11 @@ class LateEffects:
         return effects != {_DELETES} and _is_like_twin(mismatch, self._since_pending(mismatch, readings), habits)
 
     def _since_pending(self, mismatch: Mismatch, readings: Sequence[_TwinReading]) -> list[Answer]:
-        """Return a twin's answers from the last one before it got any of the changes that were pending."""
+        """Return a twin's answers since it has had all changes that were done, so that none of those has an effect."""
         key = mismatch.question.key
         changes = self._objects.changes(key)
-        done = next((index for index, one in enumerate(changes) if one in mismatch.pending[key]), len(changes))
+        are_done = (self._is_change(one) and one not in mismatch.pending[key] for one in changes)
+        done = max((count for count, is_done in enumerate(are_done, 1) if is_done), default=0)
         answered = [one for one in readings if one.replies.answers]
         earlier = [one.replies.answers[0] for one in answered if one.changes <= done]
         later = [one.replies.answers[0] for one in answered if one.changes > done]
@@ -220,7 +221,7 @@ class LateEffects:
         """End the experiment, and decide those of the mismatches whose objects have had twins."""
         for mismatch in filter(self._current.covers, mismatches):
             self._ended[_baseline_of(mismatch)] = self._current
-            if not (_is_loss(mismatch, self._habits[mismatch.question.read]) and self.is_like_twins(mismatch)):
+            if not (is_loss(mismatch, self._habits[mismatch.question.read]) and self.is_like_twins(mismatch)):
                 continue
             have_twins_had_it = all(self._has_twin_had_it(key, mismatch) for key in mismatch.pending)
             if self._has_lost_only_part(mismatch) or not have_twins_had_it:
@@ -269,7 +270,8 @@ def _shrunk(mismatch: Mismatch) -> list[str]:
     return [path for path in map(without_ids, mismatch.differences) if new[path].total() < old[path].total()]
 
 
-def _is_loss(mismatch: Mismatch, habits: Habits) -> bool:
+def is_loss(mismatch: Mismatch, habits: Habits) -> bool:
+    """Return whether the object is gone, or has fewer values at some path."""
     effects = _effects_of(mismatch, habits)
     return effects == {_DELETES} or (effects != {_CREATES} and bool(_shrunk(mismatch)))
 

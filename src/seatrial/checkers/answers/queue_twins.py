@@ -73,7 +73,8 @@ class QueueTwins:
         changes = self._planner.changes_of(original, self._twins[original])
         of_original = self._pairs.objects.changes(original)
         pending = [index for index, one in enumerate(of_original) if one in self._pending[original]]
-        starts = sorted({0, 1, *pending[:1], *pending[-SINGLE_CHANGES_MAX:]})
+        single = pending[-SINGLE_CHANGES_MAX:]
+        starts = sorted({0, 1, *pending[:1], *single, *(index + 1 for index in single)})
         first, *later = (changes[start:end] for start, end in zip_longest(starts, starts[1:]))
         return [first, *filter(None, later)]
 
