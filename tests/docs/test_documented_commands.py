@@ -227,7 +227,7 @@ def check_command(words: list[str], directory: Path, expected: tuple[int, ...], 
     if words[0] == "make":
         check_make(words)
         return
-    if words[0] in ("go", "cc", "cp", "sed"):
+    if words[0] in ("go", "cc", "cp", "sed", "find"):
         subprocess.run(words, cwd=directory, timeout=300, check=True)
         return
     if words[0] in ("pip", "pipx", "uv"):
@@ -242,7 +242,7 @@ def check_command(words: list[str], directory: Path, expected: tuple[int, ...], 
         return
     is_whole = expected == (1,) or (as_written and words[1] == "run")
     arguments = words[1:] if is_whole else with_light_load(shortened(words[1:]))
-    if words[1] in ("run", "search") and "--out" in words:  # A release's archive may hold its stored output.
+    if words[1] in ("run", "search", "stress") and "--out" in words:  # A release's archive may hold its stored output.
         shutil.rmtree(directory / words[words.index("--out") + 1], ignore_errors=True)
     env = {**os.environ, "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"}  # for `--app 'python ...'`
     command = [*warm.SEATRIAL, *(seeded(arguments) if expected == (0,) else arguments)]

@@ -25,7 +25,8 @@ from seatrial.stress.tracks import Drawn, Inquiry, ProgramTracks, Track
 
 # The bounds on the counted work of a first schedule. A test that exceeds the first one is costly.
 WORK_BOUNDS_S: Final = (0.5, 4, math.inf)
-COSTLY_AFTER_SHARE: Final = 0.4  # Until this share of the time, costly tests get at most half of the workers.
+# For this share of the time that remains after the first holds, costly tests get at most half of the workers.
+COSTLY_AFTER_SHARE: Final = 0.4
 AMPLE_SCHEDULES: Final = 64  # They get all workers sooner if every other concurrent test has had this many.
 TYPICAL_TESTS_MIN: Final = 30  # The cost of a first schedule is estimated from at least this many.
 HOLD_ATTEMPTS: Final = 8  # A test that has reached no hold in this many schedules no longer keeps the others waiting.
@@ -77,6 +78,7 @@ class Agenda:
         self._running: list[Task] = []
         self._needed_wholes: set[Track] = set()
         self._uncounted_runs = Counter[Track]()
+        self._costly_due_s = math.inf
         self.has_failed_fast = False
 
     @property
@@ -170,10 +172,12 @@ class Agenda:
         )
 
     def _can_spare_a_worker(self, now_s: float) -> bool:
+        left_s = self._settings.time_limit_s - now_s
+        self._costly_due_s = min(self._costly_due_s, now_s + COSTLY_AFTER_SHARE * left_s)  # The first call decides.
         others = [track for track in self._turns if track.source.is_concurrent and not track.is_costly]
         return (
             sum(map(self._is_costly, self._running)) < self._settings.jobs // 2
-            or now_s >= COSTLY_AFTER_SHARE * self._settings.time_limit_s
+            or now_s >= self._costly_due_s
             or all(track.schedules >= AMPLE_SCHEDULES or not self._may_draw(track) for track in others)
         )
 
