@@ -5,7 +5,10 @@ from __future__ import annotations
 import pytest
 
 from seatrial.checkers.base import Anomaly, Evidence, Validity, Verdict
+from seatrial.checkers.stops import Stop, StopKind
+from seatrial.harness.trial.judge.checking import Checks, judge
 from seatrial.harness.trial.judge.cross_check import assisted_recovery, discount_harness_outages, find_contradictions
+from seatrial.harness.trial.judge.run_record import EnvironmentRecord, Observations, RunRecord
 from seatrial.history import FaultEvent, History, Op, OpType
 
 
@@ -75,3 +78,18 @@ def test_wrong_data_and_the_doubt_both_stay_if_one_checker_also_found_an_excused
     found = Verdict(checker="operations", validity=Validity.INVALID, anomalies=(hang, loss))
     kept, doubt = discount_harness_outages([found], evidence_of({"deadlines_distorted": 1}))
     assert (kept.validity, kept.anomalies, doubt.validity) == (Validity.INVALID, (loss,), Validity.UNKNOWN)
+
+
+@pytest.mark.parametrize(
+    ("anomaly", "stop", "validity"),
+    [
+        ("majority-stalls", StopKind.OUTAGE_CUT_SHORT, Validity.UNKNOWN),
+        ("majority-stalls", StopKind.OUTAGE, Validity.INVALID),
+        ("lost-write", StopKind.OUTAGE_CUT_SHORT, Validity.INVALID),
+    ],
+)
+def test_an_outage_without_the_full_wait_is_a_problem_but_no_violation(anomaly, stop, validity):
+    found = Verdict(checker="any", validity=Validity.INVALID, anomalies=(Anomaly(name=anomaly, message=""),))
+    observed = Observations(stops=[Stop(stop, "text")], environment=EnvironmentRecord(verdicts=[found]))
+    result = judge(RunRecord(Evidence(history=History()), observed=observed), Checks())
+    assert (result.validity, [signature.anomaly for signature in result.problems]) == (validity, [anomaly])

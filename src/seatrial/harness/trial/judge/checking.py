@@ -49,6 +49,7 @@ from seatrial.harness.trial.judge.cross_check import (
     discount_harness_outages,
     find_contradictions,
     stops_of_failed_undos,
+    without_outages,
 )
 from seatrial.harness.trial.judge.dead_threads import under_edition
 from seatrial.harness.trial.judge.departures import ENGINE, review
@@ -74,6 +75,7 @@ from seatrial.history import Op, StatusSample
 PROCESSES = "processes"
 HOST = "host"
 AFTER_A_WAIT = ("diverged", "replica-stuck")  # the anomalies that a longer wait might have avoided
+NOT_WAITED_OUT = "the outage might have ended within the full wait; remove outage_wait_s from the trial to find out"
 WAITERS_LISTED = 4  # observations.json has all of them.
 # An exit by one of these signals was caused from outside the process.
 FROM_OUTSIDE = (signal.SIGKILL, signal.SIGTERM, signal.SIGINT, signal.SIGHUP)
@@ -153,6 +155,8 @@ def judge(record: RunRecord, checks: Checks) -> Result:
     result = _result_of(review(observed.environment.departures, verdicts), assessment, record)
     result = result.with_warnings(problem_of(anomaly, evidence.history) for anomaly in warnings)
     result = with_causes(result, stops, [verdict.checker for verdict in history_verdicts])
+    if any(stop.kind is StopKind.OUTAGE_CUT_SHORT for stop in stops):  # The problem stays, for a search to recognize.
+        result = replace(result, verdicts=without_outages(result.verdicts, NOT_WAITED_OUT))
     with paused_gc():
         accounts: list[Count | Omission] = [*result.not_tested, *skipped, *established_by(evidence)]
     accounts += counts_of_large_values(large_values, evidence, observed.claims.whole_reads if observed.claims else ())

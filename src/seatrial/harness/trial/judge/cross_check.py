@@ -108,7 +108,11 @@ def discount_harness_outages(verdicts: Sequence[Verdict], evidence: Evidence) ->
     causes = causes_of_harness_outages(evidence)
     if not causes:
         return list(verdicts)
-    reason = f"the outage may have been caused by the harness: {causes[0]}"
+    return without_outages(verdicts, f"the outage may have been caused by the harness: {causes[0]}")
+
+
+def without_outages(verdicts: Iterable[Verdict], reason: str) -> list[Verdict]:
+    """Return the verdicts, with each outage changed to UNKNOWN for this reason."""
     return [part for verdict in verdicts for part in _without_outages(verdict, reason)]
 
 
