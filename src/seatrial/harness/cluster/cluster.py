@@ -114,6 +114,7 @@ class Cluster(NodeGroup):
         self._links: LinkControl | None = None
         self.survival = Survival(self)
         self.cues = Cues()
+        self.before_start: Callable[[], None] = lambda: None  # A cluster of processes calls it before a node starts.
         self.companions: dict[str, Cluster] = {}  # The companion services by name. Their members have the nodes' ids.
         self.database_proxies: list[DatabaseProxy] = []  # The proxies that can apply faults to single commits.
         # The exits that a fault explains, as (process name, number of its exit).

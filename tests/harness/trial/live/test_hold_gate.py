@@ -2,6 +2,7 @@ import random
 
 import pytest
 
+from seatrial.fault_traits import Trait
 from seatrial.harness.trial.live.hold_gate import HoldGate
 from seatrial.history import FaultEvent, Op, OpType
 
@@ -23,14 +24,18 @@ class Clients:
     def may_hold(self):
         return self.now_s < self.permit_end_s
 
-    def request(self, f, outcome=OpType.OK, seconds=0.1):
+    def request(self, f, outcome=OpType.OK, seconds=0.1, value=1):
         for kind, elapsed_s in ((OpType.INVOKE, 0), (outcome, seconds)):
             self.now_s += elapsed_s
-            self.gate.on_op(Op(index=0, time_ns=round(self.now_s * 1e9), client=1, type=kind, f=f, key="k", value=1))
+            time_ns = round(self.now_s * 1e9)
+            self.gate.on_op(Op(index=0, time_ns=time_ns, client=1, type=kind, f=f, key="k", value=value))
 
-    def fault(self):
+    def fault(self, type="inject", traits=(Trait.OUTAGE,)):
         time_ns = round(self.now_s * 1e9)
-        self.gate.on_fault(FaultEvent(id=0, time_ns=time_ns, type="inject", fault="kill", targets=[1], description=""))
+        self.gate.on_fault(FaultEvent(id=0, time_ns=time_ns, type=type, fault="", traits=traits, description=""))
+
+    def start_node(self):
+        self.gate.on_return(round(self.now_s * 1e9))
 
 
 def test_holds_begin_with_the_first_acknowledged_write_and_outlast_a_time_of_reads():
@@ -73,3 +78,45 @@ def test_a_system_that_writes_only_without_holds_gets_most_of_the_time():
         acknowledged += not clients.may_hold
         clients.request("write", OpType.FAIL if clients.may_hold else OpType.OK)
     assert 500 < acknowledged < 580
+
+
+@pytest.mark.parametrize("f", ["acquire", "generate", "ask:orders"])
+def test_requests_of_unknown_meaning_stand_for_writes_only_in_a_workload_without_any(f):
+    clients = Clients()
+    clients.request(f, value=None)
+    assert clients.may_hold
+    clients.request("write", OpType.FAIL)
+    for _ in range(20):
+        clients.request(f, value=None)
+    assert not clients.may_hold
+
+
+def test_holds_stop_when_the_requests_of_a_workload_without_writes_stall():
+    clients = Clients()
+    clients.request("acquire", value=None)
+    for _ in range(20):
+        clients.request("acquire", OpType.FAIL, value=None)
+        clients.request("read")
+    assert not clients.may_hold
+
+
+@pytest.mark.parametrize(
+    ("event", "is_return"),
+    [
+        (Clients.start_node, True),
+        (lambda clients: clients.fault("heal"), True),
+        (lambda clients: clients.fault("heal", traits=()), False),
+    ],
+    ids=["start", "end-of-outage", "end-of-other-fault"],
+)
+def test_a_node_that_returns_during_a_stall_gets_one_permit(event, is_return):
+    clients = Clients()
+    event(clients)
+    assert not clients.may_hold
+    clients.request("write")
+    clients.fault()
+    clients.request("write", OpType.FAIL, seconds=5)
+    event(clients)
+    assert clients.may_hold is is_return
+    clients.request("read", seconds=PERMIT_S + 0.1)
+    assert not clients.may_hold

@@ -178,6 +178,7 @@ class ProcessCluster(Nodes, Cluster):
         if was_refusing and self.driver.connects_to_itself:
             await self._set_down(node, down=False)
         async with self.start_guard():
+            self.before_start()
             await super().start(node, timeout)
         if was_refusing and self.node_state(node).state != "down":
             await self._set_down(node, down=False)

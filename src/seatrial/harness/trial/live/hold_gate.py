@@ -3,7 +3,8 @@
 The engine gets a permit that lasts for a short time, and that the clients' progress renews. Holds that a fault of the
 plan has asked for do not need it.
 
-Invariant: no hold begins later than `permit_s` after the first write that has stalled, until a write succeeds.
+Invariant: while writes stall, a hold begins only within `permit_s` of the first stalled write, or of a node's return.
+The timeouts are counted from those moments too.
 """
 
 from __future__ import annotations
@@ -11,7 +12,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from seatrial.checkers.access import DECLARED_CHANGE, access_of
+from seatrial.checkers.access import DECLARED_CHANGE, access_of, is_particular
+from seatrial.fault_traits import Trait
 from seatrial.history import FaultEvent, Op, OpType
 
 # The permit lasts for this share of the convergence timeout. The faults that test an outage last a tenth longer than
@@ -28,6 +30,7 @@ class HoldGate:
         self._allow_holds = allow_holds
         self._permit_ns = self.permit_s * 1e9
         self._writers: set[int] = set()  # the clients that have a write in flight
+        self._has_sent_write = False
         self._has_written = False
         self._waiting_since_ns: int | None = None  # the start of the first write after the latest acknowledged one
         self._has_new_fault = False  # since the latest acknowledged write
@@ -45,14 +48,25 @@ class HoldGate:
             return
         if is_write:
             self._on_acknowledged_write(op.time_ns)
-        self._renew(op.time_ns)
+        self._renew_unless_stalled(op.time_ns)
 
     def on_fault(self, event: FaultEvent) -> None:
         self._has_new_fault = True
-        self._renew(event.time_ns)
+        if event.type == "heal" and event.has(Trait.OUTAGE):
+            self.on_return(event.time_ns)
+        else:
+            self._renew_unless_stalled(event.time_ns)
+
+    def on_return(self, now_ns: int) -> None:
+        """Allow holds while a node starts or rejoins, even during a stall, because recovery has races of its own."""
+        self._renew(now_ns)
 
     def _on_request(self, op: Op) -> None:
-        if access_of(op) != "write" and not op.f.startswith(DECLARED_CHANGE):
+        """Until a write is sent, a request of unknown meaning stands for one. It may hand out a token, for example."""
+        is_write = access_of(op) == "write" or op.f.startswith(DECLARED_CHANGE)
+        self._has_sent_write |= is_write
+        stands_for_write = is_particular(op) and not self._has_sent_write
+        if not (is_write or stands_for_write):
             return
         self._writers.add(op.client)
         if self._waiting_since_ns is None:
@@ -71,9 +85,12 @@ class HoldGate:
         self._has_new_fault = False
         self._waiting_since_ns = None
 
+    def _renew_unless_stalled(self, now_ns: int) -> None:
+        if self._waiting_since_ns is None:
+            self._renew(now_ns)
+
     def _renew(self, now_ns: int) -> None:
-        is_stalled = not self._has_written or self._waiting_since_ns is not None
-        if is_stalled or now_ns < self._next_renewal_ns:
+        if not self._has_written or now_ns < self._next_renewal_ns:
             return
         self._allow_holds(self.permit_s)
         self._next_renewal_ns = now_ns + self._permit_ns / RENEWALS_PER_PERMIT

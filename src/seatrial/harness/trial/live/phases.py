@@ -221,6 +221,7 @@ def _with_hold_gate(sinks: Sinks, trial: Trial, cluster: Cluster, collected: Col
         return sinks
     gate = HoldGate(cluster.machines.allow_holds, convergence_timeout(trial, cluster.driver))
     collected.note_holds(gate.permit_s)
+    cluster.before_start = lambda: gate.on_return(collected.recorder.now_ns())
 
     def history(op: Op) -> None:
         sinks.history(op)
