@@ -20,6 +20,7 @@ from seatrial.harness.trial.settings.model import BadTrial, Trial
 from seatrial.harness.trial.settings.planned import with_stored_plan
 from seatrial.harness.trial.shrinking.attempts import Bench
 from seatrial.harness.trial.shrinking.reproduction import Reproduction, load_reproductions, store_reproductions
+from seatrial.harness.trial.shrinking.verifying import VARIED_SEEDS
 
 CRASH = Signature("process-crashed", "panic", "compact")
 STALL, STALE = Signature("majority-stalls"), Signature("nonlinearizable")
@@ -115,6 +116,17 @@ def test_findings_that_share_a_run_are_verified_apart(asked, titles, tmp_path):
     subjects = subjects_in(tmp_path / asked, None, {}, None)
     assert [subject.title for subject in subjects] == titles
     assert all(subject.scope.others.keys() == {LOST, STALL} - {subject.scope.signature} for subject in subjects)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("other", "answer"), [(STALE, "cannot tell"), (STALL, "fixed")])
+def test_a_fix_is_not_fixed_if_only_its_variations_meet_a_similar_finding(other, answer, tmp_path):
+    subject = stored(tmp_path, scope_among([other]), kinds=())
+
+    def in_variations(trial, kinds):
+        return every(2, other)(trial, kinds) if trial.seed >= subject.trial.seed + VARIED_SEEDS else []
+
+    assert Host(in_variations).verify(subject)[0].evidence.answer == answer
 
 
 @pytest.mark.parametrize(("accepted", "counts"), [("known", False), ("", True)])

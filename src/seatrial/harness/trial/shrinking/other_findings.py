@@ -106,6 +106,23 @@ class Comparison:
             return f"the failure came with {findings[0].name}, which is still as frequent and may be the same bug"
         return ""
 
+    def objection_from(self, varied: Reproduction) -> str:
+        """Return why the bug may be left in the variations, whose recurrences are similar findings, or ""."""
+        similar = {signature for outcome in varied.known_outcomes for signature in outcome.recurrences}
+
+        def has_similar(outcome: Outcome) -> bool:
+            return not similar.isdisjoint(outcome.others)
+
+        before, now = _share_of(self.old, has_similar), _share_of(self.new, has_similar)
+        of_script = Share(before.hits + now.hits, before.runs + now.runs)
+        of_variations = Share(varied.failed, varied.runs)
+        if of_variations.chance_of_exceeding(of_script) > CLEAR_AGAINST_FIX:
+            return ""
+        return (
+            f"{of_variations.describe()} variations gave {self.name_of(min(similar))}, but only {of_script.describe()} "
+            "runs of the script, so the fix may cover only the script"
+        )
+
     @property
     def _full_size(self) -> int:
         """The number of runs of each build in which a bug that has only moved would stand out."""

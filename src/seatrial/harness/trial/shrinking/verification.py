@@ -71,6 +71,8 @@ class Verification:
         before: The runs of the script on the old build. `now` has those on the new one, apart from the stored trial.
         can_run_old: Whether `before` can get further runs.
         name_of: Returns the name of the finding to which a problem that does not count belongs.
+        is_related: Returns whether such a problem may be the same bug.
+        varied: The variations of the script on the new build. Their recurrences are those related problems.
         repeats: The number of times that each run executes the script.
         planned: The number of the script's faults of each kind, apart from those of storms.
         passes: The runs of the script that have passed.
@@ -92,6 +94,8 @@ class Verification:
     now: Reproduction = UNMEASURED
     can_run_old: bool = False
     name_of: Callable[[Signature], str] = Signature.describe
+    is_related: Callable[[Problem], bool] = lambda _: False
+    varied: Reproduction = UNMEASURED
     repeats: int = 1
     planned: Mapping[str, int] = field(default_factory=dict)
     passes: int = 0
@@ -162,6 +166,8 @@ class Verification:
         run = attempt.summary
         if form is Form.SCRIPT:
             self.now = self.now.with_run(attempt, lambda _: False)
+        elif form is Form.VARIED:
+            self.varied = self.varied.with_run(attempt, self.is_related)
         if run.problems:
             self.diverted[form.is_variation] += 1
             self.others |= {problem.signature for problem in run.problems}
@@ -231,7 +237,7 @@ class Verification:
             return f"too few runs get past {self.met.most_common(1)[0][0]}, so fix that first"
         if self.before.passes_needed is None:
             return "that proves nothing, so search again"
-        if moved := self.comparison.objection():
+        if moved := self.comparison.objection() or self.comparison.objection_from(self.varied):
             return moved
         if any(self.missing):
             return self._describe_missing_runs()

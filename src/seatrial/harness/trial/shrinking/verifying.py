@@ -53,7 +53,7 @@ def verifying(
     limits: Limits,
     *,
     counts: Callable[[Problem], bool] = lambda _: True,
-    is_related: Callable[[Problem], bool] = lambda _: True,
+    is_related: Callable[[Problem], bool] | None = None,
     anomalies: Collection[str] = (),
     name_of: Callable[[Signature], str] = Signature.describe,
     draw: Callable[[int], Trial] | None = None,
@@ -67,12 +67,14 @@ def verifying(
     Args:
         counts: Returns whether a problem does that. A run with only other problems neither passes nor fails.
         is_related: Returns whether it may be the same bug. If not, and a drawn trial has it, it is a discovery.
+            By default, the problems that count may be.
         anomalies: The finding's own. Without the edition of their check, they recur only as warnings.
         name_of: Returns the name of the finding to which a problem that does not count belongs.
         draw: Returns the trial of a search with this number and the same settings.
         run_old: Adds some runs of the old build to a measurement, or none if it cannot.
         on_progress: Is called at the start, and after each batch of runs that has not ended the wait.
     """
+    is_related = is_related or counts
 
     def recurs(attempt: Attempt) -> bool:
         return any(map(is_related, filter(counts, attempt.problems)))
@@ -82,6 +84,7 @@ def verifying(
         variations_needed=_effort_for(trial).variations,
         can_run_old=run_old is not None,
         name_of=name_of,
+        is_related=is_related,
         repeats=repeats_of(trial, before),
         planned=_planned_faults(trial),
     )
