@@ -18,7 +18,7 @@ MAIN_SHARE: Final = 0.5
 DRAWING_SHARE: Final = 0.9  # The rest of the time limit is left for the last failures' follow-up.
 DELAYS_SHARE: Final = 0.65  # of the time of the later phases
 GROWING_SHARE: Final = 0.7  # The delays reach their longest after this share of their phase.
-UNFINISHED_FACTOR: Final = 8  # A first schedule that was cut is guessed to need this many times as long.
+UNFINISHED_FACTOR: Final = 4  # A first schedule that was cut is guessed to need this many times as long.
 HELD_COST_FACTOR: Final = 2  # A test may need this many schedules until a hold takes place.
 
 
@@ -103,7 +103,7 @@ def sufficient_time_limit_s(programs: Sequence[ProgramTracks], settings: Setting
     missing_s = []
     for track in tracks:
         if not track.schedules:
-            missing_s.append(max(UNFINISHED_FACTOR * track.cut_wall_s, (1 + HELD_COST_FACTOR) * usual_s))
+            missing_s.append((1 + HELD_COST_FACTOR) * max(UNFINISHED_FACTOR * track.cut_wall_s, usual_s))
         elif track.source.is_concurrent and not track.held and not track.suspects:
             missing_s.append(HELD_COST_FACTOR * track.schedule_s)
     if not missing_s:
