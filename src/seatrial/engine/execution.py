@@ -208,14 +208,14 @@ class Execution:
     stacks: list[Stack] = field(default_factory=list)
     computing_at: Block | None = None
     lag_ns: int = 0
-    work_ns: int = 0
-    computing_ns: int = 0
+    work_ns: int = field(default=0, compare=False)  # These two are measured, so they differ between replays.
+    computing_ns: int = field(default=0, compare=False)
     messages: int = 0
     is_concurrent: bool = False
     spin_place: Block | None = None
     spun_ns: int = 0
     has_used_up_spins: bool = False
-    hashed: list[str] = field(default_factory=list)
+    hashed: list[str] = field(default_factory=list, compare=False)
     polled_for: list[int] = field(default_factory=list)
     held: list[Held] = field(default_factory=list)
     block_visits: list[BlockVisits] = field(default_factory=list)
