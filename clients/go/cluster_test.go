@@ -91,7 +91,8 @@ var shared = seatrial.Share(raft, seatrial.Out(os.Getenv("OUT")), seatrial.Nodes
 func TestMain(m *testing.M) {
 	switch os.Getenv("ENDING") {
 	case "shared":
-		os.Exit(shared.Run(m))
+		shared.Run(m)
+		return
 	case "without-a-test":
 		seatrial.Start(&testing.T{}, raft)
 	}

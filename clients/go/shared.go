@@ -2,6 +2,7 @@ package seatrial
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -13,6 +14,9 @@ import (
 
 const howToShare = "to share a cluster between tests, create it with seatrial.Share, call its method Run in TestMain, " +
 	"and call its method For in each test"
+
+var errAcceptedFailure = errors.New("a test has accepted a failed check of the shared cluster, so the other tests " +
+	"could not be checked; give that test a cluster of its own")
 
 // A Shared is one cluster for all tests of a package.
 //
@@ -34,15 +38,15 @@ func Share(system string, options ...StartOption) *Shared {
 	return &Shared{system: system, options: options}
 }
 
-// Run starts the cluster, runs the tests, and then checks and stops the cluster. It returns the exit status for
-// TestMain, which is not zero if a test or the final check has failed.
+// Run starts the cluster, runs the tests, and then checks and stops the cluster. It returns the tests' exit status.
+// If the start or the final check fails, it exits with status 1 itself, because TestMain may ignore the result.
 func (s *Shared) Run(m interface{ Run() int }) int {
 	log := func(text string) { fmt.Fprintln(os.Stderr, text) }
 	name := strings.TrimSuffix(filepath.Base(os.Args[0]), ".test")
 	cluster, err := startInstance(context.Background(), s.system, name, s.options)
 	if err != nil {
 		log("seatrial: " + err.Error())
-		return 1
+		os.Exit(1)
 	}
 	s.running.Store(cluster)
 	status := m.Run()
@@ -53,9 +57,13 @@ func (s *Shared) Run(m interface{ Run() int }) int {
 	if len(s.failedTests) > 0 {
 		failure = strings.Join(s.failedTests, ", ") + " failed"
 	}
-	if err := cluster.finish(failure, log); err != nil {
+	err = cluster.finish(failure, log)
+	if cluster.reported.Load() && status == 0 {
+		err = errors.Join(err, errAcceptedFailure)
+	}
+	if err != nil {
 		log("seatrial: " + err.Error())
-		return max(status, 1)
+		os.Exit(1)
 	}
 	return status
 }

@@ -21,7 +21,10 @@ def test_a_copy_is_updated_but_other_files_are_not_overwritten(tmp_path, languag
 
 @pytest.mark.parametrize(
     "manifest",
-    ["module example.com/a/v2\n", '\ufeff// A store.\r\nmodule "example.com/a/v2" // Deprecated: b\r\n\r\ngo 1.22\r\n'],
+    [
+        "module example.com/a/v2\ngo 1.25.1\n",
+        '\ufeff// A store.\r\nmodule "example.com/a/v2" // Deprecated: b\r\n\r\ngo 1.22\r\n',
+    ],
 )
 def test_a_package_gets_the_import_path_of_its_module(tmp_path, capsys, manifest):
     (tmp_path / "go.mod").write_bytes(manifest.encode())
@@ -32,7 +35,9 @@ def test_a_package_gets_the_import_path_of_its_module(tmp_path, capsys, manifest
     assert library_command("go", tmp_path / "x", package=True) == 2
 
 
-def test_a_package_needs_a_go_module(tmp_path):
+def test_a_package_needs_a_recent_go_module(tmp_path):
+    assert library_command("go", tmp_path / "copy", package=True) == 2 and not (tmp_path / "copy").exists()
+    (tmp_path / "go.mod").write_text("module a\ngo 1.20\n")
     assert library_command("go", tmp_path / "copy", package=True) == 2 and not (tmp_path / "copy").exists()
     assert library_command("rust", tmp_path / "copy", package=True) == 64
 

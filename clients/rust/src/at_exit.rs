@@ -1,46 +1,94 @@
-//! Checks the clusters that were never dropped, such as one in a `static`, when the test's process exits.
+//! Reports, when the test's process exits, the failed checks that no test could report.
+//!
+//! A cluster in a `static` is never dropped. The panic of a drop is lost if it happens in a detached thread or a task.
 
 use std::io::{self, Write};
 use std::os::raw::c_int;
 use std::sync::{Arc, Mutex, Once, Weak};
 
 use crate::final_check::FinalCheck;
-use crate::lock;
+use crate::{lock, Error};
 
 /// The exit status of a process whose tests have failed.
 const TESTS_FAILED: c_int = 101;
 
 static CHECKS: Mutex<Vec<Weak<FinalCheck>>> = Mutex::new(Vec::new());
+static FAILED_DROPS: Mutex<Vec<FailedDrop>> = Mutex::new(Vec::new());
 
-extern "C" {
-    fn atexit(function: extern "C" fn()) -> c_int;
-    fn _exit(status: c_int) -> !;
+struct FailedDrop {
+    name: String,
+    message: String,
+    /// Whether another thread than the test's has dropped the cluster. Otherwise the test may expect the panic.
+    in_other_thread: bool,
 }
 
 /// Makes this check at the exit, unless it has been dropped by then.
 pub(crate) fn register(check: &Arc<FinalCheck>) {
     static HANDLER: Once = Once::new();
-    // SAFETY: The handler is a plain function, which lives as long as the process.
-    HANDLER.call_once(|| assert_eq!(unsafe { atexit(check_remaining) }, 0, "cannot register an exit handler"));
+    HANDLER.call_once(|| assert!(install_handler(), "cannot register an exit handler"));
     let mut checks = lock(&CHECKS);
     checks.retain(|earlier| earlier.strong_count() > 0);
     checks.push(Arc::downgrade(check));
 }
 
+pub(crate) fn note_failed_drop(name: &str, error: &Error, in_other_thread: bool) {
+    lock(&FAILED_DROPS).push(FailedDrop { name: name.to_owned(), message: error.message(), in_other_thread });
+}
+
+#[cfg(all(target_os = "linux", target_env = "gnu"))]
+fn install_handler() -> bool {
+    extern "C" {
+        fn on_exit(function: extern "C" fn(c_int, *mut ()), argument: *mut ()) -> c_int;
+    }
+    extern "C" fn handler(status: c_int, _: *mut ()) {
+        report(status == 0);
+    }
+    // SAFETY: The handler lives as long as the process, and does not use its argument.
+    unsafe { on_exit(handler, std::ptr::null_mut()) == 0 }
+}
+
+/// Other C libraries do not reveal the exit status, so the failure of a drop may be printed a second time.
+#[cfg(not(all(target_os = "linux", target_env = "gnu")))]
+fn install_handler() -> bool {
+    extern "C" {
+        fn atexit(function: extern "C" fn()) -> c_int;
+    }
+    extern "C" fn handler() {
+        report(true);
+    }
+    // SAFETY: The handler lives as long as the process.
+    unsafe { atexit(handler) == 0 }
+}
+
 /// It must use no thread-local variable, because those have already been destroyed.
-extern "C" fn check_remaining() {
+fn report(tests_have_passed: bool) {
+    extern "C" {
+        fn _exit(status: c_int) -> !;
+    }
     let remaining: Vec<_> = lock(&CHECKS).iter().filter_map(Weak::upgrade).collect();
     let mut has_failed = false;
     for check in remaining {
         if let Err(error) = check.at_exit() {
-            let (name, error) = (&check.name, error.message());
-            let text = format!("seatrial: the cluster of {name} was never dropped, and failed its check: {error}\n");
-            let _ = io::stderr().write_all(text.as_bytes()); // The exit status remains if the stream is closed.
+            print(&check.name, "was never dropped, and failed its check", &error.message());
             has_failed = true;
+        } else if tests_have_passed && check.has_reported_failure() && !*lock(&check.is_dropped) {
+            let remedy = "give that test a cluster of its own";
+            print(&check.name, "was not checked again after a test had accepted its failure", remedy);
+        }
+    }
+    if tests_have_passed {
+        for failed in lock(&FAILED_DROPS).iter() {
+            print(&failed.name, "failed its check in a drop, whose panic has failed no test", &failed.message);
+            has_failed |= failed.in_other_thread;
         }
     }
     if has_failed {
         // SAFETY: Unlike `exit`, this function may be called from an exit handler.
         unsafe { _exit(TESTS_FAILED) }
     }
+}
+
+fn print(name: &str, what: &str, message: &str) {
+    let text = format!("seatrial: the cluster of {name} {what}: {message}\n");
+    let _ = io::stderr().write_all(text.as_bytes()); // The exit status remains if the stream is closed.
 }

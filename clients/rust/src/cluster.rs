@@ -3,6 +3,7 @@ use std::io::{self, Write};
 use std::ops::Deref;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
+use std::thread::ThreadId;
 use std::time::Duration;
 use std::{env, fmt, thread};
 
@@ -89,7 +90,7 @@ impl Builder {
         announce_once(&handle.shared.ready.notices);
         let check = Arc::new(FinalCheck::new(self.values["--test"].clone(), handle.clone()));
         at_exit::register(&check);
-        Ok(Cluster { handle, process, check, is_checked: false })
+        Ok(Cluster { handle, process, check, is_checked: false, starter: thread::current().id() })
     }
 
     /// Starts the cluster, runs a test on it, and checks it unless the test has failed.
@@ -140,6 +141,7 @@ pub struct Cluster {
     process: Process,
     check: Arc<FinalCheck>,
     is_checked: bool,
+    starter: ThreadId,
 }
 
 impl Cluster {
@@ -210,6 +212,8 @@ impl fmt::Debug for Cluster {
 
 impl Drop for Cluster {
     fn drop(&mut self) {
+        let mut is_dropped = lock(&self.check.is_dropped);
+        *is_dropped = true;
         let last_error = self.last_error();
         let mut checked = Ok(());
         if !self.is_checked && !self.check.has_reported_failure() {
@@ -218,6 +222,9 @@ impl Drop for Cluster {
             } else {
                 checked = self.check_at_drop(last_error.as_deref());
             }
+        }
+        if let Err(error) = &checked {
+            at_exit::note_failed_drop(&self.check.name, error, thread::current().id() != self.starter);
         }
         match (checked.and(self.process.stop()), last_error) {
             (Ok(()), _) => {}

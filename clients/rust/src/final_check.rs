@@ -16,6 +16,8 @@ const VERIFY_STEPS: u32 = 10;
 /// The checks of one cluster.
 pub(crate) struct FinalCheck {
     pub name: String,
+    /// A drop holds this lock until it has finished, so that an exit at the same time waits for its outcome.
+    pub is_dropped: Mutex<bool>,
     handle: Handle,
     last_validity: Mutex<Option<Validity>>,
     printed_warnings: Mutex<BTreeSet<String>>,
@@ -23,7 +25,13 @@ pub(crate) struct FinalCheck {
 
 impl FinalCheck {
     pub(crate) fn new(name: String, handle: Handle) -> Self {
-        Self { name, handle, last_validity: Mutex::default(), printed_warnings: Mutex::default() }
+        Self {
+            name,
+            is_dropped: Mutex::default(),
+            handle,
+            last_validity: Mutex::default(),
+            printed_warnings: Mutex::default(),
+        }
     }
 
     /// Returns the outcome of the last call of `verify`, if there was one.
@@ -43,7 +51,8 @@ impl FinalCheck {
     }
 
     pub(crate) fn at_exit(&self) -> Result<()> {
-        if self.has_reported_failure() {
+        let is_dropped = lock(&self.is_dropped);
+        if *is_dropped || self.has_reported_failure() {
             return Ok(());
         }
         self.request("", false)?.into_result()

@@ -101,20 +101,27 @@ fn a_failing_drop_repeats_the_error_that_it_replaces() {
 #[test]
 #[ignore = "the next test runs it in a process of its own"]
 fn leak_a_cluster() -> Result<()> {
-    let cluster = Box::leak(Box::new(one_node("leak").0.start()?));
-    if env::var_os("LOSE").is_some() {
-        lose_a_write(cluster)?;
+    let cluster = one_node("leak").0.start()?;
+    let ending = env::var("LOSE").unwrap_or_default();
+    if !ending.is_empty() {
+        lose_a_write(&cluster)?;
+    }
+    match ending.as_str() {
+        "in a thread" => drop(std::thread::spawn(move || drop(cluster)).join()),
+        _ => std::mem::forget(cluster),
     }
     Ok(())
 }
 
 #[test]
-fn a_cluster_that_is_never_dropped_is_checked_at_the_exit() -> Result<()> {
+fn a_failure_that_no_test_has_seen_fails_the_process_at_its_exit() -> Result<()> {
     let mut child = Command::new(env::current_exe()?);
     assert!(child.args(["--ignored", "leak_a_cluster"]).output()?.status.success());
-    let failed = child.env("LOSE", "1").output()?;
-    assert_eq!(failed.status.code(), Some(101));
-    assert!(String::from_utf8_lossy(&failed.stderr).contains("linearizability: INVALID"));
+    for ending in ["forgotten", "in a thread"] {
+        let failed = child.env("LOSE", ending).output()?;
+        assert_eq!(failed.status.code(), Some(101));
+        assert!(String::from_utf8_lossy(&failed.stderr).contains("linearizability: INVALID"));
+    }
     Ok(())
 }
 

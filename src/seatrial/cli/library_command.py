@@ -21,6 +21,8 @@ LANGUAGES: Final = {
 LEFT_OUT: Final = {"target", "runs", "tests", "testdata", "Cargo.lock", "cluster_test.go"}
 PACKAGE_DIRECTORY: Final = Path("internal", "seatrial")
 PACKAGE_MARK: Final = "// Package seatrial gives each test a cluster of its own"  # the beginning of doc.go
+GO_MINOR_MIN: Final = 22
+GO_LINE: Final = re.compile(r"^\s*go\s+1\.(\d{1,4})", re.MULTILINE)
 MODULE_LINE: Final = re.compile(r"""^\s*module\s+(?:\(\s*)?["`]?([^\s"`()]+?)["`]?\s*(?://.*)?$""", re.MULTILINE)
 
 
@@ -62,9 +64,15 @@ def _copy_as_package(directory: Path, *, json: bool) -> int:
         return print_error(f"{directory} holds a module; choose a new directory for the package")
     if not _text(directory / "doc.go").startswith(PACKAGE_MARK) and _is_taken(directory):
         return _reject_taken(directory)
-    import_path = _import_path_of(directory.resolve())
-    if import_path is None:
+    root = next((parent for parent in directory.resolve().parents if (parent / "go.mod").is_file()), None)
+    manifest = _text(root / "go.mod") if root else ""
+    module, version = MODULE_LINE.search(manifest), GO_LINE.search(manifest)
+    if root is None or module is None:
         return print_error(f"{directory} is in no Go module; run this in the directory of your go.mod")
+    if version is None or int(version[1]) < GO_MINOR_MIN:
+        remedy = f"run `go mod edit -go=1.{GO_MINOR_MIN}`, or put the tests in a module of their own"
+        return print_error(f"the package requires Go 1.{GO_MINOR_MIN}, which {root / 'go.mod'} does not; {remedy}")
+    import_path = f"{module[1]}/{directory.resolve().relative_to(root).as_posix()}"
     files = library_files("go")
     del files[Path("go.mod")]
     examples = Path("example_test.go")
@@ -73,14 +81,6 @@ def _copy_as_package(directory: Path, *, json: bool) -> int:
     text = f'The library is in {directory}. Import it in your tests:\n  import "{import_path}"'
     print(dumps({"directory": str(directory), "import": import_path}) if json else text)
     return 0
-
-
-def _import_path_of(package: Path) -> str | None:
-    for root in package.parents:
-        if (root / "go.mod").is_file():
-            module = MODULE_LINE.search(_text(root / "go.mod"))
-            return f"{module[1]}/{package.relative_to(root).as_posix()}" if module else None
-    return None
 
 
 def _text(path: Path) -> str:

@@ -28,6 +28,11 @@ def test_different_commands_in_one_directory_do_not_overlap(tmp_path):
         list(pool.map(lambda command: install_once(command, tmp_path, command), commands))
 
 
+def test_the_command_may_lock_its_directory_itself(tmp_path):
+    install_once("flock --nonblock . touch built", tmp_path, "a")
+    assert (tmp_path / "built").exists()
+
+
 def test_it_waits_for_a_node_that_is_starting(tmp_path):
     async def start_a_node():
         async with without_installs(tmp_path), without_installs(tmp_path):

@@ -197,10 +197,19 @@ def test_a_power_failure_is_rejected_if_writes_are_not_tracked(raft, tmp_path):
         assert error["code"] == "not-supported" and "--track-writes" in error["error"]
 
 
-def test_a_power_failure_cannot_pass_if_the_data_is_outside_the_data_directory(tmp_path):
+def test_writes_are_not_tracked_if_a_timer_could_interrupt_them(tmp_path):
+    source = f"import signal\nsignal.signal(signal.SIGALRM, print)\n{REFUSING_STORE}"
+    with up(python_store(tmp_path, source), tmp_path, "--nodes", "1") as control:
+        assert control.post("/nodes/power-failure", json={"nodes": [1]}).json()["code"] == "not-supported"
+        verdict = post(control, "/verify")
+        assert verdict["validity"] == "VALID" and "SA_RESTART" in verdict["warnings"][0]
+
+
+@pytest.mark.parametrize("fault", ["power-failure", "disk-full"])
+def test_a_fault_of_the_disk_cannot_pass_if_the_data_is_outside_the_data_directory(tmp_path, fault):
     with up(python_store(tmp_path, LAGGING_STORE, "0"), tmp_path, "--nodes", "1") as control:
         post(control, "/kv/put", key="x", value="1")
-        post(control, "/faults", fault="power-failure", target=[1])
+        post(control, "/faults", fault=fault, target=[1])
         verdict = post(control, "/verify")
         assert verdict["validity"] == "UNKNOWN" and "keep their data in {data_dir}" in verdict["summary"]
 

@@ -7,16 +7,17 @@ directory, only one command runs at a time, and none runs while a node is starti
 from __future__ import annotations
 
 import asyncio
-import errno
 import fcntl
 import hashlib
 import json
 import os
 import re
+import struct
 import subprocess
 import time
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from contextlib import asynccontextmanager, contextmanager
+from functools import partial
 from pathlib import Path
 from typing import IO, Final
 
@@ -29,6 +30,8 @@ TIMEOUT_S: Final = 1800.0
 LOCK_POLL_S: Final = 0.05
 OUTPUT_LINES: Final = 30
 RUNS_KEPT: Final = 32
+INSTALLING, STARTING = 0, 1  # the bytes of a directory on which processes hold locks
+FILE_LOCK: Final = struct.Struct("hhqqi4x")  # struct flock
 # `install` begins sentences such as "install Node.js".
 HOST_INSTALLERS: Final = {"apk", "apt", "apt-get", "brew", "dnf", "install", "pacman", "sudo", "yum", "zypper"}
 
@@ -49,11 +52,11 @@ def install_once(command: str, directory: Path, run_id: str) -> None:
     try:
         record.parent.mkdir(parents=True, exist_ok=True)
         with record.open("a+") as file:
-            _lock(file.fileno(), command)
+            _wait_for(partial(_lock_record, file), command)
             errors = _read(file)
             if run_id not in errors:
                 with _opened(directory) as descriptor:
-                    _lock(descriptor, command)
+                    _wait_for(partial(_claim, descriptor, INSTALLING, (INSTALLING, STARTING)), command)
                     errors[run_id] = _run(command, directory)
                 file.truncate(0)
                 json.dump(dict([*errors.items()][-RUNS_KEPT:]), file)
@@ -71,7 +74,7 @@ async def without_installs(directory: Path) -> AsyncIterator[None]:
     """
     deadline = time.monotonic() + TIMEOUT_S
     with _opened(directory) as descriptor:
-        while not _try_lock(descriptor, fcntl.LOCK_SH):
+        while not _claim(descriptor, STARTING, (INSTALLING,)):
             if time.monotonic() > deadline:
                 raise CannotRunHere(f"another process is still running an `install` command in {directory}")
             await asyncio.sleep(LOCK_POLL_S)
@@ -88,23 +91,40 @@ def _opened(directory: Path) -> Iterator[int]:
         os.close(descriptor)
 
 
-def _lock(descriptor: int, command: str) -> None:
+def _wait_for(try_lock: Callable[[], bool], command: str) -> None:
     deadline = time.monotonic() + TIMEOUT_S
-    while not _try_lock(descriptor, fcntl.LOCK_EX):
+    while not try_lock():
         if time.monotonic() > deadline:
             raise CannotRunHere(f"another process is still running `{command}`")
         pause(LOCK_POLL_S)
 
 
-def _try_lock(descriptor: int, kind: int) -> bool:
+def _lock_record(file: IO[str]) -> bool:
     try:
-        fcntl.flock(descriptor, kind | fcntl.LOCK_NB)
+        fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except BlockingIOError:
         return False
-    except OSError as error:
-        if error.errno != errno.EBADF:  # NFS cannot lock a directory, so only the lock of the record applies there.
-            raise
     return True
+
+
+def _claim(directory: int, byte: int, conflicting: Sequence[int]) -> bool:
+    """Lock a byte of a directory, and keep it unless another holder has one of the conflicting bytes.
+
+    A directory allows only shared locks of this kind. `flock` would be simpler, but the command may use that itself.
+    """
+
+    def request(operation: int, kind: int, at: int) -> int:
+        response = fcntl.fcntl(directory, operation, FILE_LOCK.pack(kind, os.SEEK_SET, at, 1, 0))
+        return int(FILE_LOCK.unpack(response)[0])
+
+    try:
+        request(fcntl.F_OFD_SETLK, fcntl.F_RDLCK, byte)
+    except (AttributeError, OSError):  # The host has no such locks, so only the lock of the record applies.
+        return True
+    if all(request(fcntl.F_OFD_GETLK, fcntl.F_WRLCK, other) == fcntl.F_UNLCK for other in conflicting):
+        return True
+    request(fcntl.F_OFD_SETLK, fcntl.F_UNLCK, byte)
+    return False
 
 
 def _read(file: IO[str]) -> dict[str, str]:

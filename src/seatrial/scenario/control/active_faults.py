@@ -16,16 +16,26 @@ from typing import Any, NamedTuple, cast
 
 from seatrial.harness.cluster.connectivity import Link
 from seatrial.harness.cluster.errors import ClusterError
+from seatrial.harness.cluster.survival import declares_survival
 from seatrial.harness.faults.base import Injection
+from seatrial.harness.faults.machine import PowerFailure
 from seatrial.harness.faults.messages import Messages
 from seatrial.harness.faults.plan import build_fault
 from seatrial.harness.scripted.errors import NotSupported
 from seatrial.scenario import ScenarioCluster
-from seatrial.scenario.control.fault_obstacles import bypasses_of, direct_peer_connections, obstacles_in_evidence
+from seatrial.scenario.control.fault_obstacles import (
+    DATA_OUT_OF_REACH,
+    bypasses_of,
+    direct_peer_connections,
+    file_writes_of,
+    obstacles_in_evidence,
+    should_have_written_files,
+)
 from seatrial.scenario.messages import no_match
 
 BEGIN_TIMEOUT_S = 60.0
 EXPIRY_TIMEOUT_S = 60.0
+ON_LINKS, ON_DISKS = ("links", "messages"), ("disks", "calls")
 
 
 @dataclass(slots=True, kw_only=True)
@@ -37,7 +47,7 @@ class ActiveFault:
     injection: Injection | None = None  # set once the fault is injected
     links: Sequence[Link] | None = None
     expires: bool = False  # whether it has a duration
-    needs_proxies: bool = False  # whether it acts on the traffic between nodes
+    needs: str = ""  # the capability that it uses, as in `Fault.needs`
     began_ns: int = 0
     ended_ns: int | None = None
     over: asyncio.Event = field(default_factory=asyncio.Event)
@@ -70,6 +80,8 @@ class ActiveFaults:
     def __init__(self, cluster: ScenarioCluster, *, rejects_bypasses: bool = False) -> None:
         self._cluster = cluster
         self._may_have_bypasses = rejects_bypasses
+        self._file_writes_at_start: dict[int, int] | None = None  # None once the nodes are known to write files
+        self._has_missed_data = False  # whether a power failure came while no data was within its reach
         self._numbers = 0
         self._tasks: dict[int, tuple[ActiveFault, asyncio.Task[None]]] = {}
         self.by_id: dict[int, ActiveFault] = {}  # including those that have ended
@@ -77,6 +89,20 @@ class ActiveFaults:
 
     def active(self) -> list[ActiveFault]:
         return [fault for fault, _ in self._tasks.values()]
+
+    async def note_start(self) -> None:
+        """Count the writes with which the nodes have started, such as to a pid file. Those hold no data of the test."""
+        self._file_writes_at_start = await file_writes_of(self._cluster)
+
+    async def _is_data_out_of_reach(self) -> bool:
+        """Return whether the nodes have acknowledged writes, but have not written to a tracked file since the start."""
+        if self._file_writes_at_start is None:
+            return False
+        should_have_written = should_have_written_files(self._cluster)
+        if await file_writes_of(self._cluster) != self._file_writes_at_start:
+            self._file_writes_at_start = None
+            return False
+        return should_have_written
 
     async def begin(
         self,
@@ -97,11 +123,11 @@ class ActiveFaults:
         built = build_fault(fault, settings)
         if isinstance(built, Messages) and (mismatch := built.mismatch(self._cluster.driver, self._cluster.nodes)):
             raise ValueError(mismatch)
-        needs_proxies = built.needs in ("links", "messages")
-        if needs_proxies and self._may_have_bypasses:
+        if built.needs in ON_LINKS and self._may_have_bypasses:
             if bypasses := await direct_peer_connections(self._cluster):
                 raise ClusterError("\n".join(bypasses))
             self._may_have_bypasses = False  # The search is slow, so only `obstacles` repeats it.
+        misses_data = isinstance(built, PowerFailure) and await self._is_data_out_of_reach()
         links = [link for link in target if isinstance(link, tuple)] if isinstance(target, list) else []
         context: AbstractAsyncContextManager[Injection] = (
             _on_links(self._cluster, fault, links, settings)
@@ -110,7 +136,7 @@ class ActiveFaults:
         )
         self._numbers += 1
         active = ActiveFault(id=self._numbers, fault=fault, links=links or None, expires=duration_s is not None)
-        active.needs_proxies = needs_proxies
+        active.needs = built.needs
         begun: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
         async def live() -> None:
@@ -134,6 +160,10 @@ class ActiveFaults:
 
         self._tasks[active.id] = (active, asyncio.create_task(live(), name=f"fault {active.id}"))
         await asyncio.wait_for(asyncio.shield(begun), BEGIN_TIMEOUT_S)
+        # While other nodes run, a store may survive in memory, unless its file says that it does not rely on that.
+        self._has_missed_data |= misses_data and (
+            declares_survival(self._cluster.driver) or not self._cluster.running()
+        )
         return active
 
     async def cut_power(self, nodes: Sequence[int]) -> None:
@@ -142,13 +172,16 @@ class ActiveFaults:
         if reason := cluster.unsupported_reason("power"):
             raise NotSupported(reason)
         if not cluster.machines.tracks_writes_from_start:
-            raise NotSupported("this power failure requires `seatrial up --track-writes`, which a test has by default")
+            raise NotSupported("this power failure needs the writes to be tracked; start with --track-writes")
         if down := [node for node in nodes if cluster.node_state(node).state == "down"]:
             raise ValueError(f"node {down[0]} is already down, so its power cannot fail")
+        self._has_missed_data |= await self._is_data_out_of_reach()
         cut = await cluster.machines.cut_power(nodes, written_back_s=math.inf)
         evidence = {**cut.counted, "note": "; ".join(cut.notes)} | ({"unused": True} if cut.saw_no_writes else {})
-        for node in nodes:
-            cluster._faults.begin("power-failure", node, bit=cut.observed, evidence=evidence)
+        first, *others = nodes
+        cluster._faults.begin(PowerFailure.name, first, bit=cut.observed, evidence=evidence)  # that of all the nodes
+        for node in others:
+            cluster._faults.begin(PowerFailure.name, node, bit=cut.observed)
 
     async def end(self, number: int) -> ActiveFault | None:
         """Heal a fault, or return None if no active fault has this number. Raises ClusterError."""
@@ -173,7 +206,11 @@ class ActiveFaults:
     async def obstacles(self) -> list[str]:
         """Return the reasons why some of the faults could not work."""
         obstacles = list(obstacles_in_evidence(self._cluster))
-        on_links = [fault.injection for fault in self.by_id.values() if fault.needs_proxies and fault.injection]
+        on_disks = [fault.injection for fault in self.by_id.values() if fault.needs in ON_DISKS and fault.injection]
+        missed_disks = bool(on_disks) and all(injection.bit is False for injection in on_disks)
+        if self._has_missed_data or (missed_disks and await self._is_data_out_of_reach()):
+            obstacles.append(DATA_OUT_OF_REACH)
+        on_links = [fault.injection for fault in self.by_id.values() if fault.needs in ON_LINKS and fault.injection]
         if on_links:
             took_effect = any(injection.bit is not False for injection in on_links)
             obstacles += await bypasses_of(self._cluster, faults_took_effect=took_effect)

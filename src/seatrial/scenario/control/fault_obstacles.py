@@ -15,6 +15,7 @@ from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.environments.local.bypass import Sockets, describe_bypasses
 from seatrial.harness.environments.local.cluster import ProcessCluster
 from seatrial.harness.environments.local.process_tree import family
+from seatrial.harness.faults.machine import PowerFailure
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.trial.live.probes import Probes
 from seatrial.history import FaultEvent, OpType
@@ -28,37 +29,40 @@ OUT_OF_REACH: Final = {
     "connections_unreadable": "the connections of the clients could not be read",
     "failures": "each of its requests failed",
 }
-NO_FILES: Final = (
-    "no node was seen to write to its data directory, although writes were acknowledged; "
-    "let the nodes keep their data in {data_dir}"
+DATA_OUT_OF_REACH: Final = (
+    "a disk fault or a power failure cannot work, because the nodes acknowledged writes without writing to their data "
+    "directories; let them keep their data in {data_dir}, and write it without mmap"
 )
 
 
 async def direct_peer_connections(cluster: ScenarioCluster) -> list[str]:
-    """Describe the open connections that reach another node's port for peers without its proxy."""
+    """Describe the open TCP connections that reach another node without a proxy, except at its ports for clients."""
     inner = _with_proxied_links(cluster)
     if inner is None:
         return []
     pids = {node: family(inner.node_state(node).pid) for node in inner.running()}
     try:
         sockets = await asyncio.to_thread(Sockets, pids)
-    except PermissionError:  # `bypasses_of` reports that, if the faults have no effect.
+    except PermissionError:  # `bypasses_of` reports that, if the proxies carry nothing.
         return []
     ports = inner.driver.ports
-    for_peers = {ports[name] for name in inner.driver.linked_ports if name in ports}
-    direct = [bypass for bypass in sockets.bypasses() if bypass.protocol == "tcp" and bypass.port in for_peers]
+    for_clients = {number for name, number in ports.items() if name in inner.driver.client_ports}
+    direct = [bypass for bypass in sockets.bypasses() if bypass.protocol == "tcp" and bypass.port not in for_clients]
     return [f"{BYPASSED}: {text}" for text in describe_bypasses(direct, ports)]
 
 
 async def bypasses_of(cluster: ScenarioCluster, *, faults_took_effect: bool) -> list[str]:
     """Describe the traffic that the test's network faults have missed.
 
-    If no fault took effect, any direct traffic counts, and the nodes may be paused to catch brief connections.
+    If the proxies have carried nothing, any direct traffic counts, and nodes may be paused to catch brief connections.
     """
     inner = _with_proxied_links(cluster)
-    if inner is None or faults_took_effect:
-        return await direct_peer_connections(cluster)
+    if inner is None or inner.proxies is None:
+        return []
     try:
+        carried = None if faults_took_effect else await inner.proxies.carried_bytes()
+        if carried is None or carried.total():
+            return await direct_peer_connections(cluster)
         return [f"{BYPASSED}: {text}" for text in await Probes(inner, FaultPlan.from_data([])).find_bypasses()]
     except ClusterError as error:
         return [f"the network faults had no effect, and the nodes' connections could not be examined: {error}"]
@@ -75,8 +79,6 @@ def obstacles_in_evidence(cluster: ScenarioCluster) -> Iterator[str]:
     for heal in heals:
         if heal.bit is False and (obstacle := _obstacle_of(heal)):
             yield f"the fault '{heal.description}' could not work: {obstacle}"
-    if _has_data_elsewhere(cluster):
-        yield f"a power failure cannot lose anything: {NO_FILES}"
 
 
 def _obstacle_of(heal: FaultEvent) -> str:
@@ -88,21 +90,16 @@ def _obstacle_of(heal: FaultEvent) -> str:
     return "; ".join(filter(None, [*meanings, note])) if meanings else ""
 
 
-def _has_data_elsewhere(cluster: ScenarioCluster) -> bool:
-    """Return whether all nodes were without power at once after an acknowledged write, and none had written a file."""
-    events = [event for event in cluster.records.faults if event.has(Trait.LOSES_UNSYNCED_DATA)]
-    if not events or cluster.companions or any(event.bit for event in events):
+async def file_writes_of(cluster: ScenarioCluster) -> dict[int, int] | None:
+    """Count each node's writes to its data directory since its last power failure. None means they are not tracked."""
+    if not cluster.machines.tracks_writes_from_start:
+        return None
+    disks = cast(ProcessCluster, cluster._inner).disk_calls()
+    return {node: (await disks.ask(node, "status"))["writes_seen"] for node in cluster.nodes}
+
+
+def should_have_written_files(cluster: ScenarioCluster) -> bool:
+    """Return whether the nodes have acknowledged a write that they promise to keep on their own disks."""
+    if cluster.companions or PowerFailure.name not in cluster.driver.survives_on_all_nodes:
         return False
-    without_power: set[int] = set()
-    blackout_ns = 0
-    for event in events:
-        if event.type == "heal":
-            without_power.difference_update(event.targets)
-        elif event.type == "inject":
-            without_power.update(event.targets)
-        if without_power.issuperset(cluster.nodes):
-            blackout_ns = event.time_ns
-    if without_power:  # The evidence of a fault is known only once it has been healed.
-        return False
-    earlier = (op for op in cluster.records.history if op.time_ns < blackout_ns)
-    return any(op.type is OpType.OK and access_of(op) == "write" for op in earlier)
+    return any(op.type is OpType.OK and access_of(op) == "write" for op in cluster.records.history)

@@ -16,12 +16,12 @@ import socket
 import stat
 import sys
 from asyncio.subprocess import Process
-from collections.abc import AsyncIterator, Callable, Mapping, Sequence
-from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, nullcontext, suppress
+from collections.abc import Mapping, Sequence
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, nullcontext, suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
-from typing import Any, TypeAlias, cast
+from typing import Any, cast
 
 from seatrial import __version__
 from seatrial.applications.process import FAULTS, default_name
@@ -59,6 +59,7 @@ from seatrial.lifetimes import cancellation
 from seatrial.scenario import ScenarioCluster, local
 from seatrial.scenario.control.api import API_VERSION, ControlApi, VerifyRequest, describe, ports_of
 from seatrial.scenario.control.planned_faults import PlannedFaults
+from seatrial.scenario.control.starting import NOT_TRACKED, StartGuard, started
 from seatrial.scenario.control.traits import traits_of
 from seatrial.scenario.control.verification import failed_test, new_run_path, unknown
 from seatrial.scenario.reports import describe_system
@@ -75,7 +76,6 @@ STATUS_INTERVAL_S = 0.2
 POLL_S = 0.05  # between the status queries of a test's wait
 NOT_FINISHED = "the test did not finish, or left its cluster without the final check"
 SUITE_VARIABLE = "SEATRIAL_SUITE"  # The clusters with the same value run a system's `install` only once.
-StartGuard: TypeAlias = Callable[[], AbstractAsyncContextManager[None]]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -207,19 +207,23 @@ async def _live(options: UpOptions, ending: Ending) -> int:
     session = options.record and RecordingSession.of(options.record, options.system)
     listening = listen(options.control, options.token, "--control")
     runs = options.out or (options.directory or Path()) / "runs"
-    starting = local(
-        system=options.system,
-        version=options.version,
-        environment=options.environment,
-        nodes=options.nodes,
-        options=_options(options),
-        directory=options.directory,
-        keep_logs_in=None if options.directory else new_run_path(runs, options.test),
-        needs=host_needs() | ({"power"} if _tracks_writes(options) else set()),
-        well_known=not options.test,  # A late client of one test must not reach the cluster of the next.
-        seed=seed if options.faults else options.seed or 0,
-    )
-    async with _guarded(starting, start_guard) as cluster:
+
+    def start(tracks_writes: bool) -> AbstractAsyncContextManager[ScenarioCluster]:
+        return local(
+            system=options.system,
+            version=options.version,
+            environment=options.environment,
+            nodes=options.nodes,
+            options=_options(options),
+            directory=options.directory,
+            keep_logs_in=None if options.directory else new_run_path(runs, options.test),
+            needs=host_needs() | ({"power"} if tracks_writes else set()),
+            well_known=not options.test,  # A late client of one test must not reach the cluster of the next.
+            seed=seed if options.faults else options.seed or 0,
+        )
+
+    insists = bool(options.tracks_writes or options.directory)  # A second start would find the first one's data.
+    async with started(start, start_guard, tracks_writes=_tracks_writes(options), insists=insists) as cluster:
         about = _about(options, cluster)
         control = ControlApi(cluster, options.token, options.user_faults, runs=runs, about=about, test=options.test)
         control.planned = PlannedFaults(cluster, trial, of_programs) if trial or of_programs else None
@@ -227,6 +231,7 @@ async def _live(options: UpOptions, ending: Ending) -> int:
         planned_line = f"faults={','.join(names)}  --seed {seed}"
         try:
             await _prepare(options, cluster)
+            await control.faults.note_start()
             async with served(control.app, listening), AsyncExitStack() as stack:
                 if session:
                     address = await stack.enter_async_context(session.recording(cast(ProcessCluster, cluster._inner)))
@@ -255,18 +260,6 @@ async def _live(options: UpOptions, ending: Ending) -> int:
 def _tracks_writes(options: UpOptions) -> bool:
     is_wanted = bool(options.test) if options.tracks_writes is None else options.tracks_writes
     return is_wanted and machine_lacks("power") is None
-
-
-@asynccontextmanager
-async def _guarded(
-    starting: AbstractAsyncContextManager[ScenarioCluster], start_guard: StartGuard
-) -> AsyncIterator[ScenarioCluster]:
-    """Run a cluster during the block, and start each of its nodes within `start_guard`."""
-    async with AsyncExitStack() as stack:
-        async with start_guard():
-            cluster = await stack.enter_async_context(starting)
-        cast(ProcessCluster, cluster._inner).start_guard = start_guard
-        yield cluster
 
 
 async def _install(options: UpOptions) -> StartGuard:
@@ -511,6 +504,7 @@ def _format_addresses(options: UpOptions, cluster: ScenarioCluster, listening: s
     if options.json:
         values: dict[str, Any] = {"control": control, "nodes": nodes, "version": __version__, "api": API_VERSION}
         values["notices"] = [*map(printable_line, notices_about(cluster.driver))]
+        values["notices"] += [NOT_TRACKED] if NOT_TRACKED in cluster.start_notes else []
         values["traits"] = traits_of(cluster)
         values["ports"] = {node: ports_of(cluster, node) for node in cluster.nodes}
         values |= {"url": cluster.url, "variables": cluster.variables} if cluster.variables else {}

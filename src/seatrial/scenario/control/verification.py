@@ -32,6 +32,7 @@ from seatrial.scenario.control.traffics import Traffics
 from seatrial.scenario.reports import write_run
 
 NAME_LENGTH_MAX: Final = 80
+WITHOUT_TRACKING: Final = "To start the nodes without the seccomp filter, give the cluster the flag --no-track-writes."
 
 
 def failed_test(text: str) -> Verdict:
@@ -188,7 +189,11 @@ class Verification:
     def _summary(self, verdicts: Sequence[Verdict]) -> str:
         failed = [verdict for verdict in verdicts if verdict.validity is not Validity.VALID]
         has_bad_key = any(verdict.validity is Validity.INVALID for verdict in self._of_keys)
-        return "\n".join([str(CheckFailed(failed)), *([OWN_CLIENT] if has_bad_key else [])])
+        is_tracked = self._cluster.machines.tracks_writes_from_start
+        may_be_interrupted = is_tracked and any(crash.cause for crash in self._crashes())
+        advice = [OWN_CLIENT] if has_bad_key else []
+        advice += [WITHOUT_TRACKING] if may_be_interrupted else []
+        return "\n".join([str(CheckFailed(failed)), *advice])
 
     def keep(self, verdicts: Sequence[Verdict], *, replaces_last: bool = False) -> dict[str, Json]:
         """Write a run directory with the nodes' logs and a report, and return verdict.json. Raises OSError."""

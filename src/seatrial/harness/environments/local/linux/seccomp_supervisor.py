@@ -303,7 +303,8 @@ class Supervisor:
         return {"hit": removed.hit, "unexamined": removed.unexamined}
 
     def _do_status(self, node: SupervisedNode) -> dict[str, Any]:
-        return {"problems": node.problems}
+        writes_seen = node.tracker.counted["writes_seen"] if isinstance(node.tracker, UnsyncedWrites) else 0
+        return {"problems": node.problems, "writes_seen": writes_seen}
 
     def _do_track(self, node: SupervisedNode, directory: str) -> None:
         if node.tracker is None:
