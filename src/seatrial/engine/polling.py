@@ -65,7 +65,7 @@ Attempting = Callable[[Plan], Attempt]
 
 
 class Loops:
-    """What the runs of one test have shown about its long turns, so that later runs need fewer attempts."""
+    """The known long turns of one test, with which its later runs need fewer attempts."""
 
     def __init__(self) -> None:
         self._spin_places: tuple[Block, ...] = ()
