@@ -59,6 +59,8 @@ class Op:
 
 
 STORM = "storm"  # the fault whose events enclose those of a storm's faults
+ROUNDS = "rounds"  # the same for rounds
+ENCLOSING = (STORM, ROUNDS)
 HANDWRITTEN = "handwritten"  # in the evidence of a storm's injection, if the user's own plan asked for it
 
 
@@ -87,6 +89,8 @@ class FaultEvent:
     rules: list[Mapping[str, Json]] | None = None
     out_of_time: bool | None = None  # on skip: true if the run had no time left to try the fault
     signalled_ns: int | None = None  # on the injection of a graceful stop, which is recorded once the nodes are gone
+    round: int | None = None  # for a fault of a round: the number of that round, from 1
+    played: list[Mapping[str, Json]] | None = None  # on the heal of rounds: the `outcome` of each, and what it did
 
     def __post_init__(self) -> None:
         """Fill in the fields that an event from an earlier release lacks.

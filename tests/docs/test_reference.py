@@ -38,6 +38,7 @@ from seatrial.harness.drivers.own_server import OwnDriver
 from seatrial.harness.environments.registry import ENVIRONMENTS
 from seatrial.harness.faults import registry as faults
 from seatrial.harness.faults.plan import PlannedFault
+from seatrial.harness.faults.rounds import Pivot, Restarted, Round, Rounds, Shape
 from seatrial.harness.faults.storm import Aim, Reaction, Step, Storm
 from seatrial.harness.faults.targets import Target
 from seatrial.harness.faults.triggers import Trigger
@@ -486,6 +487,14 @@ def files() -> Iterator[str]:
     yield "### Step"
     yield markdown(inspect.getdoc(Step) or "")
     yield fields_block(Step)
+    yield "### Rounds"
+    yield markdown(inspect.getdoc(Rounds) or "")
+    yield "### Round"
+    yield markdown(inspect.getdoc(Round) or "")
+    yield fields_block(Round)
+    for choice in (Shape, Pivot, Restarted):
+        yield inspect.getdoc(choice) or ""
+        yield fields_block(choice)
     yield "## Run directory"
     yield f"```text\n{after_first_paragraph(rundir)}\n```"
     yield "### `verdict.json`"

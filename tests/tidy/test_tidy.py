@@ -83,6 +83,7 @@ MAY_IMPORT = {
     "harness.operations": "harness.cluster.node harness.workloads checkers",
     "harness.output.assertion_files": "harness.output.rundir",
     "harness.output.explain": "harness.cluster.status harness.faults.base harness.faults.process "
+    "harness.faults.rounds "
     "harness.cluster.complaints harness.output.log_lines harness.output.report.summary harness.output.report.life "
     "checkers",
     "harness.output.log_lines": "harness.cluster harness.output.report harness.output.rundir",

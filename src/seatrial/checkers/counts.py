@@ -25,6 +25,8 @@ class CountKind(StrEnum):
     READ_AFTER_CRASH = "read-after-crash"  # acknowledged writes that a read returned after a crash
     READ_AFTER_RESTART = "read-after-restart"  # those that a read returned after all nodes had stopped in any way
     FAILOVERS = "failovers"  # changes of leader with acknowledged writes before and after
+    ROUNDS = "rounds"  # rounds that had their faults, their leader and their writes
+    ROUNDS_MISSED = "rounds-missed"  # the other planned rounds, by outcome
     PARTICIPANTS = "participants"  # runs in which a node may have been in its cluster, if only as a witness, by node
     MEMBERS = "members"  # runs in which a node served clients or followed their writes, by node
     STATUS_FIELDS = "status-fields"  # values in the nodes' statuses that were compared, by field
@@ -106,6 +108,7 @@ def _faults(counts: Iterable[Count]) -> str:
 def describe_counts(counts: Sequence[Count]) -> str:
     """Return the few counts that say most about a run or a search, or "" if all of them are zero."""
     figures = [
+        (total(counts, CountKind.ROUNDS), "round", "with a leader and all writes"),
         (total(counts, CountKind.READ_AFTER_CRASH), "write", "read back after a crash"),
         (total(counts, CountKind.FAILOVERS), "failover", "with writes on both sides"),
         (

@@ -7,7 +7,7 @@ from dataclasses import replace
 from typing import Any
 
 from seatrial.checkers.base import Anomaly, Checker, Evidence, Validity, Verdict
-from seatrial.history import HANDWRITTEN, STORM
+from seatrial.history import ENCLOSING, HANDWRITTEN
 from seatrial.inputs import plugins
 
 
@@ -30,13 +30,13 @@ def is_users(checker: Checker) -> bool:
 
 
 def _as_requested(evidence: Evidence) -> Evidence:
-    """Return the evidence with the faults of each generated storm, but without the events that enclose them.
+    """Return the evidence with the faults of generated storms and rounds, but without the events that enclose them.
 
     A user's checker expects only the kinds of fault that the user asked for.
     """
-    storms = [event for event in evidence.faults if event.fault == STORM]
-    requested = {event.id for event in storms if (event.evidence or {}).get(HANDWRITTEN)}
-    generated = {event.id for event in storms} - requested
+    enclosing = [event for event in evidence.faults if event.fault in ENCLOSING]
+    requested = {event.id for event in enclosing if (event.evidence or {}).get(HANDWRITTEN)}
+    generated = {event.id for event in enclosing} - requested
     attempted = (event for event in evidence.faults if not event.out_of_time)
     return replace(evidence, faults=[event for event in attempted if event.id not in generated])
 

@@ -29,6 +29,7 @@ from seatrial.harness.trial.runners.shared_host import SharedHost
 from seatrial.harness.trial.runners.shrink_command import keep_run
 from seatrial.harness.trial.settings.output_directory import fresh_directory, new_output
 from seatrial.harness.trial.settings.prepared import Prepared
+from seatrial.harness.trial.settings.round_trials import similar_rounds
 from seatrial.harness.trial.shrinking.attempts import Bench
 from seatrial.harness.trial.shrinking.reproduction import Reproduction
 from seatrial.harness.trial.shrinking.verification import Answer, Verification
@@ -156,7 +157,7 @@ def _verify(subject: Subject, bench: Bench, progress: VerifyProgress) -> Verific
             is_related=subject.scope.is_related,
             anomalies=subject.scope.anomalies,
             name_of=subject.scope.name_of,
-            draw=similar_trials(subject.trial, subject.kinds),
+            draw=similar_rounds(subject.trial, subject.kinds) or similar_trials(subject.trial, subject.kinds),
             run_old=old_build.run_further,
             on_progress=progress.update,
         )

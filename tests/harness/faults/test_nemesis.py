@@ -25,7 +25,8 @@ from seatrial.harness.cluster.spec import ClusterSpec
 from seatrial.harness.environments.spawn import spawn_cluster
 from seatrial.harness.faults import registry
 from seatrial.harness.faults.base import NoTarget, choose_nodes, injected, start_again
-from seatrial.harness.faults.nemesis import Observer, run_plan
+from seatrial.harness.faults.nemesis import run_plan
+from seatrial.harness.faults.observer import Observer
 from seatrial.harness.faults.plan import FaultPlan, Load, PlannedFault
 from seatrial.harness.faults.targets import Target
 from seatrial.harness.faults.triggers import Trigger

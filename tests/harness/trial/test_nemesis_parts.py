@@ -5,7 +5,8 @@ import asyncio
 import pytest
 
 from seatrial.env import Rng
-from seatrial.harness.faults.nemesis import Observer, run_plan
+from seatrial.harness.faults.nemesis import run_plan
+from seatrial.harness.faults.observer import Observer
 from seatrial.harness.faults.outages import CALM_S, Never, Outages
 from seatrial.harness.faults.plan import FaultPlan, PlannedFault, parse_kinds, spare_faults
 from seatrial.harness.faults.targets import Target

@@ -27,9 +27,10 @@ class Addition(Enum):
     FAILED_RENAMES = auto()  # `write-failed` also fails renames, and it waits for a node that writes late.
     WRITE_AFTER_LARGE_VALUE = auto()  # Writes must resume before the fault of `large-value`.
     EARLY_FIRST_WRITE = auto()  # Only the first item waits long for a read before it tries a write.
+    ROUNDS = auto()  # Some of the drawn trials consist of rounds.
 
 
-_SCENARIOS: Final = frozenset(Addition) - {Addition.WHOLE_CHECKLIST, Addition.EARLY_FIRST_WRITE}
+_SCENARIOS: Final = frozenset(Addition) - {Addition.WHOLE_CHECKLIST, Addition.EARLY_FIRST_WRITE, Addition.ROUNDS}
 OF_NAMED_SYSTEMS: Final[Mapping[str, frozenset[Addition]]] = {"etcd": _SCENARIOS}
 
 

@@ -33,15 +33,18 @@ from seatrial.harness.cluster.sole_writer import SeveralWriters
 from seatrial.harness.cluster.survival import NOT_TESTED
 from seatrial.harness.faults.base import Fault, FaultFailed, Injection, choose_nodes, injected
 from seatrial.harness.faults.membership import NOT_A_MEMBER, MembershipUnchanged
+from seatrial.harness.faults.observer import Observer
 from seatrial.harness.faults.outages import Never, Outages, Stopped, Unassumed
 from seatrial.harness.faults.plan import BACKLOGS, SERVED_LOADS, FaultPlan, Load, PlannedFault
 from seatrial.harness.faults.registry import by_name
+from seatrial.harness.faults.round_runner import ActiveFault, RoundRunner
+from seatrial.harness.faults.rounds import RoundOutcome, Rounds
 from seatrial.harness.faults.storm import Storm
 from seatrial.harness.faults.storm_runner import StormRunner, Strike
 from seatrial.harness.faults.targets import Role, Target
 from seatrial.harness.faults.timetable import Timetable, end_of, start_of
 from seatrial.harness.faults.triggers import Event, Trigger, armed
-from seatrial.history import HANDWRITTEN, FaultEvent
+from seatrial.history import ENCLOSING, HANDWRITTEN, FaultEvent
 from seatrial.lifetimes.cancellation import cancel_and_wait, run_shielded
 
 HEAL_TIMEOUT_S = 30.0
@@ -56,37 +59,6 @@ HOLD_S = 0.5
 # without it, because they may be what it is waiting for.
 BLOCKED_S = 2.0
 LASTING_ERRORS = (Never, FaultFailed, CannotRunHere, SeveralWriters)
-
-
-class Observer:
-    """The nemesis's view of the clients. This base class is for a cluster whose clients cannot be observed."""
-
-    async def before_episode(self, first: PlannedFault) -> None:
-        """Wait for the best moment to start an episode that is due, and has this first fault."""
-
-    async def after_episode(self) -> None:
-        """Examine the cluster. All faults are healed, and none starts meanwhile."""
-
-    def on_armed(self, fault: PlannedFault) -> None:
-        """React to a fault that has begun to wait for its trigger's event."""
-
-    def before_injection(self, fault: PlannedFault) -> None:
-        """React to a fault that is about to begin."""
-
-    def is_serving(self, node: int) -> bool:
-        """Return false if the node is known to have served no requests recently."""
-        return True
-
-    def has_written_since(self, time_ns: int) -> bool:
-        """Return false if it is known that no write has been acknowledged since this time."""
-        return True
-
-    def were_clients_idle(self, begin_ns: int, end_ns: int) -> bool:
-        """Return whether the clients are known to have sent nothing for most of this time."""
-        return False
-
-    def before_retry(self, number: int) -> None:
-        """Prepare for the fault with this id, which repeats one that has tested nothing."""
 
 
 async def run_plan(
@@ -171,7 +143,9 @@ class _Turn:
     began_ns: int = 0
     has_outcome: bool = False  # Whether it has been recorded as injected or skipped.
     hits_nothing: bool = False  # Whether the fault crashes only nodes that were not serving anyway.
-    strike: Strike | None = None  # The fault of a storm, which ends it in place of the timetable.
+    strike: Strike | None = None  # The fault of a storm.
+    round: int | None = None  # The number of the round that the fault belongs to.
+    over: asyncio.Event | None = None  # A storm or a round sets this to end its fault, in place of the timetable.
     # Closing this stack disarms the trigger and releases a blocked syscall.
     trigger: AsyncExitStack = field(default_factory=AsyncExitStack)
 
@@ -234,13 +208,13 @@ class _Nemesis:
         """Return one fault to try now for each kind of fault that has never taken effect under load.
 
         A spare fault lasts longer at each `chance`. Faults of the plan that name specific nodes or wait for a trigger
-        event are retried only if the clients were idle. Storms are not retried.
+        event are retried only if the clients were idle. Storms and rounds are not retried.
         """
         found = self._missed_by_idle_clients() | {
             planned.kind: planned
             for planned in plan.faults
             if isinstance(planned.target, str)
-            and not (planned.when or by_name(planned.kind) is Storm)
+            and not (planned.when or planned.kind in ENCLOSING)
             and self._bit.get(by_name(planned.kind).name) is False
         }
         for kind in list(self._postponed):  # The nodes may have begun to store data since.
@@ -263,8 +237,7 @@ class _Nemesis:
             turn = healed.turn
             is_idle_by_design = turn.planned.load in (*BACKLOGS, Load.COHORT)
             if not is_idle_by_design and self._observer.were_clients_idle(turn.began_ns, healed.end_ns):
-                is_from_storm = turn.strike is not None
-                if not is_from_storm:  # A storm's faults have no plan that could be repeated.
+                if turn.over is None:  # The faults of a storm or a round have no plan that could be repeated.
                     repetitions[turn.planned.kind] = healed.repetition()
             elif healed.took_effect:
                 tested_kinds.add(turn.planned.kind)
@@ -323,7 +296,7 @@ class _Nemesis:
                 return
             async with turn.trigger:
                 if planned.when is None or await self._triggered(turn, planned.when):
-                    await (self._storm(turn, fault) if isinstance(fault, Storm) else self._try(turn))
+                    await self._carry_out(turn)
             if not turn.has_outcome:
                 self._skip_for_lack_of_time(turn)
         finally:
@@ -331,6 +304,14 @@ class _Nemesis:
             self._timetable.reach(end_of(number, planned))
             if not turn.late_ns.done():
                 turn.late_ns.set_result(0)
+
+    async def _carry_out(self, turn: _Turn) -> None:
+        if isinstance(turn.fault, Storm):
+            await self._storm(turn, turn.fault)
+        elif isinstance(turn.fault, Rounds):
+            await self._rounds(turn, turn.fault)
+        else:
+            await self._try(turn)
 
     def _has_snapshot(self) -> bool:
         cluster = self._cluster
@@ -444,15 +425,61 @@ class _Nemesis:
         if self._stop.is_set():
             return
         runner = StormRunner(storm, self._cluster, self._rng.child(f"fault/{turn.number}"), self._strike)
-        injection = Injection(description="storm", targets=())
-        origin = {HANDWRITTEN: True} if turn.planned.episode is None else None
-        self._event("inject", turn, description=injection.description, evidence=origin)
-        self._timetable.reach(start_of(turn.number, turn.planned))
+        injection = self._begin_enclosing(turn, is_handwritten=turn.planned.episode is None)
         try:
             await runner.run(partial(self._timetable.until_end, turn.number, turn.planned, None))
         finally:
             injection.complete(runner.effect())
             self._healed(turn, injection, None, rules=msgspec.to_builtins(runner.outcomes()))
+
+    def _begin_enclosing(self, turn: _Turn, *, is_handwritten: bool) -> Injection:
+        injection = Injection(description=turn.fault.name, targets=())
+        origin = {HANDWRITTEN: True} if is_handwritten else None
+        self._event("inject", turn, description=injection.description, evidence=origin)
+        self._timetable.reach(start_of(turn.number, turn.planned))
+        return injection
+
+    async def _rounds(self, turn: _Turn, rounds: Rounds) -> None:
+        """Play rounds, and record them as one fault like a storm. Its `heal` event has the record of each round."""
+        if self._stop.is_set():
+            return
+
+        def objection(fault: Fault) -> str:
+            return self._cluster.survival.objection(fault.traits) if turn.planned.assumes_survival else ""
+
+        if reason := objection(rounds):  # Any change of the links may leave no majority for a moment.
+            self._event("skip", turn, description=rounds.name, reason=reason, evidence={NOT_TESTED: reason})
+            return
+        clients = self._observer.clients_for(rounds)
+        if clients is None:
+            self._event("skip", turn, description=rounds.name, reason="rounds require the workload kv or set")
+            return
+        runner = RoundRunner(rounds, self._cluster, clients, self._begin_in_round, self._now_ns, objection)
+        injection = self._begin_enclosing(turn, is_handwritten=not turn.planned.purpose)
+        try:
+            await self._unless_stopped(partial(runner.run, turn.planned.duration_us / 1e6))
+        finally:
+            injection.bit = any(one.outcome is RoundOutcome.TOOK_PLACE for one in runner.played)
+            self._healed(turn, injection, None, played=msgspec.to_builtins(runner.played))
+
+    async def _begin_in_round(self, round_number: int, fault: Fault, nodes: tuple[int, ...]) -> ActiveFault:
+        """Inject one fault of a round, and return while it is active. Raises ClusterError if it could not start."""
+        number = next(self.spare_numbers)
+        if self._cluster.omits_fault(number):  # A replay is testing whether a failure needs this fault.
+            raise Never("omitted")
+        planned = PlannedFault(at_us=self._now_ns() // 1000, duration_us=0, kind=fault.name, target=nodes)
+        turn = _Turn(number, planned, fault, asyncio.get_running_loop().create_future(), nodes)
+        turn.round, turn.over = round_number, asyncio.Event()
+        task = asyncio.ensure_future(self._inject(turn, nodes, self._rng.child(f"fault/{number}")))
+        awaited: list[asyncio.Future[Any]] = [task, turn.late_ns]
+        try:
+            await asyncio.wait(awaited, return_when=asyncio.FIRST_COMPLETED)
+        except asyncio.CancelledError:
+            await cancel_and_wait([task])
+            raise
+        if task.done():
+            task.result()
+        return ActiveFault(turn.over, task)
 
     async def _strike(self, strike: Strike) -> None:
         """Inject one fault of a storm. Raises ClusterError if it could not start."""
@@ -461,7 +488,7 @@ class _Nemesis:
             return
         planned = PlannedFault(at_us=self._now_ns() // 1000, duration_us=0, kind=strike.kind, target=strike.nodes)
         turn = _Turn(number, planned, strike.fault, asyncio.get_running_loop().create_future(), strike.nodes)
-        turn.strike = strike  # The storm ends the fault, so the planned duration of 0 is not used.
+        turn.strike, turn.over = strike, strike.over
         turn.evidence = {"trigger": strike.cause} if strike.cause else {}
         await self._inject(turn, strike.nodes, self._rng.child(f"fault/{number}"))
 
@@ -515,7 +542,8 @@ class _Nemesis:
                     before = [self._cluster.node_state(node) for node in targets]
                     if turn.strike is not None:
                         turn.strike.has_begun = True
-                        await turn.strike.over.wait()
+                    if turn.over is not None:
+                        await turn.over.wait()
                     elif event := await self._timetable.until_end(number, self._unless_stalled(planned), ending):
                         turn.evidence |= {"ended_by": event.text, **event.evidence}
                     elif planned.until is not None:
@@ -579,7 +607,7 @@ class _Nemesis:
         self._bit[name] = self._bit.get(name, False) or injection.bit is not False
         if turn.strike is not None:
             turn.strike.took_effect = injection.bit is not False
-        if not isinstance(turn.fault, Storm):
+        if name not in ENCLOSING:
             self._past.append(_Healed(turn, self._now_ns(), injection.bit is not False))
         self._event(
             "heal",
@@ -624,6 +652,7 @@ class _Nemesis:
                 fault=turn.fault.name,
                 traits=() if type == "skip" else tuple(sorted(turn.fault.traits)),  # It has done nothing.
                 majority=self._cluster.connected_majority(),
+                round=turn.round,
                 **fields,
             )
         )

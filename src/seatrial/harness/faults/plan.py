@@ -19,6 +19,7 @@ from seatrial.env import Rng
 from seatrial.fault_traits import Trait
 from seatrial.harness.faults.base import Fault
 from seatrial.harness.faults.registry import FAULTS, built_in_of, by_name
+from seatrial.harness.faults.rounds import Rounds
 from seatrial.harness.faults.storm import Storm
 from seatrial.harness.faults.targets import (
     AFTER_ANOTHER_FAULT,
@@ -118,8 +119,10 @@ class PlannedFault:
         return build_fault(self.kind, self.settings)
 
     def parts(self) -> list[Fault]:
-        """Return the fault object, or for a storm those that it may inject. Raises ValueError."""
+        """Return the fault object, or for a storm or rounds those that they may inject. Raises ValueError."""
         fault = self.build()
+        if isinstance(fault, Rounds):
+            return fault.parts
         if not isinstance(fault, Storm):
             return [fault]
         return [build_fault(reaction.kind, reaction.settings) for reaction in fault.rules]
@@ -129,7 +132,9 @@ class PlannedFault:
 
     @property
     def kinds(self) -> tuple[str, ...]:
-        """The kind of the fault, or for a storm those of the faults that it may inject."""
+        """The kind of the fault, or for a storm or rounds those of the faults that they may inject."""
+        if self.kind == Rounds.name:
+            return tuple(part.name for part in self.parts())
         if by_name(self.kind) is not Storm:
             return (self.kind,)
         rules = (*self.settings.get("reactions", ()), *self.settings.get("script", ()))
@@ -323,6 +328,8 @@ def parse_kinds(text: str) -> tuple[Choice, ...]:
             kind, target = plugins.split(word)
         if by_name(kind) is Storm:
             raise ValueError(f"{word}: a storm consists of other faults; name those, as in kill,partition")
+        if by_name(kind) is Rounds:
+            raise ValueError(f"{word}: rounds consist of other faults, and require a plan (see --plan)")
         if target == Target.TRIGGER:
             raise ValueError(
                 f"{word}: the target `trigger` requires a plan whose fault has the key `when` (see --plan)"
@@ -444,7 +451,8 @@ def _read(number: int, raw: Mapping[str, Any]) -> PlannedFault:
         if target is Target.TRIGGER and "when" not in triggers:
             raise ValueError("a fault with the target `trigger` requires the key `when`")
         parsed = {"target": target, "settings": dict(raw.get("settings", {})), "load": Load(load)}
-        planned = PlannedFault(**{**raw, **triggers, **parsed})
+        own_episode = {"ordered": True, "episode": number} if raw["kind"] == Rounds.name else {}
+        planned = PlannedFault(**{**own_episode, **raw, **triggers, **parsed})
         planned.build()
     except ValueError as error:
         raise ValueError(f"{where}: {error}") from error

@@ -15,6 +15,7 @@ from seatrial.harness.faults import (
     network,
     operations,
     process,
+    rounds,
     single_requests,
     storm,
     upgrades,
@@ -103,8 +104,9 @@ def by_name(name: str) -> type[Fault]:
     """Return a fault's class. Raises ValueError with the valid names."""
     if isinstance(name, str) and (built_in := FAULTS.get(name) or FAULTS.get(fault_name(name))):
         return built_in
-    if name == storm.Storm.name:  # It is an episode, so only plans have it.
-        return storm.Storm
+    for episode in (storm.Storm, rounds.Rounds):  # Only plans have these.
+        if name == episode.name:
+            return episode
     if not isinstance(name, str) or not plugins.is_reference(name):
         raise ValueError(unknown_name_message("fault", name, FAULTS, more=", or FILE.py:NAME for your own"))
     found = plugins.find(name)

@@ -23,6 +23,17 @@ WAIT_FAILOVERS: Final = 0.015  # for a response. A leader may step down after a 
 WAIT_S_MIN: Final = 0.01
 
 
+def impatient(workload: KvWorkload, failover_s: float) -> KvWorkload:
+    """Return a copy of a workload whose clients hardly wait for a response."""
+    return workload.with_timeout(max(WAIT_S_MIN, WAIT_FAILOVERS * failover_s))
+
+
+def writers_max(workload: KvWorkload) -> int:
+    """Return the number of further clients that may write at once."""
+    is_built_in = workload.kind is None or issubclass(workload.kind, DescribedClient)
+    return CLIENTS if is_built_in else USERS_CLIENTS
+
+
 class Floods:
     """Sends the floods that the load shape asks for. `perform` performs a request and records it."""
 
@@ -53,14 +64,13 @@ class Floods:
         workload = self._workload
         if flood.node not in workload.addressed_nodes(self._endpoints):  # The client chooses its nodes itself.
             return
-        is_built_in = workload.kind is None or issubclass(workload.kind, DescribedClient)
-        impatient = workload.with_timeout(max(WAIT_S_MIN, WAIT_FAILOVERS * failover_s))
+        hasty = impatient(workload, failover_s)
         writes = (workload.registers.single_write(flood.node) for _ in range(flood.writes))
         deadline = asyncio.get_running_loop().time() + failover_s
-        for _ in range(min(flood.writes, CLIENTS if is_built_in else USERS_CLIENTS)):
+        for _ in range(min(flood.writes, writers_max(workload))):
             # The number is odd, because only clients with even numbers get a session and so retry their writes.
             number = 2 * (workload.clients + len(self._sending)) + 1
-            client = impatient.client(self._endpoints, number, self._rng.child(f"client {number}"))
+            client = hasty.client(self._endpoints, number, self._rng.child(f"client {number}"))
             self._sending.append(asyncio.ensure_future(self._send(client, writes, deadline)))
 
     async def _send(self, client: Client, writes: Iterator[Request], deadline: float) -> None:

@@ -19,7 +19,7 @@ from seatrial.env import Rng
 from seatrial.fault_traits import Trait
 from seatrial.harness.workloads.base import Client, Completion, Request
 from seatrial.harness.workloads.handovers import Handovers
-from seatrial.history import FaultEvent, Json
+from seatrial.history import ROUNDS, FaultEvent, Json
 
 BURST_CHANCE: Final = 1 / 3  # The probability of a burst after each injection and each heal.
 BURST_FACTOR: Final = 5
@@ -115,7 +115,10 @@ class LoadShape:
         """Adjust the clients' pace to the injection or healing of a fault.
 
         A storm (a rapid series of faults) has a steady load, so the events of other faults are ignored during it.
+        Rounds have no load at all.
         """
+        if event.fault == ROUNDS or event.round is not None:
+            return
         if event.type == "heal":
             self._healed.set()
         if event.type == "inject" and event.id in self.floods:

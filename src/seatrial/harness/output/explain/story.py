@@ -18,11 +18,13 @@ from seatrial.checkers.answers.drawn import describe
 from seatrial.checkers.answers.log import PREFIX
 from seatrial.checkers.base import Anomaly, Evidence, Verdict
 from seatrial.checkers.problems import NO_RECOVERY, Problem
+from seatrial.harness.faults.rounds import played_in
 from seatrial.harness.output.explain.affected import Affected, Fate, affected_groups, cited_operations
 from seatrial.harness.output.explain.complaint import LoggedErrors, harmed_nodes
 from seatrial.harness.output.explain.divergence import REPLICA_DIVERGENCE, divergence_of
 from seatrial.harness.output.explain.elections import Election, Elections
 from seatrial.harness.output.explain.hangs import first_hung_request
+from seatrial.harness.output.explain.round_story import told_rounds
 from seatrial.harness.output.explain.timing import FaultSpan, spans_of
 from seatrial.harness.output.log_lines import LogLine
 from seatrial.harness.output.report.summary import Step, Story
@@ -98,6 +100,7 @@ def _story_of(
         *_changes_of_object(problem, evidence.history, end_ns),
         *(_step_of_problem(other) for other in others if _seen_ns(other) < end_ns),
     ]
+    has_only_rounds = all(span.injected.round is not None for span in earlier)
     return Story(
         signature=problem.signature,
         node=onset.node,
@@ -106,6 +109,7 @@ def _story_of(
         harm_ns=onset.wrong.response.time_ns if onset.wrong else problem.time_ns,
         steps=tuple(sorted(steps, key=lambda step: step.time_ns)),
         omitted_faults=len(earlier) - len(told),
+        rounds=told_rounds(played_in(evidence.faults), end_ns) if has_only_rounds else (),
         seen_ns=None if end_ns == math.inf else int(end_ns),
     )
 

@@ -17,7 +17,7 @@ from seatrial.checkers.counts import Count, describe_counts
 from seatrial.checkers.problems import STOP_HANGS, THREAD_DIED, Doubt, DoubtKind, Omission, Problem, Signature
 from seatrial.checkers.stops import StopKind
 from seatrial.harness.output.report.life import Fact, Life
-from seatrial.history import STORM, Json
+from seatrial.history import ENCLOSING, Json
 from seatrial.inputs.system_names import BUILTIN, system_name
 from seatrial.text.names import registry
 from seatrial.text.surrogates import decode_json
@@ -231,6 +231,7 @@ class Story(msgspec.Struct, frozen=True, kw_only=True):
         harm_ns: A time by which the node had gone wrong, such as that of the operation's response.
         seen_ns: The time at which the problem was seen, unless that is the end of the run.
         omitted_faults: The number of earlier faults that have no step, because there are too many.
+        rounds: A numbered line for each round before the problem. They are told in place of the faults and elections.
         suspects: The functions that may have caused it, each with its source line.
         complaint: The telling error of the node that is stuck, has diverged or lacks data, if it logged one.
         life: What a traced replay shows about the value or the term, and the rule that was broken.
@@ -244,6 +245,7 @@ class Story(msgspec.Struct, frozen=True, kw_only=True):
     seen_ns: int | None = None
     steps: tuple[Step, ...] = ()
     omitted_faults: int = 0
+    rounds: tuple[str, ...] = ()
     suspects: tuple[str, ...] = ()
     complaint: Complaint | None = None
     life: Life | None = None
@@ -255,12 +257,13 @@ class Story(msgspec.Struct, frozen=True, kw_only=True):
 
     def lines_of_steps(self) -> list[StoryLine]:
         omitted = StoryLine(f"({plural(self.omitted_faults, 'other fault')})", kind="remark")
-        lines = [
-            StoryLine(step.text, step.time_ns, "event" if step.fault is None else "injection") for step in self.steps
-        ]
+        steps = [step for step in self.steps if step.op is not None] if self.rounds else self.steps
+        lines = [StoryLine(step.text, step.time_ns, "event" if step.fault is None else "injection") for step in steps]
         facts = self.life.facts if self.life else ()
         lines += [StoryLine(fact.text, fact.time_ns) for fact in facts if not fact.is_breach]
         lines.sort(key=lambda line: line.time_ns or 0)
+        if self.rounds:
+            return [*(StoryLine(text, kind="injection") for text in self.rounds), *lines]
         return [omitted, *lines] if self.omitted_faults else lines
 
     def lines_of_end(self, problem: Problem) -> list[StoryLine]:
@@ -465,7 +468,7 @@ def one_sentence(summary: RunSummary, *, acknowledged: int | None = None) -> str
         reasons = [c.brief_reason for c in summary.checkers if c.validity == "UNKNOWN" and c.reason]
         return _sentence("; ".join(reasons) or "nothing was checked") + " This is not a pass."
     if summary.validity == "VALID":
-        effective = sum(count for kind, count in summary.faults.bit.items() if kind != STORM)
+        effective = sum(count for kind, count in summary.faults.bit.items() if kind not in ENCLOSING)
         under = f", under {plural(effective, 'fault')} that took effect" if effective else ", without any fault"
         under = under if summary.system else ""  # a history file does not record faults
         skipped = sum(checker.state == NOT_CHECKED for checker in summary.checkers)

@@ -102,6 +102,12 @@ def _causes(summary: RunSummary, anomaly: str, verbose: bool) -> list[Paragraph]
     return parts + [Paragraph("note", limit, keep=2) for limit in life.limits]
 
 
+def _rounds(summary: RunSummary) -> list[Paragraph]:
+    story = summary.leading_story
+    lines = story.rounds if story else ()
+    return [Paragraph(" " if number else "story", text, keep=2, rank=2) for number, text in enumerate(lines)]
+
+
 def _complaint(summary: RunSummary) -> list[Paragraph]:
     story = summary.leading_story
     return [Paragraph("logged", story.complaint.describe(), "bold", keep=4)] if story and story.complaint else []
@@ -120,6 +126,7 @@ def _findings(summary: RunSummary, verbose: bool) -> list[Paragraph]:
         ]
         why += _complaint(summary)
         why += [Paragraph("stuck", text, "bold") for problem in summary.problems for text in problem.threads]
+        why += _rounds(summary)
         why += [Paragraph("remedy", summary.remedy)] if summary.remedy else []
         return [*(Paragraph("", reason) for reason in reasons), *why, Paragraph("", "This is not a pass.")]
     if not found:
@@ -128,6 +135,7 @@ def _findings(summary: RunSummary, verbose: bool) -> list[Paragraph]:
         counts = ", ".join(f"{count:,} {name}" for name, count in _anomaly_counts(summary).most_common())
         parts.append(Paragraph("", f"In all: {counts}." + ("" if verbose else " --verbose shows more."), keep=2))
     parts += _causes(summary, found[0][1].name, verbose)
+    parts += _rounds(summary)
     for statement in summary.documented:
         names = [name for name in statement.anomalies if any(one.name == name for _, one in found)]
         text = f"Documented behavior ({', '.join(names or statement.anomalies)}): {statement.statement}"

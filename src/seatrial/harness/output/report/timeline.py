@@ -12,7 +12,7 @@ from dataclasses import dataclass
 
 from seatrial.fault_traits import Trait
 from seatrial.harness.output.report.loading import FaultSpan, RunRecords
-from seatrial.history import STORM, FaultEvent, Json, ProbePause, StatusSample
+from seatrial.history import ENCLOSING, FaultEvent, Json, ProbePause, StatusSample
 
 GROUPS_MAX = 8
 STANDSTILLS_MAX = 50
@@ -73,7 +73,7 @@ class FaultRow:
     @property
     def acts(self) -> bool:
         """Whether this row is an injected fault, and not a skipped one or a storm, which only groups other faults."""
-        return not self.skipped and self.kind != STORM
+        return not self.skipped and self.kind not in ENCLOSING
 
 
 @dataclass(frozen=True, slots=True)

@@ -32,10 +32,11 @@ from seatrial.harness.trial.judge.fault_effects import (
 )
 from seatrial.harness.trial.judge.idleness import Idleness
 from seatrial.harness.trial.judge.participation import Participation
+from seatrial.harness.trial.judge.played_rounds import lack_of_rounds, omissions_of_rounds
 from seatrial.harness.trial.judge.progress import ReplicaProgress
 from seatrial.harness.trial.judge.recovery import LONGER_WAIT, Recovery, next_steps
 from seatrial.harness.workloads.unreadable import unparsable_reads
-from seatrial.history import FaultEvent, Json, Op, OpType, ProbePause, Standstill, StatusSample
+from seatrial.history import ROUNDS, FaultEvent, Json, Op, OpType, ProbePause, Standstill, StatusSample
 from seatrial.text.wording import node_names, plural
 
 ASSUMPTIONS: Final = "assumptions"
@@ -103,6 +104,8 @@ def faults_took_effect(claims: Claims, evidence: Evidence) -> Iterator[str]:
     excused = excused_kinds(claims, evidence.faults)
     has_cohort = claims.operations is not None and claims.operations.has_cohort  # It is read before and afterwards.
     for kind, obstacle in claims.kinds.items():
+        if kind == ROUNDS:  # Their clients are idle by design, and `plan_was_followed` has their rule.
+            continue
         events = [event for event in evidence.faults if event.fault == kind]
         effective = [event for event in events if event.type == "heal" and event.bit and event.id in began_ns]
         reasons = {obstacle, *(event.reason or "" for event in events if not event.out_of_time)} - {""}
@@ -117,7 +120,8 @@ def faults_took_effect(claims: Claims, evidence: Evidence) -> Iterator[str]:
 
 def plan_was_followed(claims: Claims, evidence: Evidence) -> Iterator[str]:
     """Each part of the plan has an outcome, and each script ran to its end and injected each of its kinds of fault."""
-    return unmet_parts(claims.plan, evidence)
+    yield from unmet_parts(claims.plan, evidence)
+    yield from lack_of_rounds(evidence.faults)
 
 
 def network_was_covered(claims: Claims, evidence: Evidence) -> Iterator[str]:
@@ -338,6 +342,7 @@ def _omissions(claims: Claims, evidence: Evidence) -> Iterator[Omission]:
     for kind, why in excused_kinds(claims, evidence.faults).items():
         yield Omission(f"{kind} does not apply: {why}", OmissionKind.FAULT, kind)
     yield from omissions_of_plan(claims.plan, evidence)
+    yield from omissions_of_rounds(evidence.faults)
     for objection in filter(None, dict.fromkeys(map(objection_to, evidence.faults))):
         yield Omission(f"not tested: {objection}", OmissionKind.ASSUMPTION)
     audit = claims.audit_verdict

@@ -17,6 +17,7 @@ from seatrial.checkers.txn.ops import Identity, identity
 from seatrial.fault_traits import Trait
 from seatrial.harness.faults.operations import ACCEPTED, REFUSED
 from seatrial.harness.trial.judge.fault_effects import cues_in
+from seatrial.harness.trial.judge.played_rounds import counts_of_rounds
 from seatrial.harness.trial.judge.reached import successions
 from seatrial.harness.trial.judge.replica_counts import counts_of_replicas
 from seatrial.harness.trial.judge.timeline import Timeline, accesses_of
@@ -34,6 +35,7 @@ def established_by(evidence: Evidence) -> Iterator[Count]:
     effective = [event for event in evidence.faults if event.type == "heal" and event.bit]
     yield from counted(CountKind.FAULTS, (event.fault for event in effective))
     yield from counted(CountKind.CUES, cues_in(evidence.faults))
+    yield from counts_of_rounds(evidence.faults)
     stops = [event for event in evidence.faults if event.type == "inject" and event.has(Trait.STOPS_PROCESS)]
     crashes = [event for event in stops if not event.has(Trait.GRACEFUL)]
     restarts = [event for event in stops if set(evidence.nodes) <= set(event.targets)]

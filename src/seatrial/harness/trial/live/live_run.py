@@ -22,8 +22,9 @@ from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.cluster.machine_faults import WRITTEN_BACK_S
 from seatrial.harness.faults.generators.obligations import IDLE_S
 from seatrial.harness.faults.membership import NOT_A_MEMBER
-from seatrial.harness.faults.nemesis import Observer
+from seatrial.harness.faults.observer import Observer
 from seatrial.harness.faults.plan import CHECKLIST_PURPOSE, SERVED_LOADS, Load, PlannedFault
+from seatrial.harness.faults.rounds import Rounds
 from seatrial.harness.faults.targets import Target
 from seatrial.harness.trial.live.audit import auditable, linearizable
 from seatrial.harness.trial.live.checks import LiveChecks, When
@@ -31,6 +32,7 @@ from seatrial.harness.trial.live.contention import Contention
 from seatrial.harness.trial.live.context import broken, not_healed
 from seatrial.harness.trial.live.large_value import await_other_writes, read_large_value, write_large_value
 from seatrial.harness.trial.live.leader_probe import probe_write
+from seatrial.harness.trial.live.round_clients import LiveRoundClients
 from seatrial.harness.trial.live.serving import SILENT_S, drained, require_writes
 from seatrial.harness.workloads.kv_register import KvWorkload
 from seatrial.harness.workloads.runner import run_one, run_workload
@@ -171,6 +173,12 @@ class LiveRun(Observer):
     def before_retry(self, number: int) -> None:
         self.collected.shape.keep_sending_during(number)
 
+    def clients_for(self, rounds: Rounds) -> LiveRoundClients | None:
+        registers = auditable(self.run.workloads)
+        if not registers:
+            return None
+        return LiveRoundClients(self.run, self.checks.replicas, registers[0], rounds.failover_ms / 1000)
+
     # -- episodes
 
     @asynccontextmanager
@@ -213,6 +221,8 @@ class LiveRun(Observer):
             await self._track_writes(first)
         with self.collected.stopping_at_bad_extension():
             await checks.operations.prepare_episode(first)
+        if first.kind == Rounds.name:  # They send all their requests themselves.
+            return
         shape.begin_episode(is_triggered=first.when is not None, is_loaded=first.load is not Load.ANY)
         if shape.is_quiet(self._now()):
             return

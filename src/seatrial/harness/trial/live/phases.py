@@ -45,7 +45,7 @@ from seatrial.harness.trial.settings.planned import latest_end_us
 from seatrial.harness.trial.settings.sizing import convergence_timeout
 from seatrial.harness.workloads.base import Endpoint, Workload
 from seatrial.harness.workloads.recorder import Recorder
-from seatrial.history import FaultEvent, MessageSeen, Op, OpType, Standstill, StatusSample
+from seatrial.history import ROUNDS, FaultEvent, MessageSeen, Op, OpType, Standstill, StatusSample
 from seatrial.inputs.plugins import BadExtension
 from seatrial.lifetimes.cancellation import cancel_and_wait
 from seatrial.text.wording import node_names
@@ -284,7 +284,7 @@ async def _nemesis(prepared: Prepared, live: LiveRun, sinks: Sinks) -> None:
     try:
         with collected.stopping_at_bad_extension():
             await live.checks.operations.prepare_plan(prepared.plan)
-        with cluster.cues.listening(partial(follow_cue, collected.shape)):
+        with collected.stopping_at_bad_extension(), cluster.cues.listening(partial(follow_cue, collected.shape)):
             await run_plan(
                 prepared.plan,
                 cluster,
@@ -418,8 +418,10 @@ def _extension_s(trial: Trial) -> float:
     """Return how long a trial may outlast its duration, which has no time for the checks between written episodes."""
     episodes = len({fault.get("episode") for fault in trial.plan})
     usual_s = max(LATE_S_MAX * min(episodes, LATE_EPISODES_MAX), LATE_S_MAX, trial.duration_s * LATE_DURATIONS_MAX)
-    waiting = [fault for fault in FaultPlan.from_data(trial.plan).faults if fault.snapshot_wait]
-    return usual_s + max(map(latest_end_us, waiting), default=0) / 1e6
+    faults = FaultPlan.from_data(trial.plan).faults
+    waiting = [fault for fault in faults if fault.snapshot_wait]
+    rounds_us = sum(fault.duration_us for fault in faults if fault.kind == ROUNDS)
+    return usual_s + (max(map(latest_end_us, waiting), default=0) + rounds_us) / 1e6
 
 
 async def _end_early(violation: Awaitable[str], collected: Collected) -> None:

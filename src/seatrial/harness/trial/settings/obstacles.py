@@ -14,6 +14,7 @@ from seatrial.harness.drivers.own_server import OwnDriver
 from seatrial.harness.faults.messages import Messages
 from seatrial.harness.faults.plan import FaultPlan, PlannedFault
 from seatrial.harness.faults.registry import by_name
+from seatrial.harness.faults.rounds import Rounds
 from seatrial.harness.faults.storm import Storm
 from seatrial.harness.faults.targets import NEED_LEADER, Target
 from seatrial.harness.trial.settings.model import BadTrial, Trial
@@ -57,6 +58,25 @@ def _obstacles_to_written_plan(prepared: Prepared) -> Iterator[str]:
         yield from _missing_nodes(fault, prepared)
         if isinstance(storm := fault.build(), Storm):
             yield from _silent_cues(storm, prepared)
+        if fault.kind == Rounds.name:
+            yield from (f"rounds {need}" for need in _unmet_needs_of_rounds(fault, prepared))
+
+
+def _unmet_needs_of_rounds(fault: PlannedFault, prepared: Prepared) -> Iterator[str]:
+    trial, driver, plan = prepared.trial, prepared.driver, prepared.plan
+    if _nodes_of(prepared) < Rounds.nodes_min:
+        yield f"need at least {Rounds.nodes_min} nodes; the cluster has {_nodes_of(prepared)}"
+    if not setting_of(trial, driver).has_registers:
+        yield "need a workload that writes keys: use --workload kv"
+    if driver.sharded or driver.leaderless:
+        yield f"need a single leader, which {driver.name} does not have"
+    if trial.load_shape == "steady":
+        yield "stop the load, which --load-shape steady never does: omit that option"
+    if [fault] not in ([plan.faults[number] for number in numbers] for numbers in plan.episodes()):
+        yield (
+            "must not overlap with other faults: omit --faults, and give each other fault of the plan a time outside "
+            "the rounds, an `episode` of its own and `ordered = true`"
+        )
 
 
 def _impossible_fault(fault: PlannedFault, prepared: Prepared) -> Iterator[str]:

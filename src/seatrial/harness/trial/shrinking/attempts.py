@@ -13,10 +13,9 @@ from typing import NamedTuple, TypeVar
 from seatrial.checkers.answers.sequences import Severity
 from seatrial.checkers.problems import DoubtKind, Problem, Signature
 from seatrial.fault_traits import Trait
-from seatrial.harness.faults.storm import Storm
 from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.trial.settings.model import Trial
-from seatrial.history import FaultEvent
+from seatrial.history import ENCLOSING, FaultEvent
 
 T = TypeVar("T")
 
@@ -66,8 +65,8 @@ class Attempt:
 
     @property
     def faults(self) -> int:
-        """The number of injected faults. A storm counts as the faults that it injected."""
-        return sum(count for kind, count in self.summary.faults.injected.items() if kind != Storm.name)
+        """The number of injected faults. Storms and rounds count as the faults that they injected."""
+        return sum(count for kind, count in self.summary.faults.injected.items() if kind not in ENCLOSING)
 
     @property
     def size(self) -> Size:

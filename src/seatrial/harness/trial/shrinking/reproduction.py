@@ -16,6 +16,7 @@ from seatrial.checkers.problems import Problem, Signature
 from seatrial.harness.faults.episodes import episodes_of, plan_of
 from seatrial.harness.faults.generators.plain import has_many_writes
 from seatrial.harness.faults.plan import FaultPlan, PlannedFault
+from seatrial.harness.faults.rounds import Rounds
 from seatrial.harness.faults.storm import Storm
 from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.output.rundir import RunDirectory, write_whole, writing
@@ -242,6 +243,8 @@ def repeats_of(trial: Trial, measured: Reproduction = UNMEASURED) -> int:
     if any(fault.snapshot_wait for fault in plan.faults) and not measured.has_unknown_runs:
         return 1
     built = [fault.build() for fault in plan.faults]
+    if any(isinstance(fault, Rounds) for fault in built):  # A repetition would not begin with an empty log.
+        return 1
     storms = [fault for fault in built if isinstance(fault, Storm)]
     if trial.has_cohort or any(storm.reactions for storm in storms):
         return 1

@@ -129,6 +129,8 @@ class Script:
             if until_ns is not None and event.time_ns > until_ns:
                 break
             end_ns = heals.get(event.id, event).time_ns
+            if event.round is not None:  # Rounds count as one fault here. `fewer_rounds` takes them apart.
+                continue
             if event.fault == Storm.name:
                 storm = event.id
             elif event.id < len(plan):

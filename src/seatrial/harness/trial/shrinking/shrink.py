@@ -25,6 +25,7 @@ from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.trial.settings.planned import with_plan
 from seatrial.harness.trial.shrinking.attempts import Attempt, Bench, Limits, Steps
 from seatrial.harness.trial.shrinking.bisection import bisect_cohort
+from seatrial.harness.trial.shrinking.fewer_rounds import has_rounds, with_fewer_rounds
 from seatrial.harness.trial.shrinking.parts import (
     FEW_FAULTS,
     PART_FAULTS_MAX,
@@ -69,6 +70,17 @@ def shrinking(
         on_smaller(failure)
     if failure.trial.sequences:  # They have only the episodes that they need, and refer to those by number.
         return Shrunk(failure, is_minimal=limits.has_time() and failure.trial.only_sequence is not None)
+    best = failure
+    if len(best.trial.plan) > 1 or not has_rounds(best.trial):
+        best = yield from _with_fewer_faults(best, signature, limits, on_smaller)
+    if has_rounds(best.trial):
+        best = yield from with_fewer_rounds(best, signature, limits, on_smaller)
+    return Shrunk(best, is_minimal=limits.has_time() or not (best.faults or has_rounds(best.trial)))
+
+
+def _with_fewer_faults(
+    failure: Attempt, signature: Signature, limits: Limits, on_smaller: Callable[[Attempt], None]
+) -> Steps[Attempt]:
     progress = _Progress.of(failure, signature)
     tried: set[bytes] = set()
     turns = count()
@@ -80,7 +92,7 @@ def shrinking(
         if further.best is not progress.best:
             on_smaller(further.best)
         progress = further
-    return Shrunk(progress.best, is_minimal=limits.has_time() or not progress.best.faults)
+    return progress.best
 
 
 def _with_fewer_objects(failure: Attempt, signature: Signature, limits: Limits) -> Steps[Attempt]:

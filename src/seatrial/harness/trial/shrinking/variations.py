@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from dataclasses import replace
 from typing import Final
 
@@ -11,6 +12,7 @@ from seatrial.checkers.answers.sequences import ChangeSequence
 from seatrial.env import Rng
 from seatrial.harness.faults.base import log_uniform
 from seatrial.harness.faults.plan import FaultPlan, PlannedFault
+from seatrial.harness.faults.rounds import WRITES_MAX, Round, Rounds, Writes
 from seatrial.harness.faults.storm import Aim, Step
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.trial.settings.planned import with_plan
@@ -55,11 +57,22 @@ def _scale(rng: Rng) -> float:
 
 
 def _stretched(fault: PlannedFault, scale: float, rng: Rng) -> PlannedFault:
+    if isinstance(rounds := fault.build(), Rounds):
+        varied = structs.replace(rounds, rounds=tuple(_varied_round(one, rng) for one in rounds.rounds))
+        duration_us = int(fault.duration_us * max(1, scale))  # It is only a limit, which must not cut the rounds short.
+        return replace(fault, at_us=int(fault.at_us * scale), duration_us=duration_us, settings=varied.to_settings())
     fault = replace(fault, at_us=int(fault.at_us * scale), duration_us=int(fault.duration_us * scale))
     if fault.when is None:
         return fault
     nth = max(1, round(fault.when.nth * _scale(rng))) if fault.when.syscall else fault.when.nth
     return replace(fault, when=structs.replace(fault.when, nth=nth, delay_us=int(fault.when.delay_us * _scale(rng))))
+
+
+def _varied_round(one: Round, rng: Rng) -> Round:
+    def varied(writes: Writes) -> Writes:
+        return writes if isinstance(writes, str) else min(math.ceil(writes * _scale(rng)), WRITES_MAX)
+
+    return structs.replace(one, stranded=varied(one.stranded), served=varied(one.served))
 
 
 def _varied(step: Step, rng: Rng) -> Step:

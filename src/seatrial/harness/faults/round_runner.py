@@ -1,0 +1,318 @@
+"""Plays rounds on a cluster. The nemesis injects their faults, and the trial's clients send their requests.
+
+Invariants:
+- A round's partitions begin before those of the previous round end, so no message slips through between them.
+- Every wait within a round is bounded, and its expiry is only recorded.
+- A node that starts is never kept from a majority for long, because some are ready only once they have one.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Final, Protocol
+
+from seatrial.harness.cluster.cluster import Cluster
+from seatrial.harness.cluster.errors import ClusterError
+from seatrial.harness.cluster.status import NodeStatus, majority_of
+from seatrial.harness.faults.base import Fault
+from seatrial.harness.faults.episodes import WITHOUT_MAJORITY_US
+from seatrial.harness.faults.network import Partition, Reorder
+from seatrial.harness.faults.process import Kill
+from seatrial.harness.faults.rounds import (
+    Pivot,
+    PlayedRound,
+    Restarted,
+    Round,
+    RoundOutcome,
+    Rounds,
+    Sent,
+    Shape,
+    Writes,
+)
+from seatrial.harness.faults.targets import budget_of
+from seatrial.lifetimes.cancellation import run_shielded
+
+# These times are in failover times.
+FIRST_LEADER: Final = 10.0
+LEADER: Final = 3.0
+POLL: Final = 0.1
+PAUSE: Final = 0.2  # after a round's writes, so that the followers get them
+REORDER_PERCENT: Final = 40
+SLOW_START: Final = "its links were healed, because a node did not become ready without them"
+
+
+class RoundClients(Protocol):
+    """The requests of rounds. The cluster gets no others meanwhile."""
+
+    async def silence(self) -> None:
+        """Stop the load."""
+
+    async def statuses(self, nodes: Sequence[int]) -> Mapping[int, NodeStatus]:
+        """Return the status of each of these nodes that gives one."""
+
+    async def serving_leader(self, among: Sequence[int]) -> NodeStatus | None:
+        """Look once for a leader that answers a request."""
+
+    async def strand(self, sent: Sent, count: int) -> None:
+        """Send writes that probably get no response, and count them in `sent`. Some may still be in flight after it."""
+
+    async def write(self, sent: Sent, count: int, writers: int) -> None:
+        """Send writes until one is not acknowledged, and count them in `sent`."""
+
+    async def settle(self) -> bool:
+        """Give the healed replicas the least that they may need to converge, and return whether they did."""
+
+    async def close(self) -> None:
+        """End the requests that are still in flight."""
+
+
+@dataclass(frozen=True, slots=True)
+class ActiveFault:
+    """A fault that is undone once `over` is set. Its `task` ends after that."""
+
+    over: asyncio.Event
+    task: asyncio.Future[None]
+
+
+# Injects a fault for the round with this number. It raises ClusterError if the fault could not start.
+Begin = Callable[[int, Fault, tuple[int, ...]], Awaitable[ActiveFault]]
+
+
+class RoundRunner:
+    """One execution of rounds. `played` has a record for each, which is complete when `run` has ended.
+
+    `objection` returns why a fault may not be injected, or "".
+    """
+
+    def __init__(
+        self,
+        rounds: Rounds,
+        cluster: Cluster,
+        clients: RoundClients,
+        begin: Begin,
+        now_ns: Callable[[], int],
+        objection: Callable[[Fault], str] = lambda fault: "",
+    ) -> None:
+        self.played = [PlayedRound(outcome=RoundOutcome.NOT_REACHED) for _ in rounds.rounds]
+        self._rounds = rounds
+        self._cluster = cluster
+        self._clients = clients
+        self._begin = begin
+        self._now_ns = now_ns
+        self._objection = objection
+        self._failover_s = rounds.failover_ms / 1000
+        self._number = 0  # of the current round, from 1
+        self._leaders: list[int] = []  # the nodes that have served, the latest first
+        self._acknowledged = 0
+        self._begun: list[ActiveFault] = []
+        self._cuts: list[ActiveFault] = []
+        self._killed: tuple[int, ActiveFault] | None = None
+
+    async def run(self, duration_s: float) -> None:
+        """Play the rounds that can begin within this time. However it ends, all their faults are then undone."""
+        try:
+            await self._clients.silence()
+            await self._play_all(self._now_ns() + int(duration_s * 1e9))
+        finally:
+            await run_shielded(self._finish())
+
+    async def _finish(self) -> None:
+        try:
+            await _end(self._begun)
+        finally:
+            await self._clients.close()
+
+    async def _play_all(self, deadline_ns: int) -> None:
+        await self._await_leader(FIRST_LEADER)
+        await self._pause(PAUSE)
+        for planned, record in zip(self._rounds.rounds, self.played, strict=True):
+            if self._number and self._now_ns() >= deadline_ns:
+                break
+            self._number += 1
+            if not await self._play(planned, record):
+                return
+        await _end(self._begun)
+        await self._clients.settle()
+
+    @property
+    def _record(self) -> PlayedRound:
+        return self.played[self._number - 1]
+
+    async def _play(self, planned: Round, record: PlayedRound) -> bool:
+        """Play one round. Return false if the healed replicas have not converged, which further writes could hide."""
+        record.outcome, record.time_ns = RoundOutcome.CUT_SHORT, self._now_ns()
+        record.leader_before = self._leaders[0] if self._leaders else None
+        statuses = await self._clients.statuses(self._cluster.running())
+        pivot, *others = self._arranged(planned, statuses)
+        await self._connect(planned, pivot, others)
+        if planned.restart is not Restarted.NONE:
+            nodes = {Restarted.PIVOT: [pivot], Restarted.OTHER: others[-1:], Restarted.ALL: [pivot, *others]}
+            await self._restart(nodes[planned.restart])
+            statuses = await self._clients.statuses(self._cluster.running())
+        await self._strand(planned.stranded, statuses)
+        if planned.shape is Shape.HEALED and self._killed is None and not await self._clients.settle():
+            return False
+        outcome = RoundOutcome.NO_LEADER
+        killed_before = self._killed
+        if leader := await self._await_leader(LEADER):
+            outcome = await self._serve(planned, leader)
+        else:
+            await self._pause(PAUSE)
+        if killed_before is not None:
+            record.returned, outage = killed_before
+            self._killed = None if self._killed is killed_before else self._killed
+            await self._start_again(outage)
+        record.outcome = RoundOutcome.FAULT_MISSING if record.obstacle else outcome
+        return True
+
+    # -- nodes and links
+
+    def _arranged(self, planned: Round, statuses: Mapping[int, NodeStatus]) -> list[int]:
+        """Return the pivot, and then the other nodes in the round's order."""
+        ranked = list(dict.fromkeys([*self._leaders, *self._cluster.nodes]))
+        chosen = [ranked[rank] for rank in planned.order if rank < len(ranked)]
+        ordered = list(dict.fromkeys([*chosen, *ranked]))
+        followers = [node for node in ordered if node != ranked[0]]
+        if planned.pivot is Pivot.LEADER:
+            pivot = ranked[0]
+        elif planned.pivot is Pivot.PREVIOUS:
+            pivot = self._leaders[1] if len(self._leaders) > 1 else followers[0]
+        else:
+            pivot = min(followers, key=lambda node: _position(statuses.get(node)) or 0)
+        return [pivot, *(node for node in ordered if node != pivot)]
+
+    async def _connect(self, planned: Round, pivot: int, others: Sequence[int]) -> None:
+        record = self._record
+        record.shape, record.pivot = planned.shape, pivot
+        record.sides = _sides_of(planned, pivot, others)
+        previous, self._cuts = self._cuts, []
+        for targets, peers in _cuts_of(planned.shape, record.sides, others):
+            if cut := await self._inject(Partition(mode=self._rounds.mode, peers=peers), targets):
+                self._cuts.append(cut)
+        await _end(previous)
+
+    def _with_majority(self) -> list[int]:
+        """Return the running nodes that reach a majority."""
+        cluster, running = self._cluster, self._cluster.running()
+
+        def reached_by(node: int) -> int:
+            return sum(not cluster.has_links or cluster.links.cuts.connected(node, other) for other in running)
+
+        return [node for node in running if reached_by(node) >= majority_of(len(cluster.nodes))]
+
+    async def _restart(self, nodes: Sequence[int]) -> None:
+        targets = tuple(node for node in self._cluster.running() if node in nodes)
+        if targets and (outage := await self._inject(Kill(), targets)):
+            self._record.restarted = targets
+            await self._start_again(outage)
+
+    async def _start_again(self, outage: ActiveFault) -> None:
+        outage.over.set()
+        await asyncio.wait([outage.task], timeout=WITHOUT_MAJORITY_US / 1e6)
+        if not outage.task.done() and (self._cuts or self._killed):
+            self._record.obstacle = SLOW_START
+            self._cuts, self._killed = [], None
+            await _end(self._begun)
+        await _end([outage])
+
+    async def _inject(self, fault: Fault, targets: tuple[int, ...]) -> ActiveFault | None:
+        """Begin a fault, or record why that is not possible."""
+        if objection := self._objection(fault):
+            self._record.obstacle = f"{fault.name} was not injected: {objection}"
+            return None
+        try:
+            self._begun.append(await self._begin(self._number, fault, targets))
+        except ClusterError as error:
+            self._record.obstacle = f"{fault.name} was not injected: {error}"
+            return None
+        return self._begun[-1]
+
+    # -- leaders and writes
+
+    async def _await_leader(self, failovers: float) -> NodeStatus | None:
+        deadline_ns = self._now_ns() + int(failovers * self._failover_s * 1e9)
+        while self._now_ns() < deadline_ns and (candidates := self._with_majority()):
+            if leader := await self._clients.serving_leader(candidates):
+                self._leaders = list(dict.fromkeys([leader.node, *self._leaders]))
+                return leader
+            await self._pause(POLL)
+        return None
+
+    async def _strand(self, writes: Writes, statuses: Mapping[int, NodeStatus]) -> None:
+        """Write to each leader without a majority. If no status tells, only the last leader is known."""
+        leaders = self._leaders[:1]
+        if self._cluster.driver.tells_leader:
+            leaders = [node for node, status in statuses.items() if status.role == "leader"]
+        cut_off = set(self._cluster.running()) - set(self._with_majority())
+        for node in sorted(cut_off.intersection(leaders)):
+            if count := self._count_of(writes, statuses.get(node)):
+                self._record.stranded.append(Sent(node=node))
+                await self._clients.strand(self._record.stranded[-1], count)
+
+    async def _serve(self, planned: Round, leader: NodeStatus) -> RoundOutcome:
+        record = self._record
+        record.served, record.term = Sent(node=leader.node), leader.term
+        delay = None
+        if planned.reorder_ms:
+            delay = await self._inject(Reorder(percent=REORDER_PERCENT, delay_ms=planned.reorder_ms), (leader.node,))
+            record.was_reordered = delay is not None
+        count = self._count_of(planned.served, leader)
+        await self._clients.write(record.served, count, planned.writers)
+        self._acknowledged += record.served.acknowledged
+        if planned.kills_leader and (outage := await self._inject(Kill(), (leader.node,))):
+            record.killed, self._killed = leader.node, (leader.node, outage)
+        await self._pause(PAUSE)
+        await _end([delay] if delay else [])
+        return RoundOutcome.TOOK_PLACE if record.served.acknowledged == count else RoundOutcome.WRITES_MISSING
+
+    def _count_of(self, writes: Writes, leader: NodeStatus | None) -> int:
+        """Return a number of writes. Without an index in the status, the writes so far stand for the log's length."""
+        if isinstance(writes, int):
+            return writes
+        position = _position(leader)
+        length = self._acknowledged if position is None else position
+        to_snapshot = self._rounds.snapshot_every - length % self._rounds.snapshot_every
+        return to_snapshot if writes == "to-snapshot" else to_snapshot + 1
+
+    async def _pause(self, failovers: float) -> None:
+        await asyncio.sleep(failovers * self._failover_s)
+
+
+def _position(status: NodeStatus | None) -> int | None:
+    if status is None:
+        return None
+    return status.commit_index if status.last_applied is None else status.last_applied
+
+
+def _sides_of(planned: Round, pivot: int, others: Sequence[int]) -> tuple[tuple[int, ...], ...]:
+    if planned.shape is Shape.SPLIT:
+        companions = min(planned.companions, budget_of(1 + len(others)) - 1)
+        return (pivot, *sorted(others[:companions])), tuple(sorted(others[companions:]))
+    if planned.shape is Shape.BRIDGE:
+        half = len(others) // 2
+        return tuple(sorted(others[:half])), tuple(sorted(others[half:]))
+    return ()
+
+
+def _cuts_of(
+    shape: Shape, sides: Sequence[tuple[int, ...]], others: Sequence[int]
+) -> Iterator[tuple[tuple[int, ...], tuple[int, ...]]]:
+    """Yield the targets and the peers of each partition that a shape consists of."""
+    if sides:
+        yield sides[0], sides[1]
+    elif shape is Shape.STAR:
+        tips = sorted(others)
+        for place, tip in enumerate(tips[:-1]):
+            yield (tip,), tuple(tips[place + 1 :])
+
+
+async def _end(faults: Sequence[ActiveFault]) -> None:
+    """Undo faults at the same time, because a node may start only once its links work."""
+    for fault in faults:
+        fault.over.set()
+    if faults:
+        await asyncio.wait([fault.task for fault in faults])
+    for fault in faults:
+        fault.task.result()

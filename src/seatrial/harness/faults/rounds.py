@@ -1,0 +1,183 @@
+"""The description of rounds: a few steps on a quiet cluster, each with its connectivity and an exact number of writes.
+
+A steady load destroys the states that many bugs of logs, votes and snapshots need, and repairs their damage.
+`generators.rounds` draws rounds, and `round_runner` plays them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable
+from enum import StrEnum
+from typing import Annotated, Any, ClassVar, Final, Literal, TypeAlias
+
+import msgspec
+
+from seatrial.fault_traits import Trait
+from seatrial.harness.cluster.cluster import Cluster, CutMode
+from seatrial.harness.faults.base import CENTURY_MS, Fault, Period
+from seatrial.harness.faults.network import Partition, Reorder
+from seatrial.harness.faults.process import Kill
+from seatrial.harness.faults.targets import Target
+from seatrial.history import FaultEvent
+
+ROUNDS_MAX: Final = 100
+WRITES_MAX: Final = 10_000
+WRITERS_MAX: Final = 32
+
+Writes: TypeAlias = Annotated[int, msgspec.Meta(ge=0, le=WRITES_MAX)] | Literal["to-snapshot", "past-snapshot"]
+
+
+class Shape(StrEnum):
+    """The links that work in a round."""
+
+    HEALED = "healed"  # all
+    SPLIT = "split"  # those within a minority, which has the pivot, and those among the other nodes
+    STAR = "star"  # those of the pivot
+    BRIDGE = "bridge"  # those within each of two halves, both of which have the pivot
+
+
+class Pivot(StrEnum):
+    """The node around which a round lays its shape."""
+
+    LEADER = "leader"  # the last node that served
+    PREVIOUS = "previous"  # the one that served before it
+    BEHIND = "behind"  # the follower that has applied least
+
+
+class Restarted(StrEnum):
+    """The nodes that a round kills and starts again, once its links are set."""
+
+    NONE = "none"
+    PIVOT = "pivot"
+    OTHER = "other"  # the last of the round's `order`
+    ALL = "all"
+
+
+class Round(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
+    """One round. It sets the links, waits for a leader that a majority follows, and sends writes.
+
+    A number of writes may also be "to-snapshot" or "past-snapshot". The log then ends at the next multiple of
+    `snapshot_every`, or one entry after it.
+
+    Attributes:
+        companions: The number of nodes that a split leaves with the pivot. They always remain a minority.
+        order: The order in which other nodes join the pivot, by their ranks. Rank 0 is the last leader, and the
+            earlier leaders follow it. The nodes that have never led come last.
+        stranded: The writes that each leader without a majority gets, all at once.
+        served: The writes that the leader with a majority gets.
+        writers: The number of clients that share the latter. Each waits for its last write's acknowledgement.
+        reorder_ms: If it is not 0, some messages of that leader are delayed by up to this time while it is written to.
+        kills_leader: Whether that leader is killed after those writes. It returns at the end of the next round.
+    """
+
+    shape: Shape = Shape.HEALED
+    pivot: Pivot = Pivot.LEADER
+    companions: Annotated[int, msgspec.Meta(ge=0)] = 0
+    order: tuple[Annotated[int, msgspec.Meta(ge=0)], ...] = ()
+    restart: Restarted = Restarted.NONE
+    stranded: Writes = 0
+    served: Writes = 0
+    writers: Annotated[int, msgspec.Meta(ge=1, le=WRITERS_MAX)] = 1
+    reorder_ms: Annotated[int, msgspec.Meta(ge=0, le=CENTURY_MS)] = 0
+    kills_leader: bool = False
+
+    @property
+    def stops_nodes(self) -> bool:
+        return self.kills_leader or self.restart is not Restarted.NONE
+
+
+class Rounds(Fault):
+    """Stop the load, and play rounds one after another. The links change between them without a heal.
+
+    `failover_ms` is the time scale of the system, and `snapshot_every` the number of entries between its snapshots.
+    `mode` is that of the partitions. No round begins after the planned duration.
+
+    Nothing has to serve during a round. After a heal, the replicas are compared before any write. If they differ, they
+    get a read and then a single write. If they still differ, the remaining rounds are omitted.
+    """
+
+    rounds: Annotated[tuple[Round, ...], msgspec.Meta(min_length=1, max_length=ROUNDS_MAX)]
+    failover_ms: Period = 1000
+    snapshot_every: Annotated[int, msgspec.Meta(ge=0, le=WRITES_MAX)] = 0
+    mode: CutMode = "hold"
+
+    traits: ClassVar[Collection[Trait]] = ()
+    targets: ClassVar[tuple[Target, ...]] = (Target.ALL,)
+    takes_out: ClassVar[bool] = False
+    nodes_min: ClassVar[int] = 3
+
+    def __post_init__(self) -> None:
+        amounts = (writes for one in self.rounds for writes in (one.stranded, one.served))
+        if not self.snapshot_every and (relative := next((one for one in amounts if isinstance(one, str)), None)):
+            raise ValueError(f'"{relative}" requires the setting snapshot_every')
+
+    @property
+    def parts(self) -> list[Fault]:
+        """One fault of each kind that the rounds inject."""
+        parts: list[Fault] = []
+        if any(one.shape is not Shape.HEALED for one in self.rounds):
+            parts.append(Partition(mode=self.mode))
+        if any(one.reorder_ms for one in self.rounds):
+            parts.append(Reorder())
+        if any(one.stops_nodes for one in self.rounds):
+            parts.append(Kill())
+        return parts
+
+    def to_settings(self) -> dict[str, Any]:
+        """Return the settings as plain data for JSON or TOML."""
+        settings: dict[str, Any] = msgspec.json.decode(msgspec.json.encode(self))
+        return settings
+
+    def unavailable(self, cluster: Cluster) -> str | None:
+        return "rounds are an episode of a plan, and cannot be injected as a single fault"
+
+
+class RoundOutcome(StrEnum):
+    TOOK_PLACE = "took-place"
+    NO_LEADER = "no-leader"  # No leader served in time.
+    WRITES_MISSING = "writes-missing"  # Its leader did not acknowledge all writes.
+    FAULT_MISSING = "fault-missing"  # One of its faults could not be injected, or had to end early.
+    CUT_SHORT = "cut-short"  # The run or the rounds ended during it.
+    NOT_REACHED = "not-reached"
+
+
+class Sent(msgspec.Struct, kw_only=True, omit_defaults=True):
+    """The writes that one node got in a round. Each has a key of its own."""
+
+    node: int
+    count: int = 0
+    acknowledged: int = 0
+    first_key: str = ""
+    last_key: str = ""
+
+
+class PlayedRound(msgspec.Struct, kw_only=True, omit_defaults=True):
+    """The record of a round.
+
+    Attributes:
+        leader_before: The last node that had served when it began.
+        sides: The two sides of a split or a bridge. The first side of a split has the pivot.
+        served: The leader that served, with its writes.
+        returned: The node that the previous round had killed, and that this one started again.
+        obstacle: The reason for the outcome "fault-missing".
+    """
+
+    outcome: RoundOutcome
+    time_ns: int = 0
+    shape: Shape = Shape.HEALED
+    leader_before: int | None = None
+    pivot: int | None = None
+    sides: tuple[tuple[int, ...], ...] = ()
+    restarted: tuple[int, ...] = ()
+    stranded: list[Sent] = []
+    served: Sent | None = None
+    term: int | None = None
+    was_reordered: bool = False
+    killed: int | None = None
+    returned: int | None = None
+    obstacle: str = ""
+
+
+def played_in(faults: Iterable[FaultEvent]) -> list[PlayedRound]:
+    """Return the records of all rounds of a run, in their order."""
+    return [msgspec.convert(record, PlayedRound) for event in faults for record in event.played or ()]
