@@ -21,7 +21,7 @@ def _sentences(played: PlayedRound) -> Iterator[str]:
     for sent in played.stranded:
         answer = f", and it acknowledges {sent.acknowledged:,}" if sent.acknowledged else ""
         if sent.count:
-            yield f"Send node {sent.node} {_writes(sent)}{answer}."
+            yield f"Send {_writes(sent)} to node {sent.node}{answer}."
     if played.served is not None:
         yield _service(played, played.served)
     elif played.outcome is RoundOutcome.NO_LEADER:

@@ -105,7 +105,7 @@ def _causes(summary: RunSummary, anomaly: str, verbose: bool) -> list[Paragraph]
 def _rounds(summary: RunSummary) -> list[Paragraph]:
     story = summary.leading_story
     lines = story.rounds if story else ()
-    return [Paragraph(" " if number else "story", text, keep=2, rank=2) for number, text in enumerate(lines)]
+    return [Paragraph(" " if number else "story", text, keep=4, rank=2) for number, text in enumerate(lines)]
 
 
 def _complaint(summary: RunSummary) -> list[Paragraph]:
