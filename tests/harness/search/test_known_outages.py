@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 from msgspec import structs
 from tests.harness.search.checklist.test_items import OF_KILLS, names_in, pool_of
+from tests.harness.search.made_up import BASE, failure, finished
 from tests.harness.search.simulated import accept_all, examined, ran_in, search_in
 from tests.harness.trial.shrinking.pretend import LOST
 
@@ -15,6 +16,7 @@ from seatrial.cli.verify_subjects import _scripts_in
 from seatrial.harness.search.checklist.judging import ItemState
 from seatrial.harness.search.findings.stalls import Stall
 from seatrial.harness.search.present.summary import format_summary
+from seatrial.harness.search.record.campaign import attempt_of
 from seatrial.harness.search.record.directory import Listing
 from seatrial.harness.search.record.journal import journals_in
 from seatrial.harness.search.resuming import replayed
@@ -120,3 +122,9 @@ def test_stalls_that_look_alike_are_one_finding_with_an_entry_and_a_verified_scr
     assert [parts[0].anomaly for _, parts in scripts] == [MAJORITY_STALLS, *[NO_RECOVERY] * (findings == 1)]
     accepted = search_in(tmp_path / "b", pool_with(rule, stall), budget_s=10, findings=accept_all(tmp_path / "a"))
     assert (accepted.findings, len(accepted.accepted)) == ([], 2)
+
+
+def test_shrinking_cannot_follow_an_outage_that_was_cut_short():
+    stall, loss = failure("kill", name=MAJORITY_STALLS), failure("kill", name="lost-write")
+    run = finished(stall, loss, doubt="cut", stop=StopKind.OUTAGE_CUT_SHORT)
+    assert set(attempt_of(BASE, run).signatures) == {LOST}

@@ -3,6 +3,7 @@
 import asyncio
 
 import pytest
+from msgspec import structs
 from tests.harness.search.simulated import BASE, PlainSpace, WithEdition
 
 from seatrial.env import Rng
@@ -12,7 +13,7 @@ from seatrial.harness.faults.targets import NEED_LEADER
 from seatrial.harness.search.checklist.items import Checklist
 from seatrial.harness.search.checklist.opening import Opening, planned_items, trial_of
 from seatrial.harness.search.draw.facts import Facts
-from seatrial.harness.search.draw.trials import Space
+from seatrial.harness.search.draw.trials import Space, similar_trials
 from seatrial.harness.search.record.campaign import Campaign
 from seatrial.harness.search.record.memory import Memory
 from seatrial.harness.search.schedule import next_trial
@@ -170,3 +171,9 @@ def test_only_the_first_item_lacks_holds_and_all_lack_coverage_that_nobody_reads
     first, *others = (trial_of(item, space) for item in planned_items(space, 1) if not item.obstacle)
     assert (first.holds, {trial.holds for trial in others}) == (False, {None})
     assert {trial.coverage for trial in (first, *others)} == {None if reports_coverage else False}
+
+
+def test_trials_that_are_drawn_beside_the_first_item_have_holds_and_coverage():
+    item = structs.replace(BASE, system="etcd", holds=False, coverage=False)
+    drawn = similar_trials(item, ["kill"])(1)
+    assert (drawn.holds, drawn.coverage) == (None, None)

@@ -358,7 +358,7 @@ def similar_trials(trial: Trial, kinds: Collection[str]) -> Callable[[int], Tria
     faults = _possible_in(trial, driver, [kind for kind in kinds if kind != UPGRADE.kind])
     if not faults or trial.runs_in.is_simulated or trial.has_cohort:
         return None
-    base = replace(trial, faults=faults, plan=())
+    base = replace(trial, faults=faults, plan=(), holds=None, coverage=None)  # Only an item may do without those.
     space = Space(base=base, driver=driver, fixed=set(Trial.__struct_fields__) - {"faults"})
     upgrades = [episode for episode in episodes_of(FaultPlan.from_data(trial.plan)) if episode.is_upgrade]
 
