@@ -1,6 +1,7 @@
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from seatrial.harness.drivers import registry as systems
 from seatrial.harness.faults.generators.rounds import Distribution
@@ -92,6 +93,7 @@ def test_a_fix_of_rounds_is_also_tried_on_other_rounds_with_the_same_faults_and_
     assert {FaultPlan.from_data(one.plan).faults[0].kinds for one in others} == {("partition",)}
     assert others[1].plan != others[2].plan
     assert similar_rounds(space.base, ALL) is None
+    assert similar_rounds(replace(script, unavailability_max_s=2.0), ALL) is None  # They would all be skipped.
 
 
 def test_only_a_users_system_of_edition_0_9_gets_rounds_by_default(space_of):

@@ -23,6 +23,7 @@ from seatrial.harness.faults.plan import parse_kinds
 from seatrial.harness.faults.rounds import Rounds
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.trial.settings.planned import with_plan
+from seatrial.harness.trial.settings.prepared import Prepared
 from seatrial.harness.trial.settings.sizing import setting_of
 
 # The trials take these turns. The length is odd, so each distribution meets both sizes of a cluster.
@@ -76,6 +77,8 @@ class RoundSpace:
             return "the system is not known to have a single leader"
         if not possible_distributions(scope):
             return "they need the fault partition or kill without a target"
+        if check := Prepared.of(replace(self.base, faults=())).majority_assumed_by():
+            return f"they may leave no majority, and {check} may assume that one survives"
         return ""
 
     def trial(self, number: int, seed: int, distribution: Distribution | None = None) -> Trial:
