@@ -17,6 +17,7 @@ NO_RECOVERY: Final = "no-recovery"
 REQUEST_HANGS: Final = "request-hangs"
 MAJORITY_STALLS: Final = "majority-stalls"
 STOP_HANGS: Final = "stop-hangs"
+ADD_MEMBER_FAILED: Final = "add-member-failed"
 UNDECLARED_HABIT: Final = "undeclared-habit"
 READ_NEEDS_WRITE: Final = "read-needs-write"
 EXIT_WHILE_JOINING: Final = "exit-while-joining"
@@ -110,6 +111,7 @@ class Problem(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         former: The signature that release 0.6 gave it, if that differs. It did not follow an error to its root cause.
             For a hang, it is that of release 0.9 if that blamed a lock which was still being taken, or else of 0.7.
+            For a failed `add_member`, it is that of the wrong data which release 0.9 reported instead.
         location: The source file and line of the signature's place, if they are known.
         time_ns: The time at which the problem was seen, if it has one.
         written_ns: The time at which the write that it misses was acknowledged.

@@ -50,6 +50,7 @@ class Bench:
     probe_write = None
     stacks_recorded = 0
     silent = ()
+    empty_nodes = ()
     value_bytes_max = 1 << 20
 
     def __init__(self, *, script=When.TRIAL, stops_load=True, **workload):
@@ -81,7 +82,7 @@ class Bench:
                 store.requests.append(("read", self.node.id, key))
                 if not store.answers(self.node.id, key):
                     raise Failed("loading")
-                return store.values.get(key)
+                return None if self.node.id in store.empty_nodes else store.values.get(key)
 
             async def write(self, key, value):
                 store.requests.append(("write", self.node.id, key))

@@ -10,13 +10,15 @@ from dataclasses import dataclass
 from enum import IntEnum
 from typing import Final, Self
 
-from seatrial.checkers.problems import NO_RECOVERY, Signature
+from seatrial.checkers.problems import ADD_MEMBER_FAILED, NO_RECOVERY, Signature
 from seatrial.harness.faults.process import Kill, KillAll
 from seatrial.harness.search.findings.effects import effects_of, like, milder_faults, stand_ins
 from seatrial.harness.search.findings.examination import Failure
 from seatrial.harness.trial.shrinking.sequences import Case, cases_of, is_explained
 
 KILLS: Final = frozenset({Kill.name, KillAll.name})
+# Earlier releases named some hangs after an idle thread, and a failed `add_member` after the data of its node.
+KNOWN_BY_FORMER_SIGNATURE: Final = (NO_RECOVERY, ADD_MEMBER_FAILED)
 
 
 class Fit(IntEnum):
@@ -81,7 +83,7 @@ class Cause:
     def signature_for(self, signature: Signature, former: Signature | None) -> Signature | None:
         """Return the signature under which this cause knows a problem, or None. Older entries override this."""
         known = (self.signature, *self.also)
-        if signature.anomaly == NO_RECOVERY and former in known:  # Release 0.7 named some hangs after an idle thread.
+        if signature.anomaly in KNOWN_BY_FORMER_SIGNATURE and former in known:
             return former
         return signature if signature in known else None
 

@@ -13,7 +13,16 @@ from msgspec import structs
 
 from seatrial.checkers.availability import Availability
 from seatrial.checkers.catch_up import CatchUp
-from seatrial.checkers.problems import MAJORITY_STALLS, NO_RECOVERY, PROCESS_CRASHED, Doubt, DoubtKind, Harm, Signature
+from seatrial.checkers.problems import (
+    ADD_MEMBER_FAILED,
+    MAJORITY_STALLS,
+    NO_RECOVERY,
+    PROCESS_CRASHED,
+    Doubt,
+    DoubtKind,
+    Harm,
+    Signature,
+)
 from seatrial.checkers.raft_invariants import RaftInvariants
 from seatrial.checkers.recovery_audit import AUDIT
 from seatrial.checkers.replica_equality import ReplicaEquality
@@ -32,7 +41,7 @@ ANOMALIES_BY_STOP: Final[Mapping[StopKind, Collection[str]]] = {
     StopKind.NOT_CONVERGED: STALLS,
     StopKind.READS_UNANSWERED: STALLS,
     StopKind.FAULT_FAILED: STALLS,
-    StopKind.MEMBER_NOT_ADDED: STALLS,
+    StopKind.MEMBER_NOT_ADDED: (ADD_MEMBER_FAILED, *STALLS),
     StopKind.PLAN_UNFINISHED: (),
     StopKind.DIVERGED: DIVERGENCES,
 }

@@ -60,6 +60,7 @@ from seatrial.harness.trial.judge.large_values import (
     large_value_events,
     verdicts_of_large_values,
 )
+from seatrial.harness.trial.judge.non_members import with_failed_additions
 from seatrial.harness.trial.judge.outage import describe_outage
 from seatrial.harness.trial.judge.participation import account_of_nodes
 from seatrial.harness.trial.judge.result import Result, identity_of_crash, problem_of, signature_of
@@ -143,6 +144,7 @@ def judge(record: RunRecord, checks: Checks) -> Result:
     verdicts = with_advice_on_io_errors(verdicts, evidence.faults)
     if observed.claims is not None and observed.claims.disclaimed:
         verdicts = [_without_wrong_data(verdict, observed.claims.disclaimed) for verdict in verdicts]
+    verdicts = with_failed_additions(verdicts, evidence)
     if observed.wait is not None:  # An anomaly that a longer wait for convergence might have avoided states the wait.
         verdicts = [with_wait_named(verdict, observed.wait.seconds, observed.wait.advice) for verdict in verdicts]
     stops = _stops_of(record)

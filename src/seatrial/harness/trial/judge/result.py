@@ -28,7 +28,7 @@ from seatrial.harness.cluster.errors import NodeExited
 from seatrial.harness.cluster.fatal_errors import LoggedError, fatal_error_in, root_cause_in
 from seatrial.harness.cluster.stack_traces import CrashSite
 from seatrial.harness.cluster.traces.trace import error_of_signature
-from seatrial.history import History, Json, OpType
+from seatrial.history import History, Json, Op, OpType
 from seatrial.text.terminal import without_colors
 
 FORMER: Final = "former_signature"  # a key of an anomaly's details; see `Problem.former`
@@ -85,7 +85,7 @@ class Result:
         problems = {}
         for signature, problem in self.problems.items():
             anomalies = occurrences.get(signature) or [_anomaly_of(problem)]
-            statements = [statement_for(anomaly) for anomaly in anomalies]
+            statements = [statement_for(_with_former_name(anomaly)) for anomaly in anomalies]
             if all(statements):
                 problem = structs.replace(problem, documented=statements[0])
             elif any(statements):
@@ -134,12 +134,17 @@ def signature_of(anomaly: Anomaly) -> Signature:
     return Signature(str(anomaly.name), str(detail.get("error", "")), str(detail.get("place", "")))
 
 
+def cited_ops(anomaly: Anomaly, history: History) -> list[Op]:
+    """Return the events that an anomaly cites. A user's checker may have put values of any type there."""
+    indexes: Sequence[Any] = anomaly.ops if isinstance(anomaly.ops, list | tuple) else ()
+    numbers = [int(index) for index in indexes if isinstance(index, Integral)]
+    return [history[number] for number in numbers if 0 <= number < len(history)]
+
+
 def problem_of(anomaly: Anomaly, history: History) -> Problem:
     """Describe an anomaly, in whose fields a user's checker may have put values of any type."""
     detail = _detail_of(anomaly)
-    indexes: Sequence[Any] = anomaly.ops if isinstance(anomaly.ops, list | tuple) else ()
-    numbers = [int(index) for index in indexes if isinstance(index, Integral)]
-    cited = [history[number] for number in numbers if 0 <= number < len(history)]
+    cited = cited_ops(anomaly, history)
     writes_ns = [op.time_ns for op in cited if op.type is OpType.OK and access_of(op) == "write"]
     return Problem(
         signature=signature_of(anomaly),
@@ -181,7 +186,13 @@ def _identity_of(error: LoggedError) -> dict[str, Json]:
 
 def _former_signature(anomaly: Anomaly) -> Signature | None:
     former = _detail_of(anomaly).get(FORMER)
-    return signature_of(replace(anomaly, detail=former)) if former else None
+    return signature_of(replace(_with_former_name(anomaly), detail=former)) if former else None
+
+
+def _with_former_name(anomaly: Anomaly) -> Anomaly:
+    """Return the anomaly under the name by which stored entries and a driver's `documented` know it."""
+    former = _detail_of(anomaly).get(FORMER) or {}
+    return replace(anomaly, name=former["anomaly"]) if "anomaly" in former else anomaly
 
 
 def _detail_of(anomaly: Anomaly) -> Mapping[str, Json]:

@@ -44,6 +44,7 @@ class RunContext:
         advice: The words that tell the user how to raise the timeout.
         announce: A function that receives the name of each phase.
         has_waited_for_replicas: Whether the replicas have had the whole timeout while the clients were idle, in vain.
+        non_members: The nodes that could not be added again. They are not among the `endpoints`.
     """
 
     cluster: Cluster
@@ -57,6 +58,7 @@ class RunContext:
     advice: str = LONGER_WAIT
     announce: Callable[[str], None] = lambda phase: None
     has_waited_for_replicas: bool = False
+    non_members: list[Endpoint] = field(default_factory=list)
     _later_stacks: list[asyncio.TimerHandle] = field(default_factory=list)
 
     @property
@@ -107,7 +109,8 @@ class RunContext:
         return min(LAST_LOOK_S, self.timeout) if is_pointless else self.timeout
 
     def exclude(self, node: int) -> None:
-        """Stop reading and comparing a node that is no longer a member."""
+        """Stop checking a node that is no longer a member. Only the final reads still ask what it serves."""
+        self.non_members += [endpoint for endpoint in self.endpoints if endpoint.id == node]
         self.endpoints = [endpoint for endpoint in self.endpoints if endpoint.id != node]
         self.poll.non_members.add(node)
 

@@ -90,7 +90,7 @@ class Reads:
         run = self._run
         outcome = await run_final(
             workload,
-            run.endpoints,
+            [*run.endpoints, *run.non_members],
             record=run.collected.recorder,
             rng=run.rng.child(f"final {workload.name}"),
             timeout=timeout,
@@ -98,9 +98,10 @@ class Reads:
         )
         if isinstance(workload, KvWorkload) and workload.needs_quiet:
             self._have_disagreed |= outcome.disagree
-        if not outcome.missing:
+        missing = [(request, why) for request, why in outcome.missing if request.node not in run.poll.non_members]
+        if not missing:
             return
-        request, why = self._most_telling(outcome.missing)
+        request, why = self._most_telling(missing)
         example = f"{request.f} of {request.key} on node {request.node}: {why}"
         # A node that has never served a read may be a follower that refuses them by design.
         may_be_leader_only = outcome.complete and not self._activity.has_served(request.node)
@@ -108,7 +109,7 @@ class Reads:
         advice = f" ({LEADER_ONLY})" if may_be_leader_only and is_undeclared else ""
         run.collected.stop(
             StopKind.READS_UNANSWERED,
-            f"{len(outcome.missing)} final reads of {workload.name} got no response, e.g. {example}{advice}",
+            f"{len(missing)} final reads of {workload.name} got no response, e.g. {example}{advice}",
         )
         has_stopped_serving = not outcome.complete and self._has_served_reads(workload)
         if has_stopped_serving and run.seconds_since_heal() >= run.timeout:
