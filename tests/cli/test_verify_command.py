@@ -98,6 +98,7 @@ def never(trial, kinds):
         (scope_among([Signature("process-crashed", "", "a.c:7")]), Signature("process-crashed", "", "a.c:9"), False),
         (scope_among([Signature("no-recovery", place="send")]), Signature("no-recovery"), False),
         (scope_among([Signature("no-recovery", place="send")]), Signature("no-recovery", place="apply"), True),
+        (scope_among(accepted=[Signature("no-recovery")]), Signature("no-recovery", place="apply"), True),
     ],
 )
 def test_only_another_finding_of_another_kind_does_not_stand_against_a_fix(scope, seen, counts):

@@ -107,10 +107,13 @@ def _name_of(finding: ListedFinding, *, is_accepted: bool) -> str:
 
 
 def _is_same_on_new_build(known: Signature, seen: Signature) -> bool:
-    """An edit moves the lines of a file, and an outage has a place only in the runs that could blame a thread."""
+    """An edit moves the lines of a file, and an outage has a place only in the runs that could blame a thread.
+
+    A place that the search has never seen is new, because the fix may have added a deadlock.
+    """
     if (known.anomaly, known.error) != (seen.anomaly, seen.error):
         return False
-    if known.harm is Harm.OUTAGE and not (known.place and seen.place):
+    if known.harm is Harm.OUTAGE and not seen.place:
         return True
     return _LINE_NUMBER.sub("", known.place) == _LINE_NUMBER.sub("", seen.place)
 
