@@ -81,3 +81,11 @@ def test_a_loss_stands_against_the_fix_unless_it_is_shown_to_need_the_power_fail
     script = structs.replace(planned(["terminate"]), seed=0)
     verification = verify(script, OFTEN, bench_of(rule)[0], is_related=lambda one: one.signature == LOST, draw=draw)
     assert verification.answer is Answer.STILL_FAILS
+
+
+def test_variations_and_drawn_trials_have_holds_even_if_the_script_has_none():
+    script = structs.replace(SCRIPT, holds=False)
+    bench, made = bench_of(never)
+    verify(script, OFTEN, bench, draw=lambda number: script)
+    holds = {(run.trial.seed >= script.seed + VARIED_SEEDS, run.trial.holds) for run in made}
+    assert holds == {(False, False), (True, None)}

@@ -19,6 +19,7 @@ from seatrial.harness.faults.storm import Storm
 from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.trial.shrinking.attempts import Attempt, Bench, Limits, Steps, is_unfinished
+from seatrial.harness.trial.shrinking.fewer_rounds import has_rounds
 from seatrial.harness.trial.shrinking.milder_faults import milder_trials, repetitions
 from seatrial.harness.trial.shrinking.reproduction import Reproduction, portable, repeats_of, with_new_seeds
 from seatrial.harness.trial.shrinking.script import Script
@@ -205,10 +206,12 @@ def _runs(
 
 
 def _variations(trial: Trial, draw: Callable[[int], Trial] | None) -> Iterator[_Run]:
+    """Yield runs with the usual holds, because a fix may add a race. Only rounds need their exact timing."""
     effort = _effort_for(trial)
+    holds = trial.holds if has_rounds(trial) else None
     for number in count():
         seed = trial.seed + VARIED_SEEDS + number
         if draw and effort.is_drawn(number):
-            yield _Run(structs.replace(draw(number // effort.drawn_period), seed=seed), Form.DRAWN)
+            yield _Run(structs.replace(draw(number // effort.drawn_period), seed=seed, holds=holds), Form.DRAWN)
         else:
-            yield _Run(vary(structs.replace(portable(trial), seed=seed)), Form.VARIED)
+            yield _Run(vary(structs.replace(portable(trial), seed=seed, holds=holds)), Form.VARIED)
