@@ -12,11 +12,12 @@ from seatrial.checkers.problems import Problem, Signature
 from seatrial.cli.tested_build import Build
 from seatrial.cli.verify_command import _format, _outcome_of, _verify_all
 from seatrial.cli.verify_subjects import Scope, Subject, subjects_in
+from seatrial.engine.recording import Launch, Recording
 from seatrial.harness.drivers import registry
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.search.findings.stored_findings import StoredCause, StoredFinding, encode_findings
 from seatrial.harness.search.record.directory import ListedFinding, Listing
-from seatrial.harness.trial.settings.model import BadTrial, Trial
+from seatrial.harness.trial.settings.model import RECORDING, BadTrial, Trial
 from seatrial.harness.trial.settings.planned import with_stored_plan
 from seatrial.harness.trial.shrinking.attempts import Bench
 from seatrial.harness.trial.shrinking.reproduction import Reproduction, load_reproductions, store_reproductions
@@ -233,3 +234,12 @@ def test_another_binary_replaces_the_program_of_a_system_file(name, tmp_path):
     fixed.touch(0o755)
     script = with_stored_plan(run.trial, {}, fixed)
     assert registry.by_name(script.system, None, script.options).program == str(fixed)
+
+
+@pytest.mark.parametrize(("recorded", "holds"), [({}, True), ({"holds": None}, None)])
+def test_a_script_gets_the_holds_of_the_release_that_found_it(recorded, holds, tmp_path):
+    stored(tmp_path, None)
+    launch = Launch("python", {}, [], order=json.dumps({"trial": recorded}), prepared="")
+    counts = dict.fromkeys(("origin_ns", "elapsed_ns", "calls"), 0)
+    Recording(subject="", launch=launch, digest="", checkpoints=[], inputs={}, **counts).save(tmp_path / RECORDING)
+    assert [subject.trial.holds for subject in subjects_in(tmp_path, None, {}, None)] == [holds]

@@ -16,9 +16,10 @@ from seatrial.harness.output.report.summary import MalformedVerdict, load_summar
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.search.findings.stored_findings import read_findings
 from seatrial.harness.search.record.directory import DEPTH_MAX, FINDINGS, ListedFinding, Listing
+from seatrial.harness.trial.runners.exact.stored import had_holds_at_all_times
 from seatrial.harness.trial.runners.shrink_command import SMALLEST
 from seatrial.harness.trial.settings.fallback import for_this_host
-from seatrial.harness.trial.settings.model import BadTrial, Trial
+from seatrial.harness.trial.settings.model import RECORDING, BadTrial, Trial
 from seatrial.harness.trial.settings.planned import with_stored_plan
 from seatrial.harness.trial.settings.prepared import Prepared
 from seatrial.harness.trial.shrinking.reproduction import Reproduction, load_reproductions, with_full_waits
@@ -151,6 +152,8 @@ def subjects_in(directory: Path, anomaly: str | None, changes: Mapping[str, Any]
     ) -> Subject:
         trial, fallback = for_this_host(with_stored_plan(run.trial, changes, binary))
         trial = with_full_waits(trial)
+        if had_holds_at_all_times(run.root / RECORDING):  # Its rate of failure says nothing about runs with fewer.
+            trial = structs.replace(trial, holds=True)
         kinds = dict.fromkeys(kind for fault in Prepared.of(trial).plan.faults for kind in fault.kinds)
         return Subject(
             title=title or signatures[0].describe(),

@@ -216,8 +216,8 @@ async def carry_out(
 
 
 def _with_hold_gate(sinks: Sinks, trial: Trial, cluster: Cluster, collected: Collected) -> Sinks:
-    """Return sinks that also allow the engine's holds while writes succeed. Without them, it holds no thread."""
-    if not cluster.has_engine or trial.holds is False:
+    """Return sinks that also allow the engine's holds while writes succeed, unless the trial decides on them."""
+    if not cluster.has_engine or trial.holds is not None:
         return sinks
     gate = HoldGate(cluster.machines.allow_holds, convergence_timeout(trial, cluster.driver))
     collected.note_holds(gate.permit_s)

@@ -103,7 +103,7 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     skips_late_data: bool | None = None  # written by a search: an earlier cohort has waited for data that shows late
     is_hasty: bool | None = None  # written by the shrinker: the nodes get too little time to agree for a finding
     outage_wait_s: float | None = None  # written by a search: an outage that lasts this long ends the trial, unproven
-    holds: bool | None = None  # False: with `--env exact`, no thread is held unless a fault asks for that
+    holds: bool | None = None  # With `--env exact`, False holds threads only for a fault, and True also during a stall.
     coverage: bool | None = None  # False: `--env exact` is faster, but records none and holds at fewer places
     fault_duration_s: tuple[float, float] | None = None  # shortest and longest; None: at most 3 s
     planner: Literal[1, 2] | None = None  # 1: one fault after another; 2: episodes (the default)

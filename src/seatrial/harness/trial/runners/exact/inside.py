@@ -87,7 +87,8 @@ def _send(*message: object) -> None:
 def _carry_out(order: Order, run: RunDirectory) -> InsideResults:
     os.chdir(order.directory)
     prepared = Prepared.of(order.trial)
-    control(Request.ALLOW_HOLDS, 0, 0)  # `HoldGate` allows them once a write has succeeded.
+    if not order.trial.holds:
+        control(Request.ALLOW_HOLDS, 0, 0)  # `HoldGate` allows them once a write has succeeded.
     if order.trial.coverage is False:
         control(Request.OMIT_COVERAGE)
     relay = _Relay(sys.stderr, quiet=True)

@@ -91,6 +91,16 @@ def has_bundled_system(system: str, bundle: Bundle, recorded: Recording) -> bool
     return file.is_file() and file.read_bytes() == bundled.read_bytes()
 
 
+def had_holds_at_all_times(recording: Path) -> bool:
+    """Return whether a release before 0.10.0 made a recording. Its trials had no setting `holds`. Raises BadTrial."""
+    if not recording.exists():
+        return False
+    try:
+        return "holds" not in decode_json(Recording.load(recording).launch.order, dict)["trial"]
+    except ValueError as error:
+        raise BadTrial(str(error)) from error
+
+
 def changed_own_files(recorded: Recording) -> list[str]:
     """Return the files of the user's that a recorded run used, and that have other contents on this host now."""
     own = [Path(name) for name in recorded.inputs if name.startswith("/") and not name.endswith(".pyc")]
