@@ -5,7 +5,7 @@ import pytest
 from seatrial.assumptions import Edition
 from seatrial.checkers.assumed import check_if_assumed
 from seatrial.checkers.base import Evidence
-from seatrial.checkers.majority import MajorityRecord, MajorityServes
+from seatrial.checkers.majority import MajorityRecord, MajorityServes, limit_for_outages
 from seatrial.history import FaultEvent, History, Op, OpType, StatusSample
 
 S = 1_000_000_000
@@ -148,3 +148,9 @@ def test_an_election_implies_a_quorum_under_the_edition(views, is_election):
 @pytest.mark.parametrize(("nodes", "expected"), [((2,), "fails"), ((2, 3), "passes")])
 def test_the_time_in_which_another_outage_left_no_majority_does_not_count(nodes, expected):
     assert judged(declared=True, more_faults=outage(2, "kill", nodes, 11, 20)) == [expected, expected]
+
+
+@pytest.mark.parametrize(("lengths_s", "limit_s"), [([29], None), ([30], 30), ([31, 40], 30), ([2, 32], 31.5)])
+def test_the_time_for_holds_never_leaves_a_long_outage_unjudged(lengths_s, limit_s):
+    faults = [event for n, length_s in enumerate(lengths_s) for event in outage(n, "kill", (1,), 100 * n, length_s)]
+    assert limit_for_outages(Evidence(history=History(), faults=faults), 30, 1.5) == limit_s

@@ -148,8 +148,16 @@ def _quorum_regained(outage: _Outage, evidence: Evidence) -> Iterator[int]:
             yield min(other.end_ns, outage.end_ns)
 
 
-def has_long_outage(evidence: Evidence, limit_s: float) -> bool:
-    return any(outage.end_ns - outage.begin_ns >= limit_s * 1e9 for outage in _outages(evidence))
+def limit_for_outages(evidence: Evidence, limit_s: float, holds_s: float) -> float | None:
+    """Return the limit for outages that were not planned for this check, or None if none lasted for `limit_s`.
+
+    It includes the time in which threads may still be held, unless one of them would then be too short to judge.
+    """
+    lengths_s = [(outage.end_ns - outage.begin_ns) / 1e9 for outage in _outages(evidence)]
+    long_s = [length_s for length_s in lengths_s if length_s >= limit_s]
+    if not long_s:
+        return None
+    return limit_s + holds_s if min(long_s) >= limit_s + holds_s else limit_s
 
 
 def _has_election(outage: _Outage, evidence: Evidence) -> bool:

@@ -14,7 +14,7 @@ from functools import partial
 from typing import Protocol
 
 from seatrial.checkers.base import Evidence
-from seatrial.checkers.majority import MajorityRecord, has_long_outage, limit_of
+from seatrial.checkers.majority import MajorityRecord, limit_for_outages, limit_of
 from seatrial.checkers.problems import EXIT_WHILE_JOINING, Problem, Signature
 from seatrial.checkers.registry import by_model
 from seatrial.checkers.stops import Stop, StopKind
@@ -356,9 +356,9 @@ def _evidence(run: RunDirectory, collected: Collected, cluster: Tested) -> Evide
 def _majority_record(prepared: Prepared, evidence: Evidence, holds_s: float) -> MajorityRecord | None:
     """Return the record for a run without the episode `minority`, or None if no outage lasted long enough to judge."""
     driver = prepared.driver
-    limit_s = limit_of(convergence_timeout(prepared.trial, driver), driver.failover_time) + holds_s
-    record = MajorityRecord(limit_s=limit_s, declared=majority_serves(driver))
-    return record if has_long_outage(evidence, limit_s) else None
+    without_holds_s = limit_of(convergence_timeout(prepared.trial, driver), driver.failover_time)
+    limit_s = limit_for_outages(evidence, without_holds_s, holds_s)
+    return None if limit_s is None else MajorityRecord(limit_s=limit_s, declared=majority_serves(driver))
 
 
 def _written_plan(prepared: Prepared, collected: Collected) -> list[PlanPart]:
