@@ -13,7 +13,7 @@ from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.output.report.summary import FaultCounts
 from seatrial.harness.search.coordinator import Coordinator
 from seatrial.harness.search.draw.trials import Space
-from seatrial.harness.search.findings.examination import Examination, failure_of, unproven_outages
+from seatrial.harness.search.findings.examination import Examination, failure_of
 from seatrial.harness.search.present.progress import Progress
 from seatrial.harness.search.record.journal import JOURNAL, Journal, Ran
 from seatrial.harness.search.resuming import Earlier
@@ -37,7 +37,7 @@ def loses_after_kill(trial, kinds):
 def examined(trial, run):
     """Add the failures that a search's worker finds in a run."""
     plan, events = FaultPlan.from_data(trial.plan), run.examination
-    unproven = [failure_of(problem, plan, events) for problem in unproven_outages(run.summary)]
+    unproven = [failure_of(problem, plan, events) for problem in run.summary.unproven_outages]
     failures = [failure_of(problem, plan, events) for problem in run.summary.problems]
     failures = [failure for failure in failures if failure not in unproven]
     examination = Examination(failures=failures, unproven_outages=unproven, events=events, situations=["log up"])

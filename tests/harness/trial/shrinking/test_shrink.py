@@ -6,8 +6,10 @@ from hypothesis import strategies as st
 from msgspec import structs
 from tests.harness.trial.shrinking.pretend import LOST, attempt, bench_of, kinds_of, planned, storming
 
-from seatrial.checkers.problems import Problem, Signature
+from seatrial.checkers.problems import Doubt, DoubtKind, Problem, Signature
+from seatrial.checkers.stops import StopKind
 from seatrial.env import Rng
+from seatrial.harness.trial.shrinking.attempts import Attempt, Bench
 from seatrial.harness.trial.shrinking.shrink import shrink
 
 KINDS = ["kill", "pause", "isolate", "cut", "latency", "reset"]
@@ -168,3 +170,16 @@ def test_changes_of_the_leader_become_isolations_only_if_the_run_had_network_fau
 
     result = shrunk(storming(kinds, aim="leader"), rule, runs=60).attempt
     assert kinds_of(result) == (smallest or kinds)
+
+
+@pytest.mark.parametrize(("stop", "faults"), [(StopKind.OUTAGE_CUT_SHORT, 2), (StopKind.OUTAGE, 0)])
+def test_an_outage_that_was_cut_short_is_no_smaller_failure(stop, faults):
+    stall = Signature("no-recovery")
+
+    def stopped(trial):
+        run = attempt(trial, lambda trial, kinds: [stall])
+        doubts = (Doubt(DoubtKind.INCOMPLETE, "stopped", stop),)
+        return Attempt(trial, structs.replace(run.summary, doubts=doubts), run.events)
+
+    failure = attempt(planned(["kill", "pause"]), lambda trial, kinds: [stall])
+    assert shrink(failure, stall, Bench(run=lambda trials: [*map(stopped, trials)])).attempt.faults == faults

@@ -14,7 +14,7 @@ import msgspec
 
 from seatrial.checkers import verdict_text
 from seatrial.checkers.counts import Count, describe_counts
-from seatrial.checkers.problems import STOP_HANGS, THREAD_DIED, Doubt, DoubtKind, Omission, Problem, Signature
+from seatrial.checkers.problems import STOP_HANGS, THREAD_DIED, Doubt, DoubtKind, Harm, Omission, Problem, Signature
 from seatrial.checkers.stops import StopKind
 from seatrial.harness.output.report.life import Fact, Life
 from seatrial.history import ENCLOSING, Json
@@ -366,6 +366,13 @@ class RunSummary(msgspec.Struct, frozen=True, kw_only=True):
 
     def has_stopped_for(self, kind: StopKind) -> bool:
         return any(doubt.identity == (DoubtKind.INCOMPLETE, kind) for doubt in self.doubts)
+
+    @property
+    def unproven_outages(self) -> list[Problem]:
+        """The outages of a run that ended early at one. A longer wait might have ended them."""
+        if not self.has_stopped_for(StopKind.OUTAGE_CUT_SHORT):
+            return []
+        return [problem for problem in self.problems if problem.signature.harm is Harm.OUTAGE]
 
     @property
     def was_checked(self) -> bool:

@@ -11,7 +11,6 @@ import msgspec
 from seatrial.checkers.base import Evidence
 from seatrial.checkers.operations import QUEUED_CHANGES
 from seatrial.checkers.problems import Doubt, DoubtKind, Harm, Problem
-from seatrial.checkers.stops import StopKind
 from seatrial.engine.coverage import Coverage
 from seatrial.harness.cluster.logs import LINE_MAX, message_of
 from seatrial.harness.faults.plan import FaultPlan
@@ -107,7 +106,7 @@ def examine(run: RunDirectory, summary: RunSummary) -> Examination:
     first_lines = first_of_each_template(logs)
     problems = counted_problems(trial, summary)
     failures = [_with_context(failure_of(problem, plan, events), first_lines, summary) for problem in problems]
-    unproven = [failure_of(problem, plan, events) for problem in unproven_outages(summary)]
+    unproven = [failure_of(problem, plan, events) for problem in summary.unproven_outages]
     statuses = run.load_statuses() if (failures or unproven) and trial.nodes > 1 else []
 
     def with_observations(failure: Failure) -> Failure:
@@ -129,16 +128,9 @@ def examine(run: RunDirectory, summary: RunSummary) -> Examination:
 
 def counted_problems(trial: Trial, summary: RunSummary) -> list[Problem]:
     """Return the problems of a run that a search takes for failures."""
-    unproven = unproven_outages(summary)
+    unproven = summary.unproven_outages
     problems = [problem for problem in summary.problems if not problem.documented and problem not in unproven]
     return [problem for problem in problems if problem.signature.harm is Harm.CRASH or not trial.is_hasty]
-
-
-def unproven_outages(summary: RunSummary) -> list[Problem]:
-    """Return the outages of a run that ended early at one. A longer wait might have ended them."""
-    if not summary.has_stopped_for(StopKind.OUTAGE_CUT_SHORT):
-        return []
-    return [problem for problem in summary.problems if problem.signature.harm is Harm.OUTAGE]
 
 
 def doubts_of(summary: RunSummary) -> list[Doubt]:

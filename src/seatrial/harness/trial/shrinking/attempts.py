@@ -54,7 +54,8 @@ class Attempt:
 
     @property
     def problems(self) -> list[Problem]:
-        return [problem for problem in self.summary.problems if not problem.documented]
+        unproven = self.summary.unproven_outages
+        return [problem for problem in self.summary.problems if not problem.documented and problem not in unproven]
 
     @property
     def signatures(self) -> set[Signature]:
