@@ -35,6 +35,15 @@ def run_rounds(result_of, tmp_path):
     return run
 
 
+def test_a_tail_that_outlives_a_snapshot_is_found_and_told(engine, run_rounds, tmp_path):
+    resetting = LONG_TAIL | {"mode": "reset"}  # A held append would replace the tail before the snapshot arrives.
+    run = run_rounds("snapshot-keeps-tail", "--env", "exact", "--no-bundle", settings=resetting)
+    assert run.is_invalid
+    (line,) = run.leading_story.rounds
+    assert re.fullmatch(r"1\. Cut off the leader, node (\d)\. Send 35 writes .* to node \1\. .* takes over .*", line)
+    assert line in (tmp_path / "out" / "report.html").read_text()
+
+
 @pytest.mark.parametrize(("mistake", "has_status"), [("none", True), ("late-noop", True), ("none", False)])
 def test_a_sound_store_passes_and_gets_no_other_writes(engine, run_rounds, tmp_path, mistake, has_status):
     run = run_rounds(mistake, "--env", "exact", "--no-bundle", has_status=has_status)
