@@ -42,6 +42,7 @@ async def test_its_wrong_data_is_a_failed_addition_which_an_entry_of_release_0_9
     (problem,) = result.problems.values()
     assert (result.validity, problem.signature) == (Validity.INVALID, Signature("add-member-failed"))
     assert problem.message.startswith("add_member failed;")
+    assert result.verdicts[0].stats["anomalies"] == {"add-member-failed": 1}
     assert {doubt.caused_by for doubt in result.doubts} == {problem.signature}
     seen = Cause(signature=problem.signature, former=problem.former, faults=("replace-node",))
     entries = [Cause(signature=Signature("diverged"), faults=(kind,)) for kind in ("replace-node", "partition")]

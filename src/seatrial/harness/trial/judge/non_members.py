@@ -5,6 +5,7 @@ Invariant: no verdict changes its validity. A node that is no member and serves 
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Sequence
 from dataclasses import replace
 
@@ -44,5 +45,6 @@ def _with_failed_addition(verdict: Verdict, heal: FaultEvent, removed_ns: int, h
         time_ns=heal.time_ns,
         detail={FORMER: structs.asdict(signature_of(first))},
     )
-    others = [anomaly for anomaly in verdict.anomalies if not rests_on_node(anomaly)]
-    return replace(verdict, anomalies=(failure, *others))
+    anomalies = (failure, *(anomaly for anomaly in verdict.anomalies if not rests_on_node(anomaly)))
+    counts = Counter(anomaly.name for anomaly in anomalies)
+    return replace(verdict, anomalies=anomalies, stats={**verdict.stats, "anomalies": dict(counts)})
