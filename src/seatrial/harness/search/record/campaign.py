@@ -28,7 +28,7 @@ from seatrial.harness.search.checklist.item_runs import ItemRun, why_size_is_unu
 from seatrial.harness.search.checklist.items import Checklist, ShownItem
 from seatrial.harness.search.draw.facts import Facts, has_reached_load
 from seatrial.harness.search.findings.effects import like
-from seatrial.harness.search.findings.examination import Examination, doubts_of, unproven_outages
+from seatrial.harness.search.findings.examination import Examination, doubts_of
 from seatrial.harness.search.findings.finding_set import Finding, FindingSet, Tunable, tunables_of
 from seatrial.harness.search.findings.identity import Cause
 from seatrial.harness.search.findings.stored_findings import StoredCause, StoredFinding
@@ -113,7 +113,7 @@ def examination_of(run: Finished) -> Examination:
 def attempt_of(trial: Trial, run: Finished) -> Attempt:
     """Return a run as shrinking and the controls see it, which is without the outages that it has not proven."""
     trial = structs.replace(trial, deletions=trial.deletions or run.summary.deletions)
-    unproven = unproven_outages(run.summary)
+    unproven = run.summary.unproven_outages
     proven = tuple(problem for problem in run.summary.problems if problem not in unproven)
     return Attempt(trial, structs.replace(run.summary, problems=proven), examination_of(run).events)
 
