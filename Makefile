@@ -43,7 +43,7 @@ check: lint      ## lint, types and the tests that start no process
 
 # There are more workers than cores, because tests of real processes spend half of their time waiting.
 test: $(STAMP)   ## the quick tests, real processes included (about 4 minutes on two cores)
-	$(BIN)/pytest -q -n 3 --dist worksteal -m 'not full and not external' $(ARGS)
+	$(BIN)/python -m pytest -q -n 3 --dist worksteal -m 'not full and not external' $(ARGS)
 
 plain: $(STAMP)  ### tests of real processes on what a plain `pip install` of the wheel gives, outside the checkout
 	PYTHON=$(abspath $(BIN)/python) scripts/test-plain-install.sh
