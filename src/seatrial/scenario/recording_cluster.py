@@ -119,6 +119,7 @@ class RecordedCluster(Cluster):
     machines = _shared("machines")
     survival = _shared("survival")
     cues = _shared("cues")
+    before_start = _shared("before_start")
     services = _shared("services")
     companions = _shared("companions")
     database_proxies = _shared("database_proxies")

@@ -2,10 +2,21 @@
 
 A table had the rows 1 and 2 before a kill, while a request that was answered with 202 had not shown. If the table is
 empty afterwards, that is right if the request was `clear`, and a loss if it was `compact`. Seatrial has no model of
-either, so it looks at what they do without a fault:
+either, so it looks at what they do without a fault. A change is *pending* until a read has shown it, or
+`settles_within` has passed. This evidence explains a difference, and so can hide damage of the same kind:
 
-- The objects that no fault has met show the *effects* of operations, such as that `add-row` adds values at `rows.*`.
-- If those do not explain the difference, a twin gets the same changes, and is read until it has had time to show them.
+- The object's pending operations have added or removed values at the same path in an object that met no fault. After a
+  deletion or a `resets`, that covers any change of an existing object.
+- A twin has got the same changes, and has had 25 s to show them (`queue_twins`). It explains the loss of what it loses
+  after the pending changes, and a gain where it gains too.
+- The later answer has gained a value of a pending change. That explains any difference but a loss of elements.
+- The object was missing, and its first change was pending. That explains its appearance.
+
+A compaction that no read shows therefore explains nothing. An object whose loss is explained does not count as
+compared. A loss is undecided if the twin never had what was lost, or if one change without a key takes more from it.
+
+A read without a key must keep naming an object with a pending change, unless it does not name the twin. The object's
+entry, and any total, are not compared.
 
 Invariant: only a difference between two answers about the same object shows an effect. A twin has other ids and times
 than its original, and that explains nothing.
