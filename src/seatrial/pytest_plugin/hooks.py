@@ -8,8 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from seatrial.pytest_plugin import notices
-from seatrial.pytest_plugin.options import collisions, release_names
+from seatrial.pytest_plugin.options import NOTICES, collisions, release_names
 
 if TYPE_CHECKING:
     from seatrial.pytest_plugin.runner import ClusterTestRunner  # noqa: F401 (used in the type of a stash key)
@@ -174,7 +173,11 @@ def pytest_runtest_makereport(
 
 
 def pytest_terminal_summary(terminalreporter: Any, config: pytest.Config) -> None:
-    notices.show(terminalreporter)
+    all_reports = (report for of_outcome in terminalreporter.stats.values() for report in of_outcome)
+    if with_notices := [report for report in all_reports if hasattr(report, NOTICES)]:
+        from seatrial.pytest_plugin import notices
+
+        notices.show(terminalreporter, with_notices)
     if collisions(config._parser) or config.option.flake_hunt is None:
         return
     from seatrial.pytest_plugin.flakes import hunted_in, table

@@ -6,23 +6,20 @@ They travel on the reports, so they also arrive from the workers of xdist and fr
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Any, Final
+from typing import Any
 
 import pytest
 
-_ATTRIBUTE: Final = "seatrial_notices"
+from seatrial.pytest_plugin.options import NOTICES
 
 
 def attach(report: pytest.TestReport, notices: Iterable[str]) -> None:
-    if all_notices := [*getattr(report, _ATTRIBUTE, ()), *notices]:
-        setattr(report, _ATTRIBUTE, all_notices)
+    if all_notices := [*getattr(report, NOTICES, ()), *notices]:
+        setattr(report, NOTICES, all_notices)
 
 
-def show(terminal: Any) -> None:
+def show(terminal: Any, reports: Iterable[pytest.TestReport]) -> None:
     """Print each distinct notice of the session once."""
-    reports = (report for of_outcome in terminal.stats.values() for report in of_outcome)
-    notices = dict.fromkeys(notice for report in reports for notice in getattr(report, _ATTRIBUTE, ()))
-    if notices:
-        terminal.section("seatrial", yellow=True)
-    for notice in notices:
+    terminal.section("seatrial", yellow=True)
+    for notice in dict.fromkeys(notice for report in reports for notice in getattr(report, NOTICES)):
         terminal.write_line(notice)

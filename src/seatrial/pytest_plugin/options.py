@@ -19,6 +19,7 @@ def _system_name(text: str) -> str:
     return system_name(text)
 
 
+NOTICES: Final = "seatrial_notices"  # the attribute of a report that `notices` fills
 ENVIRONMENT_NAMES: Final = ("sim", "local", "netns", "exact")  # in order of preference
 OPTIONS: Final[dict[str, dict[str, Any]]] = {
     "--cluster-env": {
