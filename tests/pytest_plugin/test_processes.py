@@ -81,6 +81,7 @@ def test_nothing_outlives_an_interrupted_pytest(
 ) -> None:
     pytester.makepyfile(HANGS)
     command = [sys.executable, "-m", "pytest", *PLAIN, f"--cluster-env={environment}"]
+    command.append("--basetemp=temporary")  # Otherwise pytest would first delete the files of earlier test runs.
     process = subprocess.Popen(command, cwd=pytester.path, stdout=subprocess.PIPE, text=True)
     pids = [_number_in(pytester.path / ("node.pid" if environment == "local" else "runs.pid")), process.pid]
     process.send_signal(signal.SIGINT)
