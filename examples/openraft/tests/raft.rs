@@ -40,7 +40,7 @@ fn a_follower_catches_up_after_dropped_snapshots() -> Result<()> {
 fn a_node_whose_votes_are_dropped_does_not_lead() -> Result<()> {
     let cluster = start()?;
     // A node that has not received the first entries does not know its peers, and never campaigns.
-    cluster.wait_until("all nodes have applied entries", |all| all.iter().all(|one| one.last_applied > Some(0)))?;
+    cluster.wait_until("all nodes have applied entries", |all| all.values().all(|one| one.last_applied > Some(0)))?;
     let leader = cluster.wait_for_leader()?;
     let followers = cluster.others(leader);
     let votes = Filter::drop().direction(Outgoing).types(["/vote"]);
