@@ -19,7 +19,9 @@ def pytest_addoption(parser):
 
 
 def pytest_configure(config):
-    config.pluginmanager.register(_Recorder(Journal(config.getoption("ci_journal"))))
+    """Only the workers of xdist record. A simulated test starts another pytest, which gets the same options."""
+    if hasattr(config, "workerinput"):
+        config.pluginmanager.register(_Recorder(Journal(config.getoption("ci_journal"))))
 
 
 def is_in_queue(item, queue, long_runs):
@@ -75,7 +77,7 @@ class _Recorder:
         members = [item for item in items if is_in_queue(item, name, long_runs)]
         omitted = set() if seed is None else unsampled_cases(members, seed)
         selected = [item for item in members if item not in omitted]
-        if getattr(config, "workerinput", {}).get("workerid", "gw0") == "gw0":  # All workers collect the same.
+        if config.workerinput["workerid"] == "gw0":  # All workers collect the same.
             tests = [item.nodeid for item in selected]
             queue = Queue(tests=tests, unsampled_cases=len(omitted), skipped_files=self._skipped_files)
             self._journal.store_queue(name, queue)

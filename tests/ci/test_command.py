@@ -16,7 +16,7 @@ MAKEFILE = """
 install:
 demo:
 test:
-\t.venv/bin/python -m pytest -q -m 'not full' $(ARGS)
+\t.venv/bin/python -m pytest -q -n 1 -m 'not full' $(ARGS)
 """
 PYTEST_INI = "[pytest]\nmarkers =\n  full\n  sampled\n"
 LONG_RUNS = """
@@ -30,7 +30,7 @@ SKIPS = """
 skip = [{ reasons = ["needs a *"], when = "true" }, { reasons = ["needs root"], when = "false" }]
 """
 HEADER = """
-import os, pathlib, time, pytest
+import os, subprocess, time, pytest
 @pytest.fixture(autouse=True)
 def note(request):
     with open("ran.log", "a") as file: print(request.node.name, file=file)
@@ -124,15 +124,20 @@ def test_cheap(n): pass
 def test_costly(n): pass
 @pytest.mark.xfail(strict=True)
 def test_known(): assert False
+@pytest.mark.full
+def test_nested(request):
+    options = [word for word in request.config.invocation_params.args if word.startswith("--ci-")]
+    assert len(options) == 3
+    subprocess.check_call([".venv/bin/python", "-m", "pytest", "-ptests.ci.plugin", *options, "--co", "-k", "quick"])
 """
         project.write("tests/test_a.py", HEADER + tests)
         output = project.run(status=0)
         costly = [name for name in project.tests_that_ran() if "costly" in name]
         others = [name.removeprefix("test_") for name in project.tests_that_ran() if name not in costly]
-        assert others == ["cheap[0]", "cheap[1]", "known", "optional", "optional", "quick", "rare_quick"]
+        assert others == ["cheap[0]", "cheap[1]", "known", "nested", "optional", "optional", "quick", "rare_quick"]
         assert len(costly) == 2
         assert "left out 18 cases" in output
-        assert output.endswith("PASSED: 8 passed, 0 failed, 0 skipped\n")
+        assert output.endswith("PASSED: 9 passed, 0 failed, 0 skipped\n")
 
         project.run("--seed", "2", "tests/test_a.py::test_costly", status=0)
         assert len(project.tests_that_ran()) == 2
