@@ -6,7 +6,7 @@ STAMP := $(VENV)/.installed
 # Some images set it; here it would have each of the thousands of processes that tests start compile what it imports.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help install demo check lint linters test plain lowest-versions scenarios scenarios-sim flakes fuzz bench bench-bugs bench-kafka compiled docs tutorial lock clean mutation
+.PHONY: help install demo check lint linters test plain lowest-versions scenarios scenarios-sim flakes fuzz bench bench-bugs bench-kafka compiled docs tutorial lock clean nightly mutation
 
 # The first group has the targets with `##`, and the second those with `###`.
 help:
@@ -93,6 +93,9 @@ docs:            ### build the manual into site/ with MkDocs, failing on broken 
 	test -x .venv-docs/bin/python || $(PYTHON) -m venv .venv-docs
 	.venv-docs/bin/python -m pip install --quiet --disable-pip-version-check -c requirements.lock mkdocs-material
 	.venv-docs/bin/mkdocs build --strict
+
+nightly:         ### the long runs that are due (hours)
+	.ci/run --long due
 
 tutorial: $(STAMP) ### run the commands of the tutorial
 	$(BIN)/python scripts/readme_story.py tutorial

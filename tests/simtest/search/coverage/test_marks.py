@@ -1,6 +1,6 @@
 """Every rare event that the code names has an owner: this search, or the nightly one, which must get there.
 
-`seatrial sim --level core --seeds 20000 --coverage` and `seatrial sim --seeds 1000 --coverage` (a long run of CI) are
+`seatrial sim --level core --seeds 20000 --coverage` and `seatrial sim --seeds 1000 --coverage` (`make nightly`) are
 INVALID while a mark of their level was never reached.
 """
 
