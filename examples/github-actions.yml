@@ -26,7 +26,7 @@ jobs:
       - run: seatrial stress --out stressed -- cargo test --lib
       # These files hold the values of the job's environment variables.
       - if: failure()
-        run: rm -f stressed/*/*environment.json
+        run: test ! -d stressed || find stressed -name '*environment.json' -delete
       - if: failure()
         uses: actions/upload-artifact@v7
         with:
