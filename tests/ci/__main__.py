@@ -22,7 +22,7 @@ DUE = "due"
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class Settings:
-    """What a run tests. A resumed run has the same settings, and the same files."""
+    """The settings of a run. A resumed run has the same settings, and the same files."""
 
     paths: list[str]
     seed: int | None  # None runs all cases.

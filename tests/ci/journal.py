@@ -27,7 +27,7 @@ class Result:
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class Queue:
-    """What pytest has collected for one queue."""
+    """The tests that pytest has collected for one queue."""
 
     tests: list[str]
     unsampled_cases: int
