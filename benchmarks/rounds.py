@@ -14,16 +14,16 @@ import math
 import sys
 from collections import Counter
 from contextlib import closing
+from dataclasses import replace
 from pathlib import Path
 
 from seatrial.checkers.counts import CountKind, total
 from seatrial.harness.faults.generators.rounds import Distribution
-from seatrial.harness.faults.plan import FaultPlan
+from seatrial.harness.search.draw.facts import Facts
+from seatrial.harness.search.draw.rounds import round_space_of
 from seatrial.harness.search.draw.trials import Space
 from seatrial.harness.trial.runners.repeat import Job, Repeats, Runner
 from seatrial.harness.trial.settings.round_trials import RoundSpace
-
-SIZES = (3, 5)
 
 
 def space_of(arguments: argparse.Namespace) -> RoundSpace:
@@ -35,14 +35,8 @@ def space_of(arguments: argparse.Namespace) -> RoundSpace:
         "options": dict(option.split("=", 1) for option in arguments.option),
     }
     space = Space.of({name: value for name, value in given.items() if value})
-    has_fixed_size = arguments.nodes or space.driver.node_count
-    return RoundSpace(
-        base=space.paced(space.base),
-        driver=space.driver,
-        sizes=[space.base.nodes] if has_fixed_size else SIZES,
-        small_limits=space.smallest_limits(FaultPlan()),
-        has_sole_writer=True,  # If the system has no status and several writers, no round takes place.
-    )
+    # If the system has no status and several writers, no round takes place.
+    return replace(round_space_of(space, Facts()), has_sole_writer=True)
 
 
 def measure(space: RoundSpace, arguments: argparse.Namespace) -> None:

@@ -19,7 +19,6 @@ from seatrial.harness.cluster.status import NodeStatus, majority_of
 from seatrial.harness.faults.base import Fault
 from seatrial.harness.faults.episodes import WITHOUT_MAJORITY_US
 from seatrial.harness.faults.network import Partition, Reorder
-from seatrial.harness.faults.process import Kill
 from seatrial.harness.faults.rounds import (
     Pivot,
     PlayedRound,
@@ -204,7 +203,7 @@ class RoundRunner:
 
     async def _restart(self, nodes: Sequence[int]) -> None:
         targets = tuple(node for node in self._cluster.running() if node in nodes)
-        if targets and (outage := await self._inject(Kill(), targets)):
+        if targets and (outage := await self._inject(self._rounds.stopping_fault, targets)):
             self._record.restarted = targets
             await self._start_again(outage)
 
@@ -261,7 +260,7 @@ class RoundRunner:
         count = self._count_of(planned.served, leader)
         await self._clients.write(record.served, count, planned.writers)
         self._acknowledged += record.served.acknowledged
-        if planned.kills_leader and (outage := await self._inject(Kill(), (leader.node,))):
+        if planned.kills_leader and (outage := await self._inject(self._rounds.stopping_fault, (leader.node,))):
             record.killed, self._killed = leader.node, (leader.node, outage)
         await self._pause(PAUSE)
         await _end([delay] if delay else [])

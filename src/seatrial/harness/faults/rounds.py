@@ -11,12 +11,13 @@ from enum import StrEnum
 from typing import Annotated, Any, ClassVar, Final, Literal, TypeAlias
 
 import msgspec
+from msgspec import structs
 
 from seatrial.fault_traits import Trait
 from seatrial.harness.cluster.cluster import Cluster, CutMode
 from seatrial.harness.faults.base import CENTURY_MS, Fault, Period
 from seatrial.harness.faults.network import Partition, Reorder
-from seatrial.harness.faults.process import Kill
+from seatrial.harness.faults.process import Kill, Terminate
 from seatrial.harness.faults.targets import Target
 from seatrial.history import FaultEvent
 
@@ -90,7 +91,7 @@ class Rounds(Fault):
     """Stop the load, and play rounds one after another. The links change between them without a heal.
 
     `failover_ms` is the time scale of the system, and `snapshot_every` the number of entries between its snapshots.
-    `mode` is that of the partitions. No round begins after the planned duration.
+    `mode` is that of the partitions, and `stop` the fault that stops nodes. No round begins after the planned duration.
 
     Nothing has to serve during a round. After a heal, the replicas are compared before any write. If they differ, they
     get a read and then a single write. If they still differ, the remaining rounds are omitted.
@@ -100,6 +101,7 @@ class Rounds(Fault):
     failover_ms: Period = 1000
     snapshot_every: Annotated[int, msgspec.Meta(ge=0, le=WRITES_MAX)] = 0
     mode: CutMode = "hold"
+    stop: Literal["kill", "terminate"] = "kill"
 
     traits: ClassVar[Collection[Trait]] = ()
     targets: ClassVar[tuple[Target, ...]] = (Target.ALL,)
@@ -120,8 +122,30 @@ class Rounds(Fault):
         if any(one.reorder_ms for one in self.rounds):
             parts.append(Reorder())
         if any(one.stops_nodes for one in self.rounds):
-            parts.append(Kill())
+            parts.append(self.stopping_fault)
         return parts
+
+    @property
+    def stopping_fault(self) -> Fault:
+        return Kill() if self.stop == Kill.name else Terminate()
+
+    @property
+    def writes_max(self) -> int:
+        """The number of writes that the rounds send at most, if each has one leader without a majority."""
+        relative = {"to-snapshot": self.snapshot_every, "past-snapshot": self.snapshot_every + 1}
+        amounts = (writes for one in self.rounds for writes in (one.stranded, one.served))
+        return sum(writes if isinstance(writes, int) else relative[writes] for writes in amounts)
+
+    def without(self, kinds: Collection[str]) -> Rounds:
+        """Return the same rounds and writes without any fault of these kinds."""
+        changes: dict[str, Any] = {}
+        if Partition.name in kinds:
+            changes |= {"shape": Shape.HEALED}
+        if Reorder.name in kinds:
+            changes |= {"reorder_ms": 0}
+        if self.stop in kinds:
+            changes |= {"restart": Restarted.NONE, "kills_leader": False}
+        return structs.replace(self, rounds=tuple(structs.replace(one, **changes) for one in self.rounds))
 
     def to_settings(self) -> dict[str, Any]:
         """Return the settings as plain data for JSON or TOML."""

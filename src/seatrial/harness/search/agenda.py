@@ -16,10 +16,11 @@ from seatrial.harness.search.known_outages import KnownOutages
 from seatrial.harness.search.probes import Probes
 from seatrial.harness.search.record.memory import Memory
 from seatrial.harness.search.retries import Retries
-from seatrial.harness.search.schedule import is_cohort_due, next_cohort, next_trial
+from seatrial.harness.search.rounds_turns import RoundsTurns
+from seatrial.harness.search.schedule import is_cohort_due, next_cohort, next_trial, next_trial_of_rounds
 from seatrial.harness.search.state import SearchState
 from seatrial.harness.search.work.accounts import HALF
-from seatrial.harness.search.work.purposes import Cohort, Drawn, Item, Retry, Study
+from seatrial.harness.search.work.purposes import Cohort, Drawn, DrawnRounds, Item, Retry, Study
 from seatrial.harness.search.work.tasks import Phase, Task
 from seatrial.harness.trial.runners.repeat import Repeats
 from seatrial.harness.trial.settings.facts import Topic
@@ -40,6 +41,7 @@ class Agenda:
         self.probes, self.controls = Probes(state), Controls(state)
         self._retries, self._follow_up = Retries(state, self._width), FollowUp(state, self._width)
         self.known_outages = KnownOutages(state)
+        self.rounds = RoundsTurns(state, counts_trials=repeats.runs is not None)
         self._state, self._accounts = state, state.accounts
         campaign = state.campaign
         self._opening = Opening(
@@ -70,7 +72,7 @@ class Agenda:
         # Editions differ only in the checklist's share of the time, within which an item is early.
         opening: list[Source] = [self._early_item, self._first_cohort, self._first_trial, self._late_item]
         further: list[Source] = [self._cohort_with_replicas, self._item_again, self._item_with_full_wait, self._trial]
-        return [self._retry, *opening, self._finding, *further]
+        return [self._retry, *opening, self._early_rounds, self._finding, *further]
 
     @property
     def is_failing_fast(self) -> bool:
@@ -98,6 +100,7 @@ class Agenda:
         return self._opening.excluded
 
     def note_end(self, task: Task, seconds: float) -> None:
+        self.rounds.note_end(task, seconds)
         if isinstance(task.purpose, Cohort):
             self._cohort_s = seconds
 
@@ -187,7 +190,18 @@ class Agenda:
         if self._is_cohorts_turn() and (cohort := self._cohort(Phase.DRAWING)):
             self._drawn += self._runs is not None
             return cohort
-        return self._drawn_trial()
+        return self._trial_of_rounds() if self.rounds.is_due else self._drawn_trial()
+
+    def _early_rounds(self) -> Task | None:
+        """Following a finding up must not keep the rounds from finding another bug."""
+        has_finding = bool(self._state.campaign.findings.reported())
+        return self._trial_of_rounds() if has_finding and self._can_draw and self.rounds.is_early else None
+
+    def _trial_of_rounds(self) -> Task:
+        number = self._memory.trials_of_rounds or 0
+        self._drawn += 1
+        trial = next_trial_of_rounds(self._state.space, self._state.campaign, self._memory)
+        return Task(self.known_outages.with_short_wait(trial), DrawnRounds(number), Phase.DRAWING)
 
     def _is_cohorts_turn(self) -> bool:
         """Cohorts get their share, unless most of the next would come after the budget."""

@@ -42,7 +42,7 @@ from seatrial.harness.search.record.result import SearchResult
 from seatrial.harness.search.resuming import Earlier, copy_journals
 from seatrial.harness.search.state import SearchState
 from seatrial.harness.search.work.accounts import Accounts
-from seatrial.harness.search.work.purposes import Cohort, Comparison, Control, Drawn, Item, Probe, Retry, Study
+from seatrial.harness.search.work.purposes import Comparison, Control, Item, Probe, RandomTrial, Retry, Study
 from seatrial.harness.search.work.tasks import Phase, Task
 from seatrial.harness.search.work.time_limit import OutOfTime, TimeLimit, sufficient_limit_s
 from seatrial.harness.trial.runners.finished import Finished
@@ -128,12 +128,14 @@ class Coordinator:
                     if ended:
                         self._take(*ended)
         except OutOfTime:
-            return self._with_open_items(self._end_at_limit())
+            return self._with_omissions(self._end_at_limit())
         self._remove_unfinished_runs()
-        return self._with_open_items(Ended(has_failed_fast=self._agenda.is_failing_fast))
+        return self._with_omissions(Ended(has_failed_fast=self._agenda.is_failing_fast))
 
-    def _with_open_items(self, ended: Ended) -> Ended:
-        """Add why some items have had no trial, and the time that the others would have needed."""
+    def _with_omissions(self, ended: Ended) -> Ended:
+        """Add why the rounds or some items have had no trial, and the time that the other items would have needed."""
+        if not ended.has_failed_fast:
+            ended = structs.replace(ended, why_no_rounds=self._agenda.rounds.why_none())
         excluded, checklist, now_s = dict(self._agenda.excluded_items), self.campaign.checklist, self._limit.spent_s
         unfinished = set(checklist.pending).difference(excluded)
         if ended.has_failed_fast or checklist.accepts_no_write or not unfinished:
@@ -157,7 +159,7 @@ class Coordinator:
         """Give each free worker a task. Return whether there is a run to wait for."""
         running, width = self._state.running, self._pool.width
         while len(running) < width and (task := self._agenda.next_task()):
-            if isinstance(task.purpose, Drawn | Cohort):
+            if isinstance(task.purpose, RandomTrial):
                 self._save_memory()  # A resumed search must not count this seed again.
             task.began_s, task.charged_s = self._limit.spent_s, 0
             running.append(task)
@@ -174,7 +176,7 @@ class Coordinator:
     def _job_of(self, task: Task) -> Job:
         """Only the first run of a drawn trial is `seed-N`, because other runs may share their seeds."""
         state, purpose, trial = self._state, task.purpose, task.trial
-        is_first_run = isinstance(purpose, Drawn | Cohort) and not task.stand_ins
+        is_first_run = isinstance(purpose, RandomTrial) and not task.stand_ins
         place = "" if is_first_run else next(self._places)
         is_alone = bool(task.stand_ins) and task.stand_ins[-1].control is Control.ALONE
         may_give_up = state.first_space.can_leave_engine and not state.campaign.facts.trusts_engine

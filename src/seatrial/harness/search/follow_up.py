@@ -136,12 +136,12 @@ class FollowUp:
 
     def _shrink(self, finding: Finding, effort: Effort) -> Steps[None]:
         name, note = finding.signature.describe(), self._state.note
-        note(f"shrinking {name} from {plural(finding.example.faults, 'fault')}")
+        note(f"shrinking {name} from {finding.example.describe_size()}")
         shrunk = yield from shrinking(
             finding.example,
             finding.signature,
             self._to_shrink(effort, SHRINKING_S),
-            lambda smaller: note(f"found {name} again with {plural(smaller.faults, 'fault')}"),
+            lambda smaller: note(f"found {name} again with {smaller.describe_size()}"),
         )
         yield from self._try_under_engine(finding)
         is_minimal = shrunk.is_minimal and finding.example.size <= shrunk.attempt.size

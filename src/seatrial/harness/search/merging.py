@@ -21,7 +21,7 @@ from seatrial.harness.search.record.directory import run_in
 from seatrial.harness.search.record.journal import JOURNAL, Decided, Ended, Journal, Ran, Record, Studied, journals_in
 from seatrial.harness.search.record.memory import MEMORY, Memory
 from seatrial.harness.search.resuming import copy_journals, counted_once, latest_of, replayed, totals_of
-from seatrial.harness.search.work.purposes import Cohort, Drawn
+from seatrial.harness.search.work.purposes import Cohort, Drawn, DrawnRounds
 from seatrial.harness.trial.judge.verdict import relocate
 from seatrial.harness.trial.settings.model import BadTrial
 from seatrial.inputs.system_names import shown_name
@@ -85,7 +85,7 @@ def merge(journals: Sequence[Journal], root: Path) -> tuple[Reports, str]:
 def _memory_after(journals: Sequence[Journal]) -> Memory:
     """Return the state from which a search continues with seeds that none of these has used."""
     first_seed = min(journal.began.base.seed for journal in journals)
-    drawn, cohorts = 0, 0
+    drawn, cohorts, of_rounds = 0, 0, 0
     for journal in journals:
         offset = journal.began.base.seed - first_seed
         for ran in (record for record in journal.records() if isinstance(record, Ran)):
@@ -94,7 +94,15 @@ def _memory_after(journals: Sequence[Journal]) -> Memory:
                     drawn = max(drawn, offset + number + 1)
                 case Cohort(number):
                     cohorts = max(cohorts, offset + number + 1)
-    return Memory(system=journals[-1].began.driver, seed=first_seed, drawn=drawn, cohorts=cohorts or msgspec.UNSET)
+                case DrawnRounds(number):
+                    of_rounds = max(of_rounds, offset + number + 1)
+    return Memory(
+        system=journals[-1].began.driver,
+        seed=first_seed,
+        drawn=drawn,
+        cohorts=cohorts or msgspec.UNSET,
+        trials_of_rounds=of_rounds or msgspec.UNSET,
+    )
 
 
 def _shortcoming_of(journal: Journal) -> str:

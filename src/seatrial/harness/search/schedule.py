@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from seatrial.checkers.answers.sequences import ChangeSequence
 from seatrial.env import Rng
 from seatrial.harness.search.draw.cohorts import cohort_trial
+from seatrial.harness.search.draw.rounds import trial_of_rounds
 from seatrial.harness.search.draw.trials import Space
 from seatrial.harness.search.findings.finding_set import Finding
 from seatrial.harness.search.record.campaign import Campaign
@@ -91,5 +92,16 @@ def next_trial(space: Space, campaign: Campaign, memory: Memory) -> Trial:
     memory.drawn += 1
     of_seed = space.for_seed(seed, is_interpreted=bool(campaign.totals.coverage.interpreters))
     trial = of_seed.trial(seed, campaign.facts, campaign.avoided())
-    rng = Rng(seed).child("avoid")
+    return _without_suspected_tunables(space, campaign, trial)
+
+
+def next_trial_of_rounds(space: Space, campaign: Campaign, memory: Memory) -> Trial:
+    """Draw the next trial of rounds, and count it in `memory`. It avoids no fault, because it has so few kinds."""
+    number = memory.trials_of_rounds or 0
+    memory.trials_of_rounds = number + 1
+    return _without_suspected_tunables(space, campaign, trial_of_rounds(space, campaign.facts, number))
+
+
+def _without_suspected_tunables(space: Space, campaign: Campaign, trial: Trial) -> Trial:
+    rng = Rng(trial.seed).child("avoid")
     return space.without(campaign.avoided_tunables(rng), trial, rng)

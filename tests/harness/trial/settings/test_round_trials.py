@@ -96,13 +96,6 @@ def test_a_fix_of_rounds_is_also_tried_on_other_rounds_with_the_same_faults_and_
     assert similar_rounds(replace(script, unavailability_max_s=2.0), ALL) is None  # They would all be skipped.
 
 
-def test_only_a_users_system_of_edition_0_9_gets_rounds_by_default(space_of):
-    assert space_of().is_default
-    assert not space_of(text=RAFT.replace('"0.9"', '"0.8"')).is_default
-    etcd = RoundSpace(base=Trial(system="etcd"), driver=systems.by_name("etcd", None, {}), sizes=[3], small_limits={})
-    assert not etcd.is_default
-
-
 @pytest.mark.parametrize(
     ("options", "threshold"),
     [

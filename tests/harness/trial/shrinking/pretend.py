@@ -9,12 +9,13 @@ from msgspec import structs
 from seatrial.checkers.problems import Problem, Signature
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.faults.registry import by_name
+from seatrial.harness.faults.rounds import Rounds
 from seatrial.harness.faults.storm import Aim, Step, Storm, Struck
 from seatrial.harness.output.report.summary import FaultCounts, RunSummary
 from seatrial.harness.trial.runners.finished import Finished
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.trial.shrinking.attempts import Attempt, Bench
-from seatrial.history import FaultEvent
+from seatrial.history import ENCLOSING, FaultEvent
 
 LOST = Signature("lost-write")
 SECOND_US = 10**6
@@ -41,7 +42,9 @@ def injections_of(trial):
     for number, fault in enumerate(plan):
         facts = {"type": "inject", "description": "", "time_ns": fault.at_us * 1000}
         storm = fault.build()
-        yield FaultEvent(id=number, fault=storm.name, targets=() if isinstance(storm, Storm) else (2,), **facts)
+        yield FaultEvent(id=number, fault=storm.name, targets=() if storm.name in ENCLOSING else (2,), **facts)
+        for part in storm.parts if isinstance(storm, Rounds) else ():
+            yield FaultEvent(id=next(numbers), fault=part.name, targets=(2,), round=1, **facts)
         for place, rule in enumerate(storm.rules if isinstance(storm, Storm) else ()):
             step = rule if isinstance(rule, Step) else Step(on=rule.on, kind=rule.kind, aim=rule.aim, duration_ms=700)
             ended_term_ms = 500 * place if step.aim is Aim.LEADER else None

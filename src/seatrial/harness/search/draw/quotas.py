@@ -11,6 +11,7 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from seatrial.harness.faults.plan import SECOND_US, FaultPlan, Load, PlannedFault
+from seatrial.harness.faults.rounds import Rounds
 from seatrial.harness.faults.storm import Storm
 
 RECORD_BYTES: Final = 100  # the size of a stored write without padding
@@ -39,7 +40,10 @@ def _writes_during(fault: PlannedFault, rate: float) -> float:
         return fault.until.writes
     if fault.load in (Load.VOLLEYS, Load.OVERWRITING_VOLLEYS):
         return VOLLEY_WRITES_PER_S * seconds
-    load = storm.load if isinstance(storm := fault.build(), Storm) else 1
+    built = fault.build()
+    if isinstance(built, Rounds):
+        return built.writes_max
+    load = built.load if isinstance(built, Storm) else 1
     return fault.flood + WRITE_SHARE * load * rate * seconds
 
 

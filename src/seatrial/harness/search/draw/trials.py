@@ -39,6 +39,7 @@ from seatrial.harness.trial.settings.model import BadTrial, Trial
 from seatrial.harness.trial.settings.planned import with_plan
 from seatrial.harness.trial.settings.prepared import Prepared
 from seatrial.harness.trial.settings.resolver import resolve
+from seatrial.harness.trial.settings.round_trials import similar_rounds
 from seatrial.harness.trial.settings.sizing import SHORTEST_S, setting_of, takes_value_size
 from seatrial.harness.trial.settings.table import option_text
 
@@ -255,7 +256,7 @@ class Space:
 
     def _successive_settings(self) -> Iterator[Settings]:
         rng = Rng(self.base.seed).child("settings")
-        sizes = values_in_turn(self._sizes(), rng.child("nodes"))
+        sizes = values_in_turn(self.sizes(), rng.child("nodes"))
         large_values = values_in_turn(LARGE_VALUES_WEIGHTS, rng.child("values"))
         workloads = values_in_turn(self._workloads(), rng.child("workloads"))
         small_limits = values_in_turn(SMALL_LIMITS_WEIGHTS, rng.child("limits"))
@@ -294,7 +295,7 @@ class Space:
         texts = {name: str(option_text(value)) for name, value in options.items() if value is not None}
         return {name: text for name, text in texts.items() if name not in self.base.options}
 
-    def _sizes(self) -> dict[int, float]:
+    def sizes(self) -> dict[int, float]:
         """Return the numbers of nodes that trials may have, each with its weight."""
         sizes: dict[int, float] = {}
         if "nodes" not in self.fixed and not self.driver.node_count:
@@ -354,6 +355,8 @@ def _possible_in(trial: Trial, driver: Driver, faults: Sequence[str]) -> tuple[s
 
 def similar_trials(trial: Trial, kinds: Collection[str]) -> Callable[[int], Trial] | None:
     """Return a function that draws a search's trial by its number, with these faults and a trial's settings."""
+    if draw_rounds := similar_rounds(trial, kinds):
+        return draw_rounds
     driver = systems.by_name(trial.system, trial.version, trial.options)
     faults = _possible_in(trial, driver, [kind for kind in kinds if kind != UPGRADE.kind])
     if not faults or trial.runs_in.is_simulated or trial.has_cohort:

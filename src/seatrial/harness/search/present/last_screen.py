@@ -32,6 +32,7 @@ from seatrial.text.wording import plural
 
 NUMBER_WIDTH: Final = 4
 CAUSES_MAX: Final = 2
+ROUNDS_MAX: Final = 8
 MESSAGE_CHARACTERS: Final = 400  # A node's error or a traceback can have any length.
 IN_REPORT: Final = "see the report"
 # On a full screen, the parts of the highest rank are shortened first.
@@ -107,9 +108,10 @@ def _title_of(heading: Heading, *, names_item: bool) -> str:
 
 
 def _explanation(finding: ShownFinding) -> Iterator[Paragraph]:
-    """Yield the broken rule with its place, or else the end of the story: the problem and what explains it."""
+    """Yield any rounds, and then the broken rule with its place, or else the problem and what explains it."""
     if finding.scenario:
         yield _line(finding.scenario, keep=2)
+    yield from (_line(text, keep=1, rank=FIRST_FINDING) for text in finding.rounds[-ROUNDS_MAX:])
     breach = finding.life and finding.life.breach
     problem, *further = _end_of_story(finding)
     if breach:

@@ -16,7 +16,7 @@ from seatrial.harness.search.checklist.judging import ItemState
 from seatrial.harness.search.present.summary import item_lines
 from seatrial.harness.search.record.totals import Totals
 from seatrial.harness.search.work.accounts import Accounts, duration
-from seatrial.harness.search.work.purposes import Cohort, Comparison, Control, Drawn, Item, Probe, Retry
+from seatrial.harness.search.work.purposes import Cohort, Comparison, Control, Drawn, DrawnRounds, Item, Probe, Retry
 from seatrial.harness.search.work.tasks import Phase, Task
 from seatrial.harness.trial.runners.repeat import Job
 from seatrial.text.terminal import printable
@@ -72,7 +72,7 @@ class Status:
                 return f"checklist: {len(tested)} of {plural(len(self.checklist), 'item')}"
             case Cohort() if task.phase is Phase.OPENING:
                 return f"first cohort on {plural(task.trial.nodes, 'node')}"
-            case Cohort() | Drawn():
+            case Cohort() | Drawn() | DrawnRounds():
                 return f"random trials{self._time_of(Phase.DRAWING)}"
         return f"shrinking and measuring findings{self._time_of(Phase.FOLLOWING_UP)}"
 

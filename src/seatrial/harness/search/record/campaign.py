@@ -46,9 +46,20 @@ from seatrial.harness.search.record.journal import (
     Studied,
 )
 from seatrial.harness.search.record.result import SearchResult, ShownGroup, Verified
+from seatrial.harness.search.record.rounds_tally import RoundsTally
 from seatrial.harness.search.record.shown_findings import FindingDescriptions, ItemFailure
 from seatrial.harness.search.record.totals import Totals
-from seatrial.harness.search.work.purposes import Comparison, Control, Drawn, Item, NewTrial, Probe, Purpose, Retry
+from seatrial.harness.search.work.purposes import (
+    Comparison,
+    Control,
+    Drawn,
+    DrawnRounds,
+    Item,
+    NewTrial,
+    Probe,
+    Purpose,
+    Retry,
+)
 from seatrial.harness.trial.judge.participation import Attendance
 from seatrial.harness.trial.runners.finished import Finished
 from seatrial.harness.trial.runners.pace import why_unsuited
@@ -59,6 +70,7 @@ from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.trial.shrinking.attempts import Attempt, is_unfinished
 from seatrial.harness.trial.shrinking.reproduction import Reproduction
 from seatrial.harness.trial.shrinking.verification import Answer, Verification
+from seatrial.history import ROUNDS
 from seatrial.text.wording import plural
 
 FIRST_TRIAL: Final = Drawn(0)
@@ -111,11 +123,9 @@ def examination_of(run: Finished) -> Examination:
 
 
 def attempt_of(trial: Trial, run: Finished) -> Attempt:
-    """Return a run as shrinking and the controls see it, which is without the outages that it has not proven."""
+    """Return a run as shrinking and the controls see it."""
     trial = structs.replace(trial, deletions=trial.deletions or run.summary.deletions)
-    unproven = run.summary.unproven_outages
-    proven = tuple(problem for problem in run.summary.problems if problem not in unproven)
-    return Attempt(trial, structs.replace(run.summary, problems=proven), examination_of(run).events)
+    return Attempt(trial, run.summary, examination_of(run).events)
 
 
 def _attempt_in(ran: Ran) -> Attempt:
@@ -140,6 +150,7 @@ class Campaign:
     totals: Totals = field(default_factory=Totals)  # The other counts omit the searches that this one continues.
     retried: list[EntryTried] = field(default_factory=list)
     trials: int = 0
+    rounds: RoundsTally = field(default_factory=RoundsTally)
     spoiled: list[str] = field(default_factory=list)  # the reasons of the trials that had to run again
     cut_by_limit: int = 0
     cut_repeats: int = 0
@@ -270,6 +281,7 @@ class Campaign:
                 self.cut_repeats += record.cut_repeats
                 self.has_failed_fast |= record.has_failed_fast
                 self._sufficient_limit_s = max(self._sufficient_limit_s, record.sufficient_limit_s)
+                self.rounds.why_none = self.rounds.why_none or record.why_no_rounds
                 self.checklist.exclude(record.excluded_items)
                 self.checklist.end(record.problem or (FAILED_FAST if record.has_failed_fast else ""))
                 if not self._has_served_at_usual_size:
@@ -321,8 +333,15 @@ class Campaign:
             self.checklist.add_faultless(failure.problem.signature for failure in failures)
         if ran.is_attempt:
             self._set_aside += [one.text for one in ran.summary.not_tested if one.kind is OmissionKind.UNCONFIRMED]
+        elif isinstance(ran.purpose, DrawnRounds) and not _has_ended_at_limit(ran.summary):
+            self._count(example, ran.examination)
+            self.facts.add_trial(ran.trial, ran.summary, is_usual_size=ran.is_usual_size)
+            self.rounds.add(example, _unexplained_doubts(ran))
+            self._count_known_outages(ran)
         else:
             self._count(example, ran.examination)
+            self.tunables.update(tunables_of(ran.trial))
+            self.effective += Counter(ran.summary.faults.bit)
             self.facts.add_trial(ran.trial, ran.summary, is_usual_size=ran.is_usual_size)
             if ran.is_usual_size:
                 self._attendance.add(ran.summary.not_tested, ran.summary.established)
@@ -369,13 +388,12 @@ class Campaign:
                 finding.seeds.add(example.trial.seed)
 
     def _count(self, example: Attempt, examination: Examination) -> None:
-        trial, summary = example.trial, example.summary
+        summary = example.summary
         self.trials += 1
+        self.documented.update({problem.documented for problem in summary.problems if problem.documented})
         self._established.update(count.identity for count in summary.established)
         refusals = (one for one in summary.established if one.kind is CountKind.STEPS_REFUSED)
         self._refusals.update({one.subject: one.count for one in refusals})
-        self.tunables.update(tunables_of(trial))
-        self.effective += Counter(summary.faults.bit)
         for identity, omission in {omission.identity: omission for omission in summary.not_tested}.items():
             first, trials = self.omissions.get(identity, (omission, 0))
             self.omissions[identity] = first, trials + 1
@@ -390,7 +408,6 @@ class Campaign:
         """Count a trial as passed, or record why it has not passed. A problem excuses only the doubts it caused."""
         trial, doubts = example.trial, doubts_of(run.summary)
         documented = [problem for problem in run.summary.problems if problem.documented]
-        self.documented.update({problem.documented for problem in documented})
         failed = {one.problem.signature for one in (*run.examination.failures, *run.examination.unproven_outages)}
         if any(doubt.caused_by in failed for doubt in doubts):
             self.cut_short += 1
@@ -399,8 +416,7 @@ class Campaign:
         if not isinstance(run.purpose, Item):  # An item tests too little to make up for the other trials.
             self._has_drawn_trial = True
             self.passed += not (doubts or documented)
-        causes = failed | {problem.signature for problem in documented}
-        unexplained = [doubt for doubt in doubts if doubt.caused_by not in causes]
+        unexplained = _unexplained_doubts(run)
         if not unexplained or run.summary.has_stopped_for(StopKind.LARGE_VALUES_REFUSED):
             return
         reason = "; ".join(doubt.text for doubt in unexplained)
@@ -415,7 +431,8 @@ class Campaign:
 
     def avoided(self) -> set[str]:
         """Return the kinds of fault that the next trial should omit, so that frequent findings hide no other bugs."""
-        frequent = (finding for finding in self.findings if len(finding.seeds) > KNOWN_SHARE_MAX * self.trials)
+        seeds_max = KNOWN_SHARE_MAX * (self.trials - self.rounds.trials)
+        frequent = (finding for finding in self.findings if len(finding.seeds - self.rounds.seeds) > seeds_max)
         return {kind for finding in frequent for kind in self._faults_to_avoid(finding)}
 
     def _faults_to_avoid(self, finding: Finding) -> set[str]:
@@ -454,7 +471,8 @@ class Campaign:
         keepers: list[Finding | Group] = [*self.findings, *set_aside, *self._doubts.values(), *self.exceptions.values()]
         failed_starts = map(_attempt_in, self._failed_starts.values())
         unconfirmed = [*self._unconfirmed, *self._unproven_outages.values()]
-        return [*(keeper.example for keeper in keepers), *unconfirmed, *failed_starts]
+        unfinished = [self.rounds.first_unfinished] if self.rounds.first_unfinished else []
+        return [*(keeper.example for keeper in keepers), *unconfirmed, *failed_starts, *unfinished]
 
     @property
     def _unconfirmed(self) -> list[Attempt]:
@@ -549,9 +567,12 @@ class Campaign:
         for omission, trials in self.omissions.values():
             if (MADE_UP_BY.get(omission.kind), omission.subject) in self._established:
                 continue
+            if omission.subject == ROUNDS:
+                continue
             if omission.subject == "failover" and (CountKind.FAILOVERS, "") in self._established:
                 continue
             yield omission.text if trials == self.trials else f"in {trials} of {self.trials} trials, {omission.text}"
+        yield from self.rounds.omitted()
         if self.cut_short and not self.findings.reported():
             yield f"the rest of {plural(self.cut_short, 'trial')} that an accepted finding ended early"
             if only_there := [kind for kind in self.kinds if kind in self.effective.keys() - self.effective_until_end]:
@@ -643,6 +664,18 @@ class Campaign:
             untried_faults=[kind for kind in self.kinds if kind not in self.totals.injected],
             faults={kind: self.totals.effective[kind] for kind in self.kinds},
         )
+
+
+def _has_ended_at_limit(run: RunSummary) -> bool:
+    """Return whether `cut_runs` has found that a run which `--time-limit` ended prevents VALID."""
+    return any(doubt.subject == TIME_LIMIT for doubt in run.doubts)
+
+
+def _unexplained_doubts(run: Ran) -> list[Doubt]:
+    """Return the doubts that follow from none of the run's failures, and from no documented behavior."""
+    failed = {one.problem.signature for one in (*run.examination.failures, *run.examination.unproven_outages)}
+    documented = {problem.signature for problem in run.summary.problems if problem.documented}
+    return [doubt for doubt in doubts_of(run.summary) if doubt.caused_by not in failed | documented]
 
 
 def _identity_of(doubt: Doubt) -> Hashable:

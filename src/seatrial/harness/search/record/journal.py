@@ -130,6 +130,7 @@ class Ended(msgspec.Struct, frozen=True, kw_only=True, tag="ended"):
     Attributes:
         excluded_items: The items that have turned out not to apply, each with the reason.
         sufficient_limit_s: A `--time-limit` for the whole checklist, if some of its items have had no time.
+        why_no_rounds: Why a system that may have rounds has had none, as a clause that can follow "because".
     """
 
     problem: str = ""
@@ -138,6 +139,7 @@ class Ended(msgspec.Struct, frozen=True, kw_only=True, tag="ended"):
     has_failed_fast: bool = False
     excluded_items: dict[str, str] = {}
     sufficient_limit_s: int = 0
+    why_no_rounds: str = ""
 
 
 class Saved(msgspec.Struct, frozen=True, tag="saved"):

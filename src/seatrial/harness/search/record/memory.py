@@ -30,6 +30,7 @@ class Memory(msgspec.Struct, kw_only=True):
     drawn: Count = 0
     seed: Count | msgspec.UnsetType = msgspec.UNSET  # the first one; releases before 0.7.0 did not store it
     cohorts: Count | msgspec.UnsetType = msgspec.UNSET  # those that have started, which `drawn` does not count
+    trials_of_rounds: Count | msgspec.UnsetType = msgspec.UNSET  # likewise
     # Release 0.5 varied the episodes that had reached something rare.
     varied: Count = 0
     builds: dict[str, str] = {}

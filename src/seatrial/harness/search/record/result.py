@@ -45,6 +45,7 @@ class ShownFinding(ShownGroup, frozen=True, kw_only=True):
     related: list[ShownFinding]
     story: list[str]
     story_lines: list[StoryLine] = []  # `story` without its broken rule, and with the time and the kind of each line
+    rounds: tuple[str, ...] = ()  # the numbered lines with which `story` begins, if the run consists of rounds
     life: Life | None = None
     suspects: tuple[str, ...] = ()
     has_own_script: bool = False  # whether it only looks like the finding that lists it, so `verify` must run both

@@ -83,6 +83,7 @@ class FindingDescriptions:
             related=self._described_related(related),
             story=story_of(failure, self.routine),
             story_lines=lines_of_story(failure, self.routine),
+            rounds=failure.story.rounds if failure.story else (),
             life=failure.story.life if failure.story else None,
             suspects=failure.story.suspects if failure.story else (),
             complaint=complaint.describe() if complaint else "",

@@ -41,6 +41,12 @@ class Drawn(msgspec.Struct, frozen=True, tag="drawn"):
     number: int
 
 
+class DrawnRounds(msgspec.Struct, frozen=True, tag="rounds"):
+    """It is a trial with random rounds, which are numbered in the same way."""
+
+    number: int
+
+
 class Retry(msgspec.Struct, frozen=True, tag="retry"):
     """It runs the script of a stored finding."""
 
@@ -55,5 +61,6 @@ class Study(msgspec.Struct, frozen=True, tag="study"):
     """It shrinks or measures a finding."""
 
 
-NewTrial = Item | Cohort | Drawn  # Only these count as trials, and only their doubts prevent VALID.
+RandomTrial = Cohort | Drawn | DrawnRounds
+NewTrial = Item | RandomTrial  # Only these count as trials. Their doubts prevent VALID, apart from those of rounds.
 Purpose = Probe | NewTrial | Retry | Comparison | Study

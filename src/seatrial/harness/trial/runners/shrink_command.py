@@ -26,7 +26,6 @@ from seatrial.harness.trial.shrinking.reproduction import measure, store_reprodu
 from seatrial.harness.trial.shrinking.sequences import cases_of, shrink_sequences
 from seatrial.harness.trial.shrinking.shrink import shrink
 from seatrial.text.terminal import printable_line
-from seatrial.text.wording import plural
 
 SMALLEST: Final = "smallest"  # the directory of the smallest run. Its trial is also beside it, as smallest.toml.
 SHRINKING: Final = Budget(seconds=300, runs_min=30)
@@ -46,7 +45,7 @@ def shrink_run(run: RunDirectory, summary: RunSummary, *, out: TextIO, jobs: int
 
     def on_smaller(attempt: Attempt) -> None:
         attempt.trial.save(script)
-        print(f"found it again with {plural(attempt.faults, 'fault')}", file=sys.stderr, flush=True)
+        print(f"found it again with {attempt.describe_size()}", file=sys.stderr, flush=True)
 
     def attempt_of(trial: Trial, finished: Finished) -> Attempt:
         return Attempt(trial, finished.summary, finished.examination or ())

@@ -14,7 +14,6 @@ from typing import Final
 from msgspec.structs import replace
 
 from seatrial.env import Rng
-from seatrial.harness.cluster.additions import Addition
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.drivers import registry as systems
 from seatrial.harness.faults.episodes import Scope, plan_of
@@ -60,11 +59,6 @@ class RoundSpace:
     sizes: Sequence[int]
     small_limits: Mapping[str, str]
     has_sole_writer: bool = False
-
-    @property
-    def is_default(self) -> bool:
-        """Whether the system gets rounds without asking for them. That depends on its edition, or on its name."""
-        return Addition.ROUNDS in self._scope_of(self.base).setting.additions
 
     def obstacle(self) -> str:
         """Return why no trial of rounds can be drawn, as a clause that can follow "because", or ""."""

@@ -10,12 +10,16 @@ from itertools import islice
 from pathlib import Path
 from typing import NamedTuple, TypeVar
 
+import msgspec
+
 from seatrial.checkers.answers.sequences import Severity
 from seatrial.checkers.problems import DoubtKind, Problem, Signature
 from seatrial.fault_traits import Trait
+from seatrial.harness.faults.rounds import Rounds
 from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.history import ENCLOSING, FaultEvent
+from seatrial.text.wording import plural
 
 T = TypeVar("T")
 
@@ -35,6 +39,8 @@ class Size(NamedTuple):
     power_failures: int
     triggers: int
     workloads: int
+    rounds: int = 0
+    writes_of_rounds: int = 0
     severity: Severity = Severity.MILD  # of the faults that its only sequence met
     changes: float = 0  # of a cohort
     is_in_real_time: bool = False  # Only a run under the engine can be traced and debugged.
@@ -80,10 +86,24 @@ class Attempt:
             power_failures=sum(event.has(Trait.LOSES_UNSYNCED_DATA) for event in injections),
             triggers=sum("when" in fault for fault in self.trial.plan),
             workloads=len(self.trial.workloads),
+            rounds=sum(len(one.rounds) for one in self._rounds),
+            writes_of_rounds=sum(one.writes_max for one in self._rounds),
             severity=self._severity,
             changes=self._changes,
             is_in_real_time=not self.trial.runs_in.is_deterministic,
         )
+
+    def describe_size(self) -> str:
+        """Return text such as "3 faults", or "2 rounds and 40 writes"."""
+        size = self.size
+        if size.rounds:
+            return f"{plural(size.rounds, 'round')} and {plural(size.writes_of_rounds, 'write')}"
+        return plural(size.faults, "fault")
+
+    @property
+    def _rounds(self) -> list[Rounds]:
+        planned = [fault for fault in self.trial.plan if fault["kind"] == Rounds.name]
+        return [msgspec.convert(fault["settings"], Rounds) for fault in planned]
 
     @property
     def _severity(self) -> Severity:

@@ -12,7 +12,8 @@ from typing import Any, Final
 from msgspec import structs
 
 from seatrial.harness.faults.plan import FaultPlan, PlannedFault
-from seatrial.harness.faults.process import KillAll
+from seatrial.harness.faults.process import Kill, KillAll
+from seatrial.harness.faults.rounds import Rounds
 from seatrial.harness.faults.targets import Target
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.trial.settings.planned import with_plan
@@ -44,6 +45,8 @@ def _milder_fault(fault: PlannedFault, milder: Mapping[str, str], instead_of_all
         target = instead_of_all if fault.kind == KillAll.name else fault.target
         return replace(fault, kind=milder[fault.kind], target=target, settings={})
     settings = dict(fault.settings)
+    if fault.kind == Rounds.name and Kill.name in milder:
+        settings["stop"] = milder[Kill.name]
     for name in settings.keys() & {"reactions", "script"}:  # those of a storm
         settings[name] = [_milder_rule(rule, milder) for rule in settings[name]]
     return replace(fault, settings=settings)

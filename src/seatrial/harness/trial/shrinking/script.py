@@ -24,6 +24,7 @@ from seatrial.harness.faults.network import Isolate
 from seatrial.harness.faults.plan import FaultPlan, Load, PlannedFault
 from seatrial.harness.faults.process import Kill
 from seatrial.harness.faults.registry import by_name
+from seatrial.harness.faults.rounds import Rounds
 from seatrial.harness.faults.storm import Aim, Step, Storm, Struck
 from seatrial.harness.faults.targets import Target
 from seatrial.harness.faults.upgrades import Upgrade
@@ -243,7 +244,19 @@ def making_room(before: Sequence[PlannedFault], changed: Sequence[PlannedFault])
 def without_kinds(script: Script, kinds: Collection[str]) -> Trial | None:
     """Return the trial of a script without any fault of these kinds, or None if none would remain."""
     others = [fault for fault in script.removable if fault.event.fault not in kinds]
-    return script.part(others, Fidelity()) if others else None
+    if not others:
+        return None
+    trial = script.part(others, Fidelity())
+    planned = FaultPlan.from_data(trial.plan).faults
+    remaining = tuple(_without_kinds_in_rounds(fault, kinds) for fault in planned)
+    if remaining == planned:
+        return trial
+    return with_plan(trial, FaultPlan(remaining)) if any(fault.kinds for fault in remaining) else None
+
+
+def _without_kinds_in_rounds(planned: PlannedFault, kinds: Collection[str]) -> PlannedFault:
+    rounds = planned.build()
+    return replace(planned, settings=rounds.without(kinds).to_settings()) if isinstance(rounds, Rounds) else planned
 
 
 def _without_idle_time(kept: dict[int, PlannedFault], plan: Sequence[PlannedFault]) -> Iterator[PlannedFault]:

@@ -1,0 +1,54 @@
+"""Generates a search's trials of rounds.
+
+Invariant: a trial depends only on the search's options, on its number, and on the facts.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from msgspec.structs import replace
+
+from seatrial.harness.cluster.additions import Addition, additions_of
+from seatrial.harness.faults.plan import FaultPlan
+from seatrial.harness.faults.rounds import Rounds
+from seatrial.harness.faults.upgrade_plans import UPGRADE
+from seatrial.harness.search.draw.facts import Facts
+from seatrial.harness.search.draw.trials import Space
+from seatrial.harness.trial.settings.model import Trial
+from seatrial.harness.trial.settings.round_trials import RoundSpace
+
+SEEDS: Final = 400_000  # the distance of their seeds from those of the search's other random trials
+
+
+def may_have_rounds(space: Space) -> bool:
+    """Return whether the system's edition or name has rounds, and its usual cluster is large enough for them."""
+    return Addition.ROUNDS in additions_of(space.driver) and space.base.nodes >= Rounds.nodes_min
+
+
+def obstacle_to_rounds(space: Space, facts: Facts) -> str:
+    """Return why no trial of rounds can be drawn, as a clause that can follow "because", or ""."""
+    if UPGRADE in space.choices:
+        return "they test one build, and the search has --upgrade-from"
+    return round_space_of(space, facts).obstacle()
+
+
+def round_space_of(space: Space, facts: Facts) -> RoundSpace:
+    base = space.paced(space.base, facts.slower_failover_s)
+    if base.runs_in.has_engine and not space.reports_coverage:
+        base = replace(base, coverage=False)
+    return RoundSpace(
+        base=base,
+        driver=space.driver,
+        sizes=[nodes for nodes in space.sizes() if nodes not in facts.unusable_nodes],
+        small_limits=space.smallest_limits(FaultPlan()),
+        has_sole_writer=facts.has_known_leader,
+    )
+
+
+def trial_of_rounds(space: Space, facts: Facts, number: int) -> Trial:
+    """Return the trial with this number, counted from 0. It lacks the small limits that its writes might exhaust."""
+    trial = round_space_of(space, facts).trial(number, space.base.seed + SEEDS + number)
+    if not trial.tunables:
+        return trial
+    return replace(trial, tunables=space.smallest_limits(FaultPlan.from_data(trial.plan)))

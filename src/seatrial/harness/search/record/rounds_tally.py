@@ -1,0 +1,53 @@
+"""Counts a search's trials of rounds. They can only add findings: none prevents VALID, or meets a condition for it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field
+
+from seatrial.checkers.counts import CountKind, total
+from seatrial.checkers.problems import Doubt
+from seatrial.harness.trial.shrinking.attempts import Attempt
+from seatrial.text.wording import plural
+
+
+@dataclass(slots=True)
+class RoundsTally:
+    """The trials of rounds that have ended.
+
+    Attributes:
+        taken: The number of rounds that took place. `missed` counts the others.
+        unfinished: The number of trials without a verdict. The first of them is kept.
+        why_none: Why the search has had no rounds, as a clause that can follow "because", or "".
+    """
+
+    seeds: set[int] = field(default_factory=set)
+    taken: int = 0
+    missed: int = 0
+    unfinished: int = 0
+    first_unfinished: Attempt | None = None
+    why_none: str = ""
+
+    @property
+    def trials(self) -> int:
+        return len(self.seeds)
+
+    def add(self, run: Attempt, unexplained: Sequence[Doubt]) -> None:
+        """Count a trial. `unexplained` has its doubts that follow from none of its problems."""
+        self.seeds.add(run.trial.seed)
+        self.taken += total(run.summary.established, CountKind.ROUNDS)
+        self.missed += total(run.summary.established, CountKind.ROUNDS_MISSED)
+        if unexplained:
+            self.unfinished += 1
+            self.first_unfinished = self.first_unfinished or run
+
+    def omitted(self) -> Iterator[str]:
+        """Yield a sentence for each thing that the rounds did not test."""
+        if self.why_none and not self.taken:
+            yield f"rounds, because {self.why_none}"
+        elif self.missed:
+            planned = plural(self.taken + self.missed, "round")
+            yield f"{self.missed:,} of {planned}, which lacked a leader, a write or a fault"
+        if run := self.first_unfinished:
+            trials = plural(self.unfinished, "trial")
+            yield f"{trials} of rounds without a verdict ({run.summary.reason:.200}): {run.summary.replay}"

@@ -1,0 +1,46 @@
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+
+from seatrial.harness.drivers import registry as systems
+from seatrial.harness.output.report.summary import RunSummary
+from seatrial.harness.search.draw.facts import Facts
+from seatrial.harness.search.draw.rounds import obstacle_to_rounds, trial_of_rounds
+from seatrial.harness.search.draw.trials import Space
+from seatrial.harness.trial.settings.model import Trial
+
+RAFT = (Path(__file__).parents[4] / "examples" / "raft" / "raftkv.toml").read_text()
+
+
+@pytest.fixture
+def space_of(tmp_path):
+    def space(text=RAFT, fixed=(), faults=("partition", "kill")):
+        (system := tmp_path / "raftkv.toml").write_text(text)
+        base = Trial(system=str(system), faults=faults, workloads=("kv",))
+        return Space(base=base, driver=systems.by_name(base.system, None, {}), fixed=fixed)
+
+    return space
+
+
+def test_rounds_have_only_the_sizes_that_the_user_and_the_facts_allow(space_of):
+    def sizes(space, facts):
+        return {trial_of_rounds(space, facts, number).nodes for number in range(4)}
+
+    space, facts = space_of(), Facts()
+    assert sizes(space, facts) == {3, 5}
+    assert sizes(space_of(fixed={"nodes"}), facts) == {3}
+    facts.add_trial(replace(space.base, nodes=5), RunSummary.not_run("no start"), is_usual_size=False)
+    assert sizes(space, facts) == {3}
+
+
+def test_rounds_get_no_quota_that_their_writes_could_fill(space_of):
+    space = space_of(
+        RAFT.replace("batch = [64, 4]", "batch = [64, 4]\nquota_kb = [4096, 1]").replace("{batch}", "{batch}{quota_kb}")
+    )
+    assert trial_of_rounds(space, Facts(), 0).tunables == {"batch": "4", "snapshot_every": "50"}
+
+
+def test_a_search_of_an_upgrade_has_no_rounds(space_of):
+    assert not obstacle_to_rounds(space_of(), Facts())
+    assert "--upgrade-from" in obstacle_to_rounds(space_of(faults=("kill", "upgrade")), Facts())
