@@ -3,7 +3,7 @@
 from dataclasses import replace
 
 import pytest
-from msgspec import structs
+from msgspec import UNSET, structs
 from tests.harness.search.simulated import BASE, SimulatedPool, loses_after_kill, ran_in, search_in, sound
 
 from seatrial.checkers.problems import Signature
@@ -42,6 +42,18 @@ def test_an_entry_without_a_baseline_is_not_called_fixed_until_it_has_recurred(e
     assert retried(completed, sound, tmp_path / "new").verified[0].answer == "fixed"
     elsewhere = structs.replace(completed, measured_in="local")
     assert "failed with --env local" in retried(elsewhere, sound, tmp_path / "elsewhere").verified[0].doubt
+
+
+@pytest.mark.parametrize("is_of_release_0_9", [True, False])
+def test_an_entry_gets_the_holds_with_which_its_rate_was_measured(is_of_release_0_9, entry, tmp_path):
+    def loses_only_with_holds_at_all_times(trial, kinds):
+        return loses_after_kill(trial, kinds) if trial.holds else []
+
+    if is_of_release_0_9:
+        entry = structs.replace(entry, reproduction=structs.replace(entry.reproduction, outcomes=UNSET))
+    result = retried(entry, loses_only_with_holds_at_all_times, tmp_path / "later")
+    assert [finding.title for finding in result.findings] == [entry.title] * is_of_release_0_9
+    assert [one.answer for one in result.verified] == ["fixed"] * (not is_of_release_0_9)
 
 
 def test_a_busy_host_gives_a_retry_under_the_engine_as_many_runs_as_an_idle_one(entry, tmp_path):

@@ -184,7 +184,11 @@ class StoredFinding(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fi
         parsed = Trial.of_table(self.trial, Path())
         if base.operations_edition and self.operations_edition == Edition.BASE.value:
             base = structs.replace(base, operations_edition="0.6")
-        return structs.replace(base, **{name: getattr(parsed, name) for name in self.trial})
+        trial = structs.replace(base, **{name: getattr(parsed, name) for name in self.trial})
+        # A release before 0.10.0 held threads at all times, so its rate says nothing about runs with fewer holds.
+        if self.reproduction.has_unknown_runs and trial.runs_in.has_engine and trial.holds is None:
+            return structs.replace(trial, holds=True)
+        return trial
 
 
 class _File(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
