@@ -121,14 +121,19 @@ def test_findings_that_share_a_run_are_verified_apart(asked, titles, tmp_path):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("other", "answer"), [(STALE, "cannot tell"), (STALL, "fixed")])
-def test_a_fix_is_not_fixed_if_only_its_variations_meet_a_similar_finding(other, answer, tmp_path):
+@pytest.mark.parametrize(
+    ("other", "is_new", "answer"), [(STALE, True, "cannot tell"), (STALE, False, "fixed"), (STALL, True, "fixed")]
+)
+def test_a_fix_is_not_fixed_if_only_its_variations_meet_a_similar_finding(other, is_new, answer, tmp_path):
     subject = stored(tmp_path, scope_among([other]), kinds=())
 
     def in_variations(trial, kinds):
         return every(2, other)(trial, kinds) if trial.seed >= subject.trial.seed + VARIED_SEEDS else []
 
-    assert Host(in_variations).verify(subject)[0].evidence.answer == answer
+    def old(trial, kinds):
+        return [LOST] if is_new else [LOST, *in_variations(trial, kinds)]
+
+    assert Host(in_variations, old).verify(subject)[0].evidence.answer == answer
 
 
 @pytest.mark.parametrize(("accepted", "counts"), [("known", False), ("", True)])
@@ -154,7 +159,9 @@ def test_a_right_fix_is_fixed_and_the_finding_that_remains_is_named(tmp_path):
 @pytest.mark.parametrize("measured", [None, Reproduction(4, 4)], ids=["unmeasured", "by release 0.9"])
 def test_a_fix_that_makes_another_finding_frequent_is_not_fixed(measured, tmp_path):
     screen = Host(every(3, STALL)).screen(stored(tmp_path, scope_among([STALL]), measured))
-    assert "finding 2 (majority-stalls) has become more frequent" in screen and "0 of 30 times before" in screen
+    assert "finding 2 (majority-stalls) has become more frequent" in screen and re.search(
+        r" 0 of \d\d times before", screen
+    )
     assert "CANNOT TELL" in screen
 
 

@@ -158,7 +158,7 @@ def _verify(subject: Subject, bench: Bench, progress: VerifyProgress) -> Verific
             anomalies=subject.scope.anomalies,
             name_of=subject.scope.name_of,
             draw=similar_rounds(subject.trial, subject.kinds) or similar_trials(subject.trial, subject.kinds),
-            run_old=old_build.run_further,
+            old=old_build,
             on_progress=progress.update,
         )
 

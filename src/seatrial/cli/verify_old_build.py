@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from functools import cached_property
-from itertools import islice
+from itertools import count, islice
 from typing import Final, NamedTuple
 
 from msgspec import UNSET, structs
 
+from seatrial.checkers.problems import Problem
 from seatrial.cli.tested_build import with_old_program
 from seatrial.cli.verify_subjects import Subject
 from seatrial.exit_status import print_error
@@ -21,6 +22,7 @@ from seatrial.harness.trial.settings.model import BadTrial, Trial
 from seatrial.harness.trial.settings.planned import with_stored_plan
 from seatrial.harness.trial.shrinking.attempts import Bench
 from seatrial.harness.trial.shrinking.reproduction import Reproduction, store_reproductions, with_unused_seeds
+from seatrial.harness.trial.shrinking.verifying import variation_of
 
 TRIES: Final = 3  # If so many batches in a row cannot be checked, the old program no longer runs here.
 NO_OLD_PROGRAM: Final = (
@@ -42,6 +44,7 @@ class OldBuild:
         self._bench = bench
         self._note = note
         self._trials: Iterator[Trial] | None = None
+        self._variation_numbers = count()
         self._can_store = not subject.fallback
 
     def measured_so_far(self) -> Reproduction:
@@ -55,7 +58,7 @@ class OldBuild:
             measured = structs.replace(measured, failed=0, runs=0, outcomes=UNSET)
         return measured.including(_with_counts(subject.run))
 
-    def run_further(self, so_far: Reproduction) -> Reproduction:
+    def run_script(self, so_far: Reproduction) -> Reproduction:
         """Add a batch of runs to a measurement and store it. Without the program, nothing changes. Raises BadTrial."""
         if self._script is None:
             self._note(NO_OLD_PROGRAM)
@@ -64,12 +67,28 @@ class OldBuild:
         if self._trials is None:
             self._note(f"measuring how often the old program fails with --env {trial.environment}")
             self._trials = with_unused_seeds(trial, so_far)
+        measured = self._with_batch(so_far, self._trials, bench, self._subject.scope.is_recurrence)
+        if measured.runs > so_far.runs:
+            self._store(measured)
+        return measured
+
+    def run_variations(self, so_far: Reproduction) -> Reproduction:
+        """Add a batch of variations to a measurement. Without the program, nothing changes. Raises BadTrial."""
+        if self._script is None:
+            self._note(NO_OLD_PROGRAM)
+            return so_far
+        trial, bench = self._script
+        variations = (variation_of(trial, number) for number in self._variation_numbers)
+        return self._with_batch(so_far, variations, bench, self._subject.scope.is_related)
+
+    def _with_batch(
+        self, so_far: Reproduction, trials: Iterator[Trial], bench: Bench, counts: Callable[[Problem], bool]
+    ) -> Reproduction:
         measured = so_far
         for _ in range(TRIES):
-            for attempt in bench.run(list(islice(self._trials, bench.width()))):
-                measured = measured.with_run(attempt, self._subject.scope.is_recurrence)
+            for attempt in bench.run(list(islice(trials, bench.width()))):
+                measured = measured.with_run(attempt, counts)
             if measured.runs > so_far.runs:
-                self._store(measured)
                 return measured
         self._note(f"the old program could not be run: {attempt.summary.reason}")
         return so_far

@@ -23,7 +23,7 @@ from seatrial.harness.trial.shrinking.baseline import (
     shortfalls_of_all,
     shortfalls_of_run,
 )
-from seatrial.harness.trial.shrinking.other_findings import Comparison
+from seatrial.harness.trial.shrinking.other_findings import ScriptComparison, VariationComparison
 from seatrial.harness.trial.shrinking.reproduction import UNMEASURED, Reproduction
 from seatrial.text.wording import plural
 
@@ -56,11 +56,16 @@ class Form(Enum):
 
 
 class MissingRuns(NamedTuple):
-    """The runs that an answer still needs: those of the old build, and those of the new one by their form."""
+    """The runs that an answer still needs, by their build and their form."""
 
-    old: int
+    old_scripts: int
+    old_variations: int
     scripts: int
     variations: int
+
+    @property
+    def old(self) -> int:
+        return self.old_scripts + self.old_variations
 
 
 @dataclass(slots=True, kw_only=True)
@@ -69,10 +74,12 @@ class Verification:
 
     Attributes:
         before: The runs of the script on the old build. `now` has those on the new one, apart from the stored trial.
-        can_run_old: Whether `before` can get further runs.
+        can_run_old: Whether the old build can get further runs.
+        has_time: Whether the budget allows further runs.
         name_of: Returns the name of the finding to which a problem that does not count belongs.
         is_related: Returns whether such a problem may be the same bug.
         varied: The variations of the script on the new build. Their recurrences are those related problems.
+            `varied_before` has those on the old build.
         repeats: The number of times that each run executes the script.
         planned: The number of the script's faults of each kind, apart from those of storms.
         passes: The runs of the script that have passed.
@@ -93,9 +100,11 @@ class Verification:
     variations_needed: int
     now: Reproduction = UNMEASURED
     can_run_old: bool = False
+    has_time: bool = True
     name_of: Callable[[Signature], str] = Signature.describe
     is_related: Callable[[Problem], bool] = lambda _: False
     varied: Reproduction = UNMEASURED
+    varied_before: Reproduction = UNMEASURED
     repeats: int = 1
     planned: Mapping[str, int] = field(default_factory=dict)
     passes: int = 0
@@ -136,16 +145,31 @@ class Verification:
         return rate.passes_needed or self.variations_needed
 
     @property
-    def comparison(self) -> Comparison:
-        return Comparison(self.before, self.now, self.name_of)
+    def comparison(self) -> ScriptComparison:
+        return ScriptComparison(
+            old=self.before, new=self.now, name_of=self.name_of, can_run_old=self.can_run_old, has_time=self.has_time
+        )
+
+    @property
+    def comparison_of_variations(self) -> VariationComparison:
+        return VariationComparison(
+            script=self.comparison,
+            old=self.varied_before,
+            new=self.varied,
+            name_of=self.name_of,
+            can_run_old=self.can_run_old,
+            has_time=self.has_time,
+        )
 
     @property
     def missing(self) -> MissingRuns:
-        old_runs = max(self.before.when_measured.runs - self.before.runs, self.comparison.old_runs_missing)
+        of_script, of_variations = self.comparison, self.comparison_of_variations
+        for_rate = self.before.when_measured.runs - self.before.runs if self.can_run_old else 0
         return MissingRuns(
-            old=old_runs if self.can_run_old else 0,
-            scripts=max(self.passes_needed - self.passes, self.comparison.new_runs_missing),
-            variations=max(0, self.variations_needed - self.variations),
+            old_scripts=max(for_rate, of_script.old_runs_missing),
+            old_variations=of_variations.old_runs_missing,
+            scripts=max(self.passes_needed - self.passes, of_script.new_runs_missing),
+            variations=max(self.variations_needed - self.variations, of_variations.new_runs_missing),
         )
 
     @property
@@ -158,7 +182,7 @@ class Verification:
         """Whether further runs could still show a fix."""
         if self.failure or self.obstacle or self.is_hopeless or self._has_many_undecided():
             return False
-        can_be_shown = self.before.passes_needed is not None or self.missing.old > 0
+        can_be_shown = self.before.passes_needed is not None or self.missing.old_scripts > 0
         return can_be_shown and any(self.missing)
 
     def add(self, attempt: Attempt, form: Form) -> None:
@@ -177,7 +201,7 @@ class Verification:
         elif form.is_variation:
             self.variations += 1
             self.established = added_up([*self.established, *run.established])
-        elif self.missing.old and not self.before.has_baseline:  # There is nothing to compare it with yet.
+        elif not self.before.has_baseline and self.missing.old_scripts:  # There is nothing to compare it with yet.
             return
         elif shortfalls := shortfalls_of_run(run.established, self.before.baseline, self.planned):
             self.weak += 1
@@ -237,17 +261,16 @@ class Verification:
             return f"too few runs get past {self.met.most_common(1)[0][0]}, so fix that first"
         if self.before.passes_needed is None:
             return "that proves nothing, so search again"
-        if moved := self.comparison.objection() or self.comparison.objection_from(self.varied):
+        if moved := self.comparison.objection() or self.comparison_of_variations.objection():
             return moved
         if any(self.missing):
             return self._describe_missing_runs()
         return self._missing_evidence()
 
     def _describe_missing_runs(self) -> str:
-        missing = self.missing
         if self.before.is_too_vague:  # The number of passes would only reflect that.
             return "the old build has had too few runs to tell how often it failed"
-        if self.passes < self.passes_needed or missing.variations:
+        if self.passes < self.passes_needed or self.variations < self.variations_needed:
             return f"{self.passes_needed} passes and {self.variations_needed} variations are needed"
         return "further runs must show whether another finding has become more frequent"
 

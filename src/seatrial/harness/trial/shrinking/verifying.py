@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import replace
 from itertools import count, islice
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, Protocol
 
 from msgspec import structs
 
@@ -44,6 +44,16 @@ FOR_EPISODES: Final = Effort(variations=12, drawn_period=2)  # A run has several
 FOR_LOOSE_FAULTS: Final = Effort(variations=40, drawn_period=7)
 
 
+class OldProgram(Protocol):
+    """The build that had the finding. Each method returns its measurement unchanged if it cannot run that build."""
+
+    def run_script(self, so_far: Reproduction) -> Reproduction:
+        """Add some runs of the script to a measurement."""
+
+    def run_variations(self, so_far: Reproduction) -> Reproduction:
+        """Add some variations to a measurement. Their recurrences are the problems that may be the same bug."""
+
+
 def verify(trial: Trial, before: Reproduction, bench: Bench, **options: Any) -> Verification:
     return bench.take(verifying(trial, before, bench, **options))
 
@@ -58,7 +68,7 @@ def verifying(
     anomalies: Collection[str] = (),
     name_of: Callable[[Signature], str] = Signature.describe,
     draw: Callable[[int], Trial] | None = None,
-    run_old: Callable[[Reproduction], Reproduction] | None = None,
+    old: OldProgram | None = None,
     on_progress: Callable[[Verification], None] = lambda _: None,
 ) -> Steps[Verification]:
     """Run a finding's script until the answer means something, or there is no more time.
@@ -72,7 +82,7 @@ def verifying(
         anomalies: The finding's own. Without the edition of their check, they recur only as warnings.
         name_of: Returns the name of the finding to which a problem that does not count belongs.
         draw: Returns the trial of a search with this number and the same settings.
-        run_old: Adds some runs of the old build to a measurement, or none if it cannot.
+        old: The build that had the finding, if it may still be there.
         on_progress: Is called at the start, and after each batch of runs that has not ended the wait.
     """
     is_related = is_related or counts
@@ -83,7 +93,7 @@ def verifying(
     evidence = Verification(
         before=before,
         variations_needed=_effort_for(trial).variations,
-        can_run_old=run_old is not None,
+        can_run_old=old is not None,
         name_of=name_of,
         is_related=is_related,
         repeats=repeats_of(trial, before),
@@ -111,12 +121,20 @@ def verifying(
             evidence.add(_as_in_a_search(attempt) if form is Form.DRAWN else attempt, form)
         if evidence.is_hopeless:
             return evidence
-        if run_old and evidence.missing.old and limits.has_time():
-            measured = run_old(evidence.before)
-            evidence.can_run_old = measured.runs > evidence.before.runs
-            evidence.before = measured
+        if old and evidence.missing.old and limits.has_time():
+            _run_old(old, evidence)
         on_progress(evidence)
+    evidence.has_time = not any(missing)
     return evidence
+
+
+def _run_old(old: OldProgram, evidence: Verification) -> None:
+    runs = evidence.before.runs + evidence.varied_before.runs
+    if evidence.missing.old_scripts:
+        evidence.before = old.run_script(evidence.before)
+    else:
+        evidence.varied_before = old.run_variations(evidence.varied_before)
+    evidence.can_run_old = evidence.before.runs + evidence.varied_before.runs > runs
 
 
 def _unconfirmed_among(anomalies: Collection[str], run: RunSummary) -> str:
@@ -198,20 +216,26 @@ def _runs(
     """
     yield _Run(trial, Form.STORED)
     scripts = (_Run(one, Form.SCRIPT) for one in with_new_seeds(trial, evidence.before))
-    variations = _variations(trial, draw)
+    variations = _variations(trial, evidence, draw)
     yield from islice(scripts, min(width() - 1, evidence.missing.scripts))
     while True:
         yield from islice(variations, min(width(), evidence.missing.variations))
         yield from islice(scripts, min(width(), evidence.missing.scripts))
 
 
-def _variations(trial: Trial, draw: Callable[[int], Trial] | None) -> Iterator[_Run]:
-    """Yield runs with the usual holds, because a fix may add a race. Only rounds need their exact timing."""
+def _variations(trial: Trial, evidence: Verification, draw: Callable[[int], Trial] | None) -> Iterator[_Run]:
+    """Yield variations and drawn trials. Once enough have passed, only variations help, to compare the builds."""
     effort = _effort_for(trial)
-    holds = trial.holds if has_rounds(trial) else None
     for number in count():
-        seed = trial.seed + VARIED_SEEDS + number
-        if draw and effort.is_drawn(number):
-            yield _Run(structs.replace(draw(number // effort.drawn_period), seed=seed, holds=holds), Form.DRAWN)
+        varied = variation_of(trial, number)
+        if draw and effort.is_drawn(number) and evidence.variations < evidence.variations_needed:
+            drawn = draw(number // effort.drawn_period)
+            yield _Run(structs.replace(drawn, seed=varied.seed, holds=varied.holds), Form.DRAWN)
         else:
-            yield _Run(vary(structs.replace(portable(trial), seed=seed, holds=holds)), Form.VARIED)
+            yield _Run(varied, Form.VARIED)
+
+
+def variation_of(trial: Trial, number: int) -> Trial:
+    """Return a variation with the usual holds, because a fix may add a race. Only rounds need their exact timing."""
+    holds = trial.holds if has_rounds(trial) else None
+    return vary(structs.replace(portable(trial), seed=trial.seed + VARIED_SEEDS + number, holds=holds))
