@@ -19,6 +19,10 @@ T = TypeVar("T")
 _EDITION_FORMAT: Final = re.compile(r"0\.\d+(\.\d+)?")
 
 
+class WithoutEditionSetting:
+    """A base class of the drivers whose users have no file or class in which to declare an edition."""
+
+
 def edition_of(driver: object) -> Edition:
     """Return a driver's edition. A value such as "enterprise" describes the system itself, and declares none."""
     value = inspect.getattr_static(driver, "edition", None)

@@ -6,7 +6,7 @@ import sys
 
 from seatrial.assumptions import Edition
 from seatrial.harness.cluster.driver import Driver
-from seatrial.harness.cluster.driver_edition import edition_of
+from seatrial.harness.cluster.driver_edition import WithoutEditionSetting, edition_of
 from seatrial.harness.drivers.toml_driver import TomlDriver
 from seatrial.text.terminal import printable_line
 
@@ -30,7 +30,7 @@ def announce_notices(driver: Driver) -> None:
 
 def lacks_newest_edition(driver: Driver) -> bool:
     """Return whether the user can declare a later edition. Compose projects and Maelstrom nodes cannot."""
-    return edition_of(driver) is not Edition.newest() and getattr(driver, "_has_place_for_edition", True)
+    return edition_of(driver) is not Edition.newest() and not isinstance(driver, WithoutEditionSetting)
 
 
 def edition_notice(driver: Driver) -> str:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from seatrial.harness.cluster.driver_edition import WithoutEditionSetting
 from seatrial.harness.cluster.node import Node
 from seatrial.harness.cluster.ports import AddressLease
 from seatrial.harness.cluster.spec import ClusterSpec
@@ -11,13 +12,11 @@ from seatrial.harness.drivers.compose.templates import Templates
 from seatrial.harness.output.rundir import RunDirectory
 
 
-class ComposeDriver(ComposeLayout):
+class ComposeDriver(ComposeLayout, WithoutEditionSetting):
     """A Compose project; options: replicas, clients, databases, override, images, template, http, kafka and timeouts.
 
     `ComposeLayout` describes the services.
     """
-
-    _has_place_for_edition = False
 
     _cluster: ComposeCluster
 

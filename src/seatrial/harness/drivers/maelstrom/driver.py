@@ -16,6 +16,7 @@ from typing import Any, ClassVar, Final
 from seatrial.env import Rng
 from seatrial.harness.cluster.cluster import LinkControl, RoutedDriver
 from seatrial.harness.cluster.driver import NotReady
+from seatrial.harness.cluster.driver_edition import WithoutEditionSetting
 from seatrial.harness.cluster.node import Node
 from seatrial.harness.drivers.maelstrom.leniency import Leniency
 from seatrial.harness.drivers.maelstrom.pipes import pipe_paths
@@ -189,10 +190,8 @@ def _log(key: str) -> str:
     return key.rpartition(".")[2]
 
 
-class MaelstromDriver(RoutedDriver):
+class MaelstromDriver(RoutedDriver, WithoutEditionSetting):
     """A Maelstrom node program; options: latency, latency_dist, topology."""
-
-    _has_place_for_edition = False
 
     failover_time = 3.0
     serves = "all"
