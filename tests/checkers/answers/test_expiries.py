@@ -431,3 +431,26 @@ def test_a_twin_does_not_rest_while_an_earlier_difference_needs_its_answers(read
     add_twin(log)
     age(log, {0: rows(1, 2), read_s: rows(1, 2)})
     assert log.comparison.expiries.resting(log.now_ns) == resting
+
+
+@pytest.mark.parametrize(
+    ("twin", "expected"),
+    [
+        ({0: rows(1, 2), 12.1: rows(1, 2)}, FOUND),
+        ({0: rows(1, 2), 7.1: rows(1, 2)}, UNDECIDED),
+        ({0: rows(1, 2), 7.1: rows(1, 2), 11: rows(2)}, EXCUSED),
+    ],
+)
+@pytest.mark.parametrize("missing", [None, REFUSED])
+def test_an_object_that_returns_may_lack_only_what_its_twin_lacks_at_that_age(missing, twin, expected):
+    log = suspected(rows(1, 2), missing)
+    log.wait(5)
+    log.check({"n2": rows(2)})
+    assert decided(log, twin) == expected
+
+
+def test_an_object_that_returns_bit_by_bit_was_only_loading():
+    log = suspected(rows(1, 2), None)
+    for answer in (rows(), rows(1), rows(1, 2)):
+        log.read({"n2": answer})
+    assert not (log.comparison.expiries.keys or log.comparison.expiries.undecided)

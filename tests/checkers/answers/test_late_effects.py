@@ -17,19 +17,20 @@ def shown_without_fault(log, operation, before, after, key="n3"):
     log.read({key: after})
 
 
-def across_fault(log, operations, before, after):
+def across_fault(log, operations, before, after, read_after_s=0):
     """Let the object n2 meet a fault while these changes are pending."""
     log.change("create", "n2")
     log.change("add", "n2")
     for operation in operations.split():
         log.queue(operation, "n2")
+    log.wait(read_after_s)
     log.read({"n2": before})
     log.fault()
     log.check({"n2": after})
     return log
 
 
-def try_twin(log, answer, changes=("create", "add", "compact"), first=..., **keyless):
+def try_twin(log, answer, changes=("create", "add", "compact"), first=..., delay_s=0, **keyless):
     """Add a twin. Before its last change, it gives the answer `first`, or else the one that n2 had before the fault."""
     log.add(Twinned.of("n7", "n2", TwinPurpose.QUEUE))
     for operation in changes[:-1]:
@@ -37,6 +38,7 @@ def try_twin(log, answer, changes=("create", "add", "compact"), first=..., **key
     of_original = (one for one in log.entries if isinstance(one, Reading) and one.question.key == "n2")
     log.read({"n7": next((one.replies[0].value for one in of_original), rows()) if first is ... else first})
     log.change(changes[-1], "n7")
+    log.wait(delay_s)
     log.read({"n7": answer}, **keyless)
     log.add(TwinsEnded.of(TwinPurpose.QUEUE))
 
@@ -245,9 +247,9 @@ def test_the_value_of_a_pending_change_explains_all_but_a_loss(after, suspects):
     assert log.suspects == suspects
 
 
-def unlisted(operation, after=("n4",)):
+def unlisted(operation, *declared, after=("n4",)):
     """Return a log in which a list stops naming n2, which still exists."""
-    log = Log(NAMES)
+    log = Log(NAMES, *declared)
     shown_without_fault(log, "drop", rows(), None)
     for key in ("n2", "n4"):
         log.change("create", key)
@@ -355,12 +357,19 @@ def test_a_twin_that_has_not_caught_up_proves_no_loss():
 
 
 @pytest.mark.parametrize(
-    ("operation", "after", "is_decided"),
-    [("compact", rows(3), True), ("compact", rows(2, 3), False), ("tidy", rows(2, 3), True)],
+    ("operation", "after", "delay_s", "is_decided"),
+    [
+        ("compact", rows(3), 0.9, True),
+        ("compact", rows(2, 3), 0.9, False),
+        ("compact", rows(2, 3), 1.1, True),
+        ("tidy", rows(2, 3), 0.9, True),
+    ],
 )
-def test_a_smaller_loss_than_a_change_without_a_key_causes_is_undecided(operation, after, is_decided):
-    log = across_fault(Log(), operation, rows(1, 2, 3), after)
-    try_twin(log, rows(3), ("create", "add", operation))
+def test_a_smaller_loss_than_a_past_change_without_a_key_causes_is_undecided(operation, after, delay_s, is_decided):
+    log = Log()
+    log.wait(10)
+    across_fault(log, operation, rows(1, 2, 3), after, read_after_s=1)
+    try_twin(log, rows(3), ("create", "add", operation), delay_s=delay_s)
     assert not log.suspects
     assert bool(list(account.doubts(log.comparison, (), ()))) != is_decided
 
@@ -383,3 +392,83 @@ def test_a_later_change_that_was_done_explains_nothing_by_its_effect_on_the_twin
     log.check({"n2": rows(1, 1)})
     try_twin(log, rows(1), ("create", "tidy", "add"), first=rows())
     assert log.suspects == ROWS
+
+
+@pytest.mark.parametrize(("deletes", "suspects"), [(("get",), set()), (("other",), GONE), ((), GONE)])
+def test_a_pending_request_to_delete_an_object_explains_its_loss(deletes, suspects):
+    log = Log(Declaration(name="drop", deletes=deletes))
+    assert across_fault(log, "drop", rows(1), None).suspects == suspects
+    assert across_fault(Log(Declaration(name="drop", deletes=deletes)), "tidy", rows(1), None).suspects == GONE
+
+
+def test_a_list_may_stop_naming_an_object_that_a_pending_request_deletes():
+    assert not unlisted("tidy", Declaration(name="tidy", deletes=("get",))).suspects
+
+
+def test_a_twin_may_lose_some_rows_before_it_has_got_the_others():
+    log = across_fault(Log(), "tidy", rows(1, 2), rows())
+    log.add(Twinned.of("n7", "n2", TwinPurpose.QUEUE))
+    for operation, answer in [("add", rows(1)), ("tidy", rows()), ("add", rows(2)), ("tidy", rows())]:
+        log.change(operation, "n7")
+        log.read({"n7": answer})
+    log.add(TwinsEnded.of(TwinPurpose.QUEUE))
+    assert not (log.suspects or log.comparison.pairs.late_effects.undecided)
+
+
+def with_aged_twin(first_change, age_s, after, twin, control):
+    """Return a log in which n2 changes at the age of 5 s, and its twin between 1 s before `age_s` and that age."""
+    log = Log()
+    log.wait(100)
+    log.change(first_change, "n2")
+    across_fault(log, "tidy", rows(1, 2), after, read_after_s=5)
+    log.add(Twinned.of("n7", "n2", TwinPurpose.QUEUE))
+    for operation in (first_change, "create", "add"):
+        log.change(operation, "n7")
+    log.read({"n7": rows(1, 2)})
+    log.queue("tidy", "n7")
+    for pause_s, answer in [(age_s - 1, rows(1, 2)), (1, twin), (50, twin)]:
+        log.wait(pause_s)
+        log.read({"n7": answer})
+    log.add(Twinned.of("n8", "n7", TwinPurpose.QUEUE))
+    born_ns = log.change(first_change, "n8").time_ns
+    for control_age_s, answer in control.items():
+        log.now_ns = born_ns + round(control_age_s * 1e9)
+        log.read({"n8": answer})
+    log.add(TwinsEnded.of(TwinPurpose.QUEUE))
+    return log
+
+
+@pytest.mark.parametrize("lost", [None, rows(2)])
+@pytest.mark.parametrize(
+    ("first_change", "age_s", "control_ages_s", "outcome"),
+    [
+        ("create", 40, (1, 42.5, 43), "explained"),
+        ("create", 40, (1, 41.5, 43), "suspect"),
+        ("create", 40, (43,), "explained"),
+        ("create", 24, (1, 2, 3), "explained"),
+        ("lease", 40, (1, 41.5, 43), "suspect"),
+        ("lease", 24, (1, 25.5, 27), "undecided"),
+        ("lease", 24, (1, 26.5, 27), "explained"),
+        ("lease", 8.5, (1, 2, 3), "undecided"),
+        ("lease", 7.5, (1, 2, 3), "explained"),
+    ],
+)
+def test_an_older_twin_explains_nothing_if_its_control_expires_too(first_change, age_s, control_ages_s, outcome, lost):
+    *intact, last = control_ages_s
+    log = with_aged_twin(first_change, age_s, lost, lost, {**dict.fromkeys(intact, rows(1, 2)), last: lost})
+    comparison = log.comparison
+    (mismatch,) = comparison.expiries.mismatches() or [None]
+    is_suspect = not comparison.pairs.late_effects.explain(mismatch) if mismatch else bool(log.suspects)
+    is_undecided = bool(comparison.pairs.late_effects.undecided)
+    assert (is_suspect, is_undecided) == (outcome == "suspect", outcome == "undecided")
+
+
+@pytest.mark.parametrize(("control", "is_explained"), [(rows(1, 2), True), (None, False)])
+def test_the_end_of_a_twin_counts_for_other_objects_unless_it_has_merely_expired(control, is_explained):
+    log = with_aged_twin("create", 40, None, None, {1: rows(1, 2), 43: control})
+    log.change("create", "n3")
+    log.queue("tidy", "n3")
+    log.read({"n3": rows(1)})
+    log.fault()
+    log.check({"n3": None})
+    assert ("n3" not in {one.question.key for one in log.comparison.decisions.suspects()}) == is_explained

@@ -11,16 +11,20 @@ from seatrial.checkers.answers.log import Declaration, TwinsEnded
 from seatrial.checkers.answers.planner import Planner
 from seatrial.checkers.answers.queue_twins import QueueTwins
 
+SLOW_CHANGE_S = 65
+
 
 class Experiment:
     """Performs the plan for n2, which has lost its row. Each operation in `delays_s` is queued for that long."""
 
-    def __init__(self, changes, delays_s, *declared):
+    def __init__(self, changes, delays_s, *declared, age_s=0):
         self.log, self.delays_s, self.sent = Log(*declared), delays_s, []
+        self.of_control = []
+        self.log.wait(100)
         for operation in changes.split():
             self.log.change(operation, "n2", is_queued=operation in delays_s)
         self.log.fault()  # No declared time has settled the changes.
-        self.log.wait(max([0, *(one.settles_within for one in declared)]))
+        self.log.wait(max([age_s, *(one.settles_within for one in declared)]))
         self.log.read({"n2": rows(1)})
         self.log.fault()
         self.log.check({"n2": rows()})
@@ -40,11 +44,18 @@ class Experiment:
         keys, began_s = (f"n{number}" for number in count(10)), self.now_s()
         requests = SimpleNamespace(new_key=keys.__next__, nodes=[1])
         planner = Planner(self.log.comparison, requests, (), lambda: self.log.now_ns)
-        plan = QueueTwins(planner, self.log.comparison.decisions.suspects()).plan()
+        mismatches = [*self.log.comparison.decisions.suspects(), *self.log.comparison.expiries.mismatches()]
+        plan = QueueTwins(planner, mismatches, SLOW_CHANGE_S).plan()
         for number, action in enumerate(plan):
             self._perform(action, number)
         stages = sorted({stage for *_, stage in self.sent})
         return [" ".join(name for name, _, at in self.sent if at == stage) for stage in stages], self.now_s() - began_s
+
+    def _is_control(self, key):
+        return key != "n10" and any(getattr(one, "original", None) == "n10" for one in self.log.entries)
+
+    def answer_of_control(self):
+        return rows(1)
 
     def _perform(self, action, stage):
         match action:
@@ -53,12 +64,13 @@ class Experiment:
                 self._perform(actions.Send([twin.earlier]), stage)
             case actions.Send([series]):
                 for key, step, *_ in series:
-                    self.sent.append((step.operation, self.now_s(), stage))
+                    sent = self.of_control if self._is_control(key) else self.sent
+                    sent.append((step.operation, self.now_s(), stage))
                     self.log.change(step.operation, key, is_queued=step.operation in self.delays_s)
             case actions.Read(_, [key]):
-                self.log.read({key: self.answer()})
+                self.log.read({key: self.answer_of_control() if self._is_control(key) else self.answer()})
             case actions.Pause(seconds):
-                assert 0.5 <= seconds <= 2
+                assert 0.1 <= seconds <= 10
                 self.log.wait(seconds)
             case _:
                 assert isinstance(action, TwinsEnded)
@@ -71,13 +83,13 @@ NEVER = 1e6
 @pytest.mark.parametrize(
     ("changes", "stages"),
     [
-        ("create add add tidy", ["create", "add add", "tidy"]),
-        ("create compact add tidy add compact", ["create", "add", "tidy", "add", "compact", "compact"]),
-        ("create add" + " tidy" * 8, ["create", "add", "tidy tidy", *["tidy"] * 6]),
-        ("create add" + " compact" * 30, ["create", "add", "compact", " ".join(["compact"] * 23)]),
+        ("create add add tidy", ["create", "add add", "tidy", "tidy"]),
+        ("create compact add tidy add compact", ["create", "add", "tidy", "add", "compact", "compact", "tidy compact"]),
+        ("create add" + " tidy" * 8, ["create", "add", "tidy tidy", *["tidy"] * 7]),
+        ("create add" + " compact" * 30, ["create", "add", "compact", " ".join(["compact"] * 23), "compact"]),
     ],
 )
-def test_the_first_change_and_each_pending_one_begin_a_stage(changes, stages):
+def test_the_first_change_and_each_pending_one_begin_a_stage_and_unshown_ones_are_repeated(changes, stages):
     assert Experiment(changes, {"tidy": NEVER, "compact": NEVER}).run()[0] == stages
 
 
@@ -85,24 +97,26 @@ def test_the_first_change_and_each_pending_one_begin_a_stage(changes, stages):
     ("last", "delay_s", "is_explained", "seconds"),
     [
         ("pop", 1, True, (1, 2)),
-        ("pop", 20, True, (20, 27)),
-        ("pop", NEVER, False, (28, 31)),
+        ("pop", 15, True, (18, 25)),
+        ("pop", 60, True, (120, 150)),
+        ("pop", NEVER, False, (68, 78)),
         ("compact", 1, True, (4, 6)),
-        ("compact", 23, True, (26, 30)),
-        ("compact", NEVER, False, (25, 28)),
+        ("compact", 15, True, (18, 25)),
+        ("compact", 60, True, (120, 150)),
+        ("compact", NEVER, False, (65, 75)),
     ],
 )
-def test_a_change_gets_25_s_to_show(last, delay_s, is_explained, seconds):
+def test_a_change_gets_a_minute_to_show(last, delay_s, is_explained, seconds):
     experiment = Experiment(f"create add {last}", {last: delay_s})
     shortest_s, longest_s = seconds
     assert shortest_s <= experiment.run()[1] <= longest_s
     assert bool(experiment.log.suspects) != is_explained
 
 
-@pytest.mark.parametrize(("settles_within", "is_explained"), [(0, False), (60, True)])
+@pytest.mark.parametrize(("settles_within", "is_explained"), [(0, False), (100, True)])
 def test_a_change_may_take_longer_if_the_read_declares_that(settles_within, is_explained):
     experiment = Experiment(
-        "create add pop", {"pop": 50}, Declaration(name="get", reads=True, settles_within=settles_within)
+        "create add pop", {"pop": 90}, Declaration(name="get", reads=True, settles_within=settles_within)
     )
     experiment.run()
     assert bool(experiment.log.suspects) != is_explained
@@ -119,3 +133,32 @@ def test_a_twin_that_keeps_changing_is_given_up():
     experiment = Experiment("create add compact", {"compact": NEVER})
     experiment.answer = lambda: rows(1, time=experiment.now_s())
     assert 100 <= experiment.run()[1] <= 103
+
+
+@pytest.mark.parametrize("operation", ["tidy", "compact"])
+@pytest.mark.parametrize(("age_s", "is_explained"), [(9, False), (11, True)])
+def test_a_change_that_removes_only_old_rows_meets_the_twin_at_its_original_s_age(operation, age_s, is_explained):
+    experiment = Experiment(f"create add {operation}", {operation: 0}, age_s=age_s)
+
+    def answer():
+        names, times_s, _ = zip(*experiment.sent, strict=True)
+        return rows() if "add" not in names or times_s[-1] - times_s[names.index("add")] > 10 else rows(1)
+
+    experiment.answer = answer
+    experiment.run()
+    assert bool(experiment.log.suspects) != is_explained
+
+
+@pytest.mark.parametrize(("ttl_s", "is_explained"), [(40, False), (60, True)])
+def test_a_control_without_the_pending_changes_shows_whether_the_twin_has_merely_expired(ttl_s, is_explained):
+    experiment = Experiment("create add tidy add pop", {"tidy": NEVER, "pop": 35})
+    experiment.answer_of_control = lambda: rows(1) if experiment.now_s() < experiment.of_control[0][1] + ttl_s else None
+    experiment.run()
+    assert [name for name, *_ in experiment.of_control] == ["create", "add", "add"]
+    assert bool(experiment.log.suspects) != is_explained
+
+
+def test_a_control_also_gets_the_first_change_and_a_deadline_that_were_pending():
+    experiment = Experiment("create lease add pop", {"create": 0, "lease": 0, "pop": 15})
+    experiment.run()
+    assert [name for name, *_ in experiment.of_control] == ["create", "lease", "add"]

@@ -16,7 +16,6 @@ from seatrial.checkers.answers.criteria import HabitCost
 from seatrial.checkers.answers.fields import Answer, describe_differences
 from seatrial.checkers.answers.habits import EXISTENCE
 from seatrial.checkers.answers.log import PREFIX, UNUSED_KEY
-from seatrial.checkers.answers.queued import QUEUE_WAIT_S_MAX
 from seatrial.checkers.answers.rules import (
     ANSWER_CHANGED,
     DIFFERENT_ANSWERS,
@@ -69,7 +68,7 @@ def _note_on_queue(mismatch: Mismatch) -> str:
         return ""
     return (
         f"; {' and '.join(names)} had been answered with 202, which does not explain this unless it can take over "
-        f"{QUEUE_WAIT_S_MAX:g} s to show (then declare settles_within in the read)"
+        "a minute to show (then declare settles_within in the read, or resets = true in a change that removes data)"
     )
 
 

@@ -82,6 +82,7 @@ WATCH_S_MIN: Final = 2.0  # A clock that counts whole seconds must move.
 LATE_DATA_S: Final = 8.0  # With the time for sending and reading, this stays below SETTLING_S_MAX.
 SLOW_HABITS_IN_COHORT_S: Final = 20.0  # A cohort waits in real time, and may do so after each episode.
 SWEEP_S: Final = 65.0  # Many periodic tasks run once a minute.
+SLOW_CHANGE_VIRTUAL_S: Final = 605.0  # Only virtual time affords a wait for a queued change that takes ten minutes.
 Plan: TypeAlias = Iterator[Action]
 PlanOfTwins: TypeAlias = Generator[Action, None, list[str]]  # It returns their keys.
 
@@ -96,7 +97,7 @@ class FaultRepetition(NamedTuple):
 class Experiments:
     """The plans of one run. An object may refuse requests for `timeout` seconds while it recovers."""
 
-    def __init__(self, planner: Planner, rng: Rng, timeout: float, *, has_script: bool) -> None:
+    def __init__(self, planner: Planner, rng: Rng, timeout: float, *, has_script: bool, has_virtual_time: bool) -> None:
         self._planner = planner
         self._requests = planner.requests
         self._comparison = comparison = planner.comparison
@@ -108,6 +109,7 @@ class Experiments:
         self._rng = rng
         self._timeout = timeout
         self._has_script = has_script
+        self._slow_change_s = SLOW_CHANGE_VIRTUAL_S if has_virtual_time else SWEEP_S
         self._ageing: list[str] = []  # the originals of the experiment on expiry
         self._recurring: list[str] = []  # the twins that meet a repeated fault
 
@@ -216,7 +218,8 @@ class Experiments:
         by_priority = sorted(lacking, key=lambda one: one.question.key not in keys)
         needed = sum(one.question.key in keys for one in by_priority)
         if needed and not self._requests.skips_waits:
-            yield from QueueTwins(self._planner, by_priority[: max(needed, QUEUED_SUSPECTS_MAX)]).plan()
+            chosen = by_priority[: max(needed, QUEUED_SUSPECTS_MAX)]
+            yield from QueueTwins(self._planner, chosen, self._slow_change_s).plan()
 
     def _watch_keyless_changes(self, keys: Sequence[str]) -> Plan:
         """Repeat the experiment with the changes without a key that the suspects have met, which may act late."""
@@ -340,7 +343,7 @@ class Experiments:
         """
         expiries, late_effects = self._comparison.expiries, self._comparison.pairs.late_effects
         if queued := list(filter(late_effects.lacks_twin, expiries.mismatches())):
-            yield from QueueTwins(self._planner, queued).plan()
+            yield from QueueTwins(self._planner, queued, self._slow_change_s).plan()
         self._ageing = sorted(expiries.keys, key=lambda key: len(self._objects.changes(key)))
         if not self._settings.criteria.compares.expiry_at_same_age:
             self._ageing = self._ageing[:EXPIRING_OBJECTS_MAX]

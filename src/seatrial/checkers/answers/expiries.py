@@ -29,13 +29,13 @@ from seatrial.checkers.answers.fields import (
     is_of_whole_list,
 )
 from seatrial.checkers.answers.habits import EXISTENCE, Habits
+from seatrial.checkers.answers.late_effects import LATENESS_NS
 from seatrial.checkers.answers.log import UNUSED_KEY, Change, Failure, Question, RunSettings
 from seatrial.checkers.answers.pairs import Pairs
 from seatrial.checkers.answers.rules import Finding, Mismatch, Replies
 from seatrial.checkers.answers.timelines import general_error, general_errors
 from seatrial.checkers.answers.twin_rules import FieldOfTwin, size_at
 
-LATENESS_NS: Final = 2_000_000_000  # A running system may remove what has expired this much later than a restart does.
 SENDING_NS_MAX: Final = 1_000_000_000  # If a twin gets all changes at once, a later one may meet other deadlines.
 ROUNDING_NS: Final = 1_000_000_000  # A system may round a deadline to whole seconds.
 AGE_NS_MAX: Final = 120_000_000_000
@@ -230,8 +230,11 @@ class Expiries:
         if not (habits.exists(before.answers[0]) or has_appeared):
             return None
         mismatches = self._mismatches(replies, before)
-        self._suspect(before, [one for one in mismatches if not self._pairs.late_effects.explain(one)])
+        self._suspect(before, self._unexplained(mismatches))
         return None if mismatches else before
+
+    def _unexplained(self, mismatches: list[Mismatch]) -> list[Mismatch]:
+        return [one for one in mismatches if not self._pairs.late_effects.explain(one)]
 
     def _check_missing(self, replies: Replies, habits: Habits) -> None:
         """Note a missing object that was changed after its last answer."""
@@ -310,7 +313,7 @@ class Expiries:
             self._add_replies_of_twin(replies, survey)
         elif question in self._suspicions:
             self._latest[question] = replies
-            for suspicion in self._suspicions[question]:
+            for suspicion in list(self._suspicions[question]):
                 self._review(suspicion, replies)
             self._suspicions[question] = [one for one in self._suspicions[question] if one.findings]
             if not self._suspicions[question]:
@@ -346,15 +349,20 @@ class Expiries:
     def _review(self, suspicion: _Suspicion, replies: Replies) -> None:
         """Drop the differences that have disappeared again, because the object may merely have been loading.
 
-        After a further fault, another node may answer in place of the one that has the damage.
+        An object that returns is compared with its answer before the fault. After a further fault, another node may
+        answer in place of the one that has the damage.
         """
         if replies.late or not self._is_current(suspicion.before):
             return
         if self._at_same_age and replies.errors and self._objects.has_fault_followed(suspicion.after.position):
             return
-        lasting = {one.signature for one in self._mismatches(replies, suspicion.before)}
+        mismatches = self._mismatches(replies, suspicion.before)
+        lasting = {one.signature for one in mismatches}
         if self._exists(replies):
+            has_returned = not self._exists(suspicion.after)
             suspicion.findings = [one for one in suspicion.findings if one.mismatch.signature in lasting]
+            if has_returned:  # What it lacks now may have expired, so the twins must reach its present age.
+                self._suspect(suspicion.before, self._unexplained(mismatches))
         suspicion.is_confirmed |= all(one.mismatch.signature in lasting for one in suspicion.findings)
 
     def _exists(self, replies: Replies) -> bool:

@@ -6,14 +6,16 @@ either, so it looks at what they do without a fault. A change is *pending* until
 `settles_within` has passed. This evidence explains a difference, and so can hide damage of the same kind:
 
 - The object's pending operations have added or removed values at the same path in an object that met no fault. After a
-  deletion or a `resets`, that covers any change of an existing object.
-- A twin has got the same changes, and has had 25 s to show them (`queue_twins`). It explains the loss of what it loses
-  after the pending changes, and a gain where it gains too.
+  deletion, a `resets` or a request to DELETE what the read gets, that covers any change of an existing object.
+- A twin has got the same changes, and has had time to show them (`queue_twins`). It explains the loss of what it loses
+  after the pending changes, and a gain where it gains too. If it was older than its original by then, it may merely
+  have expired. So it explains nothing if its *control*, which lacks the pending changes, has lost the same by that age.
 - The later answer has gained a value of a pending change. That explains any difference but a loss of elements.
 - The object was missing, and its first change was pending. That explains its appearance.
 
 A compaction that no read shows therefore explains nothing. An object whose loss is explained does not count as
-compared. A loss is undecided if the twin never had what was lost, or if one change without a key takes more from it.
+compared. A loss is undecided if the twin never had what was lost, or expired before it had had 25 s. It is also
+undecided if a change without a key takes more from the twin, and does that so soon that the original's was long past.
 
 A read without a key must keep naming an object with a pending change, unless it does not name the twin. The object's
 entry, and any total, are not compared.
@@ -36,10 +38,11 @@ from seatrial.checkers.answers.habits import EXISTENCE, Habits
 from seatrial.checkers.answers.listings import Listings
 from seatrial.checkers.answers.log import Change, Declaration, Question
 from seatrial.checkers.answers.objects import Objects
-from seatrial.checkers.answers.queued import QueuedChanges
+from seatrial.checkers.answers.queued import QUEUE_WAIT_S_MAX, QueuedChanges
 from seatrial.checkers.answers.rules import Mismatch, Replies
 from seatrial.checkers.answers.written import marks_of, start_of
 
+LATENESS_NS: Final = 2_000_000_000  # A running system may remove what has expired this much later than a restart does.
 _EMPTY_CONTAINERS: Final = frozenset({"[]", "{}"})  # These give way to the first element, and so are no values.
 
 
@@ -77,15 +80,34 @@ class _TwinReading(NamedTuple):
     replies: Replies
 
 
+# By read and effect: the sets of operations, of each of which at least one has had that effect.
+_Causes: TypeAlias = defaultdict[tuple[str, Effect], set[frozenset[str]]]
+
+
 @dataclass(slots=True)
 class _TwinExperiment:
-    """The key of each original's twin, and the readings of each question while those were watched."""
+    """The twins of some objects, and what they have shown.
+
+    Attributes:
+        twins, controls: The key of each original's twin, and that of each twin's control.
+        readings: Those of each question while the twins were watched.
+        causes: The effects on the twins. They count for other objects only if no twin has merely expired.
+        unexplained: The originals' questions whose twins have merely expired.
+    """
 
     twins: dict[str, str] = field(default_factory=dict)
+    controls: dict[str, str] = field(default_factory=dict)
     readings: dict[Question, list[_TwinReading]] = field(default_factory=dict)
+    causes: _Causes = field(default_factory=lambda: defaultdict(set))
+    unexplained: set[Question] = field(default_factory=set)
 
     def covers(self, mismatch: Mismatch) -> bool:
         return bool(mismatch.pending) and self.twins.keys() >= mismatch.pending.keys()
+
+    def readings_like(self, mismatch: Mismatch) -> list[_TwinReading]:
+        """Return the readings that correspond to a mismatch: those of its object's twin, or of its list."""
+        read, key = mismatch.question
+        return self.readings.get(Question(read, self.twins.get(key, key)), [])
 
 
 _Baseline: TypeAlias = tuple[Question, int]  # an earlier answer, by its question and its time
@@ -112,8 +134,7 @@ class LateEffects:
         self._queued = queued
         self._listings = listings
         self._unfaulted: dict[Question, _UnfaultedAnswer] = {}
-        # By read and effect: the sets of operations, of each of which at least one has had that effect.
-        self._causes: defaultdict[tuple[str, Effect], set[frozenset[str]]] = defaultdict(set)
+        self._causes: _Causes = defaultdict(set)
         self._current = _TwinExperiment()
         self._ended: dict[_Baseline, _TwinExperiment] = {}
         self.undecided: set[Question] = set()
@@ -140,8 +161,9 @@ class LateEffects:
         self._unfaulted[question] = _UnfaultedAnswer(answer, len(changes), pending)
         operations = earlier.pending | _names_of(one for one in changes[earlier.changes :] if self._is_change(one))
         if operations and self._queued.has_any:
+            causes = self._current.causes if question.key in self._current.twins.values() else self._causes
             for effect in _all_effects(earlier.answer, answer, habits):
-                self._causes[question.read, effect].add(operations)
+                causes[question.read, effect].add(operations)
 
     def _is_change(self, change: Change) -> bool:
         return not self._declared[change.operation].adds_read
@@ -150,8 +172,10 @@ class LateEffects:
         """Return whether the changes that were pending at its earlier answer may have caused a mismatch."""
         if not mismatch.pending:
             return False
-        if not self.lacks_twin(mismatch) and self._allows(self._ended[_baseline_of(mismatch)], mismatch):
-            return True
+        if not self.lacks_twin(mismatch):
+            experiment = self._ended[_baseline_of(mismatch)]
+            if mismatch.question not in experiment.unexplained and self._allows(experiment, mismatch):
+                return True
         return all(self._have_had_effects(key, changes, mismatch) for key, changes in mismatch.pending.items())
 
     def _have_had_effects(self, key: str, changes: Sequence[Change], mismatch: Mismatch) -> bool:
@@ -163,12 +187,14 @@ class LateEffects:
 
         is_creation_pending = any(first in changes for first in self._objects.changes(key)[:1])
         may_reset = any(self._declared[name].resets for name in operations)
+        deleted_reads = {name for operation in operations for name in self._declared[operation].deletes}
         if not self._declared[read].has_key:
-            return may_reset or any(is_known(other, _DELETES) for other in self._habits)
+            return may_reset or bool(deleted_reads) or any(is_known(other, _DELETES) for other in self._habits)
         effects = _effects_of(mismatch, self._habits[read])
         if effects == {_CREATES}:
             return is_creation_pending or is_known(read, _CREATES)
-        if may_reset or is_known(read, _DELETES) or all(is_known(read, one) for one in effects):
+        may_delete = read in deleted_reads or is_known(read, _DELETES)
+        if may_reset or may_delete or all(is_known(read, one) for one in effects):
             return True
         has_lost_elements = any(one.kind is EffectKind.REMOVES and "*" in one.path for one in effects)
         return not (has_lost_elements or is_loss(mismatch, self._habits[read])) and self._has_gained_value_of(
@@ -192,21 +218,21 @@ class LateEffects:
         return bool(mismatch.pending) and not (experiment and experiment.covers(mismatch))
 
     def add_twin(self, key: str, original: str) -> None:
-        self._current.twins[original] = key
+        """Note a twin. That of another twin is its control."""
+        is_control = original in self._current.twins.values()
+        (self._current.controls if is_control else self._current.twins)[original] = key
 
     def is_like_twins(self, mismatch: Mismatch) -> bool:
         """Return whether the current experiment would explain a mismatch if it ended now."""
         return self._allows(self._current, mismatch)
 
-    def _allows(self, experiment: _TwinExperiment, mismatch: Mismatch) -> bool:
-        """Return whether the answers about the twins allow a mismatch. So does a twin without an answer."""
-        read, key = mismatch.question
-        habits = self._habits[read]
+    def _allows(self, experiment: _TwinExperiment, mismatch: Mismatch, count: int | None = None) -> bool:
+        """Return whether the twins' readings, or the first `count`, allow a mismatch. So does a lack of answers."""
+        habits, readings = self._habits[mismatch.question.read], experiment.readings_like(mismatch)[:count]
         if not habits.declared.has_key:
-            listings = [one.replies for one in experiment.readings.get(mismatch.question, ()) if one.replies.answers]
+            listings = [one.replies for one in readings if one.replies.answers]
             named = self._listings.named_by(listings[-1]) if listings else set()
             return named.isdisjoint(experiment.twins[original] for original in mismatch.pending)
-        readings = experiment.readings.get(Question(read, experiment.twins[key]))
         if not (readings and readings[-1].replies.answers):
             return True
         exists = habits.exists(readings[-1].replies.answers[0])
@@ -228,51 +254,125 @@ class LateEffects:
         later = [one.replies.answers[0] for one in answered if one.changes > done]
         return [earlier[-1] if earlier else Answer(None, key), *later]
 
+    def age_ns(self, key: str, time_ns: int) -> int:
+        """Return an object's age at some time, since its first change that may have set a deadline, or its first."""
+        first_ns = min((one.time_ns for one in self._objects.changes(key)), default=time_ns)
+        return time_ns - (self._objects.expiring_since_ns(key) or first_ns)
+
+    def ages_for_controls(self, mismatch: Mismatch) -> dict[str, int]:
+        """Return the originals whose twins may allow a mismatch only because they have expired, with those twins' ages.
+
+        That needs a mark `expires` or a long wait, and a twin that had become older than its original.
+        """
+        experiment = self._current
+        if not (self._habits[mismatch.question.read].exists(mismatch.expected) and self.is_like_twins(mismatch)):
+            return {}
+        times_ns = [one.replies.time_ns for one in experiment.readings_like(mismatch)]
+        counts = reversed(range(1, len(times_ns)))
+        unlike = next((count for count in counts if not self._allows(experiment, mismatch, count)), None)
+        if unlike is None:
+            return {}
+        ages_ns = {}
+        for original in mismatch.pending:
+            twin = experiment.twins[original]
+            unlike_age_ns, like_age_ns = (self.age_ns(twin, time_ns) for time_ns in times_ns[unlike - 1 : unlike + 1])
+            may_expire = self._objects.is_expiring(original) or like_age_ns > QUEUE_WAIT_S_MAX * 1e9
+            if may_expire and unlike_age_ns > self.age_ns(original, mismatch.replies.ended_ns) + LATENESS_NS:
+                ages_ns[original] = like_age_ns
+        return ages_ns
+
     def conclude(self, mismatches: Iterable[Mismatch]) -> None:
         """End the experiment, and decide those of the mismatches whose objects have had twins."""
-        for mismatch in filter(self._current.covers, mismatches):
-            self._ended[_baseline_of(mismatch)] = self._current
-            if not (is_loss(mismatch, self._habits[mismatch.question.read]) and self.is_like_twins(mismatch)):
-                continue
-            have_twins_had_it = all(self._has_twin_had_it(key, mismatch) for key in mismatch.pending)
-            if self._has_lost_only_part(mismatch) or not have_twins_had_it:
+        experiment = self._current
+        for mismatch in filter(experiment.covers, mismatches):
+            self._ended[_baseline_of(mismatch)] = experiment
+            ages_ns = self.ages_for_controls(mismatch).items()
+            expired_at_ns = [age_ns for key, age_ns in ages_ns if self._has_control_lost_it(key, age_ns, mismatch)]
+            if any(age_ns > QUEUE_WAIT_S_MAX * 1e9 for age_ns in expired_at_ns):
+                experiment.unexplained.add(mismatch.question)
+            elif expired_at_ns or self._is_doubtful_loss(mismatch):
                 self.undecided.add(mismatch.question)
+        if not experiment.unexplained:
+            for effect, causes in experiment.causes.items():
+                self._causes[effect] |= causes
         self._current = _TwinExperiment()
 
-    def _has_lost_only_part(self, mismatch: Mismatch) -> bool:
-        """Return whether an object has kept values that a single change without a key took from its twin.
-
-        The fault may have interrupted that change. But no read shows when one is done, so it may also be long past.
-        """
-        read, key = mismatch.question
-        has_keyless = any(not self._declared[one.operation].has_key for one in mismatch.pending.get(key, ()))
-        if not has_keyless or mismatch.actual is None or EXISTENCE in mismatch.differences:
-            return False
-        readings = self._current.readings.get(Question(read, self._current.twins[key]), [])
-        series = list(map(_values_in, self._since_pending(mismatch, readings)))
-        for path in map(without_ids, mismatch.differences):
-            counts, kept = [values[path].total() for values in series], _values_in(mismatch.actual)[path].total()
-            after_losses = [later for earlier, later in pairwise(counts) if later < earlier]
-            if after_losses and max(after_losses[0], counts[-1]) < kept:
+    def _has_control_lost_it(self, original: str, age_ns: int, mismatch: Mismatch) -> bool:
+        """Return whether a control has had what an object has lost, and has lost it by about this age."""
+        control = self._current.controls.get(self._current.twins[original], "")
+        for read in self._reads_of_object(mismatch):
+            series = []
+            for _, replies in self._current.readings.get(Question(read, control), ()):
+                series.append(replies)
+                if self.age_ns(control, replies.time_ns) >= age_ns + LATENESS_NS:
+                    break
+            has_had_it = self._show_what_was_lost(read, series, mismatch)
+            if has_had_it and not self._show_what_was_lost(read, series[-1:], mismatch):
                 return True
         return False
 
+    def _is_doubtful_loss(self, mismatch: Mismatch) -> bool:
+        """Return whether the twins allow a loss, but have not shown that the pending changes cause it."""
+        if not (is_loss(mismatch, self._habits[mismatch.question.read]) and self.is_like_twins(mismatch)):
+            return False
+        have_twins_had_it = all(self._has_twin_had_it(key, mismatch) for key in mismatch.pending)
+        return not have_twins_had_it or self._has_lost_part_after_change(mismatch)
+
+    def _has_lost_part_after_change(self, mismatch: Mismatch) -> bool:
+        """Return whether an object has kept values that a change without a key, which seems past, took from its twin.
+
+        A change that is still at work may take only some, because it goes by their age, or the fault interrupts it. No
+        read shows when one is done. It seems past if the twin's took less time than the original's had had.
+        """
+        changes = mismatch.pending.get(mismatch.question.key, ())
+        sent_ns = [one.time_ns for one in changes if not self._declared[one.operation].has_key]
+        if not sent_ns or mismatch.actual is None or EXISTENCE in mismatch.differences:
+            return False
+        readings = self._current.readings_like(mismatch)
+        answers = self._since_pending(mismatch, readings)
+        delays_ns = {one.replies.time_ns: self._time_since_change_ns(one.replies) for one in readings}
+        for path in map(without_ids, mismatch.differences):
+            counts = [_values_in(answer)[path].total() for answer in answers]
+            first_loss = next((index for index in range(1, len(counts)) if counts[index] < counts[index - 1]), None)
+            if first_loss is None:
+                continue
+            has_kept_more = max(counts[first_loss], counts[-1]) < _values_in(mismatch.actual)[path].total()
+            if has_kept_more and delays_ns[answers[first_loss].time_ns] < mismatch.expected.time_ns - max(sent_ns):
+                return True
+        return False
+
+    def _time_since_change_ns(self, replies: Replies) -> int:
+        return replies.time_ns - self._objects.changed_ns(replies.question.key, replies.position)
+
     def _has_twin_had_it(self, original: str, mismatch: Mismatch) -> bool:
-        """Return whether a twin has ever had what an object has lost. It may have refused a change, or lag behind."""
-        read, twin = mismatch.question.read, self._current.twins[original]
-        has_key = self._declared[read].has_key
-        existing = [
-            answer
-            for question, readings in self._current.readings.items()
-            for reading in readings
-            for answer in reading.replies.answers
-            if question.key == twin and (question.read == read or not has_key)
-            if self._habits[question.read].exists(answer)
-        ]
-        if not (has_key and mismatch.actual) or EXISTENCE in mismatch.differences:
+        """Return whether a twin has had what an object has lost. It may have refused a change, or lag behind."""
+        twin = self._current.twins[original]
+        for read in self._reads_of_object(mismatch):
+            readings = self._current.readings.get(Question(read, twin), ())
+            if self._show_what_was_lost(read, [one.replies for one in readings], mismatch):
+                return True
+        return False
+
+    def _reads_of_object(self, mismatch: Mismatch) -> list[str]:
+        """Return the reads that show what a mismatch has lost. If a list has lost an object, all with a key do."""
+        read = mismatch.question.read
+        with_key = [name for name in self._habits if self._declared[name].has_key]
+        return [read] if read in with_key else with_key
+
+    def _show_what_was_lost(self, read: str, series: Sequence[Replies], mismatch: Mismatch) -> bool:
+        """Return whether these replies have the object, and together as many values as the original had had."""
+        answers = (one for replies in series for one in replies.answers[:1])
+        existing = [_values_in(one) for one in answers if self._habits[read].exists(one)]
+        has_lost_object = mismatch.actual is None or EXISTENCE in mismatch.differences or read != mismatch.question.read
+        if has_lost_object or not existing:
             return bool(existing)
-        old, of_twin = _values_in(mismatch.expected), list(map(_values_in, existing))
-        return all(any(one[path].total() >= old[path].total() for one in of_twin) for path in _shrunk(mismatch))
+        old = _values_in(mismatch.expected)
+        for path in _shrunk(mismatch):
+            counts = [0, *(values[path].total() for values in existing)]
+            gained = sum(max(0, later - earlier) for earlier, later in pairwise(counts))
+            if gained < old[path].total():
+                return False
+        return True
 
 
 def _shrunk(mismatch: Mismatch) -> list[str]:

@@ -40,6 +40,7 @@ class Declaration(Struct, frozen=True, kw_only=True, omit_defaults=True):
     adds_read: bool = False  # A recorded read is a step of a sequence, after which its object's read includes it.
     constants: tuple[tuple[str, str], ...] = ()  # The path and the JSON text of each value that its body always has.
     ids: tuple[str, ...] = ()  # The paths in its response of the ids by which the reads find the object.
+    deletes: tuple[str, ...] = ()  # The reads that get a resource for which it sends HTTP's DELETE.
 
     @property
     def f(self) -> str:

@@ -1,17 +1,17 @@
 """Plans the experiment that shows what queued changes do without a fault. `late_effects` judges it.
 
 A twin gets the changes that its original had shown, then each pending one alone, and finally those without a key. It is
-read after each of these stages, until it shows the change or has had its time.
+read after each of these stages, until it shows the change or has had its time. A change may remove only old data, so
+the twin gets those that it has not shown once more at its original's age. A twin that may have expired gets a control.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
-from itertools import zip_longest
+from itertools import compress, zip_longest
 from typing import Final
 
 from seatrial.checkers.answers.actions import (
-    PAUSE_S_MAX,
     POLL_S_MIN,
     Action,
     Experiment,
@@ -21,6 +21,7 @@ from seatrial.checkers.answers.actions import (
     Send,
     Twin,
 )
+from seatrial.checkers.answers.late_effects import LATENESS_NS
 from seatrial.checkers.answers.log import Change, Question, SurveyKind, Twinned, TwinPurpose, TwinsEnded
 from seatrial.checkers.answers.planner import Planner
 from seatrial.checkers.answers.queued import QUEUE_WAIT_S_MAX, QUEUE_WAIT_S_MIN
@@ -29,20 +30,23 @@ from seatrial.checkers.answers.sequences import Step
 
 SINGLE_CHANGES_MAX: Final = 6  # of each twin. Its earlier pending changes are sent together.
 KEYLESS_CHANGES_MAX: Final = 24
-WAITS_MAX: Final = 4  # A twin that keeps changing is given up after so many times the longest wait.
+FIRST_PAUSE_S: Final = 0.1  # A quick change must be seen to be quicker than the usual wait before a read.
+LAST_PAUSE_S: Final = 10.0
+WAITS_MAX: Final = 4  # A twin that keeps changing is given up after so many times the longest wait for a stage.
 
 
 class QueueTwins:
-    """One experiment, for mismatches that have pending changes."""
+    """One experiment, for mismatches that have pending changes. Those get `slow_change_s`, or a declared time."""
 
-    def __init__(self, planner: Planner, mismatches: Sequence[Mismatch]) -> None:
+    def __init__(self, planner: Planner, mismatches: Sequence[Mismatch], slow_change_s: float) -> None:
         self._planner = planner
         self._pairs = planner.comparison.pairs
         self._mismatches = mismatches
         self._pending = {key: changes for one in mismatches for key, changes in one.pending.items()}
         self._twins = {original: planner.requests.new_key() for original in self._pending}
-        self._wait_s_max = max(self._pairs.settings.declared[one.question.read].settles_within for one in mismatches)
-        self._wait_s_max = self._wait_s_max or QUEUE_WAIT_S_MAX
+        declared_s = max(self._pairs.settings.declared[one.question.read].settles_within for one in mismatches)
+        self._wait_s_max = declared_s or QUEUE_WAIT_S_MAX
+        self._patience_s = declared_s or slow_change_s
         self._stage_s = min(QUEUE_WAIT_S_MIN, self._wait_s_max)
 
     def plan(self) -> Iterator[Action]:
@@ -53,13 +57,17 @@ class QueueTwins:
         began_s = self._now_s()
         yield from self._read_while(self._is_any_unchanged, self._wait_s_max)
         self._stage_s = max(self._stage_s, min(2 * (self._now_s() - began_s), self._wait_s_max / 2))
+        unshown: dict[str, PlannedChange] = {}  # the last such change of each twin
         for stage in later_stages:
             yield Send(stage)
             yield from self._read_while(self._is_any_unchanged, self._stage_s)
+            last_changes = (changes[-1] for changes in stage if changes)
+            unshown |= {one.key: one for one in last_changes if self._is_unshown(one)}
         if keyless := self._keyless_changes():
             yield from self._send_keyless(keyless)
-        if keyless or any(map(self._planner.is_awaiting_queue, self._twins.values())):
-            yield from self._await_explanation()
+        if keyless or unshown or any(map(self._planner.is_awaiting_queue, self._twins.values())):
+            yield from self._await_late_effects([*unshown.values(), *_first_of_each(keyless)])
+        yield from self._watch_controls()
         yield TwinsEnded.of(TwinPurpose.QUEUE)
 
     def _now_s(self) -> float:
@@ -67,6 +75,11 @@ class QueueTwins:
 
     def _has_key(self, change: Change) -> bool:
         return self._pairs.settings.declared[change.operation].has_key
+
+    def _is_unshown(self, change: PlannedChange) -> bool:
+        """Return whether a twin's last change was queued, and has altered no answer."""
+        is_queued = any(one.is_queued for one in self._pairs.objects.changes(change.key)[-1:])
+        return is_queued and self._planner.is_queue_worth_awaiting(change.key)
 
     def _stages_of(self, original: str) -> list[Sequence[PlannedChange]]:
         """Return the changes of a twin. The first comes alone, because the others may be refused until it has shown."""
@@ -87,40 +100,79 @@ class QueueTwins:
 
     def _send_keyless(self, changes: Sequence[PlannedChange]) -> Iterator[Action]:
         """Send the first request of each operation before the others, to see what a single one does."""
-        firsts: dict[str, PlannedChange] = {}
-        repeated = [one for one in changes if firsts.setdefault(one.step.operation, one) is not one]
-        before = self._answers()
-        yield Send([list(firsts.values())])
-        if repeated:
+        firsts, before = _first_of_each(changes), self._answers()
+        yield Send([firsts])
+        if repeated := [one for one in changes if one not in firsts]:
             yield from self._read_while(lambda: self._answers() == before, self._stage_s)
             yield Send([repeated])
 
     def _is_any_unchanged(self) -> bool:
         return any(map(self._planner.is_queue_worth_awaiting, self._twins.values()))
 
-    def _read_while(self, is_wanted: Callable[[], bool], seconds: float) -> Iterator[Action]:
-        """Read the twins at least once, and then at growing intervals."""
-        began_s = self._now_s()
+    def _read_while(self, is_wanted: Callable[[], bool], seconds: float, keys: Sequence[str] = ()) -> Iterator[Action]:
+        """Read the twins, or these keys, at least once, and then at growing intervals."""
+        began_s, has_paused = self._now_s(), False
         while True:
-            yield Read(SurveyKind.BASELINE, list(self._twins.values()))
+            yield Read(SurveyKind.BASELINE, keys or list(self._twins.values()))
             waited_s = self._now_s() - began_s
             if waited_s >= seconds or not is_wanted():
                 return
-            yield Pause(min(max(POLL_S_MIN, waited_s / 4), PAUSE_S_MAX))
+            pause_s = min(max(POLL_S_MIN, waited_s / 4), LAST_PAUSE_S, seconds - waited_s) if has_paused else 0
+            has_paused = True
+            yield Pause(max(pause_s, FIRST_PAUSE_S))
 
-    def _await_explanation(self) -> Iterator[Action]:
+    def _unexplained(self) -> list[Mismatch]:
+        return [one for one in self._mismatches if not self._pairs.late_effects.is_like_twins(one)]
+
+    def _await_late_effects(self, unshown: Sequence[PlannedChange]) -> Iterator[Action]:
+        """Wait for the twins, and repeat these changes when they are as old as the youngest original that differs."""
+        began_s, age_ns = self._now_s(), self._pairs.late_effects.age_ns
+        ages_ns = (age_ns(key, one.replies.ended_ns) for one in self._unexplained() for key in one.pending)
+        if unshown and (age_s := min(ages_ns, default=0) / 1e9):
+            changes = (one for key in self._twins.values() for one in self._pairs.objects.changes(key))
+            changed_ns = max((one.time_ns for one in changes), default=0)
+            remaining_s = min(changed_ns / 1e9 + age_s - began_s, self._patience_s)
+            yield from self._read_while(lambda: bool(self._unexplained()), remaining_s)
+            if self._unexplained():
+                yield Send([unshown])
+        yield from self._await_explanation(max(self._wait_s_max, began_s + self._patience_s - self._now_s()))
+
+    def _await_explanation(self, patience_s: float) -> Iterator[Action]:
         """Wait until the twins have stopped changing, because they may lag. Wait longer if they explain too little."""
-        late_effects = self._pairs.late_effects
         last, changed_s = self._answers(), self._now_s()
 
         def is_wanted() -> bool:
             nonlocal last, changed_s
             if (answers := self._answers()) != last:
                 last, changed_s = answers, self._now_s()
-            is_explained = all(map(late_effects.is_like_twins, self._mismatches))
-            return self._now_s() - changed_s < (self._stage_s if is_explained else self._wait_s_max)
+            return self._now_s() - changed_s < (patience_s if self._unexplained() else self._stage_s)
 
-        yield from self._read_while(is_wanted, WAITS_MAX * self._wait_s_max)
+        yield from self._read_while(is_wanted, max(patience_s, WAITS_MAX * self._wait_s_max))
+
+    def _watch_controls(self) -> Iterator[Action]:
+        """Give each twin that may merely have expired a control, and read that until it is as old."""
+        late_effects = self._pairs.late_effects
+        ages_ns = [age for one in self._mismatches for age in late_effects.ages_for_controls(one).items()]
+        controls = {original: self._planner.requests.new_key() for original in dict(ages_ns)}
+        if not controls:
+            return
+        changes = {original: self._changes_of_control(original, key) for original, key in controls.items()}
+        entries = {one: Twinned.of(key, self._twins[one], TwinPurpose.QUEUE) for one, key in controls.items()}
+        keys = list(controls.values())
+        yield Experiment([Twin(key, changes[one][:1], entry=entries[one]) for one, key in controls.items()])
+        yield from self._read_while(lambda: any(map(self._planner.is_queue_worth_awaiting, keys)), self._stage_s, keys)
+        yield Send([some[1:] for some in changes.values()])
+        for original, age_ns in sorted(ages_ns, key=lambda one: one[1]):
+            remaining_ns = age_ns + LATENESS_NS - late_effects.age_ns(controls[original], self._planner.now_ns())
+            yield from self._read_while(lambda: True, remaining_ns / 1e9, keys)
+
+    def _changes_of_control(self, original: str, control: str) -> list[PlannedChange]:
+        """Return an object's first change, and the later ones that were done or may set a deadline."""
+        changes = self._planner.changes_of(original, control)
+        declared, pending = self._pairs.settings.declared, self._pending[original]
+        of_original = self._pairs.objects.changes(original)[1:]
+        are_kept = (one not in pending or declared[one.operation].expires for one in of_original)
+        return [*changes[:1], *compress(changes[1:], are_kept)]
 
     def _answers(self) -> list[tuple[Question, str, list[str]]]:
         """Return the compared values of the last answers about the twins."""
@@ -131,3 +183,11 @@ class QueueTwins:
                 fields = replies.answers[0].fields if replies else {}
                 values += [(question, path, fields[path]) for path in fields if not habits.is_ignored_over_time(path)]
         return values
+
+
+def _first_of_each(changes: Sequence[PlannedChange]) -> list[PlannedChange]:
+    """Return the first request of each operation."""
+    firsts: dict[str, PlannedChange] = {}
+    for change in changes:
+        firsts.setdefault(change.step.operation, change)
+    return list(firsts.values())

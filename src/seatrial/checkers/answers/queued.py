@@ -160,7 +160,7 @@ class QueuedChanges:
     def are_all_done(self, replies: Replies) -> bool:
         """Return whether the changes were done that concern the question of these replies."""
         if not self.has_any or self._declared[replies.question.read].has_key:
-            return self.is_done(replies.question.key, replies)
+            return not self.pending(replies.question.key, replies)
         return all(self.is_done(key, replies) for key in self._objects.keys)
 
     def needs_another_reading(self, replies: Replies) -> bool:

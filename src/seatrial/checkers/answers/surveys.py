@@ -18,9 +18,9 @@ from typing import Final
 
 from seatrial.checkers.answers import learning, rules
 from seatrial.checkers.answers.criteria import ANY_ORDER
-from seatrial.checkers.answers.expiries import LATENESS_NS
 from seatrial.checkers.answers.fields import Difference, IsExcused
 from seatrial.checkers.answers.habits import Habits
+from seatrial.checkers.answers.late_effects import LATENESS_NS
 from seatrial.checkers.answers.log import UNUSED_KEY, Failure, Question, Reading, Survey, SurveyKind
 from seatrial.checkers.answers.pairs import Pairs
 from seatrial.checkers.answers.rules import UNREADABLE, Mismatch, Replies

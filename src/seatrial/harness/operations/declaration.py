@@ -33,6 +33,7 @@ class Operation:
         adds_read: True for a recorded read. It is a step like a change, after which its object's read includes it.
         body: The body of its HTTP request, with the placeholders.
         ids: The paths in its response of the ids by which the reads find the object.
+        deletes: The reads that get a resource for which it sends HTTP's DELETE.
     """
 
     name: str
@@ -54,6 +55,7 @@ class Operation:
     settles_within: float = 0
     body: str = ""
     ids: Sequence[str] = ()
+    deletes: Sequence[str] = ()
 
     def __post_init__(self) -> None:
         if not isinstance(self.weight, int | float) or not 0 < self.weight < math.inf:
@@ -127,6 +129,7 @@ class Operation:
             settles_within=self.settles_within,
             constants=constants_in(self.body),
             ids=tuple(self.ids),
+            deletes=tuple(self.deletes),
         )
 
 

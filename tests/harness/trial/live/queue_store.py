@@ -4,6 +4,7 @@ The store knows whether a read has served damage to something that an earlier re
 """
 
 import asyncio
+import math
 import random
 from copy import deepcopy
 from dataclasses import dataclass
@@ -30,7 +31,11 @@ class QueueCase:
     Attributes:
         damage: What a restart does to each list that `maintain` has met since the previous restart.
         delay_s: The time after which a change is applied. With 0, it is answered with 200.
-        work: What `maintain` visibly does after `work_s`: nothing, "counts" itself, or "trims" the rows.
+        work: What `maintain` visibly does after `work_s`: nothing, "counts" itself, "trims" the rows, or "ages" them
+            out, which removes those that are at least `row_age_s` old.
+        grace_s: If set, `drop` is answered with 202, and applied after this time.
+        ttl_s: If set, a list expires this long after its creation. Only if it `declares_ttl` is `create` marked.
+        has_engine: Whether the run knows that its time is virtual, and so waits longer.
         at_restart: Whether a restart "drains", "keeps" or "drops" the queue.
         validates: Whether a change of a list that does not exist yet is refused.
     """
@@ -41,6 +46,12 @@ class QueueCase:
     has_key: bool = False
     work: str = ""
     work_s: float = 0.7
+    row_age_s: float = 0
+    grace_s: float = 0
+    ttl_s: float = 0
+    declares_ttl: bool = True
+    settles_within: float = 0
+    has_engine: bool = False
     at_restart: str = "drains"
     validates: bool = False
     values: str = "1..1000"
@@ -73,12 +84,36 @@ class QueueCase:
             seed=seed,
         )
 
+    @classmethod
+    def drawn_with_removals(cls, seed):
+        """Return a case in which a queued request, or time, may rightly remove data. The odd seeds also have damage."""
+        rng = random.Random(seed)
+        damage = rng.choice(("forgets", "loses-row", "empties", "garbles-name")) if seed % 2 else ""
+        grace_s = rng.choice((0, 30, 60, 300))
+        return cls(
+            damage=damage,
+            changes=("drop",) if grace_s else (),
+            grace_s=grace_s,
+            has_engine=grace_s > 60,
+            has_key=rng.random() < 0.5,
+            work="" if damage else rng.choice(("", "ages", "ages")),
+            work_s=rng.choice((0.01, 1, 4, 15)),
+            row_age_s=rng.choice((0, 1.5, 4)),
+            ttl_s=rng.choice((0, 0, 2 * grace_s + 20, grace_s + 100)),  # A twin must live to show its deletion.
+            at_restart=rng.choice(("drains", "drains", "keeps")),
+            has_listing=rng.random() < 0.3,
+            objects=rng.choice((None, 4)),
+            seed=seed,
+        )
+
 
 class QueueStore(Store):
     def __init__(self, settings):
         super().__init__(Case(nodes=1, edition=settings.edition, objects=settings.objects, seed=settings.seed))
+        self.has_engine = settings.has_engine
         self.settings, self.lists, self.queue = settings, {}, []
         self.maintained, self._dropped = set(), {}
+        self._added_at, self._deadlines = {}, {}  # by list: the times of its rows, and of its expiry
         self._shown = {}  # the last answer about each list since its last change
         self._damaged = set()  # the lists whose last answer was true until a restart damaged them
 
@@ -118,21 +153,40 @@ class QueueStore(Store):
     def _apply_queue(self, until):
         self.queue.sort(key=lambda entry: entry[0])
         while self.queue and self.queue[0][0] <= until:
-            self._apply_change(*self.queue.pop(0)[1:])
+            due, *change = self.queue.pop(0)
+            self._time = min(due, now())
+            self._expire(self._time)
+            self._apply_change(*change)
+        self._expire(now())
+
+    def _expire(self, time):
+        for key in [key for key in self.lists if self._deadlines.get(key, math.inf) <= time]:
+            del self.lists[key]
+            self._damaged.discard(key)
+
+    def _age_out(self, key):
+        rows, times = self.lists[key]["rows"], self._added_at.get(key, [])
+        young = sum(self._time - time < self.settings.row_age_s for time in times)
+        del rows[: max(0, len(rows) - young)]
 
     def _apply_change(self, name, key, value):
         if name == "maintain":
-            for one in [self.lists[key]] if key in self.lists else [] if key else self.lists.values():
+            for each in [key] if key in self.lists else [] if key else self.lists:
+                one = self.lists[each]
                 one["runs"] += self.settings.work == "counts"
                 if self.settings.work == "trims":
                     del one["rows"][ROWS_KEPT:]
+                elif self.settings.work == "ages":
+                    self._age_out(each)
             return
-        if name == "create":
-            self.lists.setdefault(key, {"name": "new", "rows": [], "runs": 0, "is_listed": True})
+        if name == "create" and key not in self.lists:
+            self.lists[key] = {"name": "new", "rows": [], "runs": 0, "is_listed": True}
+            self._deadlines[key] = now() + (self.settings.ttl_s or math.inf)
         if (one := self.lists.get(key)) is None:
             return
         if name == "add":
             one["rows"].append(value)
+            self._added_at.setdefault(key, []).append(now())
         elif name == "pop":
             del one["rows"][-1:]
         elif name == "clear":
@@ -157,6 +211,8 @@ class QueueStore(Store):
             self.maintained.update(affected)
         shares_queue = key and settings.delay_s  # One list's queued requests are applied in order.
         delay_s = settings.work_s if name == "maintain" and not shares_queue else settings.delay_s
+        if name == "drop" and settings.grace_s:
+            delay_s = settings.grace_s
         self.queue.append((now() + delay_s, name, key, arguments.get("value")))
         self._apply_queue(until=now())
         return {"http_status": 202 if delay_s else 200}
@@ -183,8 +239,11 @@ class QueueStore(Store):
             has_key = name != "maintain" or settings.has_key
             send = method_of(partial(self.change, name))
             weight = 3 if name in ("add", "maintain") else 1  # Every run then uses them.
-            operations.append(Operation(name=name, send=send, arguments=arguments, has_key=has_key, weight=weight))
-        operations.append(Operation(name="describe", send=method_of(self.describe), reads=True))
+            expires = name == "create" and bool(settings.ttl_s) and settings.declares_ttl
+            traits = {"has_key": has_key, "weight": weight, "expires": expires}
+            operations.append(Operation(name=name, send=send, arguments=arguments, **traits))
+        describe = method_of(self.describe)
+        operations.append(Operation(name="describe", send=describe, reads=True, settles_within=settings.settles_within))
         if settings.has_listing:
             operations.append(Operation(name="names", send=method_of(self.names), reads=True, has_key=False))
         return type("Lists", (Client,), {f"operation {one.name}": one for one in operations})

@@ -132,6 +132,32 @@ def test_generated_stores_with_queued_requests_get_the_right_verdict(first):
     assert not list(filter(None, map(complaint_about, cases)))
 
 
+@pytest.mark.full
+@pytest.mark.parametrize("first", range(0, STORES // 2, SLICE))
+def test_generated_stores_that_rightly_remove_data_get_the_right_verdict(first):
+    cases = map(QueueCase.drawn_with_removals, range(first, first + SLICE))
+    assert not list(filter(None, map(complaint_about, cases)))
+
+
+@pytest.mark.parametrize(
+    "case",
+    [
+        QueueCase(changes=("drop",), grace_s=30, objects=4),
+        QueueCase(work="ages", work_s=1, row_age_s=1.5, objects=4),
+    ],
+    ids=["a deletion with a grace period", "a retention of recent rows"],
+)
+def test_a_removal_that_a_restart_completes_is_no_loss(case):
+    result, _ = outcome_of(case)
+    assert (verdict_of(result), "queued changes" in omitted(result)) == ("VALID", True)
+
+
+@pytest.mark.parametrize("declares_ttl", [False, True])
+def test_a_twin_that_expires_during_the_wait_hides_no_loss(declares_ttl):
+    result, _ = outcome_of(QueueCase(damage="forgets", ttl_s=50, declares_ttl=declares_ttl, objects=None))
+    assert verdict_of(result) == "INVALID"
+
+
 @pytest.mark.parametrize("has_key", [False, True])
 @pytest.mark.parametrize(("damage", "verdict"), [("", "VALID"), ("forgets", "INVALID"), ("loses-row", "INVALID")])
 def test_maintenance_that_no_read_shows_hides_no_loss(has_key, damage, verdict):

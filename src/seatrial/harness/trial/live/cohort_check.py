@@ -37,7 +37,14 @@ class CohortCheck:
     """The cohort of one run. The nodes get `timeout` seconds to agree."""
 
     def __init__(
-        self, workload: OperationsWorkload, endpoints: Sequence[Endpoint], recorder: Recorder, rng: Rng, timeout: float
+        self,
+        workload: OperationsWorkload,
+        endpoints: Sequence[Endpoint],
+        recorder: Recorder,
+        rng: Rng,
+        timeout: float,
+        *,
+        has_virtual_time: bool,
     ) -> None:
         assert workload.watch is not None
         self._watch, self._requests, self._log = workload.watch, workload.requests, workload.log
@@ -49,7 +56,13 @@ class CohortCheck:
         self.cohort = Cohort(*drawing, must_decide_expiries=self._compares.expiry_at_same_age)
         new_client = partial(workload.client, endpoints, 0, rng)
         self._sender = partial(CohortSender, self.cohort, self._requests, self._log, new_client, recorder)
-        self._experiments = Experiments(self._planner, rng.child("twins"), timeout, has_script=bool(workload.sequences))
+        self._experiments = Experiments(
+            self._planner,
+            rng.child("twins"),
+            timeout,
+            has_script=bool(workload.sequences),
+            has_virtual_time=has_virtual_time,
+        )
         self._perform = partial(self._watch.perform, sender=ChangeSender(self._log, new_client))
         self._queue = QueueWait(self._watch, min((read.settles_within for read in self._requests.reads), default=0))
         self._has_script = bool(workload.sequences)  # Its objects are fresh twins already.

@@ -72,7 +72,9 @@ class OperationsCheck:
         self._workload = next((one for one in workloads if isinstance(one, OperationsWorkload)), None)
         self._cohort: CohortCheck | None = None
         if self._workload and self._workload.watch:
-            self._cohort = CohortCheck(self._workload, endpoints, collected.recorder, rng, timeout)
+            self._cohort = CohortCheck(
+                self._workload, endpoints, collected.recorder, rng, timeout, has_virtual_time=cluster.has_engine
+            )
         self.is_awaiting_request = False  # whether it does something for which the trial's time does not count
         self._unanswered: dict[str, int] = {}  # by maintenance operation: the last node on which it timed out
         self._repetitions: list[Repetition] = []
