@@ -76,7 +76,7 @@ func TestDataSurvivesARestartOfAllNodes(t *testing.T) {
 }
 
 func TestDataSurvivesAPowerFailureOfAllNodes(t *testing.T) {
-	c := start(t, 3)
+	c := start(t, 3, seatrial.TrackWrites())
 	needSurvival(t, c, "power-failure")
 	need(t, c.Traits().LosesPower, "cannot lose power on this host")
 	write(t, c, 1, 5)

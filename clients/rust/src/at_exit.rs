@@ -18,8 +18,8 @@ static FAILED_DROPS: Mutex<Vec<FailedDrop>> = Mutex::new(Vec::new());
 struct FailedDrop {
     name: String,
     message: String,
-    /// Whether another thread than the test's has dropped the cluster. Otherwise the test may expect the panic.
-    in_other_thread: bool,
+    /// Whether another thread or a spawned task has dropped the cluster. Otherwise the test may expect the panic.
+    is_outside_test: bool,
 }
 
 /// Makes this check at the exit, unless it has been dropped by then.
@@ -31,8 +31,8 @@ pub(crate) fn register(check: &Arc<FinalCheck>) {
     checks.push(Arc::downgrade(check));
 }
 
-pub(crate) fn note_failed_drop(name: &str, error: &Error, in_other_thread: bool) {
-    lock(&FAILED_DROPS).push(FailedDrop { name: name.to_owned(), message: error.message(), in_other_thread });
+pub(crate) fn note_failed_drop(name: &str, error: &Error, is_outside_test: bool) {
+    lock(&FAILED_DROPS).push(FailedDrop { name: name.to_owned(), message: error.message(), is_outside_test });
 }
 
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
@@ -79,7 +79,7 @@ fn report(tests_have_passed: bool) {
     if tests_have_passed {
         for failed in lock(&FAILED_DROPS).iter() {
             print(&failed.name, "failed its check in a drop, whose panic has failed no test", &failed.message);
-            has_failed |= failed.in_other_thread;
+            has_failed |= failed.is_outside_test;
         }
     }
     if has_failed {

@@ -1,3 +1,4 @@
+use std::backtrace::Backtrace;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
 use std::ops::Deref;
@@ -60,6 +61,14 @@ impl Builder {
         self.value("--test", if name.is_empty() { "test" } else { name })
     }
 
+    /// Tracks the nodes' writes from their start, which [`Handle::power_failure`] requires.
+    ///
+    /// The nodes are then slower, and a signal whose handler lacks `SA_RESTART` can make one of their file calls fail
+    /// with `EINTR`.
+    pub fn track_writes(self) -> Self {
+        self.flag("--track-writes")
+    }
+
     /// Omits the `install` command of the system's file.
     pub fn no_install(self) -> Self {
         Self { install: false, ..self }
@@ -95,9 +104,9 @@ impl Builder {
 
     /// Starts the cluster, runs a test on it, and checks it unless the test has failed.
     ///
-    /// A drop cannot see which error a test is returning, and its panic would replace an error from another crate.
-    /// This method always reports the test's own error first.
-    pub fn run<T, E: fmt::Debug>(self, test: impl FnOnce(&Cluster) -> Result<T, E>) -> Result<T> {
+    /// The test can use `?` on the errors of any crate, and its own error is always reported first. In contrast, a drop
+    /// cannot see which error a test is returning, so its panic would replace an error from another crate.
+    pub fn run<T>(self, test: impl FnOnce(&Cluster) -> Result<T, Box<dyn std::error::Error>>) -> Result<T> {
         let mut cluster = self.start()?;
         let outcome = match test(&cluster) {
             Ok(value) if cluster.check.has_reported_failure() => Ok(value),
@@ -119,6 +128,14 @@ fn announce_once(notices: &[String]) {
             let _ = io::stderr().write_all(line.as_bytes()); // A closed stream must not fail the test.
         }
     }
+}
+
+/// Returns whether the caller is in a spawned task, whose executor catches panics even on the test's own thread.
+///
+/// Only the stack shows that, because the crate depends on no runtime. `async_task` underlies smol and async-std.
+fn is_in_task() -> bool {
+    let stack = Backtrace::force_capture().to_string();
+    ["tokio::runtime::task::", "async_task::raw::"].iter().any(|executor| stack.contains(executor))
 }
 
 fn default_out() -> PathBuf {
@@ -224,7 +241,8 @@ impl Drop for Cluster {
             }
         }
         if let Err(error) = &checked {
-            at_exit::note_failed_drop(&self.check.name, error, thread::current().id() != self.starter);
+            let is_outside_test = thread::current().id() != self.starter || is_in_task();
+            at_exit::note_failed_drop(&self.check.name, error, is_outside_test);
         }
         match (checked.and(self.process.stop()), last_error) {
             (Ok(()), _) => {}

@@ -4,14 +4,15 @@
 //! use seatrial::Cluster;
 //!
 //! fn failover() -> seatrial::Result<()> {
-//!     let cluster = Cluster::builder("store.toml").nodes(3).start()?;
-//!     let old = cluster.wait_for_leader()?;
-//!     cluster.put("x", "1")?;
-//!     let split = cluster.partition(old)?;
-//!     cluster.wait_for_leader_other_than(old)?;
-//!     split.heal()?;
-//!     assert_eq!(cluster.via(old).get("x")?.as_deref(), Some("1"));
-//!     cluster.verify()
+//!     Cluster::builder("store.toml").nodes(3).run(|cluster| {
+//!         let old = cluster.wait_for_leader()?;
+//!         cluster.put("x", "1")?;
+//!         let split = cluster.partition(old)?;
+//!         cluster.wait_for_leader_other_than(old)?;
+//!         split.heal()?;
+//!         assert_eq!(cluster.via(old).get("x")?.as_deref(), Some("1"));
+//!         Ok(())
+//!     })
 //! }
 //! ```
 //!
@@ -20,10 +21,11 @@
 //!
 //! # The end of a test
 //!
-//! [`Cluster::verify`] heals all faults, reads the keys back and checks the run. A crashed node, a lost write, a
-//! fault that could not work or a check that could not be made is an error. Dropping the cluster makes the same check,
-//! panics if it fails, and stops the nodes. A cluster that is never dropped, such as one that several tests share in a
-//! `static`, is checked when the process exits. The cluster also stops if the process is killed.
+//! [`Builder::run`] ends with [`Cluster::verify`], which heals all faults, reads the keys back and checks the run. A
+//! crashed node, a lost write, a fault that could not work or a check that could not be made is an error. Dropping a
+//! cluster makes the same check, panics if it fails, and stops the nodes. A cluster that is never dropped, such as one
+//! that several tests share in a `static`, is checked when the process exits. The cluster also stops if the process is
+//! killed.
 //!
 //! # Asynchronous tests
 //!

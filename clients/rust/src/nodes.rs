@@ -130,6 +130,8 @@ impl Handle {
     }
 
     /// Like [`kill`](Self::kill), but the nodes also lose every write that they have not synced, however old.
+    ///
+    /// It requires [`Builder::track_writes`](crate::Builder::track_writes).
     pub fn power_failure(&self, nodes: impl Nodes) -> Result<()> {
         self.change("power-failure", nodes)
     }

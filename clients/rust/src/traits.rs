@@ -14,7 +14,7 @@ pub struct Traits {
     pub changes_members: bool,
     /// Whether the leader can be asked to hand over.
     pub transfers_leadership: bool,
-    /// Whether `power_failure` works. That requires a host on which the nodes' writes can be tracked.
+    /// Whether `power_failure` works. That requires `track_writes`, and a host that permits it.
     pub loses_power: bool,
     /// The Raft group that holds the keys, if it is not the default one.
     pub key_group: Option<String>,

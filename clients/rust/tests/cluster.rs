@@ -49,8 +49,8 @@ fn verify_returns_a_lost_write_and_the_drop_stays_quiet() -> Result<()> {
     Ok(())
 }
 
-#[test]
-fn the_drop_finds_a_lost_write() -> Result<()> {
+#[tokio::test] // The body of such a test is no spawned task, so it may expect the panic.
+async fn the_drop_finds_a_lost_write() -> Result<()> {
     let cluster = one_node("drop").0.start()?;
     lose_a_write(&cluster)?;
     let message = catch_unwind(AssertUnwindSafe(|| drop(cluster))).unwrap_err().downcast::<String>().unwrap();
@@ -83,7 +83,11 @@ fn the_error_of_a_test_comes_first_and_gets_no_verdict() {
     let message = format!("{:?}", returned().unwrap_err());
     assert!(message.starts_with("there is no node 9") && message.contains("\nreport: "), "{message}");
 
-    let message = one_node("foreign").0.run(|_| "x".parse::<u32>()).unwrap_err().to_string();
+    let foreign = one_node("foreign").0.run(|cluster| {
+        lose_a_write(cluster)?;
+        Ok("x".parse::<u32>()?)
+    });
+    let message = foreign.unwrap_err().to_string();
     assert!(message.starts_with("ParseIntError") && !message.contains("VALID"), "{message}");
 }
 
@@ -108,6 +112,14 @@ fn leak_a_cluster() -> Result<()> {
     }
     match ending.as_str() {
         "in a thread" => drop(std::thread::spawn(move || drop(cluster)).join()),
+        "in a task" => {
+            let runtime = tokio::runtime::Builder::new_current_thread().build()?;
+            drop(runtime.block_on(runtime.spawn(async move { drop(cluster) })));
+        }
+        "in a pending task" => {
+            let runtime = tokio::runtime::Builder::new_current_thread().build()?;
+            runtime.spawn(async move { drop(cluster) });
+        }
         _ => std::mem::forget(cluster),
     }
     Ok(())
@@ -117,9 +129,9 @@ fn leak_a_cluster() -> Result<()> {
 fn a_failure_that_no_test_has_seen_fails_the_process_at_its_exit() -> Result<()> {
     let mut child = Command::new(env::current_exe()?);
     assert!(child.args(["--ignored", "leak_a_cluster"]).output()?.status.success());
-    for ending in ["forgotten", "in a thread"] {
+    for ending in ["forgotten", "in a thread", "in a task", "in a pending task"] {
         let failed = child.env("LOSE", ending).output()?;
-        assert_eq!(failed.status.code(), Some(101));
+        assert_eq!(failed.status.code(), Some(101), "{ending}");
         assert!(String::from_utf8_lossy(&failed.stderr).contains("linearizability: INVALID"));
     }
     Ok(())

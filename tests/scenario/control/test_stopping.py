@@ -1,4 +1,4 @@
-"""Stopping `seatrial up` while a request waits for an application."""
+"""Stopping `seatrial up` while a request waits for an application, or before a test has made its final check."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ import httpx
 import pytest
 
 from seatrial.scenario import ScenarioCluster
+from seatrial.scenario.control import up
 from seatrial.scenario.control.api import ControlApi
 
 
@@ -23,3 +24,13 @@ async def test_a_waiting_request_gets_an_error_when_the_cluster_stops(cluster: S
         await control.stop()
         response = await waiting
     assert (response.status_code, "was stopped" in response.json()["error"]) == (409, True)
+
+
+@pytest.mark.full
+@pytest.mark.slow
+async def test_the_check_of_an_unfinished_test_says_that_it_ran_out_of_time(cluster, tmp_path, monkeypatch, capsys):
+    monkeypatch.setattr(up, "UNFINISHED_CHECK_S", 0)
+    await up._verify_unfinished(ControlApi(cluster, runs=tmp_path, test="unfinished"))
+    (kept,) = tmp_path.glob("*-unfinished-*/verdict.json")
+    for text in (capsys.readouterr().err, kept.read_text()):
+        assert "could not be checked within" in text

@@ -3,69 +3,19 @@
 import asyncio
 import json
 import os
-import shutil
 import signal
-import subprocess
-import sys
 import time
-from contextlib import contextmanager
 from pathlib import Path
 
 import httpx
 import pytest
 from tests import warm
+from tests.scenario.control.stores import LAGGING_STORE, REFUSING_STORE, post, python_store, raft_variant, up
 
 from seatrial.harness.workloads.base import Endpoint
 from seatrial.harness.workloads.kafka.aiokafka_final_reads import create_topic
 
 pytestmark = [pytest.mark.slow, pytest.mark.full]
-RAFT = Path(__file__).parents[3] / "examples/raft"
-REFUSING_STORE = """
-import sys
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
-values = {}
-class Handler(BaseHTTPRequestHandler):
-    def respond(self, status, body=b""):
-        self.send_response(status)
-        self.send_header("Content-Length", str(len(body)))
-        self.end_headers()
-        self.wfile.write(body)
-    def do_GET(self):
-        self.respond(200, values[self.path]) if self.path in values else self.respond(404)
-    def do_PUT(self):
-        value = self.rfile.read(int(self.headers["Content-Length"]))
-        if "refused" in self.path:
-            return self.respond(412)
-        values[self.path] = value
-        self.respond(200)
-ThreadingHTTPServer((sys.argv[1], 7000), Handler).serve_forever()
-"""
-# The nodes share a directory. A node sees another's write only after `lag` further reads of the key.
-LAGGING_STORE = """
-import collections, pathlib, sys
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
-host, lag = sys.argv[1], float(sys.argv[2])
-reads = collections.Counter()
-class Handler(BaseHTTPRequestHandler):
-    def respond(self, status, body=b""):
-        self.send_response(status)
-        self.send_header("Content-Length", str(len(body)))
-        self.end_headers()
-        self.wfile.write(body)
-    @property
-    def file(self):
-        return pathlib.Path(__file__).with_name("key-" + self.path.split("?")[0].split("/")[-1])
-    def do_GET(self):
-        reads[self.file] += self.file.exists()
-        self.respond(200, self.file.read_bytes()) if reads[self.file] > lag else self.respond(404)
-    def do_PUT(self):
-        new = self.file.with_name(f"new-{host}-{id(self)}")
-        new.write_bytes(self.rfile.read(int(self.headers["Content-Length"])))
-        reads[self.file] = float("inf")
-        new.replace(self.file)
-        self.respond(200)
-ThreadingHTTPServer((host, 7000), Handler).serve_forever()
-"""
 # It applies the first write of each key, but drops the connection instead of responding.
 HANGING_UP_STORE = REFUSING_STORE.replace(
     "values[self.path] = value", "if values.setdefault(self.path, value) is value:\n            return"
@@ -74,44 +24,7 @@ HANGING_UP_STORE = REFUSING_STORE.replace(
 
 @pytest.fixture(scope="module")
 def raft(tmp_path_factory):
-    if shutil.which("cc") is None:
-        pytest.skip("the example requires a C compiler")
-    directory = tmp_path_factory.mktemp("raft")
-    subprocess.run(["cc", "-o", directory / "raftkv", RAFT / "raftkv.c"], check=True)
-    return shutil.copy(RAFT / "raftkv.toml", directory)
-
-
-def variant(directory, old, new):
-    """Build the example with one change to its source, and return its system file."""
-    source = (RAFT / "raftkv.c").read_text()
-    assert old in source
-    subprocess.run(["cc", "-o", directory / "raftkv", "-xc", "-"], input=source.replace(old, new).encode(), check=True)
-    return shutil.copy(RAFT / "raftkv.toml", directory)
-
-
-@contextmanager
-def up(system, directory, *options):
-    words = ["up", "--json", "--control", "127.0.0.1:0", "--system", system, "--test", "a/test", *options]
-    with warm.Process([*warm.SEATRIAL, *words], cwd=directory) as process:
-        ready = json.loads(process.stdout.readline())
-        assert ready["api"] >= 1 and ready["version"]
-        with httpx.Client(base_url=ready["control"], timeout=120, trust_env=False) as control:
-            yield control
-        process.stop()
-
-
-def python_store(directory, source, *arguments, more=""):
-    (directory / "node.py").write_text(source)
-    command = json.dumps([sys.executable, "./node.py", "{peer_host}", *arguments])
-    text = f'name = "s"\ncommand = {command}\nports.peer = 7000\nendpoints.http = "http://{{peer_address}}"\n{more}'
-    (directory / "s.toml").write_text(text)
-    return "s.toml"
-
-
-def post(control, path, **body):
-    response = control.post(path, json=body)
-    assert response.is_success, response.text
-    return response.json()
+    return raft_variant(tmp_path_factory.mktemp("raft"))
 
 
 def put_with_own_client(control, key, value):
@@ -180,43 +93,9 @@ def test_lost_data_is_found_by_the_final_reads(raft, tmp_path):
         assert verdict["validity"] == "INVALID" and "linearizability: INVALID" in verdict["summary"]
 
 
-@pytest.mark.parametrize("syncs", [True, False])
-def test_a_power_failure_loses_an_earlier_write_unless_it_was_synced(raft, tmp_path, syncs):
-    system = raft if syncs else variant(tmp_path, 'if (unsynced) must(!fdatasync(wal), "sync");', "")
-    with up(system, tmp_path, "--nodes", "1") as control:
-        post(control, "/kv/put", key="x", value="1")
-        time.sleep(1.1)  # The fault `power-failure` would take the write as written back by now.
-        post(control, "/nodes/power-failure", nodes=[1])
-        verdict = post(control, "/verify")
-        assert verdict["validity"] == ("VALID" if syncs else "INVALID"), verdict["summary"]
-
-
-def test_a_power_failure_is_rejected_if_writes_are_not_tracked(raft, tmp_path):
-    with up(raft, tmp_path, "--nodes", "1", "--no-track-writes") as control:
-        error = control.post("/nodes/power-failure", json={"nodes": [1]}).json()
-        assert error["code"] == "not-supported" and "--track-writes" in error["error"]
-
-
-def test_writes_are_not_tracked_if_a_timer_could_interrupt_them(tmp_path):
-    source = f"import signal\nsignal.signal(signal.SIGALRM, print)\n{REFUSING_STORE}"
-    with up(python_store(tmp_path, source), tmp_path, "--nodes", "1") as control:
-        assert control.post("/nodes/power-failure", json={"nodes": [1]}).json()["code"] == "not-supported"
-        verdict = post(control, "/verify")
-        assert verdict["validity"] == "VALID" and "SA_RESTART" in verdict["warnings"][0]
-
-
-@pytest.mark.parametrize("fault", ["power-failure", "disk-full"])
-def test_a_fault_of_the_disk_cannot_pass_if_the_data_is_outside_the_data_directory(tmp_path, fault):
-    with up(python_store(tmp_path, LAGGING_STORE, "0"), tmp_path, "--nodes", "1") as control:
-        post(control, "/kv/put", key="x", value="1")
-        post(control, "/faults", fault=fault, target=[1])
-        verdict = post(control, "/verify")
-        assert verdict["validity"] == "UNKNOWN" and "keep their data in {data_dir}" in verdict["summary"]
-
-
 def test_a_network_fault_is_rejected_if_the_nodes_bypass_the_proxies(raft, tmp_path):
     direct = 'sprintf(peers[i].address, "%.*s.%d:7000", (int)(strrchr(argv[3], 46) - argv[3]), argv[3], i);'
-    system = variant(tmp_path, "    load();", f"for (int i = 1; i <= nodes; i++) {direct} load();")
+    system = raft_variant(tmp_path, ("    load();", f"for (int i = 1; i <= nodes; i++) {direct} load();"))
     with up(system, tmp_path) as control:
         response = control.post("/faults", json={"fault": "partition", "groups": [[1]]})
         assert response.status_code == 409 and "bypass the proxies: node" in response.json()["error"]

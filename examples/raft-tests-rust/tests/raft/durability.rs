@@ -1,23 +1,25 @@
 use seatrial::Result;
 
-use crate::store::{start, Need};
+use crate::store::{with_store, Need};
 
 #[test]
 fn writes_survive_a_restart_of_all_nodes() -> Result<()> {
-    let store = start!(3, Need::Survival("kill"));
-    store.write(1..=5)?;
-    store.kill(store.nodes())?;
-    store.restart(store.nodes())?;
-    store.expect(1..=5)?;
-    store.verify()
+    with_store(3, &[Need::Survival("kill")], |store| {
+        store.write(1..=5)?;
+        store.kill(store.nodes())?;
+        store.restart(store.nodes())?;
+        store.expect(1..=5)?;
+        Ok(())
+    })
 }
 
 #[test]
 fn writes_survive_a_power_failure_of_all_nodes() -> Result<()> {
-    let store = start!(3, Need::Survival("power-failure"), Need::PowerFailures);
-    store.write(1..=5)?;
-    store.power_failure(store.nodes())?;
-    store.restart(store.nodes())?;
-    store.expect(1..=5)?;
-    store.verify()
+    with_store(3, &[Need::Survival("power-failure"), Need::PowerFailures], |store| {
+        store.write(1..=5)?;
+        store.power_failure(store.nodes())?;
+        store.restart(store.nodes())?;
+        store.expect(1..=5)?;
+        Ok(())
+    })
 }

@@ -2,7 +2,7 @@ use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 use seatrial::{Node, Result};
 
-use crate::store::start;
+use crate::store::with_store;
 
 #[derive(Clone, Copy, Debug)]
 enum Failure {
@@ -18,24 +18,25 @@ fn step() -> impl Strategy<Value = (Failure, Option<Node>)> {
 }
 
 fn survive(steps: &[(Failure, Option<Node>)]) -> Result<()> {
-    let store = start!(3);
-    for (n, &(failure, victim)) in (1..).zip(steps) {
-        let node = victim.map_or_else(|| store.find_leader(), Ok)?;
-        match failure {
-            Failure::Kill => store.kill(node)?,
-            Failure::Pause => store.pause(node)?,
-            Failure::Partition => drop(store.partition(node)?),
+    with_store(3, &[], |store| {
+        for (n, &(failure, victim)) in (1..).zip(steps) {
+            let node = victim.map_or_else(|| store.find_leader(), Ok)?;
+            match failure {
+                Failure::Kill => store.kill(node)?,
+                Failure::Pause => store.pause(node)?,
+                Failure::Partition => drop(store.partition(node)?),
+            }
+            store.find_leader_other_than(node)?;
+            store.write(n..=n)?;
+            match failure {
+                Failure::Kill => store.restart(node)?,
+                Failure::Pause => store.resume(node)?,
+                Failure::Partition => store.heal_all()?,
+            }
+            store.expect(1..=n)?;
         }
-        store.find_leader_other_than(node)?;
-        store.write(n..=n)?;
-        match failure {
-            Failure::Kill => store.restart(node)?,
-            Failure::Pause => store.resume(node)?,
-            Failure::Partition => store.heal_all()?,
-        }
-        store.expect(1..=n)?;
-    }
-    store.verify()
+        Ok(())
+    })
 }
 
 /// Each case starts a cluster, so there are few. `PROPTEST_CASES` and `PROPTEST_RNG_SEED` select others.

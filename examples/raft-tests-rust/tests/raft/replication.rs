@@ -2,7 +2,7 @@ use std::time::Duration;
 
 use seatrial::{Node, Result};
 
-use crate::store::{start, Store};
+use crate::store::{with_store, Store};
 
 /// Kills another node, so that a majority needs this one, and checks the keys up to `last`.
 fn rely_on(store: &Store, node: Node, last: u32) -> Result<()> {
@@ -14,35 +14,38 @@ fn rely_on(store: &Store, node: Node, last: u32) -> Result<()> {
 
 #[test]
 fn all_nodes_apply_the_writes() -> Result<()> {
-    let store = start!(3);
-    store.write(1..=10)?;
-    store.settle()?;
-    store.expect(1..=10)?;
-    store.verify() // It also compares the replicas' digests.
+    with_store(3, &[], |store| {
+        store.write(1..=10)?;
+        store.settle()?;
+        store.expect(1..=10)?;
+        Ok(()) // The final check also compares the replicas' digests.
+    })
 }
 
 #[test]
 fn a_restarted_follower_catches_up() -> Result<()> {
-    let store = start!(3);
-    let follower = store.others(store.find_leader()?)[0];
-    store.write(1..=3)?;
-    store.kill(follower)?;
-    store.write(4..=8)?;
-    store.restart(follower)?;
-    rely_on(&store, follower, 8)?;
-    store.verify()
+    with_store(3, &[], |store| {
+        let follower = store.others(store.find_leader()?)[0];
+        store.write(1..=3)?;
+        store.kill(follower)?;
+        store.write(4..=8)?;
+        store.restart(follower)?;
+        rely_on(store, follower, 8)?;
+        Ok(())
+    })
 }
 
 #[test]
 fn a_lagging_follower_catches_up() -> Result<()> {
-    let store = start!(3);
-    let follower = store.others(store.find_leader()?)[0];
-    let lag = store.latency(Duration::from_millis(100), follower)?;
-    store.write(1..=4)?;
-    lag.heal()?;
-    store.pause(follower)?;
-    store.write(5..=8)?;
-    store.resume(follower)?;
-    rely_on(&store, follower, 8)?;
-    store.verify()
+    with_store(3, &[], |store| {
+        let follower = store.others(store.find_leader()?)[0];
+        let lag = store.latency(Duration::from_millis(100), follower)?;
+        store.write(1..=4)?;
+        lag.heal()?;
+        store.pause(follower)?;
+        store.write(5..=8)?;
+        store.resume(follower)?;
+        rely_on(store, follower, 8)?;
+        Ok(())
+    })
 }

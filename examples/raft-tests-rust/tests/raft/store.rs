@@ -13,7 +13,7 @@ const PATIENCE: Duration = Duration::from_secs(30);
 const POLL: Duration = Duration::from_millis(100);
 
 /// What a test needs of the system.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq)]
 pub enum Need {
     Status,
     LinearizableKeys,
@@ -25,20 +25,37 @@ pub enum Need {
     Survival(&'static str),
 }
 
-/// Starts a store, or else skips the test because the system lacks something that it needs.
-macro_rules! start {
-    ($nodes:expr $(, $need:expr)*) => {{
-        let store = $crate::store::Store::start($nodes)?;
-        $(if let Some(reason) = store.lacks($need) {
-            return store.skip(&reason);
-        })*
-        store
-    }};
+/// The outcome of a test, which may have the error of any crate.
+type Outcome = Result<(), Box<dyn std::error::Error>>;
+
+/// Runs a test on a new store and checks the run, or skips the test if the system lacks something that it needs.
+pub fn with_store(nodes: usize, needs: &[Need], test: impl FnOnce(&Store) -> Outcome) -> Result<()> {
+    let system = env::var("SEATRIAL_SYSTEM").unwrap_or_else(|_| "../raft/raftkv.toml".into());
+    let mut builder = Cluster::builder(system).nodes(nodes);
+    for option in env::var("SEATRIAL_OPTIONS").unwrap_or_default().split_whitespace() {
+        let (name, value) = option.split_once('=').expect("write SEATRIAL_OPTIONS as NAME=VALUE");
+        builder = builder.option(name, value);
+    }
+    if needs.contains(&Need::PowerFailures) {
+        builder = builder.track_writes();
+    }
+    builder.run(|cluster| {
+        let store = Store::of(cluster)?;
+        match needs.iter().find_map(|&need| store.lacks(need)) {
+            Some(reason) => announce_skip(&reason),
+            None => test(&store),
+        }
+    })
 }
-pub(crate) use start;
+
+/// Cargo counts a skipped test as passed, and would hide the text of `eprintln!`.
+fn announce_skip(reason: &str) -> Outcome {
+    let test = thread::current().name().unwrap_or("a test").to_owned();
+    io::stderr().write_all(format!("skipped {test}: the system {reason}\n").as_bytes())?;
+    Ok(())
+}
 
 pub struct Store {
-    cluster: Cluster,
     handle: Handle,
     partition: Option<Partition>,
 }
@@ -52,21 +69,14 @@ impl Deref for Store {
 }
 
 impl Store {
-    pub fn start(nodes: usize) -> Result<Self> {
-        let system = env::var("SEATRIAL_SYSTEM").unwrap_or_else(|_| "../raft/raftkv.toml".into());
-        let mut builder = Cluster::builder(system).nodes(nodes);
-        for option in env::var("SEATRIAL_OPTIONS").unwrap_or_default().split_whitespace() {
-            let (name, value) = option.split_once('=').expect("write SEATRIAL_OPTIONS as NAME=VALUE");
-            builder = builder.option(name, value);
-        }
-        let cluster = builder.start()?;
+    fn of(cluster: &Cluster) -> Result<Self> {
         let traits = cluster.traits();
         let handle = traits.key_group.as_ref().map_or_else(|| cluster.handle(), |group| cluster.in_group(group));
         let partition = if traits.has_keys { None } else { cluster.topic("items", 1)?.pop() };
-        Ok(Self { cluster, handle, partition })
+        Ok(Self { handle, partition })
     }
 
-    pub fn lacks(&self, need: Need) -> Option<String> {
+    fn lacks(&self, need: Need) -> Option<String> {
         let traits = self.traits();
         let reason = match need {
             Need::Status if !traits.has_status => "has no status".into(),
@@ -82,17 +92,6 @@ impl Store {
             _ => return None,
         };
         Some(reason)
-    }
-
-    /// Cargo counts a skipped test as passed, and would hide the text of `eprintln!`.
-    pub fn skip(&self, reason: &str) -> Result<()> {
-        let test = thread::current().name().unwrap_or("a test").to_owned();
-        io::stderr().write_all(format!("skipped {test}: the system {reason}\n").as_bytes())?;
-        self.verify()
-    }
-
-    pub fn verify(&self) -> Result<()> {
-        self.cluster.verify()
     }
 
     fn is_linearizable(&self) -> bool {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use seatrial::{Error, Node, Result};
 
-use crate::store::{start, Need, Store, WATCH};
+use crate::store::{with_store, Need, Store, WATCH};
 
 const BRIEFLY: Duration = Duration::from_millis(300);
 
@@ -49,79 +49,84 @@ fn write_during(store: &Store, leader: Node, item: u32, meanwhile: impl FnOnce()
 
 #[test]
 fn an_overwritten_entry_is_not_acknowledged() -> Result<()> {
-    let store = start!(3, Need::Status);
-    store.write(0..=0)?;
-    // A wrong acknowledgement must come before the store's own timeout, so there are several tries.
-    for round in 1..=3 {
-        store.settle()?;
-        let old = store.find_leader()?;
-        let split = store.partition(old)?;
-        store.find_leader_other_than(old)?;
-        store.write(round..=round)?;
+    with_store(3, &[Need::Status], |store| {
+        store.write(0..=0)?;
+        // A wrong acknowledgement must come before the store's own timeout, so there are several tries.
+        for round in 1..=3 {
+            store.settle()?;
+            let old = store.find_leader()?;
+            let split = store.partition(old)?;
+            store.find_leader_other_than(old)?;
+            store.write(round..=round)?;
 
-        // The old leader may still append a write, at an index that its successor has used for another entry. The
-        // write may fail, or reach the new leader. If it is acknowledged, the check requires it to be there.
-        let outcome = write_during(&store, old, 100 + round, || split.heal())?;
-        println!("the late write returned {outcome:?}");
-    }
-    store.verify()
+            // The old leader may still append a write, at an index that its successor has used for another entry. The
+            // write may fail, or reach the new leader. If it is acknowledged, the check requires it to be there.
+            let outcome = write_during(store, old, 100 + round, || split.heal())?;
+            println!("the late write returned {outcome:?}");
+        }
+        Ok(())
+    })
 }
 
 #[test]
 fn a_late_response_does_not_commit_a_newer_entry() -> Result<()> {
-    let store = start!(3, Need::Status);
-    store.write(0..=0)?;
-    store.settle()?;
-    let leader = store.find_leader()?;
-    let followers = store.others(leader);
-    store.kill(followers[0])?;
-    let responses = store.cut(followers[1], leader)?;
-    thread::sleep(Duration::from_millis(200)); // The follower responds to some heartbeats.
-    store.pause(followers[1])?;
-    let outcome = write_during(&store, leader, 100, || responses.heal())?;
-    assert!(outcome.is_err(), "a write was acknowledged although no follower has received it");
-    store.verify()
+    with_store(3, &[Need::Status], |store| {
+        store.write(0..=0)?;
+        store.settle()?;
+        let leader = store.find_leader()?;
+        let followers = store.others(leader);
+        store.kill(followers[0])?;
+        let responses = store.cut(followers[1], leader)?;
+        thread::sleep(Duration::from_millis(200)); // The follower responds to some heartbeats.
+        store.pause(followers[1])?;
+        let outcome = write_during(store, leader, 100, || responses.heal())?;
+        assert!(outcome.is_err(), "a write was acknowledged although no follower has received it");
+        Ok(())
+    })
 }
 
 #[test]
 fn a_longer_but_older_log_wins_no_election() -> Result<()> {
-    let store = start!(3, Need::Survival("kill"));
-    let old = outdate_a_long_log(&store)?;
-    store.kill(store.find_leader()?)?;
-    store.restart(old)?;
-    store.expect(0..=1)?;
-    store.verify()
+    with_store(3, &[Need::Survival("kill")], |store| {
+        let old = outdate_a_long_log(store)?;
+        store.kill(store.find_leader()?)?;
+        store.restart(old)?;
+        store.expect(0..=1)?;
+        Ok(())
+    })
 }
 
 #[test]
 fn a_returning_leader_loses_its_uncommitted_entries() -> Result<()> {
-    let store = start!(3, Need::Survival("kill"));
-    let old = outdate_a_long_log(&store)?;
+    with_store(3, &[Need::Survival("kill")], |store| {
+        let old = outdate_a_long_log(store)?;
 
-    // After another election, the first entries that the old leader gets come after some of its own.
-    store.restart(store.find_leader()?)?;
-    store.write(2..=2)?;
-    store.restart(old)?;
-    store.settle()?;
-    store.expect(0..=2)?;
-    store.verify() // It also compares the replicas' digests.
+        // After another election, the first entries that the old leader gets come after some of its own.
+        store.restart(store.find_leader()?)?;
+        store.write(2..=2)?;
+        store.restart(old)?;
+        store.settle()?;
+        store.expect(0..=2)?;
+        Ok(()) // The final check also compares the replicas' digests.
+    })
 }
 
 /// This is figure 8 of the Raft paper.
 #[test]
 fn an_entry_of_an_earlier_term_is_not_committed_by_counting() -> Result<()> {
-    let store = start!(3, Need::Survival("kill"));
-    store.write(0..=0)?;
-    store.settle()?;
-    let first = strand(&store, &store.nodes(), 100..=100)?;
-    store.restart(store.others(first))?;
-    let second = strand(&store, &store.others(first), 101..=101)?;
-    store.restart(store.others(second))?;
-    let was_visible = store.has(100)?;
-    store.kill(first)?;
-    store.restart(second)?;
-    if was_visible {
-        store.expect(100..=100)?;
-    }
-    store.verify()
+    with_store(3, &[Need::Survival("kill")], |store| {
+        store.write(0..=0)?;
+        store.settle()?;
+        let first = strand(store, &store.nodes(), 100..=100)?;
+        store.restart(store.others(first))?;
+        let second = strand(store, &store.others(first), 101..=101)?;
+        store.restart(store.others(second))?;
+        let was_visible = store.has(100)?;
+        store.kill(first)?;
+        store.restart(second)?;
+        if was_visible {
+            store.expect(100..=100)?;
+        }
+        Ok(())
+    })
 }

@@ -16,26 +16,20 @@ from typing import Any, NamedTuple, cast
 
 from seatrial.harness.cluster.connectivity import Link
 from seatrial.harness.cluster.errors import ClusterError
-from seatrial.harness.cluster.survival import declares_survival
 from seatrial.harness.faults.base import Injection
 from seatrial.harness.faults.machine import PowerFailure
 from seatrial.harness.faults.messages import Messages
 from seatrial.harness.faults.plan import build_fault
 from seatrial.harness.scripted.errors import NotSupported
 from seatrial.scenario import ScenarioCluster
-from seatrial.scenario.control.fault_obstacles import (
-    DATA_OUT_OF_REACH,
-    bypasses_of,
-    direct_peer_connections,
-    file_writes_of,
-    obstacles_in_evidence,
-    should_have_written_files,
-)
+from seatrial.scenario.control.data_reach import DataReach
+from seatrial.scenario.control.fault_obstacles import bypasses_of, direct_peer_connections, obstacles_in_evidence
 from seatrial.scenario.messages import no_match
 
 BEGIN_TIMEOUT_S = 60.0
 EXPIRY_TIMEOUT_S = 60.0
 ON_LINKS, ON_DISKS = ("links", "messages"), ("disks", "calls")
+HOW_TO_TRACK = "start the cluster with TrackWrites() in Go, track_writes() in Rust, or --track-writes"
 
 
 @dataclass(slots=True, kw_only=True)
@@ -67,6 +61,16 @@ class ActiveFault:
         return described
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class UntrackedPowerFailure:
+    """A power failure that could not lose the writes from before its injection, because those were not tracked."""
+
+    targets: tuple[int, ...]
+    bystanders: tuple[int, ...]  # the other nodes that were running, unless they were cut off from all targets
+    began_ns: int
+    written_back_s: float
+
+
 class Remarks(NamedTuple):
     """Additions to a verdict. A doubt prevents VALID, and a warning does not."""
 
@@ -80,8 +84,9 @@ class ActiveFaults:
     def __init__(self, cluster: ScenarioCluster, *, rejects_bypasses: bool = False) -> None:
         self._cluster = cluster
         self._may_have_bypasses = rejects_bypasses
-        self._file_writes_at_start: dict[int, int] | None = None  # None once the nodes are known to write files
-        self._has_missed_data = False  # whether a power failure came while no data was within its reach
+        self.data_reach = DataReach(cluster)
+        self.untracked_power_failures: list[UntrackedPowerFailure] = []
+        self._missed_data: list[str] = []  # why power failures could not reach the data
         self._numbers = 0
         self._tasks: dict[int, tuple[ActiveFault, asyncio.Task[None]]] = {}
         self.by_id: dict[int, ActiveFault] = {}  # including those that have ended
@@ -89,20 +94,6 @@ class ActiveFaults:
 
     def active(self) -> list[ActiveFault]:
         return [fault for fault, _ in self._tasks.values()]
-
-    async def note_start(self) -> None:
-        """Count the writes with which the nodes have started, such as to a pid file. Those hold no data of the test."""
-        self._file_writes_at_start = await file_writes_of(self._cluster)
-
-    async def _is_data_out_of_reach(self) -> bool:
-        """Return whether the nodes have acknowledged writes, but have not written to a tracked file since the start."""
-        if self._file_writes_at_start is None:
-            return False
-        should_have_written = should_have_written_files(self._cluster)
-        if await file_writes_of(self._cluster) != self._file_writes_at_start:
-            self._file_writes_at_start = None
-            return False
-        return should_have_written
 
     async def begin(
         self,
@@ -127,7 +118,8 @@ class ActiveFaults:
             if bypasses := await direct_peer_connections(self._cluster):
                 raise ClusterError("\n".join(bypasses))
             self._may_have_bypasses = False  # The search is slow, so only `obstacles` repeats it.
-        misses_data = isinstance(built, PowerFailure) and await self._is_data_out_of_reach()
+        requested_ns = self._cluster.records.now_ns()
+        missed_data = await self.data_reach.examine() if isinstance(built, PowerFailure) else None
         links = [link for link in target if isinstance(link, tuple)] if isinstance(target, list) else []
         context: AbstractAsyncContextManager[Injection] = (
             _on_links(self._cluster, fault, links, settings)
@@ -160,11 +152,23 @@ class ActiveFaults:
 
         self._tasks[active.id] = (active, asyncio.create_task(live(), name=f"fault {active.id}"))
         await asyncio.wait_for(asyncio.shield(begun), BEGIN_TIMEOUT_S)
-        # While other nodes run, a store may survive in memory, unless its file says that it does not rely on that.
-        self._has_missed_data |= misses_data and (
-            declares_survival(self._cluster.driver) or not self._cluster.running()
-        )
+        if isinstance(built, PowerFailure) and active.injection:
+            if missed_data is not None:
+                self._missed_data += self.data_reach.obstacles_of_power_failure(missed_data)
+            elif not self._cluster.machines.tracks_writes_from_start:
+                self._note_untracked(built, active.injection.targets, requested_ns)
         return active
+
+    def _note_untracked(self, fault: PowerFailure, targets: Sequence[int], began_ns: int) -> None:
+        cluster = self._cluster
+        if PowerFailure.name not in cluster.driver.survives_on_all_nodes:  # It does not promise to sync its writes.
+            return
+        cut = cluster._inner.links.cuts.links() if cluster.has_links else ()
+        bystanders = [node for node in cluster.running() if any((target, node) not in cut for target in targets)]
+        failure = UntrackedPowerFailure(
+            targets=tuple(targets), bystanders=tuple(bystanders), began_ns=began_ns, written_back_s=fault.written_back_s
+        )
+        self.untracked_power_failures.append(failure)
 
     async def cut_power(self, nodes: Sequence[int]) -> None:
         """Kill the nodes, and discard every write that they have not synced. They stay down. Raises ClusterError."""
@@ -172,16 +176,18 @@ class ActiveFaults:
         if reason := cluster.unsupported_reason("power"):
             raise NotSupported(reason)
         if not cluster.machines.tracks_writes_from_start:
-            raise NotSupported("this power failure needs the writes to be tracked; start with --track-writes")
+            raise NotSupported(f"this power failure needs the writes to be tracked; {HOW_TO_TRACK}")
         if down := [node for node in nodes if cluster.node_state(node).state == "down"]:
             raise ValueError(f"node {down[0]} is already down, so its power cannot fail")
-        self._has_missed_data |= await self._is_data_out_of_reach()
+        missed_data = await self.data_reach.examine()
         cut = await cluster.machines.cut_power(nodes, written_back_s=math.inf)
         evidence = {**cut.counted, "note": "; ".join(cut.notes)} | ({"unused": True} if cut.saw_no_writes else {})
         first, *others = nodes
         cluster._faults.begin(PowerFailure.name, first, bit=cut.observed, evidence=evidence)  # that of all the nodes
         for node in others:
             cluster._faults.begin(PowerFailure.name, node, bit=cut.observed)
+        if missed_data is not None:
+            self._missed_data += self.data_reach.obstacles_of_power_failure(missed_data)
 
     async def end(self, number: int) -> ActiveFault | None:
         """Heal a fault, or return None if no active fault has this number. Raises ClusterError."""
@@ -205,11 +211,11 @@ class ActiveFaults:
 
     async def obstacles(self) -> list[str]:
         """Return the reasons why some of the faults could not work."""
-        obstacles = list(obstacles_in_evidence(self._cluster))
+        obstacles = [*obstacles_in_evidence(self._cluster), *self._missed_data]
         on_disks = [fault.injection for fault in self.by_id.values() if fault.needs in ON_DISKS and fault.injection]
         missed_disks = bool(on_disks) and all(injection.bit is False for injection in on_disks)
-        if self._has_missed_data or (missed_disks and await self._is_data_out_of_reach()):
-            obstacles.append(DATA_OUT_OF_REACH)
+        if missed_disks and (missed_data := await self.data_reach.examine()) is not None:
+            obstacles.append(missed_data.describe())
         on_links = [fault.injection for fault in self.by_id.values() if fault.needs in ON_LINKS and fault.injection]
         if on_links:
             took_effect = any(injection.bit is not False for injection in on_links)

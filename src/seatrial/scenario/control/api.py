@@ -50,6 +50,7 @@ from starlette.routing import Route
 
 from seatrial.applications.feed import FeedRequest
 from seatrial.applications.shape import Shape
+from seatrial.checkers.base import Validity
 from seatrial.exit_status import explain
 from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.cluster.node import through_client_proxies
@@ -67,6 +68,7 @@ from seatrial.scenario import ScenarioCluster
 from seatrial.scenario.control.active_faults import ActiveFault, ActiveFaults
 from seatrial.scenario.control.keys import Keys
 from seatrial.scenario.control.planned_faults import PlannedFaults
+from seatrial.scenario.control.power_repetition import PowerRepetitions
 from seatrial.scenario.control.proxy_load import with_proxy_overload
 from seatrial.scenario.control.scripted_routes import NotFound, ScriptedRoutes, require_nodes
 from seatrial.scenario.control.topics import Topics
@@ -205,6 +207,7 @@ class ControlApi:
         self.is_verified = False  # whether `POST /verify` was the last request that could change anything
         self._test = test
         self.planned: PlannedFaults | None = None  # the faults of `--faults`
+        self.repetitions: PowerRepetitions | None = None  # only for the cluster of a test
         self._committed: deque[tuple[int, int]] = deque(maxlen=1000)  # (time, total commit index) per sample
         self._application: dict[str, Any] | None = None  # the last verdict, for the page
         self._waits: set[asyncio.Timeout] = set()  # one for each request that waits for an application
@@ -536,6 +539,10 @@ class ControlApi:
         async with self._without_planned_faults():
             doubts = [*doubts, self.planned.error] if self.planned and self.planned.error else doubts
             verdict = await self.verification.verify(**msgspec.structs.asdict(asked), doubts=doubts)
+        failures = self.faults.untracked_power_failures
+        if self.repetitions and failures and verdict["validity"] == Validity.VALID.name:
+            writes = [*self.keys.acknowledged_puts(), *self.topics.acknowledged_appends()]
+            verdict = await self.repetitions.amend(verdict, failures, writes, asked.timeout_s)
         self.is_verified = True
         return verdict
 

@@ -9,16 +9,14 @@ import asyncio
 from collections.abc import Iterator
 from typing import Final, cast
 
-from seatrial.checkers.access import access_of
 from seatrial.fault_traits import Trait
 from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.environments.local.bypass import Sockets, describe_bypasses
 from seatrial.harness.environments.local.cluster import ProcessCluster
 from seatrial.harness.environments.local.process_tree import family
-from seatrial.harness.faults.machine import PowerFailure
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.trial.live.probes import Probes
-from seatrial.history import FaultEvent, OpType
+from seatrial.history import FaultEvent
 from seatrial.scenario import ScenarioCluster
 
 BYPASSED: Final = "a network fault cannot work, because the nodes bypass the proxies"
@@ -29,10 +27,6 @@ OUT_OF_REACH: Final = {
     "connections_unreadable": "the connections of the clients could not be read",
     "failures": "each of its requests failed",
 }
-DATA_OUT_OF_REACH: Final = (
-    "a disk fault or a power failure cannot work, because the nodes acknowledged writes without writing to their data "
-    "directories; let them keep their data in {data_dir}, and write it without mmap"
-)
 
 
 async def direct_peer_connections(cluster: ScenarioCluster) -> list[str]:
@@ -76,30 +70,16 @@ def _with_proxied_links(cluster: ScenarioCluster) -> ProcessCluster | None:
 def obstacles_in_evidence(cluster: ScenarioCluster) -> Iterator[str]:
     """Describe each healed fault that had no effect because it could not reach its targets."""
     heals = [event for event in cluster.records.faults if event.type == "heal"]
+    is_tracked = cluster.machines.tracks_writes_from_start
     for heal in heals:
-        if heal.bit is False and (obstacle := _obstacle_of(heal)):
+        if heal.bit is False and (obstacle := _obstacle_of(heal, is_tracked=is_tracked)):
             yield f"the fault '{heal.description}' could not work: {obstacle}"
 
 
-def _obstacle_of(heal: FaultEvent) -> str:
+def _obstacle_of(heal: FaultEvent, *, is_tracked: bool) -> str:
     evidence = heal.evidence or {}
     note = str(evidence.get("note", ""))
-    if heal.has(Trait.LOSES_UNSYNCED_DATA):
+    if is_tracked and heal.has(Trait.LOSES_UNSYNCED_DATA):  # Otherwise the nodes may have been idle while it watched.
         return "" if "unused" in evidence else note
     meanings = [meaning for name, meaning in OUT_OF_REACH.items() if evidence.get(name)]
     return "; ".join(filter(None, [*meanings, note])) if meanings else ""
-
-
-async def file_writes_of(cluster: ScenarioCluster) -> dict[int, int] | None:
-    """Count each node's writes to its data directory since its last power failure. None means they are not tracked."""
-    if not cluster.machines.tracks_writes_from_start:
-        return None
-    disks = cast(ProcessCluster, cluster._inner).disk_calls()
-    return {node: (await disks.ask(node, "status"))["writes_seen"] for node in cluster.nodes}
-
-
-def should_have_written_files(cluster: ScenarioCluster) -> bool:
-    """Return whether the nodes have acknowledged a write that they promise to keep on their own disks."""
-    if cluster.companions or PowerFailure.name not in cluster.driver.survives_on_all_nodes:
-        return False
-    return any(op.type is OpType.OK and access_of(op) == "write" for op in cluster.records.history)

@@ -16,12 +16,12 @@ import socket
 import stat
 import sys
 from asyncio.subprocess import Process
-from collections.abc import Mapping, Sequence
-from contextlib import AbstractAsyncContextManager, AsyncExitStack, nullcontext, suppress
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, nullcontext, suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
-from typing import Any, cast
+from typing import Any, TypeAlias, cast
 
 from seatrial import __version__
 from seatrial.applications.process import FAULTS, default_name
@@ -59,11 +59,13 @@ from seatrial.lifetimes import cancellation
 from seatrial.scenario import ScenarioCluster, local
 from seatrial.scenario.control.api import API_VERSION, ControlApi, VerifyRequest, describe, ports_of
 from seatrial.scenario.control.planned_faults import PlannedFaults
-from seatrial.scenario.control.starting import NOT_TRACKED, StartGuard, started
+from seatrial.scenario.control.power_repetition import PowerRepetitions
 from seatrial.scenario.control.traits import traits_of
 from seatrial.scenario.control.verification import failed_test, new_run_path, unknown
 from seatrial.scenario.reports import describe_system
 from seatrial.text.terminal import printable, printable_line
+
+StartGuard: TypeAlias = Callable[[], AbstractAsyncContextManager[None]]
 
 LEADER_TIMEOUT_S = 60.0
 TOPIC_TIMEOUT_S = 30.0
@@ -75,6 +77,7 @@ UNFINISHED_STEP_S = 5.0
 STATUS_INTERVAL_S = 0.2
 POLL_S = 0.05  # between the status queries of a test's wait
 NOT_FINISHED = "the test did not finish, or left its cluster without the final check"
+CHECK_CUT_SHORT = f"its cluster could not be checked within {UNFINISHED_CHECK_S:g} s, so only its records were"
 SUITE_VARIABLE = "SEATRIAL_SUITE"  # The clusters with the same value run a system's `install` only once.
 
 
@@ -94,7 +97,7 @@ class UpOptions:
         test: The name of the test that owns the cluster. A crash is then left to `POST /verify`, and an end without
             that request counts as a failure.
         installs: Whether to run the `install` command of the system's file first.
-        tracks_writes: Whether a power failure can lose any write since a node's start. None means only for a test.
+        tracks_writes: Whether a power failure can lose any write since a node's start.
         out: The directory for the runs that are kept.
         ends_with_stdin: Whether to stop at the end of the standard input.
     """
@@ -119,7 +122,7 @@ class UpOptions:
     record: Path | None = None
     test: str = ""
     installs: bool = False
-    tracks_writes: bool | None = None
+    tracks_writes: bool = False
     out: Path | None = None
     ends_with_stdin: bool = False
 
@@ -207,31 +210,21 @@ async def _live(options: UpOptions, ending: Ending) -> int:
     session = options.record and RecordingSession.of(options.record, options.system)
     listening = listen(options.control, options.token, "--control")
     runs = options.out or (options.directory or Path()) / "runs"
-
-    def start(tracks_writes: bool) -> AbstractAsyncContextManager[ScenarioCluster]:
-        return local(
-            system=options.system,
-            version=options.version,
-            environment=options.environment,
-            nodes=options.nodes,
-            options=_options(options),
-            directory=options.directory,
-            keep_logs_in=None if options.directory else new_run_path(runs, options.test),
-            needs=host_needs() | ({"power"} if tracks_writes else set()),
-            well_known=not options.test,  # A late client of one test must not reach the cluster of the next.
-            seed=seed if options.faults else options.seed or 0,
-        )
-
-    insists = bool(options.tracks_writes or options.directory)  # A second start would find the first one's data.
-    async with started(start, start_guard, tracks_writes=_tracks_writes(options), insists=insists) as cluster:
+    cluster_seed = seed if options.faults else options.seed or 0
+    keep_logs_in = None if options.directory else new_run_path(runs, options.test)
+    async with _started(options, cluster_seed, start_guard, keep_logs_in) as cluster:
         about = _about(options, cluster)
         control = ControlApi(cluster, options.token, options.user_faults, runs=runs, about=about, test=options.test)
+        if options.test:
+            tracked = replace(options, tracks_writes=True, directory=None)
+            start = partial(_started, tracked, cluster_seed, start_guard, None)
+            control.repetitions = PowerRepetitions(start, runs=runs, about=about, test=options.test)
         control.planned = PlannedFaults(cluster, trial, of_programs) if trial or of_programs else None
         names = [*(trial.faults if trial else ()), *map(":".join, of_programs)]
         planned_line = f"faults={','.join(names)}  --seed {seed}"
         try:
             await _prepare(options, cluster)
-            await control.faults.note_start()
+            await control.faults.data_reach.note_start()
             async with served(control.app, listening), AsyncExitStack() as stack:
                 if session:
                     address = await stack.enter_async_context(session.recording(cast(ProcessCluster, cluster._inner)))
@@ -257,9 +250,29 @@ async def _live(options: UpOptions, ending: Ending) -> int:
     return EXIT_STATUS[verdict_of_exits(crashes).validity.name] if crashes else status
 
 
-def _tracks_writes(options: UpOptions) -> bool:
-    is_wanted = bool(options.test) if options.tracks_writes is None else options.tracks_writes
-    return is_wanted and machine_lacks("power") is None
+@asynccontextmanager
+async def _started(
+    options: UpOptions, seed: int, start_guard: StartGuard, keep_logs_in: Path | None
+) -> AsyncIterator[ScenarioCluster]:
+    """Run a cluster during the block, and start each of its nodes within `start_guard`."""
+    tracks_writes = options.tracks_writes and machine_lacks("power") is None
+    starting = local(
+        system=options.system,
+        version=options.version,
+        environment=options.environment,
+        nodes=options.nodes,
+        options=_options(options),
+        directory=options.directory,
+        keep_logs_in=keep_logs_in,
+        needs=host_needs() | ({"power"} if tracks_writes else set()),
+        well_known=not options.test,  # A late client of one test must not reach the cluster of the next.
+        seed=seed,
+    )
+    async with AsyncExitStack() as stack:
+        async with start_guard():
+            cluster = await stack.enter_async_context(starting)
+        cast(ProcessCluster, cluster._inner).start_guard = start_guard
+        yield cluster
 
 
 async def _install(options: UpOptions) -> StartGuard:
@@ -350,10 +363,16 @@ async def _serve(
 
 async def _verify_unfinished(control: ControlApi) -> None:
     """Check the cluster of a test that has left without a final check, and keep its logs and its report."""
-    with suppress(TimeoutError):  # The records are then checked without the cluster.
+    try:
         async with asyncio.timeout(UNFINISHED_CHECK_S):
             verdict = await control.verify_run(VerifyRequest(timeout_s=UNFINISHED_STEP_S), doubts=[NOT_FINISHED])
-            _print_paths(verdict)
+    except TimeoutError:
+        reason = f"{NOT_FINISHED}; {CHECK_CUT_SHORT}"
+        print(reason, file=sys.stderr, flush=True)
+        _keep(control, [unknown(reason)])
+        control.is_verified = True
+    else:
+        _print_paths(verdict)
 
 
 def _ends_by_crash(cluster: ScenarioCluster, control: ControlApi) -> bool:
@@ -504,7 +523,6 @@ def _format_addresses(options: UpOptions, cluster: ScenarioCluster, listening: s
     if options.json:
         values: dict[str, Any] = {"control": control, "nodes": nodes, "version": __version__, "api": API_VERSION}
         values["notices"] = [*map(printable_line, notices_about(cluster.driver))]
-        values["notices"] += [NOT_TRACKED] if NOT_TRACKED in cluster.start_notes else []
         values["traits"] = traits_of(cluster)
         values["ports"] = {node: ports_of(cluster, node) for node in cluster.nodes}
         values |= {"url": cluster.url, "variables": cluster.variables} if cluster.variables else {}

@@ -32,7 +32,7 @@ from seatrial.scenario.control.traffics import Traffics
 from seatrial.scenario.reports import write_run
 
 NAME_LENGTH_MAX: Final = 80
-WITHOUT_TRACKING: Final = "To start the nodes without the seccomp filter, give the cluster the flag --no-track-writes."
+WITH_RESTART: Final = "Install the nodes' signal handlers with SA_RESTART, or do not track their writes."
 
 
 def failed_test(text: str) -> Verdict:
@@ -59,7 +59,7 @@ class Verification:
     """The final check of one cluster.
 
     Run directories are created in `directory`, and are named after `test`. `about` holds the fields of verdict.json
-    that describe the cluster.
+    that describe the cluster. `has_other_clients` says whether a test may have changed keys with its own client.
     """
 
     def __init__(
@@ -73,11 +73,13 @@ class Verification:
         directory: Path,
         about: Mapping[str, Json],
         test: str,
+        has_other_clients: bool = True,
     ) -> None:
         self._cluster, self._faults, self._traffics, self._keys = cluster, faults, traffics, keys
         self._topics = topics
         self._directory = directory.absolute()
         self._about = about
+        self._has_other_clients = has_other_clients
         self._name = _run_name(test)
         self._of_keys: list[Verdict] = []  # from the last check
         self._lock = asyncio.Lock()
@@ -191,8 +193,8 @@ class Verification:
         has_bad_key = any(verdict.validity is Validity.INVALID for verdict in self._of_keys)
         is_tracked = self._cluster.machines.tracks_writes_from_start
         may_be_interrupted = is_tracked and any(crash.cause for crash in self._crashes())
-        advice = [OWN_CLIENT] if has_bad_key else []
-        advice += [WITHOUT_TRACKING] if may_be_interrupted else []
+        advice = [OWN_CLIENT] if has_bad_key and self._has_other_clients else []
+        advice += [WITH_RESTART] if may_be_interrupted else []
         return "\n".join([str(CheckFailed(failed)), *advice])
 
     def keep(self, verdicts: Sequence[Verdict], *, replaces_last: bool = False) -> dict[str, Json]:

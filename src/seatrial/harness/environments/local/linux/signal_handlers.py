@@ -24,12 +24,6 @@ IGNORED: Final = frozenset(
 )
 
 
-def caught_signals(pid: int) -> set[int]:
-    """Return the signals for which a process has a handler."""
-    mask = int((read_proc(f"{pid}/status").partition(b"SigCgt:")[2].split() or [b"0"])[0], 16)
-    return {number for number in range(1, 65) if mask >> (number - 1) & 1}
-
-
 def interrupting_signals(pids: Iterable[int]) -> set[int]:
     """Return the signals that these processes catch without SA_RESTART.
 
@@ -37,7 +31,8 @@ def interrupting_signals(pids: Iterable[int]) -> set[int]:
     """
     found: set[int] = set()
     for pid in pids:
-        caught = caught_signals(pid) - IGNORED - found
+        mask = int((read_proc(f"{pid}/status").partition(b"SigCgt:")[2].split() or [b"0"])[0], 16)
+        caught = {number for number in range(1, 65) if mask >> (number - 1) & 1} - IGNORED - found
         try:
             found |= with_tracee(pid, partial(_without_restart, caught)) if caught else set()
         except (ProcessLookupError, FileNotFoundError):
