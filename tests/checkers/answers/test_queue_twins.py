@@ -48,6 +48,7 @@ class Experiment:
         plan = QueueTwins(planner, mismatches, SLOW_CHANGE_S).plan()
         for number, action in enumerate(plan):
             self._perform(action, number)
+            assert planner.is_watching_queue_twins() != isinstance(action, TwinsEnded)
         stages = sorted({stage for *_, stage in self.sent})
         return [" ".join(name for name, _, at in self.sent if at == stage) for stage in stages], self.now_s() - began_s
 

@@ -222,6 +222,10 @@ class LateEffects:
         is_control = original in self._current.twins.values()
         (self._current.controls if is_control else self._current.twins)[original] = key
 
+    @property
+    def has_open_experiment(self) -> bool:
+        return bool(self._current.twins)
+
     def is_like_twins(self, mismatch: Mismatch) -> bool:
         """Return whether the current experiment would explain a mismatch if it ended now."""
         return self._allows(self._current, mismatch)

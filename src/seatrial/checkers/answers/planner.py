@@ -94,6 +94,10 @@ class Planner:
         """Return whether it also looks as it did before. Once it has changed, a longer wait rarely proves more."""
         return self._pairs.queued.is_worth_awaiting(key)
 
+    def is_watching_queue_twins(self) -> bool:
+        """Return whether twins are waiting for queued changes. If that is cancelled, it must begin again."""
+        return self._pairs.late_effects.has_open_experiment
+
     def keys_awaiting_twins(self) -> list[str]:
         """Return the objects that may have expired in a fault. They must get no further change."""
         return self.comparison.expiries.keys

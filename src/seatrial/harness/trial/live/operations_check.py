@@ -75,7 +75,7 @@ class OperationsCheck:
             self._cohort = CohortCheck(
                 self._workload, endpoints, collected.recorder, rng, timeout, has_virtual_time=cluster.has_engine
             )
-        self.is_awaiting_request = False  # whether it does something for which the trial's time does not count
+        self._has_own_deadline = False
         self._unanswered: dict[str, int] = {}  # by maintenance operation: the last node on which it timed out
         self._repetitions: list[Repetition] = []
         if self._workload is not None:
@@ -91,6 +91,12 @@ class OperationsCheck:
     def is_needed(self) -> bool:
         """Whether there is anything to check."""
         return bool(self._workload or self._unanswered)
+
+    @property
+    def is_awaiting_request(self) -> bool:
+        """Whether it does something for which the trial's time does not count."""
+        watch = self._workload.watch if self._workload else None
+        return self._has_own_deadline or (watch is not None and watch.planner.is_watching_queue_twins())
 
     def on_fault(self, event: FaultEvent) -> None:
         self._unanswered |= (event.evidence or {}).get(UNANSWERED, {})
@@ -137,11 +143,11 @@ class OperationsCheck:
     @contextmanager
     def _recording(self) -> Iterator[None]:
         """Record the observations however the block ends. A large cohort has its own deadlines."""
-        self.is_awaiting_request = self._cohort is not None and not self._cohort.cohort.is_small
+        self._has_own_deadline = self._cohort is not None and not self._cohort.cohort.is_small
         try:
             yield
         finally:
-            self.is_awaiting_request = False
+            self._has_own_deadline = False
             self._collected.note_operations(self._record())
 
     async def check(self, *, is_final: bool = False) -> None:
@@ -194,11 +200,11 @@ class OperationsCheck:
         """Record whether a request ends, unless its operation is already known to hang."""
         if any(one.operation == operation and not one.has_ended for one in self._repetitions):
             return
-        self.is_awaiting_request = True
+        self._has_own_deadline = True
         try:
             ending, waited_s = await self._await_end(ends)
         finally:
-            self.is_awaiting_request = False
+            self._has_own_deadline = False
         now_ns = self._collected.recorder.now_ns()
         self._repetitions.append(
             Repetition(
