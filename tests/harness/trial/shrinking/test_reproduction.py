@@ -42,6 +42,15 @@ def test_the_same_harm_in_another_form_is_a_recurrence(anomaly, failed):
     assert measure(planned(["kill"]), LOST.recurs_as, bench).rate == Reproduction(failed, 4)
 
 
+@pytest.mark.parametrize("width", [1, 2])
+@pytest.mark.parametrize(("kills_needed", "short_runs"), [(1, 4), (2, 1)])
+def test_a_script_is_repeated_in_a_run_unless_it_has_always_failed_at_once(kills_needed, short_runs, width):
+    bench, made = bench_of(lambda _, kinds: [LOST] * (len(kinds) >= kills_needed), width=width)
+    assert measure(planned(["kill"], ordered=True, episode=0), LOST.recurs_as, bench).rate == Reproduction(4, 4)
+    short_runs = max(short_runs, width)
+    assert [run.faults for run in made] == [1] * short_runs + [4] * 4 * (kills_needed > 1)
+
+
 def test_a_vague_measurement_is_continued_under_other_seeds():
     bench, first = bench_of(lambda trial, _: [LOST] * (trial.seed % 6 == 0), runs=6)
     vague = measure(planned(["kill"]), LOST.recurs_as, bench)

@@ -197,14 +197,32 @@ def measuring(
     def needed() -> int:
         return RUNS_MIN - so_far.runs if so_far.failed == so_far.runs else RUNS_MAX
 
+    script = portable(with_full_waits(trial))
+    is_repeated = next(with_new_seeds(trial, so_far)).plan != script.plan
+    may_end_early = is_repeated and trial.runs_in.is_deterministic and not so_far.runs
     for batch in limits.batches(islice(with_unused_seeds(trial, so_far), RUNS_MAX), needed):
-        for attempt in (yield batch):
+        early = (yield from _failures_of_one_execution(script, batch, counts)) if may_end_early else {}
+        remaining = [run for run in batch if run.seed not in early]
+        may_end_early = not remaining
+        in_full = (yield remaining) if remaining else []
+        for attempt in [*early.values(), *in_full]:
             so_far = so_far.with_run(attempt, counts)
             on_run(so_far, attempt)
             is_known = (so_far.passes_needed or PASSES_MAX) <= FEW_PASSES
             if is_known or so_far.failed >= FAILURES_ENOUGH:
                 return so_far
     return so_far
+
+
+def _failures_of_one_execution(
+    script: Trial, runs: Sequence[Trial], counts: Callable[[Problem], bool]
+) -> Steps[dict[int, Attempt]]:
+    """Run the script once under the seed of each run, and return the failures by their seeds.
+
+    A deterministic run that repeats the script begins in the same way, so its further executions could add nothing.
+    """
+    attempts = yield [structs.replace(script, seed=run.seed) for run in runs]
+    return {attempt.trial.seed: attempt for attempt in attempts if any(map(counts, attempt.problems))}
 
 
 def with_unused_seeds(trial: Trial, so_far: Reproduction) -> Iterator[Trial]:
