@@ -368,3 +368,19 @@ def test_bursts_become_steady_during_a_fault_that_acts_on_requests(is_loaded):
     every = [seconds_with_requests(seed) for seed in range(5)]
     assert [{2, 3} <= seconds for seconds in every] == 5 * [is_loaded]
     assert any(6 not in seconds for seconds in every)
+
+
+@pytest.mark.parametrize(("stops_at_once", "ended_s"), [(True, 0.25), (False, 1.0)])
+def test_the_end_of_the_load_need_not_wait_for_the_turn_of_a_client(stops_at_once, ended_s):
+    async def main():
+        loop, stop, shape = asyncio.get_running_loop(), asyncio.Event(), LoadShape()
+        shape.stops_at_once = stops_at_once
+        workload = ScriptedWorkload(lambda _: Completion(type=OpType.OK), rate=2)
+        began = loop.time()
+        loop.call_later(0.25, stop.set)
+        await run_workload(workload, NODES, record=Recorder(RealClock()), rng=Rng(1), stop=stop, shape=shape)
+        assert loop.time() - began == pytest.approx(ended_s, abs=0.01)
+        assert [len(client.asked) for client in workload.made] == [1, 0]
+        assert all(client.closed for client in workload.made)
+
+    simulate(lambda _: main(), seed=1)

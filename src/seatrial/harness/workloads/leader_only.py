@@ -39,12 +39,15 @@ async def is_leader_only(endpoints: Sequence[Endpoint], new_client: Callable[[],
         if served > 1:
             return False
         refused = sum(outcome.is_refusal for outcome in outcomes)
+        pause_s = PAUSE_S
         if served == 1 and refused == len(endpoints) - 1:
             if refusing_since is None:
                 refusing_since = now()
-            if now() - refusing_since >= REFUSING_S:
+            refusing_s = now() - refusing_since
+            if refusing_s >= REFUSING_S:
                 return True
-        await asyncio.sleep(PAUSE_S)
+            pause_s += min(refusing_s, REFUSING_S - refusing_s)  # Each trial pays for these reads.
+        await asyncio.sleep(pause_s)
     return False
 
 

@@ -72,6 +72,7 @@ class LoadShape:
         # Clients that have been held for this long close their connections, for which the check may be waiting.
         self.disconnect_after_s: float | None = None
         self.must_disconnect = False
+        self.stops_at_once = False  # whether the end of the load cuts the clients' pauses short
         self._disconnection: asyncio.TimerHandle | None = None
         self.is_any_node_running: Callable[[], bool] = lambda: True
         self._healed = asyncio.Event()

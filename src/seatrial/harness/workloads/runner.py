@@ -14,6 +14,7 @@ import asyncio
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
+from typing import Any
 
 from seatrial.env import RealClock, Rng
 from seatrial.harness.workloads.arrivals import STALLED_S, Arrivals
@@ -81,7 +82,7 @@ async def run_workload(
             floods = Floods(workload, endpoints, rng.child("floods"), load.perform)
             tasks.append(asyncio.ensure_future(floods.run(shape, stop)))
     try:
-        await _all_ended(tasks, stop, shape)
+        await _all_ended(tasks, load)
     finally:
         shape.handovers.listeners.clear()
         await cancel_and_wait(tasks)
@@ -107,6 +108,12 @@ class _Load:
         self._clients = self.workload.clients
         self._interval_s = self._clients / self.workload.rate if self.workload.rate else 0.0
         self._waiting_since: dict[int, float] = {}  # by the index of each client that has a request in flight
+        self._pausing: dict[int, asyncio.Task[Any] | None] = {}  # by the index of each client between two requests
+
+    def end_pauses(self) -> None:
+        """End the clients that only wait for their next turn, because an idle cluster costs time too."""
+        for task in filter(None, self._pausing.values()):
+            task.cancel()
 
     async def perform(self, client: Client, request: Request, logical: int | None = None) -> Completion:
         """Perform a request, and record it under the client number `logical`, or a new one."""
@@ -139,7 +146,9 @@ class _Load:
         is_connected = False
         while True:
             is_urgent = isinstance(generator, ReadingBack) and generator.is_urgent(number)
+            self._pausing[number] = asyncio.current_task()
             await asyncio.sleep(0 if is_urgent else max(due - self._now(), _pause_s(errors)))
+            del self._pausing[number]
             if self.stop.is_set():
                 return
             now = self._now()
@@ -173,12 +182,14 @@ class _Load:
                 await shape.back_off()
 
 
-async def _all_ended(tasks: Sequence[asyncio.Task[None]], stop: asyncio.Event, shape: LoadShape) -> None:
-    """Wait until all tasks have finished or one has raised, but at most `GRACE_S` seconds after `stop` is set."""
+async def _all_ended(tasks: Sequence[asyncio.Task[None]], load: _Load) -> None:
+    """Wait until all tasks have finished or one has raised, but at most `GRACE_S` seconds after the load's stop."""
 
     async def grace() -> None:
-        await stop.wait()
-        shape.wake()
+        await load.stop.wait()
+        load.shape.wake()
+        if load.shape.stops_at_once:
+            load.end_pauses()
         await asyncio.sleep(GRACE_S)
 
     watch = asyncio.ensure_future(grace())

@@ -78,6 +78,7 @@ class LiveRun(Observer):
         self._has_large_values = value_size is not None
         if not self.cluster.answers_at_once:  # A seed of the simulator must keep its history.
             collected.shape.disconnect_after_s = DISCONNECT_AFTER_S
+            collected.shape.stops_at_once = True
             collected.shape.is_any_node_running = self._is_any_node_running
         if self.cluster.probe_write is None and (registers := auditable(run.workloads)):
             self.cluster.probe_write = partial(probe_write, registers[0], run.endpoints)
