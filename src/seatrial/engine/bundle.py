@@ -162,9 +162,11 @@ def read_object(path: Path, size: int) -> bytearray:
     return content
 
 
-def lookup(path: str, root: str = "") -> Iterator[str]:
-    """Yield each directory, link and file that the kernel visits to look up a path, and last its result or ""."""
-    directory = ""
+def lookup(path: str, root: str = "", *, directory: str = "") -> Iterator[str]:
+    """Yield each directory, link and file that the kernel visits to look up a path, and last its result or "".
+
+    The lookup begins in `directory`, whose own path has no links.
+    """
     links = 0
     names = path.split("/")
     while names and links <= LINKS_MAX:

@@ -10,7 +10,7 @@ import platform
 import stat
 import tempfile
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from enum import IntEnum
 from pathlib import Path
@@ -60,7 +60,7 @@ def pack(
     """Write the bundle of an execution on this host's files into its run directory. Raises OSError or ValueError."""
     mounts = host_mounts(shares)
     needs = _Needs(mounts, sharing)
-    for use, path in execution.paths:
+    for use, path in dict.fromkeys(execution.paths):
         needs.add(use, path)
     require_size(sum(os.lstat(path).st_size for path, need in needs.by_path.items() if need is Need.CONTENT))
     packer = _Packer(needs.withheld)
@@ -89,24 +89,34 @@ class _Needs:
         self.by_path: dict[str, Need] = {}
         self.withheld: set[str] = set()
         self._sharing = sharing
+        self._resolved: dict[str, str] = {}  # the result of looking up each directory
         self._sources = tuple(f"{source}/" for source in mounts.values())
         for path in mounts:
             self.by_path |= dict.fromkeys(filter(None, lookup(path)), Need.ATTRIBUTES)
 
     def add(self, use: str, path: str) -> None:
-        steps = list(lookup(path))
-        for step in filter(self._is_visible, steps):
-            self._raise(step, Need.ATTRIBUTES)
-        if not self._is_visible(steps[-1]):
+        parent, _, name = path.rpartition("/")
+        if parent not in self._resolved:  # Most files share their directory with many others.
+            self._resolved[parent] = self._follow(lookup(parent))
+        directory = self._resolved[parent]
+        found = self._follow(lookup(name, directory=directory) if directory else lookup(path))
+        if not self._is_visible(found):
             return
         if use == "opened":
-            self._raise(steps[-1], Need.CONTENT)
+            self._raise(found, Need.CONTENT)
             if not self._sharing.allows(path):
-                self.withheld.add(steps[-1])
+                self.withheld.add(found)
         elif use == "listed":
             with suppress(NotADirectoryError):
-                for child in Path(steps[-1]).iterdir():
+                for child in Path(found).iterdir():
                     self._raise(str(child), Need.NAME)
+
+    def _follow(self, lookup_steps: Iterable[str]) -> str:
+        """Add each step of a lookup, and return its result."""
+        steps = list(lookup_steps)
+        for step in filter(self._is_visible, steps):
+            self._raise(step, Need.ATTRIBUTES)
+        return steps[-1]
 
     def _is_visible(self, path: str) -> bool:
         """A link may lead to the host's /run, /proc or /tmp, which the run has not seen."""
@@ -160,11 +170,12 @@ class _Packer:
         Path(file.name).replace(stored)
 
     def remove_unused(self) -> None:
-        for stored in self.store.iterdir():
+        oldest = time.time() - UNUSED_S
+        for stored in list(os.scandir(self.store)):
             with suppress(FileNotFoundError):  # A concurrent run has removed it.
                 status = stored.stat()
-                if status.st_nlink == 1 and status.st_ctime < time.time() - UNUSED_S:
-                    stored.unlink()
+                if status.st_nlink == 1 and status.st_ctime < oldest:
+                    Path(stored).unlink()
 
 
 def _name_only(path: str) -> Entry:

@@ -17,6 +17,7 @@ import sys
 import tempfile
 from collections.abc import Iterable
 from contextlib import suppress
+from functools import cache
 from pathlib import Path
 from typing import Final
 
@@ -62,6 +63,7 @@ class Sharing:
 
     def __init__(self, own_paths: Iterable[Path], opened: Iterable[str]) -> None:
         self._home = Path.home().resolve()
+        self._real_directory = cache(os.path.realpath)  # Most files share their directory with many others.
         # Files may be shared from three groups of directories. The first is those that the user has listed.
         self._included = _paths_in(INCLUDE)
         # The second is the directories and repositories that hold the trial's files.
@@ -100,7 +102,7 @@ class Sharing:
 
     def allows(self, name: str) -> bool:
         """Return whether the file at a path may be copied into a bundle, which may leave this host."""
-        path = Path(os.path.realpath(name))
+        path = Path(self._real_path(name))
         # The paths in SEATRIAL_BUNDLE_INCLUDE are shared on the user's request, even if they hold credentials.
         if any(path.is_relative_to(included) for included in self._included):
             return True
@@ -113,6 +115,12 @@ class Sharing:
             return False
         content = _start_of(path, KEY_FILE_BYTES_MAX)
         return not holds_key(path, content) or _came_with_wheel(path, content)
+
+    def _real_path(self, name: str) -> str:
+        directory, file = os.path.split(name)
+        if file in ("", ".", "..") or os.path.islink(name):  # noqa: PTH114
+            return os.path.realpath(name)
+        return os.path.join(self._real_directory(directory), file)  # noqa: PTH118
 
     def _is_installed(self, path: Path) -> bool:
         """Return whether a file is a world-readable one of the system, or belongs to a program's installation."""

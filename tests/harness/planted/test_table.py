@@ -16,7 +16,7 @@ from seatrial.harness.drivers import registry
 from seatrial.harness.environments.exact.launcher import HarnessLauncher
 from seatrial.harness.environments.registry import EXACT
 from seatrial.harness.output.rundir import RunDirectory
-from seatrial.harness.trial.runners.exact.run import RARE_COLLECTIONS
+from seatrial.harness.trial.runners.exact.run import LEAN_START
 from seatrial.pytest_plugin import exact_runner
 
 pytestmark = pytest.mark.slow
@@ -79,7 +79,7 @@ def failures_in_pytest(bugs, directory):
     variables = {exact_runner.INSIDE: "1", "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
     settings = Settings(seed=1, environment=variables, files_out=directory, until_ns=3600 * 10**9)
     output = []
-    execution = launcher.execute(["-c", f"{RARE_COLLECTIONS}\n{exact_runner.START}"], settings, output.append)
+    execution = launcher.execute(["-c", f"{LEAN_START}\n{exact_runner.START}"], settings, output.append)
     assert (directory / "junit.xml").exists(), execution.failure + b"".join(output).decode()
     failures = dict.fromkeys(bugs, "")
     cases = list(ElementTree.parse(directory / "junit.xml").iter("testcase"))

@@ -19,7 +19,7 @@ import msgspec
 from seatrial.history import History, MalformedRecord, Op, OpType, Record, parse_record
 
 BLOCK_BYTES: Final = 64 << 10
-BLOCKS_CACHED: Final = 4
+BLOCKS_CACHED: Final = 8  # Each checker reads the file again, so that of a short trial should fit.
 
 
 class RecordFile(Sequence[Record]):
@@ -49,7 +49,7 @@ class RecordFile(Sequence[Record]):
         return self._positions[-1]
 
     def __iter__(self) -> Iterator[Record]:
-        return chain.from_iterable(map(self._block, range(len(self._offsets) - 1)))
+        return chain.from_iterable(map(self._cached_block, range(len(self._offsets) - 1)))
 
     @overload
     def __getitem__(self, position: int) -> Record: ...

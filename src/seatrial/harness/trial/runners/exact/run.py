@@ -81,8 +81,9 @@ POSTPONED: Final = "postponed"  # This directory of a run holds the next two fil
 USED_FILES: Final = "used-files.json"
 CAPTURE: Final = "capture"
 UNTRACED: Final = "untraced"  # A completed run has this file until its broken rule has been looked for.
-RARE_COLLECTIONS: Final = "import gc; gc.set_threshold(200_000, 20, 50)"  # as in the `seatrial` command
-ARGUMENTS: Final = ("-c", f"{RARE_COLLECTIONS}; import {exact_inside.__name__} as inside; inside.main()")
+# As in the `seatrial` command, collections are rare, and httpx does not import its command line.
+LEAN_START: Final = "import gc, sys; gc.set_threshold(200_000, 20, 50); sys.modules['httpx._main'] = None"
+ARGUMENTS: Final = ("-c", f"{LEAN_START}; import {exact_inside.__name__} as inside; inside.main()")
 
 
 class ExactRun:
@@ -354,8 +355,7 @@ def _postpone(run: RunDirectory, execution: Execution, capture: Path | None) -> 
     """Store what `complete_exact` needs."""
     with writing(run.root / POSTPONED):
         (run.root / POSTPONED).mkdir()
-        # Unlike msgspec, json allows any file name.
-        (run.root / POSTPONED / USED_FILES).write_text(json.dumps([execution.inputs, execution.paths]))
+        (run.root / POSTPONED / USED_FILES).write_bytes(encode_json([execution.inputs, execution.paths]))
         if capture is not None:
             shutil.copyfile(capture, run.root / POSTPONED / CAPTURE)
 
