@@ -70,7 +70,7 @@ class World:
         sent.count = count
         self.log.append(("strand", sent.node, count))
 
-    async def write(self, sent, count, writers):
+    async def write(self, sent, count, writers, gap_s):
         sent.count, sent.acknowledged = count, min(count, self.accepted)
         for node in self.nodes:
             self.applied[node] += sent.acknowledged * self.links.cuts.connected(node, sent.node)
@@ -145,6 +145,8 @@ def test_pivots_are_chosen_by_role():
 def test_writes_end_at_a_snapshot_or_just_past_it():
     played = World().play(Round(served="to-snapshot"), Round(served="past-snapshot"), Round(served="to-snapshot"))
     assert [one.served.count for one in played] == [9, 11, 9]
+    played = World().play(Round(served="before-snapshot"), Round(served=1), Round(served="before-snapshot"))
+    assert [one.served.count for one in played] == [4, 1, 0]
 
 
 def test_a_round_without_its_leader_or_its_writes_is_counted_as_such():

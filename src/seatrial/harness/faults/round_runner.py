@@ -20,6 +20,7 @@ from seatrial.harness.faults.base import Fault
 from seatrial.harness.faults.episodes import WITHOUT_MAJORITY_US
 from seatrial.harness.faults.network import Partition, Reorder
 from seatrial.harness.faults.rounds import (
+    PAST_SNAPSHOT,
     Pivot,
     PlayedRound,
     Restarted,
@@ -39,6 +40,7 @@ LEADER: Final = 3.0
 POLL: Final = 0.1
 PAUSE: Final = 0.2  # after a round's writes, so that the followers get them
 REORDER_PERCENT: Final = 40
+WRITES_PER_DELAY: Final = 5
 SLOW_START: Final = "its links were healed, because a node did not become ready without them"
 
 
@@ -57,8 +59,8 @@ class RoundClients(Protocol):
     async def strand(self, sent: Sent, count: int) -> None:
         """Send writes that probably get no response, and count them in `sent`. Some may still be in flight after it."""
 
-    async def write(self, sent: Sent, count: int, writers: int) -> None:
-        """Send writes until one is not acknowledged, and count them in `sent`."""
+    async def write(self, sent: Sent, count: int, writers: int, gap_s: float = 0) -> None:
+        """Send writes at least `gap_s` apart until one is not acknowledged, and count them in `sent`."""
 
     async def settle(self) -> bool:
         """Give the healed replicas the least that they may need to converge, and return whether they did."""
@@ -258,7 +260,8 @@ class RoundRunner:
             delay = await self._inject(Reorder(percent=REORDER_PERCENT, delay_ms=planned.reorder_ms), (leader.node,))
             record.was_reordered = delay is not None
         count = self._count_of(planned.served, leader)
-        await self._clients.write(record.served, count, planned.writers)
+        gap_s = planned.reorder_ms / 1000 / WRITES_PER_DELAY
+        await self._clients.write(record.served, count, planned.writers, gap_s)
         self._acknowledged += record.served.acknowledged
         if planned.kills_leader and (outage := await self._inject(self._rounds.stopping_fault, (leader.node,))):
             record.killed, self._killed = leader.node, (leader.node, outage)
@@ -273,7 +276,7 @@ class RoundRunner:
         position = _position(leader)
         length = self._acknowledged if position is None else position
         to_snapshot = self._rounds.snapshot_every - length % self._rounds.snapshot_every
-        return to_snapshot if writes == "to-snapshot" else to_snapshot + 1
+        return max(0, to_snapshot + PAST_SNAPSHOT[writes])
 
     async def _pause(self, failovers: float) -> None:
         await asyncio.sleep(failovers * self._failover_s)

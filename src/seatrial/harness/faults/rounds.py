@@ -24,8 +24,12 @@ from seatrial.history import FaultEvent
 ROUNDS_MAX: Final = 100
 WRITES_MAX: Final = 10_000
 WRITERS_MAX: Final = 32
+# The entries by which the log passes the next snapshot after each of these numbers of writes.
+PAST_SNAPSHOT: Final = {"before-snapshot": -5, "to-snapshot": 0, "past-snapshot": 1}
 
-Writes: TypeAlias = Annotated[int, msgspec.Meta(ge=0, le=WRITES_MAX)] | Literal["to-snapshot", "past-snapshot"]
+Writes: TypeAlias = (
+    Annotated[int, msgspec.Meta(ge=0, le=WRITES_MAX)] | Literal["before-snapshot", "to-snapshot", "past-snapshot"]
+)
 
 
 class Shape(StrEnum):
@@ -57,8 +61,8 @@ class Restarted(StrEnum):
 class Round(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
     """One round. It sets the links, waits for a leader that a majority follows, and sends writes.
 
-    A number of writes may also be "to-snapshot" or "past-snapshot". The log then ends at the next multiple of
-    `snapshot_every`, or one entry after it.
+    A number of writes may also be "before-snapshot", "to-snapshot" or "past-snapshot". The log then ends five entries
+    before the next multiple of `snapshot_every`, at it, or one entry after it.
 
     Attributes:
         companions: The number of nodes that a split leaves with the pivot. They always remain a minority.
@@ -68,6 +72,7 @@ class Round(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         served: The writes that the leader with a majority gets.
         writers: The number of clients that share the latter. Each waits for its last write's acknowledgement.
         reorder_ms: If it is not 0, some messages of that leader are delayed by up to this time while it is written to.
+            The writes then begin at least a fifth of this time apart, so that successive messages differ.
         kills_leader: Whether that leader is killed after those writes. It returns at the end of the next round.
     """
 
@@ -132,7 +137,7 @@ class Rounds(Fault):
     @property
     def writes_max(self) -> int:
         """The number of writes that the rounds send at most, if each has one leader without a majority."""
-        relative = {"to-snapshot": self.snapshot_every, "past-snapshot": self.snapshot_every + 1}
+        relative = {name: max(0, self.snapshot_every + entries) for name, entries in PAST_SNAPSHOT.items()}
         amounts = (writes for one in self.rounds for writes in (one.stranded, one.served))
         return sum(writes if isinstance(writes, int) else relative[writes] for writes in amounts)
 

@@ -6,7 +6,7 @@ Invariant: each request is in the history, and each write has a key of its own, 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from itertools import count, islice
 from typing import Final
 
@@ -50,9 +50,17 @@ class ExactWrites:
         finally:
             await client.close()
 
-    async def write(self, node: int | None, writes: int, writers: int, on_write: OnWrite) -> None:
-        """Send writes from several clients, until one is not acknowledged."""
+    async def write(self, node: int | None, writes: int, writers: int, on_write: OnWrite, gap_s: float = 0) -> None:
+        """Send writes from several clients, at least `gap_s` apart, until one is not acknowledged."""
         has_failed = False
+        now = asyncio.get_running_loop().time
+        next_turn = now()
+
+        async def await_turn() -> None:
+            nonlocal next_turn
+            turn = max(next_turn, now())
+            next_turn = turn + gap_s
+            await asyncio.sleep(turn - now())
 
         def note(write: Request, completion: Completion) -> None:
             nonlocal has_failed
@@ -61,7 +69,8 @@ class ExactWrites:
 
         requests = self._requests(node, writes, until=lambda: has_failed)
         clients = min(writes, writers, writers_max(self._workload))
-        await finish_all(self._send(self._workload, requests, note) for _ in range(clients))
+        before_write = await_turn if gap_s else None
+        await finish_all(self._send(self._workload, requests, note, before_write) for _ in range(clients))
 
     async def strand(self, node: int, writes: int, on_write: OnWrite) -> None:
         """Send writes to a leader that cannot commit them, until it refuses one or a failover time has passed."""
@@ -103,11 +112,19 @@ class ExactWrites:
         number = 2 * next(self._clients) + 1  # A client with an odd number has no session, and does not retry.
         return workload.client(self._endpoints, number, self._rng.child(f"client {number}"))
 
-    async def _send(self, workload: KvWorkload, writes: Iterator[Request], on_write: OnWrite) -> None:
+    async def _send(
+        self,
+        workload: KvWorkload,
+        writes: Iterator[Request],
+        on_write: OnWrite,
+        before_write: Callable[[], Awaitable[None]] | None = None,
+    ) -> None:
         """Send writes from an iterator that other clients may share."""
         client = self._new_client(workload)
         try:
             for write in writes:
+                if before_write is not None:
+                    await before_write()
                 completion = Completion(type=OpType.INFO)  # if the wait for the response is cancelled
                 try:
                     completion = await attempt(client, write, self._record, self._record.new_client())

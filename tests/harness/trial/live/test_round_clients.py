@@ -71,6 +71,15 @@ async def test_a_node_gets_exactly_its_writes_and_each_has_its_own_key(writers):
 
 
 @in_virtual_time
+async def test_several_writers_keep_the_gap_between_all_their_writes():
+    async with Bench() as bench:
+        clients, times = await quiet_clients(bench), []
+        bench.accepts = lambda node, key: times.append(now()) is None
+        await clients.write(Sent(node=2), 4, 3, gap_s=1)
+        assert [round(time - times[0]) for time in times] == [0, 1, 2, 3]
+
+
+@in_virtual_time
 async def test_the_writes_end_at_the_first_that_is_refused():
     async with Bench() as bench:
         clients = await quiet_clients(bench)

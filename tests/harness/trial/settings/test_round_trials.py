@@ -33,10 +33,11 @@ def drawn(space, count=18):
     return [(trial, FaultPlan.from_data(trial.plan).faults[0]) for trial in trials]
 
 
-def test_each_distribution_meets_each_size_and_a_seed_decides_its_trial(space_of):
+def test_the_distributions_meet_both_sizes_and_a_seed_decides_its_trial(space_of):
     space = space_of()
     pairs = {(trial.nodes, fault.episode_name) for trial, fault in drawn(space)}
-    assert pairs == {(nodes, f"rounds ({one})") for nodes in (3, 5) for one in Distribution}
+    all_pairs = {(nodes, f"rounds ({one})") for nodes in (3, 5) for one in Distribution}
+    assert pairs == all_pairs - {(5, "rounds (long-log)")}
     assert space.trial(1, 7) == space.trial(1, 7)
     assert space.trial(1, 7).plan != space.trial(1, 8).plan
 
@@ -61,13 +62,23 @@ def test_the_distributions_have_their_ingredients(space_of):
     rounds = {one: FaultPlan.from_data(trial.plan).faults[0].build().rounds for one, trial in trials.items()}
     assert {(one.shape, one.pivot) for one in rounds[Distribution.FAILOVERS]} == {(Shape.SPLIT, Pivot.LEADER)}
     assert any(one.reorder_ms and one.kills_leader for one in rounds[Distribution.LATE_MESSAGES])
+    assert all(rounds[one][0].served == "before-snapshot" for one in (Distribution.MIXED, Distribution.SNAPSHOTS))
     filling, *restarts = rounds[Distribution.LONG_LOG]
     assert filling.served >= 150
     assert all(one.stops_nodes for one in restarts)
     assert [one for one, trial in trials.items() if not trial.tunables] == [Distribution.LONG_LOG]
 
 
-@pytest.mark.parametrize(("limits", "has_boundaries"), [(None, True), ({}, False), ({"snapshot_every": "9000"}, False)])
+@pytest.mark.parametrize(
+    ("limits", "has_boundaries"),
+    [
+        (None, True),
+        ({"max_state": "50"}, True),
+        ({"batch": "4"}, False),
+        ({}, False),
+        ({"snapshot_every": "9000"}, False),
+    ],
+)
 def test_a_system_without_a_small_threshold_gets_rounds_too(space_of, limits, has_boundaries):
     amounts = {one.served for _, fault in drawn(space_of(limits=limits)) for one in fault.build().rounds}
     assert ("to-snapshot" in amounts) == has_boundaries

@@ -1,12 +1,13 @@
 """Draws rounds. It knows a system's failover time and perhaps its snapshot threshold, and no scenario of any bug.
 
-Each distribution finds mistakes that the others miss.
+Each distribution finds mistakes that the others miss. Writes are most of a trial's cost, so most rounds send few.
+A trial that is about snapshots first fills the log to just below the threshold, from where a few writes reach it.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
-from enum import StrEnum
+from collections.abc import Collection, Mapping, Sequence
+from enum import Enum, StrEnum, auto
 from typing import Final
 
 from msgspec import structs
@@ -20,26 +21,54 @@ from seatrial.harness.faults.process import Kill
 from seatrial.harness.faults.rounds import Pivot, Restarted, Round, Rounds, Shape, Writes
 from seatrial.harness.faults.targets import Target, budget_of
 
-LENGTH: Final = 8  # A further round finds no more than the first round of a new trial.
-SHAPES: Final = (*[Shape.SPLIT] * 4, Shape.STAR, Shape.STAR, Shape.BRIDGE, Shape.HEALED)
-PIVOTS: Final = (Pivot.LEADER, Pivot.LEADER, Pivot.PREVIOUS, Pivot.BEHIND)
+LENGTH: Final = 6
+FAILOVERS_LENGTH: Final = 12  # A node must lead twice before it can misuse what it remembers of an earlier term.
+SHAPES: Final = (*[Shape.SPLIT] * 5, Shape.STAR, Shape.BRIDGE, Shape.HEALED)
+PIVOTS: Final = (*[Pivot.LEADER] * 4, Pivot.BEHIND, Pivot.BEHIND, Pivot.PREVIOUS)
 RESTARTS: Final = (Restarted.PIVOT, Restarted.OTHER, Restarted.ALL)
-RESTART_CHANCE: Final = 0.15
-IDLE_SUCCESSOR_CHANCE: Final = 0.75
+RESTART_CHANCE: Final = 0.25
+RARE_RESTART_CHANCE: Final = 0.05
+KILL_CHANCE: Final = 0.1  # The followers then hold entries of which they do not know that they are committed.
+LARGEST_MINORITY_CHANCE: Final = 0.75
 FEW_WRITES: Final = (2, 5)
-MANY_WRITES: Final = 20  # in place of a threshold that is unknown, or too large to reach in each round
+SEVERAL_WRITES: Final = (2, 12)
+FILLING_WRITERS: Final = 8
+MANY_WRITES: Final = 20  # in place of a threshold that is unknown, or too large to reach in each trial
 THRESHOLD_MAX: Final = 128
-LATE_WRITES: Final = (4, 24)
-LATE_WRITERS: Final = (1, 2, 4, 8)
-LATE_DELAY: Final = (0.03, 0.2)  # in failover times
+LATE_DEATHS: Final = 6
+LATE_WRITES: Final = (4, 10)  # Only the last ones matter.
+LATE_WRITERS: Final = (1, 8, 8, 8)
+LATE_DELAY: Final = (
+    0.08,
+    0.25,
+)  # in failover times: more than between two heartbeats, and less than before an election
 LONG_LOG_WRITES: Final = (150, 600)
-LONG_LOG_WRITERS: Final = 8
 ROUND_FAILOVERS_MAX: Final = 30  # of the planned duration. Most rounds take less than two.
 
 
+class Amount(Enum):
+    """The sizes of a batch of writes."""
+
+    NONE = auto()
+    ONE = auto()
+    FEW = auto()
+    SEVERAL = auto()
+    BOUNDARY = auto()  # up to or just past the next snapshot
+    MANY = auto()  # those of one or two snapshots
+
+
+# The weights of the amounts for a leader without a majority, and for one that serves.
+STRANDED: Final = {Amount.NONE: 2, Amount.ONE: 4, Amount.FEW: 4, Amount.SEVERAL: 9, Amount.MANY: 1}
+SHORT_STRANDED: Final = {Amount.ONE: 1, Amount.FEW: 1, Amount.SEVERAL: 2}
+SERVED: Final = {Amount.NONE: 6, Amount.ONE: 3, Amount.FEW: 3, Amount.BOUNDARY: 6, Amount.MANY: 1}
+RARELY_SERVED: Final = {Amount.NONE: 6, Amount.ONE: 1, Amount.FEW: 1}
+SERVED_NEAR_SNAPSHOT: Final = {Amount.NONE: 3, Amount.ONE: 1, Amount.FEW: 1, Amount.BOUNDARY: 1}
+
+
 class Distribution(StrEnum):
-    MIXED = "mixed"  # any shape around any pivot
+    MIXED = "mixed"  # any shape around any pivot, on a filled log
     FAILOVERS = "failovers"  # Each round puts the leader into a minority, and most successors get no write.
+    SNAPSHOTS = "snapshots"  # the same on a filled log, and with more restarts
     LATE_MESSAGES = "late-messages"  # The leader dies while its messages overtake each other.
     LONG_LOG = "long-log"  # A restart follows hundreds of writes. It is meant for the default tunables.
 
@@ -47,6 +76,7 @@ class Distribution(StrEnum):
 NEEDED_FAULTS: Final = {
     Distribution.MIXED: {Partition.name},
     Distribution.FAILOVERS: {Partition.name},
+    Distribution.SNAPSHOTS: {Partition.name},
     Distribution.LATE_MESSAGES: {Partition.name, Reorder.name, Kill.name},
     Distribution.LONG_LOG: {Kill.name},
 }
@@ -71,6 +101,7 @@ def draw_rounds(distribution: Distribution, scope: Scope, snapshot_every: int | 
     draw = {
         Distribution.MIXED: drawer.mixed,
         Distribution.FAILOVERS: drawer.failovers,
+        Distribution.SNAPSHOTS: drawer.snapshots,
         Distribution.LATE_MESSAGES: drawer.late_messages,
         Distribution.LONG_LOG: drawer.long_log,
     }
@@ -96,16 +127,22 @@ class _Drawer:
         self._rng = rng
 
     def mixed(self) -> Sequence[Round]:
-        return [self._round(self._rng.choice(SHAPES), self._rng.choice(PIVOTS)) for _ in range(LENGTH)]
+        rng = self._rng
+        rounds = [self._round(rng.choice(SHAPES), rng.choice(PIVOTS), STRANDED, SERVED) for _ in range(LENGTH)]
+        return [*self._filling(), *map(self._with_stops, rounds)]
 
     def failovers(self) -> Sequence[Round]:
-        rounds = [self._round(Shape.SPLIT, Pivot.LEADER) for _ in range(LENGTH)]
-        return [structs.replace(one, served=0) if self._rng.chance(IDLE_SUCCESSOR_CHANCE) else one for one in rounds]
+        rounds = [self._failover(RARELY_SERVED) for _ in range(FAILOVERS_LENGTH)]
+        return [self._with_restart(one, RARE_RESTART_CHANCE) for one in rounds]
+
+    def snapshots(self) -> Sequence[Round]:
+        rounds = [self._failover(SERVED_NEAR_SNAPSHOT) for _ in range(LENGTH)]
+        return [*self._filling(), *map(self._with_stops, rounds)]
 
     def late_messages(self) -> Sequence[Round]:
         """The leader has a bare majority, so each follower's copy counts. The others then elect its successor."""
         rounds = []
-        for _ in range(LENGTH // 2):
+        for _ in range(LATE_DEATHS):
             dying = Round(
                 shape=Shape.SPLIT,
                 pivot=Pivot.BEHIND,
@@ -120,31 +157,53 @@ class _Drawer:
         return rounds
 
     def long_log(self) -> Sequence[Round]:
-        filling = Round(served=self._rng.integer(*LONG_LOG_WRITES), writers=LONG_LOG_WRITERS)
+        filling = Round(served=self._rng.integer(*LONG_LOG_WRITES), writers=FILLING_WRITERS)
         restarts = self._rng.sample(RESTARTS, len(RESTARTS))
         return [filling, *(Round(restart=restart, served=self._rng.integer(0, 1)) for restart in restarts)]
 
-    def _round(self, shape: Shape, pivot: Pivot) -> Round:
-        rng = self._rng
-        restarts = self._may_restart and rng.chance(RESTART_CHANCE)
+    def _filling(self) -> list[Round]:
+        return [Round(served="before-snapshot", writers=FILLING_WRITERS)] if self._threshold else []
+
+    def _failover(self, served: Mapping[Amount, int]) -> Round:
+        return self._round(Shape.SPLIT, Pivot.LEADER, SHORT_STRANDED, served)
+
+    def _round(self, shape: Shape, pivot: Pivot, stranded: Mapping[Amount, int], served: Mapping[Amount, int]) -> Round:
+        rng, companions_max = self._rng, budget_of(self._nodes) - 1
+        companions = companions_max if rng.chance(LARGEST_MINORITY_CHANCE) else 0
         return Round(
             shape=shape,
             pivot=pivot,
-            companions=rng.integer(0, budget_of(self._nodes) - 1) if shape is Shape.SPLIT else 0,
+            companions=companions if shape is Shape.SPLIT else 0,
             order=tuple(rng.sample(range(self._nodes), self._nodes)),
-            restart=rng.choice(RESTARTS) if restarts else Restarted.NONE,
-            stranded=0 if shape is Shape.HEALED else self._writes(),
-            served=self._writes(),
+            stranded=0 if shape is Shape.HEALED else self._writes(stranded),
+            served=self._writes(served),
         )
+
+    def _with_restart(self, one: Round, chance: float) -> Round:
+        restarts = self._may_restart and self._rng.chance(chance)
+        return structs.replace(one, restart=self._rng.choice(RESTARTS)) if restarts else one
+
+    def _with_stops(self, one: Round) -> Round:
+        kills_leader = self._may_restart and bool(one.served) and self._rng.chance(KILL_CHANCE)
+        return structs.replace(self._with_restart(one, RESTART_CHANCE), kills_leader=kills_leader)
 
     def _followers_first(self) -> tuple[int, ...]:
         return tuple(self._rng.sample(range(1, self._nodes), self._nodes - 1))
 
-    def _writes(self) -> Writes:
-        """Return none, one, a few, those up to or just past a snapshot, or many."""
+    def _writes(self, weights: Mapping[Amount, int]) -> Writes:
         rng, many = self._rng, self._threshold or MANY_WRITES
-        boundary: Writes = rng.integer(1, many)
-        if self._threshold:
-            boundary = "past-snapshot" if rng.chance(1 / 3) else "to-snapshot"
-        amounts: list[Writes] = [0, 1, rng.integer(*FEW_WRITES), boundary, rng.integer(many, 3 * many)]
-        return rng.choice(amounts)
+        match rng.choice([amount for amount, weight in weights.items() for _ in range(weight)]):
+            case Amount.NONE:
+                return 0
+            case Amount.ONE:
+                return 1
+            case Amount.FEW:
+                return rng.integer(*FEW_WRITES)
+            case Amount.SEVERAL:
+                return rng.integer(*SEVERAL_WRITES)
+            case Amount.BOUNDARY if self._threshold:
+                return "past-snapshot" if rng.chance(1 / 3) else "to-snapshot"
+            case Amount.BOUNDARY:
+                return rng.integer(1, many)
+            case Amount.MANY:
+                return rng.integer(many, 2 * many)

@@ -84,8 +84,8 @@ class LiveRoundClients:
     async def strand(self, sent: Sent, count: int) -> None:
         await self._requests.strand(sent.node, count, partial(_note, sent))
 
-    async def write(self, sent: Sent, count: int, writers: int) -> None:
-        await self._requests.write(sent.node, count, writers, partial(_note, sent))
+    async def write(self, sent: Sent, count: int, writers: int, gap_s: float = 0) -> None:
+        await self._requests.write(sent.node, count, writers, partial(_note, sent), gap_s)
 
     async def settle(self) -> bool:
         """A sound leader may wait for a request before it commits, or before it sends a follower what that lacks."""

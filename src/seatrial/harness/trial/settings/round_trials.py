@@ -9,7 +9,7 @@ import dataclasses
 import re
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Final
+from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
@@ -17,7 +17,7 @@ from seatrial.env import Rng
 from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.drivers import registry as systems
 from seatrial.harness.faults.episodes import Scope, plan_of
-from seatrial.harness.faults.generators.rounds import Distribution, draw_rounds, possible_distributions
+from seatrial.harness.faults.generators.rounds import THRESHOLD_MAX, Distribution, draw_rounds, possible_distributions
 from seatrial.harness.faults.plan import parse_kinds
 from seatrial.harness.faults.rounds import Rounds
 from seatrial.harness.trial.settings.model import Trial
@@ -25,20 +25,32 @@ from seatrial.harness.trial.settings.planned import with_plan
 from seatrial.harness.trial.settings.prepared import Prepared
 from seatrial.harness.trial.settings.sizing import setting_of
 
-# The trials take these turns. The length is odd, so each distribution meets both sizes of a cluster.
+
+class Turn(NamedTuple):
+    """A distribution, on the smallest or the largest cluster that is allowed."""
+
+    distribution: Distribution
+    is_large: bool = False
+
+
+# A large cluster costs more, and pays most where a minority of two can replicate entries that are never committed.
 TURNS: Final = (
-    Distribution.MIXED,
-    Distribution.FAILOVERS,
-    Distribution.LATE_MESSAGES,
-    Distribution.FAILOVERS,
-    Distribution.MIXED,
-    Distribution.LONG_LOG,
-    Distribution.MIXED,
-    Distribution.FAILOVERS,
-    Distribution.MIXED,
+    Turn(Distribution.SNAPSHOTS),
+    Turn(Distribution.FAILOVERS, is_large=True),
+    Turn(Distribution.LATE_MESSAGES),
+    Turn(Distribution.LONG_LOG),
+    Turn(Distribution.MIXED),
+    Turn(Distribution.FAILOVERS),
+    Turn(Distribution.LATE_MESSAGES),
+    Turn(Distribution.MIXED),
+    Turn(Distribution.FAILOVERS, is_large=True),
+    Turn(Distribution.SNAPSHOTS, is_large=True),
+    Turn(Distribution.LATE_MESSAGES, is_large=True),
+    Turn(Distribution.MIXED, is_large=True),
 )
 REGISTER_WORKLOADS: Final = ("kv", "set", "lin-kv")
 RATE: Final = 10.0  # of the load that follows the rounds
+THRESHOLD_MIN: Final = 10  # A smaller limit is more probably the size of a batch.
 _THRESHOLD_NAME: Final = re.compile(r"(snap|compact).*(every|count|threshold|entries|logs|after)", re.IGNORECASE)
 _OTHER_LIMIT_NAME: Final = re.compile(r"catch|trailing|keep|retain|chunk|bytes|size", re.IGNORECASE)
 
@@ -78,15 +90,14 @@ class RoundSpace:
     def trial(self, number: int, seed: int, distribution: Distribution | None = None) -> Trial:
         """Return the trial that has this place among those of rounds. There must be no `obstacle`."""
         possible = possible_distributions(self._scope_of(self.base))
-        turns = [one for one in TURNS if one in possible]
-        distribution = distribution or turns[number % len(turns)]
-        sizes = self._usable_sizes
-        shift = 0 if len(turns) % len(sizes) else number // len(turns)  # Otherwise each turn would keep its size.
+        turns = [turn for turn in TURNS if turn.distribution in possible]
+        turn = turns[number % len(turns)]
+        distribution = distribution or turn.distribution
         tunables = {} if distribution is Distribution.LONG_LOG else dict(self.small_limits)
         trial = replace(
             self.base,
             seed=seed,
-            nodes=sizes[(number + shift) % len(sizes)],
+            nodes=max(self._usable_sizes) if turn.is_large else min(self._usable_sizes),
             workloads=(next(name for name in REGISTER_WORKLOADS if name in self.base.workloads),),
             tunables=tunables,
             load_shape="bursts",
@@ -94,13 +105,14 @@ class RoundSpace:
             deletions=self.base.deletions or "never",
             holds=False,
         )
-        threshold = snapshot_threshold(tunables | self.base.options)
-        episode = draw_rounds(distribution, self._scope_of(trial), threshold, Rng(seed).child("rounds"))
+        rng = Rng(seed).child("rounds")
+        threshold = snapshot_threshold(tunables | self.base.options) or _any_count_among(tunables, rng.child("guess"))
+        episode = draw_rounds(distribution, self._scope_of(trial), threshold, rng)
         return with_plan(replace(trial, faults=()), plan_of([episode]))
 
     @property
     def _usable_sizes(self) -> list[int]:
-        return sorted(size for size in self.sizes if size >= Rounds.nodes_min)
+        return [size for size in self.sizes if size >= Rounds.nodes_min]
 
     def _scope_of(self, trial: Trial) -> Scope:
         setting = dataclasses.replace(setting_of(trial, self.driver), has_sole_writer=self.has_sole_writer)
@@ -126,3 +138,10 @@ def snapshot_threshold(options: Mapping[str, str]) -> int | None:
         if _THRESHOLD_NAME.search(name) and not _OTHER_LIMIT_NAME.search(name) and value.isdecimal() and int(value):
             return int(value)
     return None
+
+
+def _any_count_among(limits: Mapping[str, str], rng: Rng) -> int | None:
+    """Return one of the small limits that could be a snapshot threshold, although its name does not say so."""
+    numbers = [int(value) for value in limits.values() if value.isdecimal()]
+    counts = [number for number in numbers if THRESHOLD_MIN <= number <= THRESHOLD_MAX]
+    return rng.choice(counts) if counts else None

@@ -123,5 +123,5 @@ def _with_fewer_writes(one: Round) -> Iterator[Round]:
 
 def _fewer_than(writes: Writes) -> list[Writes]:
     if isinstance(writes, str):
-        return [1, "to-snapshot"]
+        return [1, "to-snapshot"] if writes == "past-snapshot" else [1]
     return [fewer for fewer in (1, writes // 2, writes * 3 // 4) if 0 < fewer < writes]
