@@ -92,6 +92,20 @@ print(outcome.output.decode(), outcome.refused, outcome.limit, open("top").read(
     assert output.split() == ["top", "more", "new", "old", "built", "[]", "top", "old"]
 
 
+def test_a_file_that_cannot_be_copied_beside_a_mount_is_reported(engine, tmp_path):
+    for name in ("project/target", "small"):
+        (tmp_path / name).mkdir(parents=True)
+    (tmp_path / "project/data").write_bytes(bytes(500_000))
+    code = "from seatrial.engine.command import *; run(Command.here(['cat', 'data']), Schedule(1))"
+    steps = 'mount -t tmpfs tmpfs target && mount -t tmpfs -o size=100k tmpfs "$TMPDIR" && exec "$0" -c "$1"'
+    command = ["unshare", "--map-root-user", "--mount", "sh", "-c", steps, sys.executable, code]
+    if not shutil.which("unshare"):
+        pytest.skip("unshare is not installed")
+    environment = os.environ | {"TMPDIR": str(tmp_path / "small")}
+    done = subprocess.run(command, cwd=tmp_path / "project", env=environment, capture_output=True, text=True)
+    assert "CannotRunHere: cannot copy" in done.stderr and "No space left on device" in done.stderr
+
+
 def test_only_the_named_files_are_kept_and_the_run_stays_the_same(script, tmp_path):
     (tmp_path / "cover").mkdir()
     (tmp_path / "profile").write_text("old ")

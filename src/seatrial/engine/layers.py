@@ -7,11 +7,12 @@ import re
 import shutil
 import tempfile
 from collections.abc import Iterable, Iterator, Mapping
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
 from seatrial.engine.stand_ins import foreign_parts
+from seatrial.errors import CannotRunHere
 
 TEMPORARY: Final = ("/tmp", "/var/tmp")
 VARIABLES: Final = ("HOME", "TMPDIR", "CARGO_TARGET_TMPDIR", "XDG_CACHE_HOME", "XDG_RUNTIME_DIR")
@@ -69,24 +70,36 @@ class Layout:
         """Linux denies an overlay on a directory with mounts below it. Copy its top level, and overlay the rest."""
         copy = Path(tempfile.mkdtemp(dir=self._scratch))
         self.layers[str(directory)] = copy
-        subdirectories = []
-        for entry in sorted(directory.iterdir()):
-            with suppress(OSError):  # It is unreadable, or has just been removed.
-                if entry.is_symlink():
-                    (copy / entry.name).symlink_to(entry.readlink())
-                elif entry.is_dir() and not entry.name.startswith(OWN_TEMPORARY):
-                    (copy / entry.name).mkdir()
-                    subdirectories.append(entry)
-                elif entry.is_file() and entry.stat().st_size <= COPIED_BYTES_MAX:
-                    shutil.copy2(entry, copy)
-                elif entry.is_file():
-                    self.read_only[str(entry)] = entry
+        entries = sorted(directory.iterdir())
+        for entry in entries:
+            self._copy(entry, copy / entry.name)
+        subdirectories = [entry for entry in entries if _is_plain_directory(copy / entry.name)]
         copy.chmod(directory.stat().st_mode & 0o7777 | 0o700)
         for entry in subdirectories:
             if len(subdirectories) <= SUBDIRECTORIES_MAX or str(entry) in self._mentioned:
                 self._add(entry)
             elif str(directory) not in TEMPORARY:  # There, it might vanish before it is mounted.
                 self.read_only[str(entry)] = entry
+
+    def _copy(self, entry: Path, copy: Path) -> None:
+        """Copy one entry without its children. Raises CannotRunHere, because a test could fail for the lack of it."""
+        try:
+            if entry.is_symlink():
+                copy.symlink_to(entry.readlink())
+            elif entry.is_dir() and not entry.name.startswith(OWN_TEMPORARY):
+                copy.mkdir()
+            elif entry.is_file() and entry.stat().st_size <= COPIED_BYTES_MAX:
+                shutil.copy2(entry, copy)
+            elif entry.is_file():
+                self.read_only[str(entry)] = entry
+        except OSError as error:
+            if os.access(entry, os.R_OK):  # Otherwise, the command could not read it natively either.
+                problem = f"cannot copy {entry} into the sandbox at {self._scratch.parent}: {error.strerror}"
+                raise CannotRunHere(f"{problem}; set TMPDIR to another directory") from None
+
+
+def _is_plain_directory(path: Path) -> bool:
+    return not path.is_symlink() and path.is_dir()
 
 
 @contextmanager

@@ -104,10 +104,18 @@ def _entries_below(root: Path) -> Iterator[tuple[Path, os.stat_result]]:
     """Yield the entries below a directory, one level after another. Those of Git are omitted."""
     directories = deque([root])
     while directories:
-        directory = directories.popleft()
-        with suppress(OSError):  # It is unreadable, or has just been removed.
-            for path in sorted(directory.iterdir()):
-                status = path.lstat()
-                yield path, status
-                if stat.S_ISDIR(status.st_mode) and path.name != ".git":
-                    directories.append(path)
+        for path, status in _entries_of(directories.popleft()):
+            yield path, status
+            if stat.S_ISDIR(status.st_mode) and path.name != ".git":
+                directories.append(path)
+
+
+def _entries_of(directory: Path) -> list[tuple[Path, os.stat_result]]:
+    """An entry that is missed gets no stand-in in advance. A scheduled run reports a write to it, and so adds one."""
+    paths, entries = [], []
+    with suppress(OSError):  # It is unreadable, or has just been removed.
+        paths = sorted(directory.iterdir())
+    for path in paths:
+        with suppress(OSError):
+            entries.append((path, path.lstat()))
+    return entries
