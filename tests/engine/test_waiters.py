@@ -78,6 +78,18 @@ def test_a_long_computation_during_a_hold_keeps_the_hold_and_lets_no_timeout_exp
     assert (outcome.status, outcome.holds, outcome.released, outcome.spin_places) == (0, (hold,), (), ())
 
 
+def test_a_computation_is_not_put_to_sleep_for_long_beside_a_thread_that_polls(case):
+    outcome = run(case("compute_and_poll", spin_s=60), Schedule(1), work_s_max=30)
+    assert (outcome.ending, outcome.status, outcome.spin_places) == (Ending.EXITED, 0, ())
+
+
+@pytest.mark.parametrize("name", ["lock_first", "unlock_first"])
+def test_a_thread_that_takes_a_lock_in_each_round_of_its_spin_does_not_keep_it(case, name):
+    outcome = run(case(name, limit_s=1), Schedule(1))
+    assert (outcome.ending, outcome.status) == (Ending.EXITED, 0)
+    assert run(case(name, limit_s=1), Schedule(1)).digest == outcome.digest
+
+
 @pytest.mark.parametrize("protocol", ["udp", "tcp"])
 def test_data_on_loopback_is_late_only_with_a_delay_and_keeps_its_order(case, protocol):
     command, planner = case(protocol), Planner(1)

@@ -285,8 +285,10 @@ def run_with(
     """Run a command with complete settings. With a bundle's `engine`, it is a replay, which is run just as given."""
 
     def attempt(plan: polling.Plan) -> polling.Attempt:
+        bounds_ns = [bound for bound in (settings.work_max_ns, plan.work_max_ns) if bound]
         changed = replace(
             settings,
+            work_max_ns=min(bounds_ns, default=None),
             holds=[hold.encode() for hold in plan.holds],
             spin_places=plan.spin_places,
             finds_spins=plan.finds_spins,

@@ -23,6 +23,7 @@ from seatrial.engine.schedules import Hold
 
 LONG_TURN_NS: Final = 200_000_000  # of CPU time, as in `native/spin.c`
 POLLING_FACTOR: Final = 4  # A turn polls for a hold if it computes this many times as much as the run does without it.
+TRIAL_FACTOR: Final = 4  # The first trial of a spin place may work this many times as much as the run that proposed it.
 SPIN_PLACES_MAX: Final = 4
 USELESS_PLACES_MAX: Final = 2  # After this many, a test is taken to compute, and is not interrupted for further ones.
 
@@ -34,6 +35,7 @@ class Plan(NamedTuple):
     spin_places: tuple[Block, ...] = ()
     finds_spins: bool = False
     polling_max_ns: int | None = None
+    work_max_ns: int | None = None
 
 
 class Attempt(NamedTuple):
@@ -46,8 +48,13 @@ class Attempt(NamedTuple):
         return self.execution.ending == "exited"
 
     @property
-    def was_cut(self) -> bool:
-        return self.execution.ending in ("interrupted", "costly")
+    def has_exceeded_its_plan(self) -> bool:
+        work_max_ns = self.plan.work_max_ns
+        return work_max_ns is not None and self.execution.work_ns > work_max_ns
+
+    @property
+    def was_cut_by_caller(self) -> bool:
+        return self.execution.ending in ("interrupted", "costly") and not self.has_exceeded_its_plan
 
     @property
     def confirms_spin_places(self) -> bool:
@@ -87,21 +94,27 @@ class Loops:
         return made
 
     def _with_further_places(self, attempt: Attempting, first: Attempt) -> Attempt:
-        made = first
-        while (place := made.execution.spin_place) and len(made.plan.spin_places) < SPIN_PLACES_MAX:
-            made = attempt(made.plan._replace(spin_places=(*made.plan.spin_places, place)))
-        if made.was_cut:
-            return made
-        if made.confirms_spin_places:
-            self._spin_places = made.plan.spin_places
-            return made
+        """Beside a computation that sleeps, a thread that polls the clock works without end. So a trial has a bound."""
+        trial = _trial_of_places(attempt, first, TRIAL_FACTOR * max(LONG_TURN_NS, first.execution.work_ns))
+        if trial.was_cut_by_caller or trial.confirms_spin_places:
+            return self._adopt(trial)
+        computed = attempt(first.plan._replace(finds_spins=False))
+        if trial.has_exceeded_its_plan and computed.execution.ending == "failed":  # The thread does wait.
+            trial = _trial_of_places(attempt, first, None)
+            if trial.was_cut_by_caller or trial.confirms_spin_places:
+                return self._adopt(trial)
         self._useless_places += 1
-        return attempt(first.plan._replace(finds_spins=False))
+        return computed
+
+    def _adopt(self, trial: Attempt) -> Attempt:
+        if trial.confirms_spin_places:
+            self._spin_places = trial.plan.spin_places
+        return trial
 
     def _without_polled_holds(self, attempt: Attempting, held: Attempt) -> Attempt:
         if not held.execution.polled_for:
             return held
-        plan = held.plan._replace(finds_spins=False)
+        plan = held.plan._replace(finds_spins=False, work_max_ns=None)
         others = tuple(hold for number, hold in enumerate(plan.holds) if number not in held.execution.polled_for)
         released = self._without_polled_holds(attempt, attempt(plan._replace(holds=others)))
         longest_turn_ns = POLLING_FACTOR * released.execution.computing_ns
@@ -109,6 +122,13 @@ class Loops:
             return released
         patient = attempt(plan._replace(polling_max_ns=longest_turn_ns))  # The test computes much anyway.
         return released if patient.execution.ending in ("polling", "failed") else patient
+
+
+def _trial_of_places(attempt: Attempting, made: Attempt, work_max_ns: int | None) -> Attempt:
+    """Repeat a run with each further spin place that the engine proposes."""
+    while (place := made.execution.spin_place) and len(made.plan.spin_places) < SPIN_PLACES_MAX:
+        made = attempt(made.plan._replace(spin_places=(*made.plan.spin_places, place), work_max_ns=work_max_ns))
+    return made
 
 
 @cache

@@ -88,6 +88,34 @@ static int await_computation(void) {
     return sem_timedwait(&work, &(struct timespec){.tv_sec = time(NULL) + 5}) != 0;
 }
 
+static int poll_beside_computation(void) {
+    pthread_t thread;
+    sem_init(&work, 0, 0);
+    pthread_create(&thread, NULL, compute, NULL);
+    while (sem_trywait(&work)) usleep(100);
+    return 0;
+}
+
+static atomic_int is_locked;
+
+static void *stop_when_unlocked(void *unused) {
+    usleep(1000);
+    while (is_locked) usleep(5000);
+    is_ready = 1;
+    return unused;
+}
+
+/* It takes and releases the lock in each round. In the least state of its cycle, it has it for one value of `state`. */
+static int spin_with_lock(long state) {
+    pthread_t thread;
+    pthread_create(&thread, NULL, stop_when_unlocked, NULL);
+    while (!is_ready) {
+        is_locked = state;
+        is_locked = !state;
+    }
+    return pthread_join(thread, NULL);
+}
+
 static int loop_back(int type) {
     struct sockaddr_in address = {.sin_family = AF_INET, .sin_addr.s_addr = htonl(INADDR_LOOPBACK)};
     socklen_t size = sizeof address;
@@ -113,6 +141,9 @@ int main(int argc, char **argv) {
     if (!strcmp(argv[1], "count_pauses")) return spin_and_count(1);
     if (!strcmp(argv[1], "busy_worker")) return stop_busy_worker();
     if (!strcmp(argv[1], "compute")) return await_computation();
+    if (!strcmp(argv[1], "compute_and_poll")) return poll_beside_computation();
+    if (!strcmp(argv[1], "lock_first")) return spin_with_lock(1);
+    if (!strcmp(argv[1], "unlock_first")) return spin_with_lock(0);
     if (!strcmp(argv[1], "udp")) return loop_back(SOCK_DGRAM);
     if (!strcmp(argv[1], "tcp")) return loop_back(SOCK_STREAM);
     while (!strcmp(argv[1], "calls")) getpgid(0);

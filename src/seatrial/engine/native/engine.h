@@ -172,6 +172,7 @@ typedef struct Thread {
     u64 spinning_since;       /* The start of its latest series of sleeps at spin places, or 0. */
     u64 seen_turns;           /* The number of other threads' turns whose effects it has seen while it spins. */
     u64 cycle_steps;          /* If its latest turn ended in a cycle of states, the steps that it took to find that. */
+    u64 cycle_address;        /* The instruction of that cycle's least state, which identifies the loop. */
     struct Block *held_at;    /* The block at which its latest turn has ended, if any. */
     struct pollfd *watched;   /* The engine's duplicates of the descriptors that the thread waits for. */
     size_t watched_count, watched_capacity;

@@ -165,7 +165,7 @@ void report_computing(const Thread *t) {
 /* Let time pass for a thread that spins until another one acts. */
 void pause_spinner(Thread *t) {
     Loop *loop = &t->process->spin;
-    u64 address = get_pc(t->tid);
+    u64 address = t->cycle_address;
     if (!loop->is_busy || loop->key != address || NOW > loop->last + SPINS_GAP_NS)
         *loop = (Loop){.key = address, .began = NOW, .is_busy = true, .call = -1, .place = innermost_own_block(t)};
     loop->thread = t->tid;

@@ -1,9 +1,9 @@
 /* Threads that run for a long time without a call.
  *
  * A real timer interrupts such a thread, and the engine single-steps it. If its state repeats, it is waiting for
- * another thread, and the number of rounds does not matter. It is then parked in the least state of its cycle, which
- * does not depend on when the timer fired. Any other thread continues until it reaches the limit on CPU time,
- * unless it is a command's and polling.py can help it.
+ * another thread, and the number of rounds does not matter. It is then parked in a state that is counted from the least
+ * of its cycle, and so does not depend on when the timer fired. Any other thread continues until it reaches the limit
+ * on CPU time, unless it is a command's and polling.py can help it.
  */
 #include "blocks.h"
 #include "command.h"
@@ -13,6 +13,7 @@
 
 #define TICKS_PER_SECOND 20
 #define STEPS_PER_TICK 64
+#define STEPS_IF_LIKELY 512 /* A loop in which the runtime of Go waits has about 300. */
 #define STEPS_MAX 8192
 #define SETTLING_STEPS 8
 #define STACK_BYTES 256
@@ -96,6 +97,28 @@ static u64 hash_of_state(const State *state) {
     return hash;
 }
 
+/* Return 0 after one step, or else the stop that came first. */
+static int take_step(Thread *t, Regs *regs) {
+    if (emulate_step(t, regs)) return 0;
+    ptrace(PTRACE_SINGLESTEP, t->tid, 0, 0);
+    int stop = next_stop(t, false);
+    return stop != SIGTRAP || triggered_watchpoint(t) ? stop : 0;
+}
+
+/* Called in the least state of a cycle. If a loop takes a lock in each round, a thread that always stopped in one state
+ * might keep that lock forever. So a command's thread goes on for a part of a round, which the virtual time chooses. */
+static int park_in_cycle(Thread *t, u64 period) {
+    t->cycle_address = get_pc(t->tid);
+    for (u64 steps = is_command() ? mix(NOW, 0) % period : 0; steps; steps--) {
+        Regs regs;
+        get_registers(t->tid, &regs);
+        if (!is_steppable(t, PC(regs))) break;
+        int stop = take_step(t, &regs);
+        if (stop) return stop;
+    }
+    return SPINNING;
+}
+
 /* A loop that counts in memory has some states that repeat. In a strict search, all states of a round must do so. */
 static int find_cycle(Thread *t, Search *search) {
     State first, least, state;
@@ -114,14 +137,12 @@ static int find_cycle(Thread *t, Search *search) {
             int order = memcmp(&state, &least, sizeof state);
             if (period && !order && (has_repeated_round || !search->is_strict)) {
                 t->cycle_steps = steps;
-                return SPINNING;
+                return park_in_cycle(t, period);
             }
             if (order < 0) least = state;
         }
-        if (emulate_step(t, &state.regs)) continue;
-        ptrace(PTRACE_SINGLESTEP, t->tid, 0, 0);
-        int stop = next_stop(t, false);
-        if (stop != SIGTRAP || triggered_watchpoint(t)) return stop;
+        int stop = take_step(t, &state.regs);
+        if (stop) return stop;
     }
     return 0;
 }
@@ -186,6 +207,13 @@ static int examine_long_turn(Thread *t, u64 computed) {
     return 0;
 }
 
+/* A thread probably spins if another one is held, or if it has spun before. */
+static u64 steps_of_probe(const Thread *t, u64 ticks) {
+    bool is_likely = is_any_thread_held() || t->cycle_address;
+    u64 steps = MIN(ticks * STEPS_PER_TICK, STEPS_MAX);
+    return is_likely ? MAX(steps, STEPS_IF_LIKELY) : steps;
+}
+
 /* Examine a thread that is overdue. Return SPINNING, a stop that the caller must handle, or 0 if it makes progress.
  *
  * Most such threads only compute, and stepping is slow. So the probes become rarer, and longer, as `ticks` grows. */
@@ -212,5 +240,5 @@ int probe(Thread *t, u64 *ticks) {
     if (pending_signals(t, false) & SIGNAL_BIT(SIGTRAP) && has_passed_breakpoint(t)) return 0;
     if (is_suspect) return examine_long_turn(t, computed);
     bool is_strict = is_command() && computed <= LONG_TURN_NS; /* A command has better means until then. */
-    return step_through(t, &(Search){.steps = MIN(*ticks * STEPS_PER_TICK, STEPS_MAX), .is_strict = is_strict});
+    return step_through(t, &(Search){.steps = steps_of_probe(t, *ticks), .is_strict = is_strict});
 }
