@@ -5,9 +5,16 @@ import os
 import shlex
 import shutil
 import subprocess
+import threading
 
 import pytest
 from tests import warm
+
+from seatrial.engine.schedules import Schedule
+from seatrial.stress import hangs
+from seatrial.stress.runs import Rules, Runner, list_natively
+from seatrial.stress.suites import ctest_tests
+from seatrial.stress.suites.model import Case, Invocation
 
 pytestmark = pytest.mark.external
 
@@ -229,3 +236,19 @@ def test_ctest_is_split_into_its_tests(project):
     assert states(project.stress("ctest", runs=1)) == {"litters": "passed", "minds": "failed"}
     project.write("CTestTestfile.cmake", "add_test(good true)\nadd_test(bad false)\nadd_test(other false)\n")
     assert states(project.stress("ctest", "-E", "other", runs=1)) == {"good": "passed", "bad": "failed"}
+
+
+@pytest.mark.parametrize(
+    ("flags", "configuration", "state"),
+    [((), "", "passed"), (("--timeout", "5"), "TimeOut: 1500\n", "failed"), ((), "Site: a\nTimeOut: 5\n", "failed")],
+)
+def test_a_lone_test_of_ctest_has_the_default_timeout(project, flags, configuration, state):
+    needs("ctest")
+    project.write("build/CTestTestfile.cmake", "add_test(sleeps sleep 30)\n")
+    project.write("build/DartConfiguration.tcl", configuration)
+    command = Invocation(
+        arguments=("ctest", "--test-dir", "build", *flags), directory=str(project.root), environment=os.environ
+    )
+    (case,) = ctest_tests.split(Case(name="ctest", invocation=command), list_natively).cases
+    runner = Runner(case, Rules(), threading.Event(), limit_s=hangs.timeout_of(case, Rules()))
+    assert ("failed" if runner.run(Schedule(1)).reading.failures else "passed") == state

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 from dataclasses import replace
+from itertools import pairwise
 from pathlib import Path
 from typing import Any, Final
 
@@ -22,6 +23,9 @@ PLAIN_PROPERTIES: Final = frozenset(
     {"WORKING_DIRECTORY", "ENVIRONMENT", "TIMEOUT", "LABELS", "COST", "PROCESSORS", "RUN_SERIAL", "RESOURCE_LOCK"}
     | {"DEPENDS", "DEF_SOURCE_LINE", "FIXTURES_SETUP"}
 )
+CONFIGURATIONS: Final = ("CTestConfiguration.ini", "DartConfiguration.tcl")
+SECONDS: Final = re.compile(r"\d+(?:\.\d+)?")
+CONFIGURED_TIMEOUT: Final = re.compile(rf"^TimeOut: *({SECONDS.pattern})", re.MULTILINE)
 GOOGLETEST_SKIP: Final = ("SKIP_REGULAR_EXPRESSION", [r"\[  SKIPPED \]"])  # `reading` knows that line too.
 
 
@@ -54,17 +58,38 @@ def split(whole: Case, list_with: Lister) -> Program:
         tests = []
     if not tests or len({test.name for test in tests}) < len(tests):
         return Program([whole])
-    return Program([_case_of(test, command) for test in tests], replace(whole, group="ctest"))
+    timeout_s = _default_timeout_s(command)
+    return Program([_case_of(test, command, timeout_s) for test in tests], replace(whole, group="ctest"))
 
 
-def _case_of(test: _Test, command: Invocation) -> Case:
+def _value_of(flag: str, command: Invocation) -> str:
+    """Return the last value of a flag, or "" if the command lacks it."""
+    words = [word for argument in command.arguments for word in argument.split("=", 1)]
+    values = [value for word, value in pairwise(words) if word == flag]
+    return values[-1] if values else ""
+
+
+def _default_timeout_s(command: Invocation) -> float | None:
+    """Return the timeout of a test that has none of its own. CTest's listing does not show it."""
+    if given := SECONDS.match(_value_of("--timeout", command)):
+        return float(given[0]) or None
+    for name in CONFIGURATIONS:
+        path = Path(command.directory, _value_of("--test-dir", command), name)
+        if path.is_file():
+            configured = CONFIGURED_TIMEOUT.search(path.read_text(errors="replace"))
+            return (float(configured[1]) or None) if configured else None
+    return None
+
+
+def _case_of(test: _Test, command: Invocation, default_timeout_s: float | None) -> Case:
     properties = {one.name: one.value for one in test.properties if (one.name, one.value) != GOOGLETEST_SKIP}
     pattern = re.sub(r"[][()\\^$.*+?|]", r"\\\g<0>", test.name)
     through_ctest = command.with_arguments([*command.arguments[1:], "--output-on-failure", "-R", f"^{pattern}$"])
     case = Case(name=test.name, group="ctest", invocation=through_ctest, is_one_test=True)
     if properties.get("DISABLED"):
         return replace(case, skipped_by_set_up=1)
-    if not test.command or not properties.keys() <= PLAIN_PROPERTIES:
+    has_preset = bool(_value_of("--preset", command))  # It may set a timeout, variables and more.
+    if has_preset or not test.command or not properties.keys() <= PLAIN_PROPERTIES:
         return case
     variables = dict(setting.partition("=")[::2] for setting in properties.get("ENVIRONMENT", ()))
     invocation = Invocation(
@@ -72,4 +97,4 @@ def _case_of(test: _Test, command: Invocation) -> Case:
         directory=str(Path(command.directory, properties.get("WORKING_DIRECTORY", ""))),
         environment={**command.environment, **variables},
     )
-    return replace(case, invocation=invocation, tools_timeout_s=properties.get("TIMEOUT") or None)
+    return replace(case, invocation=invocation, tools_timeout_s=properties.get("TIMEOUT", default_timeout_s) or None)
