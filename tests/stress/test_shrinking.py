@@ -40,3 +40,11 @@ def test_a_long_hold_beside_busy_threads_remains_a_delay():
 
     (hold,) = shrink(Schedule(seed=1, holds=holds(5, is_slow=True)), failing_if(is_long_enough)).holds
     assert hold.is_slow
+
+
+def test_a_race_of_order_loses_its_delay_even_if_that_needs_another_seed():
+    def attempt(schedule):
+        has_hold = any(hold.visit == 2 for hold in schedule.holds)
+        return schedule if has_hold and (schedule.delay_ns or schedule.seed == 4) else None
+
+    assert not shrink(Schedule(seed=1, holds=holds(5, is_slow=True)), attempt).delay_ns

@@ -10,6 +10,7 @@ from msgspec import structs
 from seatrial.engine.schedules import LOOPBACK, ORDER_NS, Hold, Schedule
 
 OTHER_SEEDS: Final = 2
+SEEDS_WITHOUT_DELAY: Final = 5
 FEW_HOLDS: Final = 4
 DELAY_NS_MIN: Final = 100_000
 
@@ -20,8 +21,6 @@ Attempt = Callable[[Schedule], Schedule | None]
 def shrink(schedule: Schedule, attempt: Attempt) -> Schedule:
     """Return the simplest schedule that was found to fail. It is the last one that `attempt` has returned, if any."""
     schedule = attempt(Schedule(seed=schedule.seed)) or schedule
-    if schedule.delay_ns and all(hold.place != LOOPBACK for hold in schedule.holds):
-        schedule = attempt(_with(schedule, [_without_delay(hold) for hold in schedule.holds])) or schedule
     size = len(schedule.holds)
     while len(schedule.holds) > 1:
         size = max(1, min(size, len(schedule.holds)) // 2)
@@ -29,6 +28,7 @@ def shrink(schedule: Schedule, attempt: Attempt) -> Schedule:
         schedule = _without_stretches(schedule, size, attempt)
         if size == 1 and len(schedule.holds) == count:
             break
+    schedule = _with_order_only(schedule, attempt)
     for place in range(len(schedule.holds)):
         schedule = _with_shorter_delay(schedule, place, attempt)
     return schedule
@@ -36,6 +36,17 @@ def shrink(schedule: Schedule, attempt: Attempt) -> Schedule:
 
 def _with(schedule: Schedule, holds: Sequence[Hold], step: int = 0) -> Schedule:
     return Schedule(seed=schedule.seed + step, holds=tuple(holds))
+
+
+def _with_order_only(schedule: Schedule, attempt: Attempt) -> Schedule:
+    """Try the same holds without their delays. That changes the later random choices, so it gets several seeds."""
+    if not schedule.delay_ns or any(hold.place == LOOPBACK for hold in schedule.holds):
+        return schedule
+    holds = [_without_delay(hold) for hold in schedule.holds]
+    for step in range(SEEDS_WITHOUT_DELAY):
+        if failing := attempt(_with(schedule, holds, step)):
+            return failing
+    return schedule
 
 
 def _without_delay(hold: Hold) -> Hold:
