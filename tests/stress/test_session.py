@@ -120,6 +120,15 @@ def test_the_stored_program_has_the_files_that_only_a_passing_run_opens(project)
     assert verified["measured"]["schedules"] > 0
 
 
+@pytest.mark.full
+def test_a_fix_that_only_sleeps_much_longer_is_reported_with_both_delays(project):
+    project.compile(DEADLINE)
+    project.stress("./test", runs=60, options=["-x", "--slow", "--out=found"])
+    project.compile(DEADLINE.replace("usleep(5000)", "usleep(1500000)"))
+    (verified,) = project.result("verify", "found")["findings"]
+    assert re.search(r"needs a delay of 1\.\d s now, and needed \d\.?\d? ms before", verified["evidence"])
+
+
 def line_of(finding):
     return finding["place"]["line"]
 

@@ -25,12 +25,11 @@ class Watch:
     def __init__(self, finding: Finding, recipe: Recipe, directory: str) -> None:
         self._finding = finding
         self._recipe = recipe
-        self._stored = _failure_of(finding) if recipe.skipped is not None else _read_again(finding, directory)
+        is_of_older_release = recipe.skipped is None
+        self._stored = _read_again(finding, directory) if is_of_older_release else _failure_of(finding)
         self._todays_lines = lines_with(finding.source, self._stored.location, directory)
         self._is_named = recipe.is_one_test or finding.test != recipe.case
-        # The subtest that had started last before a hang may be one that always skips itself.
-        subtest = self._stored.subtest
-        self.name = subtest if subtest and (subtest in recipe.started or not recipe.started) else finding.test
+        self.name = _subtest_that_must_run(self._stored, recipe) or finding.test
         self.passes = 0
         self.has_recurred = False
         self.was_seen_by_name = not self._is_named
@@ -44,20 +43,29 @@ class Watch:
 
     def _is_at_place(self, failure: Failure) -> bool:
         """Compare the places of the two identities, allowing for lines that have moved. In doubt, they are the same."""
+        stored = self._stored
+        if stored.location.line:
+            return self._is_at_moved_line(failure)
+        if stored.symptom.is_hang:
+            return failure.symptom.is_hang
+        if stored.symptom is Symptom.CRASH:
+            return failure.symptom is Symptom.CRASH
+        return failure.identity.place == stored.identity.place
+
+    def _is_at_moved_line(self, failure: Failure) -> bool:
         stored, location = self._stored, failure.location
-        if not stored.location.line:
-            if stored.symptom is Symptom.CRASH or stored.symptom.is_hang:
-                return failure.symptom is stored.symptom or (failure.symptom.is_hang and stored.symptom.is_hang)
-            return failure.identity.place == stored.identity.place
         is_worded_alike = wording_of(failure.message) == wording_of(stored.message)
-        if not self._finding.source:
+        if not self._finding.source:  # The text of the line is not known.
             return is_worded_alike or failure.identity.place == stored.identity.place
         if not self._todays_lines:  # The line itself was edited.
             return True
         if Path(location.file).name != Path(stored.location.file).name:
             return False
         # A line such as `t.Fatal(err)` may occur many times.
-        return location.line == self._todays_lines[0] or (location.line in self._todays_lines and is_worded_alike)
+        likeliest_line, *other_lines = self._todays_lines
+        if location.line in other_lines:
+            return is_worded_alike
+        return location.line == likeliest_line
 
     def count(self, reading: Reading) -> bool:
         """Take note of a drawn schedule, and return whether the test has run and passed in it."""
@@ -67,21 +75,38 @@ class Watch:
         return has_passed
 
     def _has_passed(self, reading: Reading) -> bool:
-        failed_tests = {failure.test for failure in reading.failures}
-        is_subtest = self.name != self._finding.test  # It passes even if another subtest fails.
-        has_failed = "" in failed_tests or (self._finding.test in failed_tests and not (is_subtest and reading.passed))
-        if has_failed or (failed_tests and not self._is_named):
+        if self._may_have_failed(reading):
             return False
         if reading.skipped_names.intersection(self._recipe.started):
             return False
         if self._is_named and reading.passed is not None:
             self.was_seen_by_name = True
             return self.name in reading.passed
-        # The output names no test that has passed, so only the counts can show that one was left out.
-        has_fewer_tests = reading.ran is not None and reading.ran < self._recipe.tests
+        return not self._counts_fewer_tests(reading)
+
+    def _may_have_failed(self, reading: Reading) -> bool:
+        failed_tests = {failure.test for failure in reading.failures}
+        if not self._is_named:
+            return bool(failed_tests)
+        if "" in failed_tests:  # A failure without a name may be that of this test.
+            return True
+        is_subtest = self.name != self._finding.test
+        if is_subtest and reading.passed:  # Another subtest may have failed its test, so only its own name decides.
+            return False
+        return self._finding.test in failed_tests
+
+    def _counts_fewer_tests(self, reading: Reading) -> bool:
+        """If the output names no test that has passed, only the counts can show that one was left out."""
+        if reading.ran is not None and reading.ran < self._recipe.tests:
+            return True
         unjudged = reading.skipped + reading.expected_failures
-        has_more_skipped = self._recipe.skipped is not None and unjudged > self._recipe.skipped
-        return not has_fewer_tests and not has_more_skipped
+        return self._recipe.skipped is not None and unjudged > self._recipe.skipped
+
+
+def _subtest_that_must_run(stored: Failure, recipe: Recipe) -> str:
+    """The subtest that had started last before a hang may be one that always skips itself."""
+    skips_itself = bool(recipe.started) and stored.subtest not in recipe.started
+    return "" if skips_itself else stored.subtest
 
 
 def _failure_of(finding: Finding) -> Failure:
@@ -96,7 +121,12 @@ def _failure_of(finding: Finding) -> Failure:
 
 def _read_again(finding: Finding, directory: str) -> Failure:
     """A finding of release 0.9.0 has its place and its subtest only in its output."""
+    stored = _failure_of(finding)
     for failure in read(finding.output, 1, directory).failures:
-        if failure.test in ("", finding.test) and (failure.symptom is finding.symptom or finding.symptom.is_hang):
-            return replace(_failure_of(finding), subtest=failure.subtest) if finding.symptom.is_hang else failure
-    return _failure_of(finding)
+        if failure.test not in ("", finding.test):
+            continue
+        if finding.symptom.is_hang:
+            return replace(stored, subtest=failure.subtest)
+        if failure.symptom is finding.symptom:
+            return failure
+    return stored

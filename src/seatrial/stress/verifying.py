@@ -40,6 +40,8 @@ from seatrial.text.preparations import preparations
 from seatrial.text.wording import plural
 
 FOCUSED_SCHEDULES: Final = 30
+LONG_DELAY_NS: Final = 10_000_000_000
+LONG_DELAY_SCHEDULES: Final = 16
 MEASURING_SHARE: Final = 0.35  # Today's build needs about twice as many schedules as the stored program.
 SPARE_TIME_FACTOR: Final = 1.5
 
@@ -178,9 +180,7 @@ class Verifier:
         if early := self._answer_of_stored_schedule(first, session, watch):
             return early, first
         baseline = self._baseline(allow_code=allow_code)
-        places = [
-            (_frame_of(one, case), _at_longest(hold)) for one, hold in zip(finding.holds, schedule.holds, strict=False)
-        ]
+        places = self._places(case, DELAYS_NS[-1])
         needed = baseline.needed and baseline.needed + (FOCUSED_SCHEDULES if places else 0)
         if needed:
             self._progress.note(f"{finding.test}: {baseline.describe()}, so {needed:,} must pass")
@@ -190,9 +190,26 @@ class Verifier:
         source = session.programs[0].tracks[0].source
         held = source.held if isinstance(source, Focus) else 0
         verification = self._answer_of_new_schedules(result, watch, baseline, needed, held)
+        if verification.answer is Answer.FIXED and self._settings.slow:
+            evidence = verification.evidence + self._effect_of_long_delay(program)
+            verification = structs.replace(verification, evidence=evidence)
         measured = Rate() if baseline.unmeasured else baseline.rate
         verification = structs.replace(verification, schedules=result.schedules, held=held, measured=measured)
         return verification, first if first.findings and not result.findings else result
+
+    def _places(self, case: Case, delay_ns: int) -> list[tuple[Frame | None, Hold]]:
+        """Return today's place of each stored hold. A fix may only have raised the delay, so delays get this length."""
+        pairs = zip(self._failure.finding.holds, self._failure.schedule().holds, strict=False)
+        return [(_frame_of(shown, case), _lengthened(hold, delay_ns)) for shown, hold in pairs]
+
+    def _effect_of_long_delay(self, program: Program) -> str:
+        """A sound test may have a long timeout too, so this changes no answer. It shows a sleep that is only longer."""
+        (case,) = program.cases
+        watch = Watch(self._failure.finding, self._failure.recipe, case.invocation.directory)
+        places = self._places(case, LONG_DELAY_NS)
+        result, _ = self._stress(program, watch, LONG_DELAY_SCHEDULES, lambda planner: Focus(planner, places=places))
+        recurred = next(filter(watch.matches_finding, result.findings), None)
+        return self._change_of_delay(recurred) if recurred else ""
 
     def _build(self, scratch: Path) -> tuple[Case, Program] | None:
         """Build the command, and return the case of the failure. A runner has known its program by another group."""
@@ -293,7 +310,7 @@ class Verifier:
         if not before_ms:
             return ""
         needed_now = f"a delay of {describe_delay(now.delay_ms)}" if now.delay_ms else "no delay"
-        return f"; it needs {needed_now} now, and needed {describe_delay(before_ms)} before"
+        return f"; the failure needs {needed_now} now, and needed {describe_delay(before_ms)} before"
 
 
 def _naming_passed_tests(invocation: Invocation) -> Invocation:
@@ -315,9 +332,8 @@ def _sufficient_budget_s(baseline: Baseline, needed: int, passes: int, wall_s: f
     return SPARE_TIME_FACTOR * max(schedules * schedule_s, baseline.wall_s + wall_s)
 
 
-def _at_longest(hold: Hold) -> Hold:
-    """A fix may only have raised the delay that is needed."""
-    return structs.replace(hold, duration_ns=max(hold.duration_ns, DELAYS_NS[-1])) if hold.is_slow else hold
+def _lengthened(hold: Hold, delay_ns: int) -> Hold:
+    return structs.replace(hold, duration_ns=max(hold.duration_ns, delay_ns)) if hold.is_slow else hold
 
 
 def _frame_of(hold: ShownHold, case: Case) -> Frame | None:
