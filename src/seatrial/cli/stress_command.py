@@ -23,6 +23,7 @@ from seatrial.exit_status import EXIT_STATUS, INTERRUPTED, error_object, explain
 from seatrial.harness.trial.settings.output_directory import new_output
 from seatrial.harness.trial.settings.table import BadTrial
 from seatrial.output_files import obstacle_to_output, write_output
+from seatrial.stress.phases import OVERTIME_SHARE
 from seatrial.stress.present.colors import wants_color
 from seatrial.stress.present.junit import format_junit
 from seatrial.stress.present.progress import Progress
@@ -70,7 +71,8 @@ def stress_command(arguments: Sequence[str], settings: Settings, outputs: Output
     if outputs.junit is not None and (obstacle := obstacle_to_output(outputs.junit)):
         raise BadTrial(f"--junit {outputs.junit}: {obstacle}")
     if go_tests.is_started_by_go(arguments) and (timeout_s := go_tests.timeout_of(command)):
-        settings = replace(settings, time_limit_s=min(settings.time_limit_s, timeout_s + GO_GRACE_S))
+        longest_limit_s = (timeout_s + GO_GRACE_S) / (1 + OVERTIME_SHARE)
+        settings = replace(settings, time_limit_s=min(settings.time_limit_s, longest_limit_s))
     with ExitStack() as stack:
         # A tool starts its runner for many programs, so each of them gets its own directory below --out.
         root = stack.enter_context(new_output(outputs.out, Path())) if outputs.out and not outputs.runner else None

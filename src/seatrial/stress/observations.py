@@ -71,7 +71,8 @@ def _obstacles_of(track: Track) -> Iterator[Doubt]:
         yield Doubt(Cause.CACHED_RESULT, (track.first.cached_result,))
     if track.limit:
         yield Doubt(Cause.ENGINE_LIMIT, (track.limit,))
-    if track.schedules and not track.suspects and track.durations.may_hang(track.cut_s, track.cut_wall_s):
+    has_failed = any(suspect.phase is track.main_phase for suspect in track.suspects)
+    if track.schedules and not has_failed and track.durations.may_hang(track.cut_s, track.cut_wall_s):
         yield Doubt(Cause.MAY_HANG, times_s=(track.cut_s, track.durations.longest_s))
 
 

@@ -18,6 +18,8 @@ MAIN_SHARE: Final = 0.5
 DRAWING_SHARE: Final = 0.9  # The rest of the time limit is left for the last failures' follow-up.
 DELAYS_SHARE: Final = 0.65  # of the time of the later phases
 GROWING_SHARE: Final = 0.7  # The delays reach their longest after this share of their phase.
+OVERTIME_SHARE: Final = 1 / 6  # First schedules may be put off for this long, and then end this much later.
+SAVED_ROUNDS: Final = 6  # To count the visits to every block costs as much as this many of the cheapest schedules.
 UNFINISHED_FACTOR: Final = 4  # A first schedule that was cut is guessed to need this many times as long.
 HELD_COST_FACTOR: Final = 2  # A test may need this many schedules until a hold takes place.
 
@@ -32,14 +34,29 @@ class Timetable:
             [] if settings.runs else [one for one in (Phase.DELAYS, Phase.TOGETHER) if one != self._main]
         )
         self.drawing_ends_s = DRAWING_SHARE * self._limit_s
+        self.overtime_ends_s = (1 + OVERTIME_SHARE) * self._limit_s
+        self._follow_ups_s = 0.0
         self._later_began_s: float | None = None
 
     def is_past_main_share(self, now_s: float) -> bool:
         return now_s >= MAIN_SHARE * self._limit_s
 
-    @property
-    def has_begun_later_phases(self) -> bool:
-        return self._later_began_s is not None
+    def patience_s(self, round_s: float) -> float:
+        """Return the time until which first schedules may be put off. `round_s` is the least time for one of each test.
+
+        A suite must keep passing if it fitted into its time limit with release 0.9.0, whose first schedules counted the
+        visits to every block. So they may wait for as long as they now save, and as the overtime gives back.
+        """
+        return OVERTIME_SHARE * self._limit_s + SAVED_ROUNDS * round_s
+
+    def awaits_later_phases(self, now_s: float) -> bool:
+        """The main phase gets its share of the time that the follow-ups have left."""
+        if not self.later_phases or self._later_began_s is not None:
+            return False
+        return now_s - self._follow_ups_s >= MAIN_SHARE * (self._limit_s - self._follow_ups_s)
+
+    def add_follow_up(self, duration_s: float) -> None:
+        self._follow_ups_s += duration_s
 
     def begin_later_phases(self, now_s: float) -> None:
         self._later_began_s = now_s

@@ -101,7 +101,7 @@ class Runner:
         self._keep: Sequence[str] = ()
         self._work_s_max = math.inf
 
-    def bounded(self, work_s_max: float, keep: Sequence[str]) -> Runner:
+    def bounded(self, work_s_max: float, keep: Sequence[str] = ()) -> Runner:
         """Return a runner that raises TooCostly after this much work, and copies the files `keep` to the host."""
         bounded = copy.copy(self)
         bounded._work_s_max, bounded._keep = work_s_max, keep

@@ -108,7 +108,7 @@ class Session:
         return preparations.clock_s() - self._began_s
 
     def _work(self, pool: ThreadPoolExecutor) -> None:
-        while (now_s := self._spent_s) < self._settings.time_limit_s:
+        while (now_s := self._spent_s) < self._agenda.ends_s:
             while len(self._running) < self._settings.jobs and (task := self._agenda.next_task(now_s)):
                 self._running[pool.submit(self._perform, task)] = task
             if not self._running or (self._agenda.has_failed_fast and not self._agenda.open_suspects):
@@ -132,7 +132,8 @@ class Session:
         try:
             if drawn.number == 0:
                 return self._run_first(task)
-            return hangs.run_in_time(drawn.track.runner, drawn.schedule, drawn.durations)
+            runner = drawn.track.runner.bounded(task.work_s_max)
+            return hangs.run_in_time(runner, drawn.schedule, drawn.durations)
         except Cancelled as cut:
             drawn.track.note_cut(drawn.phase, cut.virtual_s, self._spent_s - began_s)
             raise
@@ -168,7 +169,7 @@ class Session:
                     continue
                 raise
             if not isinstance(task, Scheduled):
-                self._agenda.end_controls(task)
+                self._agenda.end_controls(task, self._spent_s)
             elif run is None:
                 self._agenda.put_off(task)
             else:
@@ -198,7 +199,7 @@ class Session:
             parts.append(f"{sum(track.schedules > 0 for track in tracks):,} of {len(tracks):,} tests")
         if failing := sum(bool(track.suspects) for track in tracks):
             parts.append(f"{failing:,} failing")
-        if (left_s := self._settings.time_limit_s - self._spent_s) < math.inf:
+        if (left_s := self._agenda.ends_s - self._spent_s) < math.inf:
             parts.append(f"{max(0, left_s):,.0f} s left")
         oldest_task = next(iter(self._running.values()), None)
         return ", ".join(parts) + (f": {_activity_of(oldest_task)}" if oldest_task else "")

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Final, NamedTuple, Protocol
 
 from seatrial.engine.command import Outcome, omits_leak_check
-from seatrial.engine.schedules import Schedule
+from seatrial.engine.schedules import Hold, Schedule
 from seatrial.stress.evidence import CONTROL_SCHEDULES
 from seatrial.stress.failures import Failure, Identity
 from seatrial.stress.hangs import Durations
@@ -179,15 +179,18 @@ class Track:
         if delay_ns and self.started:
             self.can_be_delayed = schedule is not None
         phase = phase if schedule or phase is not Phase.DELAYS else self.main_phase
+        return self._begun(phase, schedule or self.source.next())
+
+    def begin_with(self, holds: tuple[Hold, ...]) -> Drawn:
+        """Draw the seed of the next schedule, which has the given holds. The track must be ready."""
+        self._learn(self._needed)
+        return self._begun(self.main_phase, Schedule(self.source.next().seed, holds))
+
+    def _begun(self, phase: Phase, schedule: Schedule) -> Drawn:
         self.started += 1
         self.efforts[phase].started += 1
-        return Drawn(
-            track=self,
-            number=self.started - 1,
-            phase=phase,
-            schedule=schedule or self.source.next(),
-            durations=self._learned_durations,
-        )
+        number = self.started - 1
+        return Drawn(track=self, number=number, phase=phase, schedule=schedule, durations=self._learned_durations)
 
     def _learn(self, count: int) -> None:
         while self._learned < count:
@@ -296,3 +299,9 @@ class Inquiry(NamedTuple):
     @property
     def is_of_whole(self) -> bool:
         return self.track is self.program.whole
+
+    @property
+    def track_alone(self) -> Track | None:
+        """If the failure is of a whole program, the case in which its test runs alone."""
+        tracks = self.program.tracks if self.is_of_whole else ()
+        return next((track for track in tracks if track.case.name == self.suspect.identity.test), None)

@@ -17,7 +17,11 @@ def stress(
     ] = None,
     *,
     time_limit: Annotated[
-        str | None, Option(help="End within this time after the build. Default: 1m, or no limit with --runs.")
+        str | None,
+        Option(
+            help="End within this time after the build. If costly tests were put off, their first schedules get up to "
+            "a sixth more. Default: 1m, or no limit with --runs."
+        ),
     ] = None,
     runs: Annotated[
         int | None, Option(help="Draw at most this many schedules for each test, and add no later phase.")

@@ -181,7 +181,7 @@ def _need_of(inquiry: Inquiry) -> Need:
 
 
 def _notes_on_failure(inquiry: Inquiry, judged: JudgedFailure) -> Iterator[str]:
-    program, track, suspect = inquiry
+    _, track, suspect = inquiry
     failure = suspect.simplest.failure
     named_as = Path(failure.location.file).name or failure.location.function
     if failure.symptom is Symptom.CRASH and named_as not in failure.message:
@@ -189,7 +189,7 @@ def _notes_on_failure(inquiry: Inquiry, judged: JudgedFailure) -> Iterator[str]:
     if hangs.is_cut(track.runner, suspect.first.run):
         usual = duration(track.durations.longest_s)
         yield f"the schedules that ended took at most {usual}; if it can need so much longer, set --timeout"
-    alone = next((one for one in program.tracks if inquiry.is_of_whole and one.case.name == failure.test), None)
+    alone = inquiry.track_alone
     if alone and alone.schedules and not alone.suspects and not alone.ran_no_test:
         yield f"alone, it passed {plural(alone.schedules, 'schedule')}"
     yield from describe_controls(judged.evidence, ran_alone=track.case.is_one_test)
