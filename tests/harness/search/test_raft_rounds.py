@@ -40,7 +40,7 @@ def test_a_tail_that_outlives_a_snapshot_is_found_and_told(engine, run_rounds, t
     run = run_rounds("snapshot-keeps-tail", "--env", "exact", "--no-bundle", settings=resetting)
     assert run.is_invalid
     (line,) = run.leading_story.rounds
-    assert re.fullmatch(r"1\. Cut off the leader, node (\d)\. Send 35 writes .* to node \1\. .* takes over .*", line)
+    assert re.fullmatch(r"1\. Cut off leader \d, and send it 35 writes .* takes over .*", line)
     assert line in (tmp_path / "out" / "report.html").read_text()
 
 
@@ -52,7 +52,7 @@ def test_a_sound_store_passes_and_gets_no_other_writes(engine, run_rounds, tmp_p
     _, cut, healed, ended = directory.load_faults()
     writes = [op for op in directory.load_history() if op.type is OpType.INVOKE and op.f != "read"]
     (played,) = ended.played
-    assert played["stranded"][0]["count"] == 35
+    assert played["stranded"]["count"] == 35
     assert sum(cut.time_ns <= op.time_ns <= healed.time_ns for op in writes) == 35 + played["served"]["count"]
 
 

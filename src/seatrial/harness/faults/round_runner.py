@@ -242,15 +242,16 @@ class RoundRunner:
         return None
 
     async def _strand(self, writes: Writes, statuses: Mapping[int, NodeStatus]) -> None:
-        """Write to each leader without a majority. If no status tells, only the last leader is known."""
+        """Write to the newest leader without a majority. If no status tells, only the last leader is known."""
         leaders = self._leaders[:1]
         if self._cluster.driver.tells_leader:
-            leaders = [node for node, status in statuses.items() if status.role == "leader"]
+            claims = [status for status in statuses.values() if status.role == "leader"]
+            leaders = [status.node for status in sorted(claims, key=lambda status: status.term or 0, reverse=True)]
         cut_off = set(self._cluster.running()) - set(self._with_majority())
-        for node in sorted(cut_off.intersection(leaders)):
-            if count := self._count_of(writes, statuses.get(node)):
-                self._record.stranded.append(Sent(node=node))
-                await self._clients.strand(self._record.stranded[-1], count)
+        node = next((leader for leader in leaders if leader in cut_off), None)
+        if node is not None and (count := self._count_of(writes, statuses.get(node))):
+            self._record.stranded = Sent(node=node)
+            await self._clients.strand(self._record.stranded, count)
 
     async def _serve(self, planned: Round, leader: NodeStatus) -> RoundOutcome:
         record = self._record

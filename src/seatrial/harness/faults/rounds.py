@@ -68,7 +68,7 @@ class Round(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         companions: The number of nodes that a split leaves with the pivot. They always remain a minority.
         order: The order in which other nodes join the pivot, by their ranks. Rank 0 is the last leader, and the
             earlier leaders follow it. The nodes that have never led come last.
-        stranded: The writes that each leader without a majority gets, all at once.
+        stranded: The writes that the newest leader without a majority gets, all at once.
         served: The writes that the leader with a majority gets.
         writers: The number of clients that share the latter. Each waits for its last write's acknowledgement.
         reorder_ms: If it is not 0, some messages of that leader are delayed by up to this time while it is written to.
@@ -136,7 +136,7 @@ class Rounds(Fault):
 
     @property
     def writes_max(self) -> int:
-        """The number of writes that the rounds send at most, if each has one leader without a majority."""
+        """The number of writes that the rounds send at most."""
         relative = {name: max(0, self.snapshot_every + entries) for name, entries in PAST_SNAPSHOT.items()}
         amounts = (writes for one in self.rounds for writes in (one.stranded, one.served))
         return sum(writes if isinstance(writes, int) else relative[writes] for writes in amounts)
@@ -186,6 +186,7 @@ class PlayedRound(msgspec.Struct, kw_only=True, omit_defaults=True):
     Attributes:
         leader_before: The last node that had served when it began.
         sides: The two sides of a split or a bridge. The first side of a split has the pivot.
+        stranded: The leader without a majority, with its writes.
         served: The leader that served, with its writes.
         returned: The node that the previous round had killed, and that this one started again.
         obstacle: The reason for the outcome "fault-missing".
@@ -198,7 +199,7 @@ class PlayedRound(msgspec.Struct, kw_only=True, omit_defaults=True):
     pivot: int | None = None
     sides: tuple[tuple[int, ...], ...] = ()
     restarted: tuple[int, ...] = ()
-    stranded: list[Sent] = []
+    stranded: Sent | None = None
     served: Sent | None = None
     term: int | None = None
     was_reordered: bool = False

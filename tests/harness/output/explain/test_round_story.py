@@ -14,7 +14,7 @@ ROUNDS = [
         shape=Shape.SPLIT,
         pivot=1,
         sides=((1, 2), (3, 4, 5)),
-        stranded=[Sent(node=1, count=1, first_key="k1", last_key="k1")],
+        stranded=Sent(node=1, count=1, first_key="k1", last_key="k1"),
         served=Sent(node=3),
         term=2,
     ),
@@ -35,8 +35,8 @@ ROUNDS = [
 
 def test_each_round_that_began_is_a_numbered_line():
     assert told_rounds(ROUNDS, math.inf) == (
-        "1. Cut off the leader, node 1, with node 2. Send the write k1 to node 1. Node 3 takes over in term 2.",
-        "2. Cut all links except those of the leader, node 1. Node 1 still leads, and acknowledges 2 of 3 writes "
+        "1. Cut off leader 1 with node 2, and send it the write k1. Node 3 takes over in term 2.",
+        "2. Cut all links except those of leader 1. Node 1 still leads, and acknowledges 2 of 3 writes "
         "(k2 to k4) while its messages overtake each other. Kill node 1.",
         "3. Cut node 1 off from node 3; both sides still reach node 2. Restart node 3. No leader serves. "
         "Start node 1 again.",

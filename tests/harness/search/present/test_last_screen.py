@@ -162,3 +162,11 @@ def test_the_scenario_and_the_error_of_the_faulty_node_stay_on_a_full_screen(lif
     result.findings[1] = finding(2, item="restart")
     words = shown(result)
     assert all(text in words for text in ("2 lost-write after kill, in the item restart", *texts.values()))
+
+
+@pytest.mark.parametrize(("count", "is_whole"), [(4, True), (12, False)])
+def test_the_rounds_of_the_first_finding_are_told_in_whole_sentences_as_far_as_they_fit(count, is_whole):
+    rounds = tuple(f"{number}. {'Cut off a leader. ' * 6}Wait." for number in range(1, count + 1))
+    text = shown(result_with(finding(1, rounds=rounds)))
+    assert rounds[-1] in text
+    assert (" ".join(rounds) in text, "are in the report" in text) == (is_whole, not is_whole)

@@ -15,13 +15,21 @@ def told_rounds(played: Sequence[PlayedRound], until_ns: float) -> tuple[str, ..
 
 
 def _sentences(played: PlayedRound) -> Iterator[str]:
-    yield _links(played)
-    if played.restarted:
-        yield f"Restart {node_names(played.restarted)}."
-    for sent in played.stranded:
-        answer = f", and it acknowledges {sent.acknowledged:,}" if sent.acknowledged else ""
-        if sent.count:
-            yield f"Send {_writes(sent)} to node {sent.node}{answer}."
+    stranded = played.stranded if played.stranded and played.stranded.count else None
+    if stranded and stranded.node == played.pivot and not played.restarted:
+        yield f"{_links(played)}, and send it {_writes(stranded)}."
+    else:
+        yield f"{_links(played)}."
+        if played.restarted:
+            yield f"Restart {node_names(played.restarted)}."
+        if stranded:
+            yield f"Send {_writes(stranded)} to node {stranded.node}."
+    if stranded and stranded.acknowledged:
+        yield (
+            f"It acknowledges {stranded.acknowledged:,} of them."
+            if stranded.count > 1
+            else "It acknowledges the write."
+        )
     if played.served is not None:
         yield _service(played, played.served)
     elif played.outcome is RoundOutcome.NO_LEADER:
@@ -35,16 +43,16 @@ def _sentences(played: PlayedRound) -> Iterator[str]:
 
 
 def _links(played: PlayedRound) -> str:
-    pivot = f"the leader, node {played.pivot}" if played.pivot == played.leader_before else f"node {played.pivot}"
+    pivot = f"leader {played.pivot}" if played.pivot == played.leader_before else f"node {played.pivot}"
     if played.shape is Shape.SPLIT:
         companions = played.sides[0][1:]
-        return f"Cut off {pivot}, with {node_names(companions)}." if companions else f"Cut off {pivot}."
+        return f"Cut off {pivot} with {node_names(companions)}" if companions else f"Cut off {pivot}"
     if played.shape is Shape.STAR:
-        return f"Cut all links except those of {pivot}."
+        return f"Cut all links except those of {pivot}"
     if played.shape is Shape.BRIDGE:
         left, right = map(node_names, played.sides)
-        return f"Cut {left} off from {right}; both sides still reach {pivot}."
-    return "Connect all nodes."
+        return f"Cut {left} off from {right}; both sides still reach {pivot}"
+    return "Connect all nodes"
 
 
 def _service(played: PlayedRound, sent: Sent) -> str:

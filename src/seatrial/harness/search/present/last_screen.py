@@ -12,6 +12,8 @@ from collections.abc import Hashable, Iterator, Sequence
 from textwrap import shorten
 from typing import Final
 
+from msgspec import structs
+
 from seatrial.checkers.counts import describe_counts
 from seatrial.checkers.problems import Harm
 from seatrial.harness.search.checklist.items import ShownItem
@@ -32,7 +34,6 @@ from seatrial.text.wording import plural
 
 NUMBER_WIDTH: Final = 4
 CAUSES_MAX: Final = 2
-ROUNDS_MAX: Final = 8
 MESSAGE_CHARACTERS: Final = 400  # A node's error or a traceback can have any length.
 IN_REPORT: Final = "see the report"
 # On a full screen, the parts of the highest rank are shortened first.
@@ -42,6 +43,19 @@ Heading = Sequence[ShownFinding]  # findings that damage the same field after th
 
 
 def last_screen(system: str, result: SearchResult) -> str:
+    """Return the screen. If the first finding's rounds do not fit, it omits the earliest of them."""
+    text = _screen(system, result)
+    rounds = result.findings[0].rounds if result.findings else ()
+    for omitted in range(2, len(rounds) + 1):
+        if rows_of([text], terminal_columns()) <= ROWS_MAX:
+            break
+        first, *others = result.findings
+        fewer = (f"(rounds 1 to {omitted} are in the report)", *rounds[omitted:])
+        text = _screen(system, structs.replace(result, findings=[structs.replace(first, rounds=fewer), *others]))
+    return text
+
+
+def _screen(system: str, result: SearchResult) -> str:
     """Return the screen with as many headings as fit."""
     headings = _headings(result.findings)
     end = [*_causes(result), *_counts(result), *next_steps(_steps(result), EXTRAS), verdict_of(system, result)]
@@ -111,7 +125,7 @@ def _explanation(finding: ShownFinding) -> Iterator[Paragraph]:
     """Yield any rounds, and then the broken rule with its place, or else the problem and what explains it."""
     if finding.scenario:
         yield _line(finding.scenario, keep=2)
-    yield from (_line(text, keep=1, rank=FIRST_FINDING) for text in finding.rounds[-ROUNDS_MAX:])
+    yield from map(_line, finding.rounds)
     breach = finding.life and finding.life.breach
     problem, *further = _end_of_story(finding)
     if breach:

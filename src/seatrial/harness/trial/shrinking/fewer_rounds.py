@@ -49,12 +49,16 @@ def with_fewer_rounds(
         return False
 
     yield from advance(_until_problem(failure, signature))
-    while (yield from advance(_edited(best.trial, _without_rounds, SEEDS_FOR_ROUNDS))):
-        pass
-    while (yield from advance(_edited(best.trial, _with_one_plainer, SEEDS_FOR_WRITES))):
-        pass
-    while (yield from advance(_edited(best.trial, _without_rounds, seeds=1))):  # A round may now do nothing.
-        pass
+    passes = (
+        (_without_rounds, 1),
+        (_with_all_plainer, 1),  # A few runs remove most of the noise, which matters if the time ends early.
+        (_without_rounds, SEEDS_FOR_ROUNDS),
+        (_with_one_plainer, SEEDS_FOR_WRITES),
+        (_without_rounds, 1),  # A round may now do nothing.
+    )
+    for edits, seeds in passes:
+        while (yield from advance(_edited(best.trial, edits, seeds))):
+            pass
     return best
 
 
@@ -95,6 +99,13 @@ def _without_rounds(rounds: Sequence[Round]) -> Iterator[Sequence[Round]]:
         for start in reversed(range(0, len(rounds), size)):
             yield [*rounds[:start], *rounds[start + size :]]
         size //= 2
+
+
+def _with_all_plainer(rounds: Sequence[Round]) -> Iterator[Sequence[Round]]:
+    """Yield the rounds with the same part removed from each, and then with a single write for each cut-off leader."""
+    without_parts = zip(*map(_without_a_part, rounds), strict=True)
+    with_single_writes = tuple(structs.replace(one, stranded=1) if one.stranded else one for one in rounds)
+    return (plainer for plainer in (*without_parts, with_single_writes) if plainer != tuple(rounds))
 
 
 def _with_one_plainer(rounds: Sequence[Round]) -> Iterator[Sequence[Round]]:
