@@ -203,12 +203,14 @@ func (c *Cluster) TryVerify(ctx context.Context) (Verdict, error) {
 type check struct {
 	Verdict
 	Findings string // the summary without the test's own failure
+	Notices  []string
 }
 
 func (c *instance) verify(ctx context.Context, failure string) (checked check, err error) {
 	const steps = 10 // Each has the time limit.
 	body := object{"failure": failure, "blames_system": false, timeoutField: c.timeout.Seconds()}
 	err = c.send(ctx, steps*c.timeout, http.MethodPost, "/verify", body, &checked)
+	announceOnce(checked.Notices)
 	return checked, err
 }
 

@@ -119,7 +119,7 @@ impl Builder {
 }
 
 /// Prints each notice once for all tests. It avoids `eprintln!`, whose text is hidden if the test passes.
-fn announce_once(notices: &[String]) {
+pub(crate) fn announce_once(notices: &[String]) {
     static ANNOUNCED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
     let mut announced = lock(&ANNOUNCED);
     for notice in notices {

@@ -8,6 +8,7 @@ use std::sync::Mutex;
 use serde::Deserialize;
 use serde_json::json;
 
+use crate::cluster::announce_once;
 use crate::{lock, Error, Handle, Result};
 
 /// The number of steps of a check, each of which has the time limit.
@@ -72,7 +73,10 @@ impl FinalCheck {
         let timeout = self.handle.timeout;
         let body =
             json!({"failure": failure, "blames_system": false, "keep": keep, "timeout_s": timeout.as_secs_f64()});
-        self.handle.within(timeout.saturating_mul(VERIFY_STEPS)).send("POST", "/verify", body)
+        let verdict: Verdict =
+            self.handle.within(timeout.saturating_mul(VERIFY_STEPS)).send("POST", "/verify", body)?;
+        announce_once(&verdict.notices);
+        Ok(verdict)
     }
 }
 
@@ -105,6 +109,8 @@ pub struct Verdict {
     /// The summary without the test's own failure.
     #[serde(default)]
     findings: String,
+    #[serde(default)]
+    notices: Vec<String>,
 }
 
 impl Verdict {

@@ -53,7 +53,7 @@ def test_a_recent_write_of_an_untracked_cluster_is_repeated(tmp_path, syncs, is_
         post(control, "/faults", fault="power-failure", target=[1], settings=settings)
         for verdict in (post(control, "/verify"), post(control, "/verify")):
             if syncs or not is_recent:
-                assert verdict["validity"] == "VALID" and "repetition" not in str(verdict["warnings"]), verdict
+                assert verdict["validity"] == "VALID" and not verdict["notices"], verdict
             else:
                 assert "linearizability: INVALID" in verdict["summary"] and "second cluster" in verdict["summary"]
                 assert verdict["validity"] == "INVALID" and Path(verdict["report"]).is_file()
@@ -69,7 +69,7 @@ def test_a_sound_store_passes_in_a_storm_of_signals(tmp_path, seed):
         post(control, "/faults", fault="power-failure", target=[1], settings=RECENT)
         verdict = post(control, "/verify", timeout_s=5)
         assert verdict["validity"] == "VALID", verdict["summary"]
-        assert "a repetition on a tracked cluster failed" in verdict["warnings"][-1]
+        assert "a repetition on a tracked cluster failed" in verdict["notices"][0]
 
 
 @starts_without_filter

@@ -45,7 +45,7 @@ class DataReach:
     def __init__(self, cluster: ScenarioCluster) -> None:
         self._cluster = cluster
         self._started_at = 0.0
-        self._changes_at_start: object = None  # None once the nodes are known to write to their directories
+        self._changes_at_start: object = None  # None unless the data may still be out of reach
 
     async def note_start(self) -> None:
         """Note the writes with which the nodes have started, such as to a pid file. Those hold no data of the test."""
@@ -78,23 +78,19 @@ class DataReach:
         return any(op.type is OpType.OK and access_of(op) == "write" for op in cluster.records.history)
 
     async def _changes(self) -> object:
-        """Return a value that differs after any write to a data directory."""
+        """Return a value that differs after any write to a data directory, or None if those cannot be read."""
         cluster = self._cluster
         if not cluster.machines.tracks_writes_from_start:
             return await asyncio.to_thread(self._versions_of_files)
         disks = cast(ProcessCluster, cluster._inner).disk_calls()
         return {node: (await disks.ask(node, "status"))["writes_seen"] for node in cluster.nodes}
 
-    def _versions_of_files(self) -> dict[Path, tuple[int, int]]:
-        versions = {}
-        for node in self._cluster.nodes:
-            directory = cast(ProcessCluster, self._cluster._inner).data_directory(node)
-            for parent, _, names in os.walk(directory):
-                for path in (Path(parent, name) for name in names):
-                    with suppress(FileNotFoundError):  # The node has just removed it.
-                        status = path.lstat()
-                        versions[path] = (status.st_size, status.st_ctime_ns)
-        return versions
+    def _versions_of_files(self) -> dict[str, tuple[int, int]] | None:
+        inner = cast(ProcessCluster, self._cluster._inner)
+        try:
+            return dict(version for node in inner.nodes for version in _versions_below(inner.data_directory(node)))
+        except PermissionError:  # The files of a container may belong to another user.
+            return None
 
     def _other_files(self) -> list[str]:
         inner = cast(ProcessCluster, self._cluster._inner)
@@ -106,6 +102,18 @@ class DataReach:
             for pid in processes:
                 found.update(_open_files_written_since(pid, self._started_at))
         return sorted(found - logs)
+
+
+def _versions_below(directory: Path) -> Iterator[tuple[str, tuple[int, int]]]:
+    """Yield each file's path with its size and the time of its last change. Raises PermissionError."""
+    with suppress(FileNotFoundError, NotADirectoryError), os.scandir(directory) as entries:  # The node may remove it.
+        for entry in entries:
+            if entry.is_dir(follow_symlinks=False):
+                yield from _versions_below(Path(entry.path))
+                continue
+            with suppress(FileNotFoundError):
+                status = entry.stat(follow_symlinks=False)
+                yield entry.path, (status.st_size, status.st_ctime_ns)
 
 
 def _open_files_written_since(pid: int, since: float) -> Iterator[str]:

@@ -5,7 +5,7 @@ test's own cluster is tracked only on request. Otherwise the fault `power-failur
 cannot lose the write just before that. The repetition shows whether that write would have survived.
 
 Invariant: a repetition fails a test only with an anomaly or an obstacle that the tracking cannot have caused. If it
-cannot be made, the verdict has a warning.
+cannot be made, the verdict has a notice, which a library shows even though the test passes.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from seatrial.checkers.base import Validity
-from seatrial.harness.cluster.errors import ClusterError
+from seatrial.harness.cluster.errors import ClusterError, NodeExited
 from seatrial.harness.cluster.machine_faults import WRITTEN_BACK_S
 from seatrial.harness.cluster.status import majority_of
 from seatrial.harness.environments.local.linux.signal_handlers import interrupting_signals
@@ -55,10 +55,10 @@ class Repetition:
 
 @dataclass(frozen=True, slots=True)
 class Outcome:
-    """The result of a repetition. Without a failure or a warning, the write has survived."""
+    """The result of a repetition. Without a failure or a hindrance, the write has survived."""
 
     failure: dict[str, Any] | None = None  # the response of `POST /verify` on the second cluster
-    warning: str = ""
+    hindrance: str = ""  # why the repetition has shown nothing
 
 
 class PowerRepetitions:
@@ -80,9 +80,7 @@ class PowerRepetitions:
         self, verdict: dict[str, Any], failures: Sequence[UntrackedPowerFailure], writes: Sequence[Op], timeout_s: float
     ) -> dict[str, Any]:
         """Return the response for a VALID run with these power failures and acknowledged writes."""
-        warnings = [*verdict["warnings"]]
-        if not writes:
-            warnings.append(f"{NOT_TRACKED}; {HOW_TO_TRACK}")
+        notices = [] if writes else [f"{NOT_TRACKED}; {HOW_TO_TRACK}"]
         for repetition in _repetitions(failures, writes):
             if repetition not in self._outcomes:
                 self._outcomes[repetition] = await self._outcome_of(repetition, timeout_s)
@@ -90,9 +88,9 @@ class PowerRepetitions:
             if outcome.failure:
                 summary = f"{outcome.failure['summary']}\n{REPEATED}"
                 return outcome.failure | {"summary": summary, "findings": summary}
-            if outcome.warning:
-                warnings.append(f"{NOT_TRACKED}, and a repetition on a tracked cluster failed: {outcome.warning}")
-        return verdict | {"warnings": warnings}
+            if outcome.hindrance:
+                notices.append(f"{NOT_TRACKED}, and a repetition on a tracked cluster failed: {outcome.hindrance}")
+        return verdict | {"notices": notices}
 
     async def _outcome_of(self, repetition: Repetition, timeout_s: float) -> Outcome:
         outcome: Outcome | None = None
@@ -104,7 +102,10 @@ class PowerRepetitions:
                 finally:
                     await keys.close()
         except (ClusterError, CheckFailed, OSError) as error:
-            return outcome or Outcome(warning=str(error))  # The end of a cluster reports its crashes once more.
+            cause = error.cause if isinstance(error, NodeExited) else None
+            return outcome or Outcome(
+                hindrance=cause or str(error)
+            )  # The end of a cluster reports its crashes once more.
         return outcome
 
     async def _repeat(self, repetition: Repetition, cluster: ScenarioCluster, keys: Keys, timeout_s: float) -> Outcome:
@@ -113,10 +114,10 @@ class PowerRepetitions:
         absent = [node for node in cluster.nodes if node not in (*targets, *repetition.bystanders)]
         majority = majority_of(len(cluster.nodes))
         if not targets:
-            return Outcome(warning="its targets were added to the cluster later")
+            return Outcome(hindrance="its targets were added to the cluster later")
+        await _require_unharmed(cluster)
         if cluster.driver.tells_leader:
             await cluster.wait_for_leader(timeout_s)
-        await _require_unharmed(cluster)
         await faults.data_reach.note_start()
         if len(cluster.nodes) - len(absent) >= majority:
             await finish_all(map(cluster.kill, absent))
@@ -148,7 +149,7 @@ class PowerRepetitions:
         is_lost = verdict["validity"] == Validity.INVALID.name and len(repetition.bystanders) < majority
         if is_lost or await faults.obstacles():
             return Outcome(failure=verdict)
-        return Outcome(warning=verdict["summary"])
+        return Outcome(hindrance=verdict["summary"])
 
 
 def _repetitions(failures: Sequence[UntrackedPowerFailure], writes: Sequence[Op]) -> Iterator[Repetition]:

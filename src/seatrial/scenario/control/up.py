@@ -224,7 +224,8 @@ async def _live(options: UpOptions, ending: Ending) -> int:
         planned_line = f"faults={','.join(names)}  --seed {seed}"
         try:
             await _prepare(options, cluster)
-            await control.faults.data_reach.note_start()
+            if options.test or options.tracks_writes:
+                await control.faults.data_reach.note_start()
             async with served(control.app, listening), AsyncExitStack() as stack:
                 if session:
                     address = await stack.enter_async_context(session.recording(cast(ProcessCluster, cluster._inner)))

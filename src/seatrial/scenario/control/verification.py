@@ -114,6 +114,7 @@ class Verification:
                 "summary": self._summary(verdicts),
                 "findings": self._summary(of_cluster),
                 "warnings": all_warnings,
+                "notices": [],
                 "run_directory": None,
                 "report": None,
             }
