@@ -472,3 +472,76 @@ def test_the_end_of_a_twin_counts_for_other_objects_unless_it_has_merely_expired
     log.fault()
     log.check({"n3": None})
     assert ("n3" not in {one.question.key for one in log.comparison.decisions.suspects()}) == is_explained
+
+
+@pytest.mark.parametrize("lost", [rows(), None])
+@pytest.mark.parametrize(("delay_s", "is_decided"), [(0.9, False), (1.1, True)])
+def test_a_past_change_without_a_key_does_not_explain_the_loss_of_a_newer_object(lost, delay_s, is_decided):
+    log = Log()
+    log.queue("compact")
+    try_twin(across_fault(log, "", rows(1), lost, read_after_s=1), lost, delay_s=delay_s)
+    assert not log.suspects
+    assert bool(log.comparison.pairs.late_effects.undecided) != is_decided
+
+
+def follow_twin(log, steps):
+    """Add a twin, which gets each change unless that is "", and gives each answer 0.4 s later."""
+    log.add(Twinned.of("n7", "n2", TwinPurpose.QUEUE))
+    for operation, answer in steps:
+        if operation:
+            log.change(operation, "n7")
+        log.wait(0.4)
+        log.read({"n7": answer})
+    log.add(TwinsEnded.of(TwinPurpose.QUEUE))
+
+
+def test_a_twin_shows_the_effects_of_all_pending_changes_and_no_more():
+    log = across_fault(Log(), "compact tidy tidy", rows(1, 2), rows())
+    follow_twin(
+        log, [("create", rows()), ("add", rows(1, 2)), ("compact", rows(1, 2)), ("tidy", rows(2)), ("tidy", rows(2))]
+    )
+    assert log.suspects == ROWS
+
+
+@pytest.mark.parametrize(
+    ("after", "later", "is_decided"),
+    [
+        (rows(2, 3), [rows(1, 2, 3), rows(3)], False),
+        (rows(2, 3), [rows(1, 2, 3), rows(1, 2, 3), rows(3)], True),
+        (rows(2, 3), [rows(2, 3), rows(3)], True),
+        (rows(3), [rows(2, 3), rows(3)], True),
+        (rows(2, 3), [rows(1, 2, 3, 4), rows(1, 2, 3), rows(3)], True),
+    ],
+)
+def test_the_first_loss_of_a_twin_shows_how_soon_and_how_much_a_change_without_a_key_removes(after, later, is_decided):
+    log = across_fault(Log(), "compact", rows(1, 2, 3), after, read_after_s=1)
+    first, *rest = later
+    follow_twin(log, [("create", rows()), ("add", rows(1, 2, 3)), ("compact", first), *(("", one) for one in rest)])
+    assert not log.suspects
+    assert bool(log.comparison.pairs.late_effects.undecided) != is_decided
+
+
+def test_an_object_may_lose_fewer_of_the_server_s_ids_than_its_twin():
+    log = across_fault(Log(), "compact", rows("a", "b"), rows("b"))
+    try_twin(log, rows(), first=rows("x", "y"))
+    assert not log.suspects
+
+
+def test_the_start_of_a_generated_text_identifies_the_value_of_a_pending_change():
+    log = Log()
+    log.change("create", "n2")
+    log.queue("add", "n2", {"value": "text 16"}, texts=("abcdefgh",))
+    log.read({"n2": rows()})
+    log.fault()
+    log.check({"n2": rows("abcdefghijklmnop")})
+    assert not log.suspects
+
+
+def test_a_list_that_has_stopped_naming_the_twin_explains_the_loss_of_its_original():
+    log = unlisted("tidy")
+    log.add(Twinned.of("n7", "n2", TwinPurpose.QUEUE))
+    for operation, names in [("create", ["n4", "n7"]), ("tidy", ["n4"])]:
+        log.change(operation, "n7")
+        log.read({"n7": rows()}, names={"all": names})
+    log.add(TwinsEnded.of(TwinPurpose.QUEUE))
+    assert not (log.suspects or log.comparison.pairs.late_effects.undecided)

@@ -17,12 +17,12 @@ SLOW_CHANGE_S = 65
 class Experiment:
     """Performs the plan for n2, which has lost its row. Each operation in `delays_s` is queued for that long."""
 
-    def __init__(self, changes, delays_s, *declared, age_s=0):
+    def __init__(self, changes, delays_s, *declared, age_s=0, value=None):
         self.log, self.delays_s, self.sent = Log(*declared), delays_s, []
         self.of_control = []
         self.log.wait(100)
         for operation in changes.split():
-            self.log.change(operation, "n2", is_queued=operation in delays_s)
+            self.log.change(operation, "n2", value if operation == "add" else None, is_queued=operation in delays_s)
         self.log.fault()  # No declared time has settled the changes.
         self.log.wait(max([age_s, *(one.settles_within for one in declared)]))
         self.log.read({"n2": rows(1)})
@@ -67,7 +67,7 @@ class Experiment:
                 for key, step, *_ in series:
                     sent = self.of_control if self._is_control(key) else self.sent
                     sent.append((step.operation, self.now_s(), stage))
-                    self.log.change(step.operation, key, is_queued=step.operation in self.delays_s)
+                    self.log.change(step.operation, key, step.arguments, is_queued=step.operation in self.delays_s)
             case actions.Read(_, [key]):
                 self.log.read({key: self.answer_of_control() if self._is_control(key) else self.answer()})
             case actions.Pause(seconds):
@@ -163,3 +163,28 @@ def test_a_control_also_gets_the_first_change_and_a_deadline_that_were_pending()
     experiment = Experiment("create lease add pop", {"create": 0, "lease": 0, "pop": 15})
     experiment.run()
     assert [name for name, *_ in experiment.of_control] == ["create", "lease", "add"]
+
+
+@pytest.mark.parametrize(
+    ("changes", "delays_s", "repeated"),
+    [
+        ("create add tidy drop", {"tidy": NEVER}, "tidy"),
+        ("create drop tidy" + " add" * 6, {"drop": NEVER, "tidy": NEVER, "add": 0}, "tidy"),
+    ],
+)
+def test_only_the_last_queued_change_that_has_altered_nothing_is_repeated(changes, delays_s, repeated):
+    assert Experiment(changes, delays_s).run()[0][-1] == repeated
+
+
+def test_an_unshown_change_gets_its_time_although_a_later_one_has_shown():
+    experiment = Experiment("create tidy add", {"tidy": NEVER, "add": 0}, value={"rows": 7})
+    experiment.answer = lambda: rows(7) if len(experiment.sent) > 2 else rows()
+    assert experiment.run()[1] >= SLOW_CHANGE_S
+
+
+@pytest.mark.parametrize(("delay_s", "stage_s"), [(1, (3, 3.2)), (4, (8, 10)), (10, (12.5, 12.7))])
+def test_a_stage_gets_twice_the_time_of_the_first_change_within_limits(delay_s, stage_s):
+    experiment = Experiment("create add tidy drop", {"create": delay_s, "tidy": NEVER})
+    experiment.run()
+    (_, tidied_s, _), (_, dropped_s, _) = experiment.sent[2:4]
+    assert stage_s[0] <= dropped_s - tidied_s <= stage_s[1]

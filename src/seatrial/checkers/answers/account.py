@@ -97,7 +97,7 @@ def _not_decided(mismatch: Mismatch) -> str:
 def _not_decided_by_queue_twin(read: str) -> str:
     return (
         f"not decided: whether a change that was answered with 202 explains what {read} lost in a fault, because a "
-        "new object with the same changes never had that, lost more, or expired; declare settles_within in the reads"
+        "new object with the same changes never had that, or lost it differently; declare settles_within in the reads"
     )
 
 

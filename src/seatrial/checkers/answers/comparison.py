@@ -19,10 +19,10 @@ from seatrial.assumptions import Edition
 from seatrial.checkers.answers import learning, log, rules
 from seatrial.checkers.answers.criteria import ANY_HEADER
 from seatrial.checkers.answers.decisions import Decisions
+from seatrial.checkers.answers.effects import is_loss
 from seatrial.checkers.answers.excuses import Excuses
 from seatrial.checkers.answers.expiries import Expiries
 from seatrial.checkers.answers.habits import Habits
-from seatrial.checkers.answers.late_effects import is_loss
 from seatrial.checkers.answers.learning import Learner
 from seatrial.checkers.answers.log import Question, RunSettings, SurveyKind, TwinPurpose
 from seatrial.checkers.answers.objects import Objects

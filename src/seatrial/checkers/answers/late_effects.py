@@ -15,7 +15,7 @@ either, so it looks at what they do without a fault. A change is *pending* until
 
 A compaction that no read shows therefore explains nothing. An object whose loss is explained does not count as
 compared. A loss is undecided if the twin never had what was lost, or expired before it had had 25 s. It is also
-undecided if a change without a key takes more from the twin, and does that so soon that the original's was long past.
+undecided if a change without a key seems long past, and takes more from the twin or is older than the object.
 
 A read without a key must keep naming an object with a pending change, unless it does not name the twin. The object's
 entry, and any total, are not compared.
@@ -26,14 +26,26 @@ than its original, and that explains nothing.
 
 from __future__ import annotations
 
-from collections import Counter, defaultdict
+from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from enum import Enum, auto
 from itertools import pairwise
 from typing import Final, NamedTuple, TypeAlias
 
-from seatrial.checkers.answers.fields import Answer, field_of, without_ids
+from seatrial.checkers.answers.effects import (
+    CREATES,
+    DELETES,
+    Effect,
+    EffectKind,
+    all_effects,
+    count_at,
+    effects_of,
+    is_like_twin,
+    is_loss,
+    shrunk_paths,
+    values_in,
+)
+from seatrial.checkers.answers.fields import Answer
 from seatrial.checkers.answers.habits import EXISTENCE, Habits
 from seatrial.checkers.answers.listings import Listings
 from seatrial.checkers.answers.log import Change, Declaration, Question
@@ -43,26 +55,6 @@ from seatrial.checkers.answers.rules import Mismatch, Replies
 from seatrial.checkers.answers.written import marks_of, start_of
 
 LATENESS_NS: Final = 2_000_000_000  # A running system may remove what has expired this much later than a restart does.
-_EMPTY_CONTAINERS: Final = frozenset({"[]", "{}"})  # These give way to the first element, and so are no values.
-
-
-class EffectKind(Enum):
-    """The ways in which a change can alter an answer. Replacing a value both removes and adds one."""
-
-    ADDS = auto()
-    REMOVES = auto()
-    ALTERS_FIELD = auto()  # in any way, which may also reorder or regroup its elements
-
-
-class Effect(NamedTuple):
-    """One way in which an answer has changed at one path."""
-
-    kind: EffectKind
-    path: str
-
-
-_CREATES: Final = Effect(EffectKind.ADDS, EXISTENCE)
-_DELETES: Final = Effect(EffectKind.REMOVES, EXISTENCE)
 
 
 class _UnfaultedAnswer(NamedTuple):
@@ -162,7 +154,7 @@ class LateEffects:
         operations = earlier.pending | _names_of(one for one in changes[earlier.changes :] if self._is_change(one))
         if operations and self._queued.has_any:
             causes = self._current.causes if question.key in self._current.twins.values() else self._causes
-            for effect in _all_effects(earlier.answer, answer, habits):
+            for effect in all_effects(earlier.answer, answer, habits):
                 causes[question.read, effect].add(operations)
 
     def _is_change(self, change: Change) -> bool:
@@ -189,11 +181,11 @@ class LateEffects:
         may_reset = any(self._declared[name].resets for name in operations)
         deleted_reads = {name for operation in operations for name in self._declared[operation].deletes}
         if not self._declared[read].has_key:
-            return may_reset or bool(deleted_reads) or any(is_known(other, _DELETES) for other in self._habits)
-        effects = _effects_of(mismatch, self._habits[read])
-        if effects == {_CREATES}:
-            return is_creation_pending or is_known(read, _CREATES)
-        may_delete = read in deleted_reads or is_known(read, _DELETES)
+            return may_reset or bool(deleted_reads) or any(is_known(other, DELETES) for other in self._habits)
+        effects = effects_of(mismatch, self._habits[read])
+        if effects == {CREATES}:
+            return is_creation_pending or is_known(read, CREATES)
+        may_delete = read in deleted_reads or is_known(read, DELETES)
         if may_reset or may_delete or all(is_known(read, one) for one in effects):
             return True
         has_lost_elements = any(one.kind is EffectKind.REMOVES and "*" in one.path for one in effects)
@@ -206,7 +198,7 @@ class LateEffects:
         assert mismatch.actual is not None
         own = (one for one in changes if self._declared[one.operation].has_key)
         sent = {value for one in own for _, value in marks_of(one, self._declared[one.operation])}
-        old, new = _values_in(mismatch.expected), _values_in(mismatch.actual)
+        old, new = values_in(mismatch.expected), values_in(mismatch.actual)
         gained = [value for path, values in new.items() for value in values - old[path]]
         return any(value in sent or start_of(value) in sent for value in gained)
 
@@ -240,12 +232,12 @@ class LateEffects:
         if not (readings and readings[-1].replies.answers):
             return True
         exists = habits.exists(readings[-1].replies.answers[0])
-        effects = _effects_of(mismatch, habits)
-        if effects == {_CREATES}:  # A twin that has never existed may still be in the queue.
+        effects = effects_of(mismatch, habits)
+        if effects == {CREATES}:  # A twin that has never existed may still be in the queue.
             return exists or not any(habits.exists(answer) for one in readings for answer in one.replies.answers)
         if habits.exists(mismatch.expected) and not exists:
             return True
-        return effects != {_DELETES} and _is_like_twin(mismatch, self._since_pending(mismatch, readings), habits)
+        return effects != {DELETES} and is_like_twin(mismatch, self._since_pending(mismatch, readings), habits)
 
     def _since_pending(self, mismatch: Mismatch, readings: Sequence[_TwinReading]) -> list[Answer]:
         """Return a twin's answers since it has had all changes that were done, so that none of those has an effect."""
@@ -320,28 +312,30 @@ class LateEffects:
         if not (is_loss(mismatch, self._habits[mismatch.question.read]) and self.is_like_twins(mismatch)):
             return False
         have_twins_had_it = all(self._has_twin_had_it(key, mismatch) for key in mismatch.pending)
-        return not have_twins_had_it or self._has_lost_part_after_change(mismatch)
+        return not have_twins_had_it or self._is_loss_after_past_change(mismatch)
 
-    def _has_lost_part_after_change(self, mismatch: Mismatch) -> bool:
-        """Return whether an object has kept values that a change without a key, which seems past, took from its twin.
+    def _is_loss_after_past_change(self, mismatch: Mismatch) -> bool:
+        """Return whether a change without a key seems past, and fits a loss badly, although it does that to the twin.
 
-        A change that is still at work may take only some, because it goes by their age, or the fault interrupts it. No
-        read shows when one is done. It seems past if the twin's took less time than the original's had had.
+        No read shows when such a change is done. It seems past if the twin's took less time than the original's had
+        had. That may be chance, so the object must also be newer than the change, or have kept more than its twin.
         """
-        changes = mismatch.pending.get(mismatch.question.key, ())
-        sent_ns = [one.time_ns for one in changes if not self._declared[one.operation].has_key]
-        if not sent_ns or mismatch.actual is None or EXISTENCE in mismatch.differences:
+        key, habits = mismatch.question.key, self._habits[mismatch.question.read]
+        sent_ns = [one.time_ns for one in mismatch.pending.get(key, ()) if not self._declared[one.operation].has_key]
+        if not sent_ns:
             return False
+        is_newer = all(one.time_ns > max(sent_ns) for one in self._objects.changes(key))
         readings = self._current.readings_like(mismatch)
         answers = self._since_pending(mismatch, readings)
         delays_ns = {one.replies.time_ns: self._time_since_change_ns(one.replies) for one in readings}
-        for path in map(without_ids, mismatch.differences):
-            counts = [_values_in(answer)[path].total() for answer in answers]
+        for path in [EXISTENCE] if effects_of(mismatch, habits) == {DELETES} else shrunk_paths(mismatch):
+            counts = [count_at(path, answer, habits) for answer in answers]
             first_loss = next((index for index in range(1, len(counts)) if counts[index] < counts[index - 1]), None)
             if first_loss is None:
                 continue
-            has_kept_more = max(counts[first_loss], counts[-1]) < _values_in(mismatch.actual)[path].total()
-            if has_kept_more and delays_ns[answers[first_loss].time_ns] < mismatch.expected.time_ns - max(sent_ns):
+            has_kept_more = max(counts[first_loss], counts[-1]) < count_at(path, mismatch.actual, habits)
+            seems_past = delays_ns[answers[first_loss].time_ns] < mismatch.expected.time_ns - max(sent_ns)
+            if seems_past and (is_newer or has_kept_more):
                 return True
         return False
 
@@ -366,29 +360,17 @@ class LateEffects:
     def _show_what_was_lost(self, read: str, series: Sequence[Replies], mismatch: Mismatch) -> bool:
         """Return whether these replies have the object, and together as many values as the original had had."""
         answers = (one for replies in series for one in replies.answers[:1])
-        existing = [_values_in(one) for one in answers if self._habits[read].exists(one)]
+        existing = [values_in(one) for one in answers if self._habits[read].exists(one)]
         has_lost_object = mismatch.actual is None or EXISTENCE in mismatch.differences or read != mismatch.question.read
         if has_lost_object or not existing:
             return bool(existing)
-        old = _values_in(mismatch.expected)
-        for path in _shrunk(mismatch):
+        old = values_in(mismatch.expected)
+        for path in shrunk_paths(mismatch):
             counts = [0, *(values[path].total() for values in existing)]
             gained = sum(max(0, later - earlier) for earlier, later in pairwise(counts))
             if gained < old[path].total():
                 return False
         return True
-
-
-def _shrunk(mismatch: Mismatch) -> list[str]:
-    """Return the paths of a mismatch at which the later answer has fewer values."""
-    old, new = _values_in(mismatch.expected), _values_in(mismatch.actual or Answer(None, mismatch.question.key))
-    return [path for path in map(without_ids, mismatch.differences) if new[path].total() < old[path].total()]
-
-
-def is_loss(mismatch: Mismatch, habits: Habits) -> bool:
-    """Return whether the object is gone, or has fewer values at some path."""
-    effects = _effects_of(mismatch, habits)
-    return effects == {_DELETES} or (effects != {_CREATES} and bool(_shrunk(mismatch)))
 
 
 def _baseline_of(mismatch: Mismatch) -> _Baseline:
@@ -397,71 +379,3 @@ def _baseline_of(mismatch: Mismatch) -> _Baseline:
 
 def _names_of(changes: Iterable[Change]) -> frozenset[str]:
     return frozenset(change.operation for change in changes)
-
-
-def _values_in(answer: Answer) -> defaultdict[str, Counter[str]]:
-    """Return the values at each path, in a form that can be compared with those of another object."""
-    values: defaultdict[str, Counter[str]] = defaultdict(Counter)
-    for path in answer.fields:
-        values[without_ids(path)].update(one for one in answer.without_key(path) if one not in _EMPTY_CONTAINERS)
-    return values
-
-
-def _effects_at(paths: Iterable[str], before: Answer, after: Answer) -> set[Effect]:
-    """Return the ways in which two answers about an existing object differ at the paths at which they do."""
-    old, new = _values_in(before), _values_in(after)
-    effects = set()
-    for path in set(map(without_ids, paths)):
-        effects.add(Effect(EffectKind.ALTERS_FIELD, field_of(path)))
-        if old[path] - new[path]:
-            effects.add(Effect(EffectKind.REMOVES, path))
-        if new[path] - old[path]:
-            effects.add(Effect(EffectKind.ADDS, path))
-    return effects
-
-
-def _all_effects(before: Answer, after: Answer, habits: Habits) -> set[Effect]:
-    """Return all that some changes have done to an object."""
-    if not habits.exists(after):
-        return {_DELETES} if habits.exists(before) else set()
-    if not habits.exists(before):
-        return {_CREATES, *_effects_at(after.fields, Answer({}, after.key), after)}
-    return _effects_at(habits.compare(before, after), before, after)
-
-
-def _effects_of(mismatch: Mismatch, habits: Habits) -> set[Effect]:
-    """Return what must have been done to an object to cause a mismatch. A read may fail for a missing object."""
-    if mismatch.actual is None:
-        return {_DELETES}
-    if EXISTENCE in mismatch.differences:
-        return {_DELETES if habits.exists(mismatch.expected) else _CREATES}
-    return _effects_at(mismatch.differences, mismatch.expected, mismatch.actual)
-
-
-def _is_like_twin(mismatch: Mismatch, twin: Sequence[Answer], habits: Habits) -> bool:
-    """Return whether a twin that has given these answers has changed as an existing object has, at every path."""
-    assert mismatch.actual is not None
-    altered = {field_of(path) for earlier, later in pairwise(twin) for path in habits.compare(earlier, later)}
-    old, new, series = _values_in(mismatch.expected), _values_in(mismatch.actual), list(map(_values_in, twin))
-    for path in mismatch.differences:
-        place = without_ids(path)
-        if old[place] != new[place]:
-            is_alike = _have_moved_alike(old[place], new[place], [values[place] for values in series])
-        else:  # Only the order or the grouping of values differs, or a list has become empty.
-            is_alike = field_of(path) in altered or path not in habits.compare(mismatch.actual, twin[-1])
-        if not is_alike:
-            return False
-    return True
-
-
-def _have_moved_alike(old: Counter[str], new: Counter[str], twin: Sequence[Counter[str]]) -> bool:
-    """Return whether the values of a twin at one path allow those of an object to have changed from `old` to `new`."""
-    may_lag = all(values.total() < old.total() for values in twin)
-    if may_lag or new == twin[-1]:
-        return True
-    removed = sum((earlier - later for earlier, later in pairwise(twin)), Counter[str]())
-    has_added = any(later - earlier for earlier, later in pairwise(twin))
-    if new - old and not has_added:
-        return False
-    has_same_values = old in twin  # Those that the server chooses differ, and so can only be counted.
-    return old - new <= removed if has_same_values else (old - new).total() <= removed.total()
