@@ -496,7 +496,7 @@ def follow_twin(log, steps):
 
 
 def test_a_twin_shows_the_effects_of_all_pending_changes_and_no_more():
-    log = across_fault(Log(), "compact tidy tidy", rows(1, 2), rows())
+    log = across_fault(Log(), "compact tidy tidy", rows(1, 2), rows(1))
     follow_twin(
         log, [("create", rows()), ("add", rows(1, 2)), ("compact", rows(1, 2)), ("tidy", rows(2)), ("tidy", rows(2))]
     )
@@ -545,3 +545,9 @@ def test_a_list_that_has_stopped_naming_the_twin_explains_the_loss_of_its_origin
         log.read({"n7": rows()}, names={"all": names})
     log.add(TwinsEnded.of(TwinPurpose.QUEUE))
     assert not (log.suspects or log.comparison.pairs.late_effects.undecided)
+
+
+def test_a_twin_that_lagged_also_shows_that_a_change_without_a_key_is_past():
+    log = across_fault(Log(), "compact", rows(1, 2, 3), rows(2, 3), read_after_s=1)
+    follow_twin(log, [("create", rows()), ("add", rows(1)), ("compact", rows(1, 2, 3)), ("", rows(3))])
+    assert log.comparison.pairs.late_effects.undecided

@@ -17,12 +17,12 @@ SLOW_CHANGE_S = 65
 class Experiment:
     """Performs the plan for n2, which has lost its row. Each operation in `delays_s` is queued for that long."""
 
-    def __init__(self, changes, delays_s, *declared, age_s=0, value=None):
+    def __init__(self, changes, delays_s, *declared, age_s=0):
         self.log, self.delays_s, self.sent = Log(*declared), delays_s, []
         self.of_control = []
         self.log.wait(100)
         for operation in changes.split():
-            self.log.change(operation, "n2", value if operation == "add" else None, is_queued=operation in delays_s)
+            self.log.change(operation, "n2", is_queued=operation in delays_s)
         self.log.fault()  # No declared time has settled the changes.
         self.log.wait(max([age_s, *(one.settles_within for one in declared)]))
         self.log.read({"n2": rows(1)})
@@ -67,7 +67,7 @@ class Experiment:
                 for key, step, *_ in series:
                     sent = self.of_control if self._is_control(key) else self.sent
                     sent.append((step.operation, self.now_s(), stage))
-                    self.log.change(step.operation, key, step.arguments, is_queued=step.operation in self.delays_s)
+                    self.log.change(step.operation, key, is_queued=step.operation in self.delays_s)
             case actions.Read(_, [key]):
                 self.log.read({key: self.answer_of_control() if self._is_control(key) else self.answer()})
             case actions.Pause(seconds):
@@ -177,9 +177,10 @@ def test_only_the_last_queued_change_that_has_altered_nothing_is_repeated(change
 
 
 def test_an_unshown_change_gets_its_time_although_a_later_one_has_shown():
-    experiment = Experiment("create tidy add", {"tidy": NEVER, "add": 0}, value={"rows": 7})
-    experiment.answer = lambda: rows(7) if len(experiment.sent) > 2 else rows()
-    assert experiment.run()[1] >= SLOW_CHANGE_S
+    add = Declaration(name="add", constants=(("last", "7"),))
+    experiment = Experiment("create tidy add", {"tidy": NEVER, "add": 0}, add)
+    experiment.answer = lambda: rows(1, last=7) if len(experiment.sent) > 2 else rows()
+    assert experiment.run()[0][-1] == "tidy"
 
 
 @pytest.mark.parametrize(("delay_s", "stage_s"), [(1, (3, 3.2)), (4, (8, 10)), (10, (12.5, 12.7))])
