@@ -4,7 +4,8 @@ The trials have consecutive seeds and a search's settings: its faults, its envir
 smallest tunables. They run one at a time. A trial fails if it has any problem. DIRECTORY keeps the runs that are not
 VALID. A named system gets its trials here even if a search would not give it any. Build examples/raft first.
 Usage: python benchmarks/rounds.py DIRECTORY SYSTEM [--trials 100] [--seed 1] [--option mistake=NAME] [--nodes 5]
-       [--distribution failovers] [--env local] [--system-version VERSION] [--until-failure] [--cpu SECONDS]
+       [--distribution failovers] [--env local] [--faults kill] [--system-version VERSION] [--until-failure]
+       [--cpu SECONDS]
 """
 
 from __future__ import annotations
@@ -32,6 +33,7 @@ def space_of(arguments: argparse.Namespace) -> RoundSpace:
         "version": arguments.system_version,
         "nodes": arguments.nodes,
         "environment": arguments.env,
+        "faults": tuple(arguments.faults.split(",")) if arguments.faults else (),
         "options": dict(option.split("=", 1) for option in arguments.option),
     }
     space = Space.of({name: value for name, value in given.items() if value})
@@ -73,6 +75,7 @@ def main() -> None:
     parser.add_argument("--option", action="append", default=[])
     parser.add_argument("--nodes", type=int)
     parser.add_argument("--env")
+    parser.add_argument("--faults")
     parser.add_argument("--trials", type=int, default=100)
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--distribution", type=Distribution, choices=list(Distribution))
