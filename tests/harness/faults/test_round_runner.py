@@ -193,3 +193,19 @@ def test_the_duration_and_a_cancellation_end_the_rounds_and_undo_their_faults():
     assert outcomes(World().play(SPLIT, SPLIT, duration_s=0.1)) == ["took-place", "not-reached"]
     dying = Round(shape=Shape.SPLIT, kills_leader=True)
     assert outcomes(World().play(dying, SPLIT, cancel_after_s=0.3)) == ["cut-short", "not-reached"]
+
+
+def test_a_round_lacks_its_writes_if_it_has_no_leader_to_strand():
+    played = World().play(Round(stranded=5), Round(shape=Shape.SPLIT, stranded=5, kills_leader=True), Round())
+    assert outcomes(played)[:2] == [RoundOutcome.WRITES_MISSING, RoundOutcome.TOOK_PLACE]
+    assert [one.is_faultless for one in played] == [True, False, False]
+
+
+def test_a_leader_that_answers_no_read_proves_itself_by_its_writes():
+    class WithoutReads(World):
+        async def serving_leader(self, among):
+            await super().serving_leader(among)
+
+    played = WithoutReads().play(Round(shape=Shape.SPLIT), Round(shape=Shape.SPLIT, served=2))
+    assert outcomes(played) == [RoundOutcome.NO_LEADER, RoundOutcome.TOOK_PLACE]
+    assert [one.pivot for one in played] == [1, 2]

@@ -39,7 +39,8 @@ def test_a_tail_that_outlives_a_snapshot_is_found_and_told(engine, run_rounds, t
     resetting = LONG_TAIL | {"mode": "reset"}  # A held append would replace the tail before the snapshot arrives.
     run = run_rounds("snapshot-keeps-tail", "--env", "exact", "--no-bundle", settings=resetting)
     assert run.is_invalid
-    (line,) = run.leading_story.rounds
+    line, heal = run.leading_story.rounds
+    assert heal == "2. Connect all nodes."
     assert re.fullmatch(r"1\. Cut off leader \d, and send it 35 writes .* takes over .*", line)
     assert line in (tmp_path / "out" / "report.html").read_text()
 

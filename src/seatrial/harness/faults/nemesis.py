@@ -38,7 +38,7 @@ from seatrial.harness.faults.outages import Never, Outages, Stopped, Unassumed
 from seatrial.harness.faults.plan import BACKLOGS, SERVED_LOADS, FaultPlan, Load, PlannedFault
 from seatrial.harness.faults.registry import by_name
 from seatrial.harness.faults.round_runner import ActiveFault, RoundRunner
-from seatrial.harness.faults.rounds import RoundOutcome, Rounds
+from seatrial.harness.faults.rounds import RoundOutcome, Rounds, decisive_among
 from seatrial.harness.faults.storm import Storm
 from seatrial.harness.faults.storm_runner import StormRunner, Strike
 from seatrial.harness.faults.targets import Role, Target
@@ -459,7 +459,7 @@ class _Nemesis:
         try:
             await self._unless_stopped(partial(runner.run, turn.planned.duration_us / 1e6))
         finally:
-            injection.bit = any(one.outcome is RoundOutcome.TOOK_PLACE for one in runner.played)
+            injection.bit = any(one.outcome is RoundOutcome.TOOK_PLACE for one in decisive_among(runner.played))
             self._healed(turn, injection, None, played=msgspec.to_builtins(runner.played))
 
     async def _begin_in_round(self, round_number: int, fault: Fault, nodes: tuple[int, ...]) -> ActiveFault:

@@ -11,6 +11,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from itertools import pairwise
 from typing import Final, Protocol
 
 from seatrial.harness.cluster.cluster import Cluster
@@ -96,7 +97,10 @@ class RoundRunner:
         now_ns: Callable[[], int],
         objection: Callable[[Fault], str] = lambda fault: "",
     ) -> None:
-        self.played = [PlayedRound(outcome=RoundOutcome.NOT_REACHED) for _ in rounds.rounds]
+        self.played = [
+            PlayedRound(outcome=RoundOutcome.NOT_REACHED, is_faultless=not (one.has_fault or previous.kills_leader))
+            for previous, one in pairwise((Round(), *rounds.rounds))
+        ]
         self._rounds = rounds
         self._cluster = cluster
         self._clients = clients
@@ -157,7 +161,7 @@ class RoundRunner:
             return False
         outcome = RoundOutcome.NO_LEADER
         killed_before = self._killed
-        if leader := await self._await_leader(LEADER):
+        if leader := await self._await_leader(LEADER) or await self._leader_without_reads(planned):
             outcome = await self._serve(planned, leader)
         else:
             await self._pause(PAUSE)
@@ -165,6 +169,10 @@ class RoundRunner:
             record.returned, outage = killed_before
             self._killed = None if self._killed is killed_before else self._killed
             await self._start_again(outage)
+        if record.stranded:
+            record.acknowledged_at_once = record.stranded.acknowledged
+        elif planned.stranded and outcome is RoundOutcome.TOOK_PLACE:
+            outcome = RoundOutcome.WRITES_MISSING
         record.outcome = RoundOutcome.FAULT_MISSING if record.obstacle else outcome
         return True
 
@@ -241,12 +249,22 @@ class RoundRunner:
             await self._pause(POLL)
         return None
 
+    async def _leader_without_reads(self, planned: Round) -> NodeStatus | None:
+        """A leader that appends no entry of its own may answer no read until a write has committed the earlier ones.
+
+        Later rounds take it for the last leader. It is returned only if this round has writes, which show if it serves.
+        """
+        claims = _claims_among(await self._clients.statuses(self._with_majority()))
+        if not claims:
+            return None
+        self._leaders = list(dict.fromkeys([claims[0].node, *self._leaders]))
+        return claims[0] if self._count_of(planned.served, claims[0]) else None
+
     async def _strand(self, writes: Writes, statuses: Mapping[int, NodeStatus]) -> None:
         """Write to the newest leader without a majority. If no status tells, only the last leader is known."""
         leaders = self._leaders[:1]
         if self._cluster.driver.tells_leader:
-            claims = [status for status in statuses.values() if status.role == "leader"]
-            leaders = [status.node for status in sorted(claims, key=lambda status: status.term or 0, reverse=True)]
+            leaders = [status.node for status in _claims_among(statuses)]
         cut_off = set(self._cluster.running()) - set(self._with_majority())
         node = next((leader for leader in leaders if leader in cut_off), None)
         if node is not None and (count := self._count_of(writes, statuses.get(node))):
@@ -281,6 +299,12 @@ class RoundRunner:
 
     async def _pause(self, failovers: float) -> None:
         await asyncio.sleep(failovers * self._failover_s)
+
+
+def _claims_among(statuses: Mapping[int, NodeStatus]) -> list[NodeStatus]:
+    """Return the statuses of the nodes that claim to lead, the newest first."""
+    claims = [status for status in statuses.values() if status.role == "leader"]
+    return sorted(claims, key=lambda status: status.term or 0, reverse=True)
 
 
 def _position(status: NodeStatus | None) -> int | None:

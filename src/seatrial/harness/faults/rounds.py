@@ -6,7 +6,7 @@ A steady load destroys the states that many bugs of logs, votes and snapshots ne
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Sequence
 from enum import StrEnum
 from typing import Annotated, Any, ClassVar, Final, Literal, TypeAlias
 
@@ -91,6 +91,10 @@ class Round(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     def stops_nodes(self) -> bool:
         return self.kills_leader or self.restart is not Restarted.NONE
 
+    @property
+    def has_fault(self) -> bool:
+        return self.shape is not Shape.HEALED or self.stops_nodes or bool(self.reorder_ms)
+
 
 class Rounds(Fault):
     """Stop the load, and play rounds one after another. The links change between them without a heal.
@@ -98,8 +102,8 @@ class Rounds(Fault):
     `failover_ms` is the time scale of the system, and `snapshot_every` the number of entries between its snapshots.
     `mode` is that of the partitions, and `stop` the fault that stops nodes. No round begins after the planned duration.
 
-    Nothing has to serve during a round. After a heal, the replicas are compared before any write. If they differ, they
-    get a read and then a single write. If they still differ, the remaining rounds are omitted.
+    Nothing has to serve during a round. Once all nodes run and are connected, the replicas are compared before any
+    write. If they differ, they get a read and then a single write. If they still differ, the other rounds are omitted.
     """
 
     rounds: Annotated[tuple[Round, ...], msgspec.Meta(min_length=1, max_length=ROUNDS_MAX)]
@@ -145,7 +149,7 @@ class Rounds(Fault):
         """Return the same rounds and writes without any fault of these kinds."""
         changes: dict[str, Any] = {}
         if Partition.name in kinds:
-            changes |= {"shape": Shape.HEALED}
+            changes |= {"shape": Shape.HEALED, "stranded": 0}
         if Reorder.name in kinds:
             changes |= {"reorder_ms": 0}
         if self.stop in kinds:
@@ -164,7 +168,7 @@ class Rounds(Fault):
 class RoundOutcome(StrEnum):
     TOOK_PLACE = "took-place"
     NO_LEADER = "no-leader"  # No leader served in time.
-    WRITES_MISSING = "writes-missing"  # Its leader did not acknowledge all writes.
+    WRITES_MISSING = "writes-missing"  # Its leader did not acknowledge all writes, or no leader was there to strand.
     FAULT_MISSING = "fault-missing"  # One of its faults could not be injected, or had to end early.
     CUT_SHORT = "cut-short"  # The run or the rounds ended during it.
     NOT_REACHED = "not-reached"
@@ -184,15 +188,18 @@ class PlayedRound(msgspec.Struct, kw_only=True, omit_defaults=True):
     """The record of a round.
 
     Attributes:
+        is_faultless: Whether it was planned without any fault, and with all nodes running.
         leader_before: The last node that had served when it began.
         sides: The two sides of a split or a bridge. The first side of a split has the pivot.
         stranded: The leader without a majority, with its writes.
+        acknowledged_at_once: The number of those writes that it acknowledged before the round ended.
         served: The leader that served, with its writes.
         returned: The node that the previous round had killed, and that this one started again.
         obstacle: The reason for the outcome "fault-missing".
     """
 
     outcome: RoundOutcome
+    is_faultless: bool = False
     time_ns: int = 0
     shape: Shape = Shape.HEALED
     leader_before: int | None = None
@@ -200,12 +207,18 @@ class PlayedRound(msgspec.Struct, kw_only=True, omit_defaults=True):
     sides: tuple[tuple[int, ...], ...] = ()
     restarted: tuple[int, ...] = ()
     stranded: Sent | None = None
+    acknowledged_at_once: int = 0
     served: Sent | None = None
     term: int | None = None
     was_reordered: bool = False
     killed: int | None = None
     returned: int | None = None
     obstacle: str = ""
+
+
+def decisive_among(played: Sequence[PlayedRound]) -> Sequence[PlayedRound]:
+    """Return the rounds that can be evidence. Beside rounds with faults, one without any only prepares them."""
+    return [one for one in played if not one.is_faultless] or played
 
 
 def played_in(faults: Iterable[FaultEvent]) -> list[PlayedRound]:

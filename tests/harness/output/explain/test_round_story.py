@@ -45,3 +45,19 @@ def test_each_round_that_began_is_a_numbered_line():
 
 def test_the_rounds_after_the_problem_are_not_told():
     assert len(told_rounds(ROUNDS, until_ns=2)) == 2
+
+
+def test_a_return_a_late_acknowledgement_and_the_last_heal_are_told():
+    stranded = Sent(node=1, count=1, acknowledged=1, first_key="k1", last_key="k1")
+    rounds = [
+        played(1, served=Sent(node=1)),
+        played(2, shape=Shape.SPLIT, pivot=1, sides=((1,), (2, 3)), stranded=stranded),
+        played(3, shape=Shape.SPLIT, pivot=2, sides=((2,), (1, 3))),
+    ]
+    assert told_rounds(rounds, until_ns=9, healed_ns=4) == (
+        "1. Node 1 still leads.",
+        "2. Cut off leader 1, and send it the write k1. It acknowledges 1 write only after this round.",
+        "3. Reconnect node 1. Cut off node 2.",
+        "4. Connect all nodes.",
+    )
+    assert len(told_rounds(rounds, until_ns=3, healed_ns=4)) == 3

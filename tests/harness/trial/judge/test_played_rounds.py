@@ -23,10 +23,18 @@ def test_only_rounds_that_took_place_count_and_the_others_are_named():
 
 def test_a_run_in_which_no_round_took_place_is_no_pass():
     (lack,) = lack_of_rounds(faults_with("no-leader", "writes-missing"))
-    assert lack.startswith("no round took place (1 had no leader in time, 1 did not get all writes acknowledged)")
+    assert lack.startswith("no round took place (1 had no leader in time, 1 lacked some writes)")
     assert list(lack_of_rounds([FaultEvent(type="skip", reason="no time", **EVENT)])) == [
         "no round took place: no time"
     ]
+
+
+def test_a_round_without_a_fault_does_not_make_up_for_those_with_one():
+    played = [{"outcome": "took-place", "is_faultless": True}, {"outcome": "no-leader"}]
+    faults = [FaultEvent(type="heal", played=played, **EVENT)]
+    assert counts_of_rounds(faults) == [Count(CountKind.ROUNDS_MISSED, "no-leader", 1)]
+    assert list(lack_of_rounds(faults))
+    assert not list(lack_of_rounds([FaultEvent(type="heal", played=played[:1], **EVENT)]))
 
 
 def test_a_run_without_rounds_or_with_all_of_them_lacks_nothing():

@@ -32,6 +32,7 @@ def test_the_effects_of_the_bug_are_not_required():
         (CountKind.ACKNOWLEDGED, 3, 0, 3),
         (CountKind.STATUS_FIELDS, 100, 1, 1),
         (CountKind.LAST_STATUSES, 3, 3, 3),
+        (CountKind.ROUNDS, 3, 3, 3),
         (CountKind.CUES, 2, 1, 2),
         (CountKind.ANSWER_FIELDS, 5, 0, 5),
         (CountKind.FAULTS, 2, 2, 2),

@@ -6,8 +6,9 @@ A trial that is about snapshots first fills the log to just below the threshold,
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from enum import Enum, StrEnum, auto
+from itertools import pairwise
 from typing import Final
 
 from msgspec import structs
@@ -105,7 +106,7 @@ def draw_rounds(distribution: Distribution, scope: Scope, snapshot_every: int | 
         Distribution.LATE_MESSAGES: drawer.late_messages,
         Distribution.LONG_LOG: drawer.long_log,
     }
-    rounds = tuple(draw[distribution]())
+    rounds = tuple(_without_futile_writes(draw[distribution]()))
     fault = Rounds(rounds=rounds, failover_ms=failover_ms, snapshot_every=threshold, mode=rng.choice(("hold", "reset")))
     planned = PlannedFault(
         at_us=0,
@@ -116,6 +117,14 @@ def draw_rounds(distribution: Distribution, scope: Scope, snapshot_every: int | 
         assumes_survival=True,
     )
     return Episode(name=f"rounds ({distribution})", purpose=Rounds.name, faults=[planned])
+
+
+def _without_futile_writes(rounds: Sequence[Round]) -> Iterator[Round]:
+    """Keep the stranded writes only of the rounds that cut off a leader which is still running."""
+    for previous, one in pairwise((Round(), *rounds)):
+        is_cut_off = one.shape is Shape.SPLIT and one.pivot is Pivot.LEADER
+        is_stopped = previous.kills_leader or one.restart in (Restarted.PIVOT, Restarted.ALL)
+        yield one if is_cut_off and not is_stopped else structs.replace(one, stranded=0)
 
 
 class _Drawer:
@@ -175,7 +184,7 @@ class _Drawer:
             pivot=pivot,
             companions=companions if shape is Shape.SPLIT else 0,
             order=tuple(rng.sample(range(self._nodes), self._nodes)),
-            stranded=0 if shape is Shape.HEALED else self._writes(stranded),
+            stranded=self._writes(stranded),
             served=self._writes(served),
         )
 

@@ -2,34 +2,42 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator, Sequence
+from itertools import pairwise
 
 from seatrial.harness.faults.rounds import PlayedRound, RoundOutcome, Sent, Shape
-from seatrial.text.wording import node_names
+from seatrial.text.wording import node_names, plural
 
 
-def told_rounds(played: Sequence[PlayedRound], until_ns: float) -> tuple[str, ...]:
-    """Return a numbered line for each round that had begun by a time."""
+def told_rounds(played: Sequence[PlayedRound], until_ns: float, healed_ns: float = math.inf) -> tuple[str, ...]:
+    """Return a numbered line for each round that had begun by a time, and one for the last heal if it came before."""
     begun = [one for one in played if one.outcome is not RoundOutcome.NOT_REACHED and one.time_ns <= until_ns]
-    return tuple(f"{number}. {' '.join(_sentences(one))}" for number, one in enumerate(begun, start=1))
+    start = PlayedRound(outcome=RoundOutcome.TOOK_PLACE)
+    lines = [" ".join(_sentences(one, previous)) for previous, one in pairwise([start, *begun])]
+    if begun and begun[-1].shape is not Shape.HEALED and healed_ns < until_ns:
+        lines.append("Connect all nodes.")
+    return tuple(f"{number}. {line or 'Wait.'}" for number, line in enumerate(lines, start=1))
 
 
-def _sentences(played: PlayedRound) -> Iterator[str]:
+def _sentences(played: PlayedRound, previous: PlayedRound) -> Iterator[str]:
+    if played.shape is Shape.SPLIT and previous.shape is Shape.SPLIT:
+        rejoined = sorted(set(previous.sides[0]) - set(played.sides[0]))
+        yield from [f"Reconnect {node_names(rejoined)}."] if rejoined else ()
     stranded = played.stranded if played.stranded and played.stranded.count else None
     if stranded and stranded.node == played.pivot and not played.restarted:
         yield f"{_links(played)}, and send it {_writes(stranded)}."
     else:
-        yield f"{_links(played)}."
+        if played.shape is not Shape.HEALED or previous.shape is not Shape.HEALED:
+            yield f"{_links(played)}."
         if played.restarted:
             yield f"Restart {node_names(played.restarted)}."
         if stranded:
             yield f"Send {_writes(stranded)} to node {stranded.node}."
-    if stranded and stranded.acknowledged:
-        yield (
-            f"It acknowledges {stranded.acknowledged:,} of them."
-            if stranded.count > 1
-            else "It acknowledges the write."
-        )
+    if stranded and played.acknowledged_at_once:
+        yield f"It acknowledges {plural(played.acknowledged_at_once, 'write')} while it is cut off."
+    elif stranded and stranded.acknowledged:
+        yield f"It acknowledges {plural(stranded.acknowledged, 'write')} only after this round."
     if played.served is not None:
         yield _service(played, played.served)
     elif played.outcome is RoundOutcome.NO_LEADER:

@@ -101,6 +101,7 @@ def _story_of(
         *(_step_of_problem(other) for other in others if _seen_ns(other) < end_ns),
     ]
     has_only_rounds = all(span.injected.round is not None for span in earlier)
+    healed_ns = max((span.end_ns for span in spans), default=math.inf)
     return Story(
         signature=problem.signature,
         node=onset.node,
@@ -109,7 +110,7 @@ def _story_of(
         harm_ns=onset.wrong.response.time_ns if onset.wrong else problem.time_ns,
         steps=tuple(sorted(steps, key=lambda step: step.time_ns)),
         omitted_faults=len(earlier) - len(told),
-        rounds=told_rounds(played_in(evidence.faults), end_ns) if has_only_rounds else (),
+        rounds=told_rounds(played_in(evidence.faults), end_ns, healed_ns) if has_only_rounds else (),
         seen_ns=None if end_ns == math.inf else int(end_ns),
     )
 

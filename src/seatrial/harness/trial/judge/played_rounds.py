@@ -8,13 +8,13 @@ from typing import Final
 
 from seatrial.checkers.counts import Count, CountKind, counted
 from seatrial.checkers.problems import Omission, OmissionKind
-from seatrial.harness.faults.rounds import PlayedRound, RoundOutcome, played_in
+from seatrial.harness.faults.rounds import PlayedRound, RoundOutcome, decisive_among, played_in
 from seatrial.history import ROUNDS, FaultEvent
 from seatrial.text.wording import plural
 
 LACKS: Final = {
     RoundOutcome.NO_LEADER: "had no leader in time",
-    RoundOutcome.WRITES_MISSING: "did not get all writes acknowledged",
+    RoundOutcome.WRITES_MISSING: "lacked some writes",
     RoundOutcome.FAULT_MISSING: "lacked a fault",
     RoundOutcome.CUT_SHORT: "ended early",
     RoundOutcome.NOT_REACHED: "never began",
@@ -22,7 +22,7 @@ LACKS: Final = {
 
 
 def counts_of_rounds(faults: Sequence[FaultEvent]) -> list[Count]:
-    played = played_in(faults)
+    played = decisive_among(played_in(faults))
     missed = [one.outcome.value for one in played if one.outcome is not RoundOutcome.TOOK_PLACE]
     taken = counted(CountKind.ROUNDS, [""] * (len(played) - len(missed)))
     return [*taken, *counted(CountKind.ROUNDS_MISSED, missed)]
@@ -30,7 +30,7 @@ def counts_of_rounds(faults: Sequence[FaultEvent]) -> list[Count]:
 
 def lack_of_rounds(faults: Sequence[FaultEvent]) -> Iterator[str]:
     """Yield a sentence if a run had rounds in its plan, and none of them took place."""
-    played = played_in(faults)
+    played = decisive_among(played_in(faults))
     if any(one.outcome is RoundOutcome.TOOK_PLACE for one in played):
         return
     if played:

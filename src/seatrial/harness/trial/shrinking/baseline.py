@@ -30,6 +30,7 @@ NOUNS: Final = {
     CountKind.STATUS_FIELDS: "comparison{s} of the status field `{}`",
     CountKind.LAST_STATUSES: "node{s} whose last status had `{}`",
     CountKind.FAULTS: "`{}` fault{s} that took effect",
+    CountKind.ROUNDS: "round{s} that took place",
     CountKind.SNAPSHOTS: "fault{s} that lasted until a snapshot",
     CountKind.CHECKS: "completed `{}` check{s}",
     CountKind.ANSWER_FIELDS: "comparison{s} of the answer field `{}`",
@@ -106,7 +107,7 @@ def _needed_in_run(before: Count, planned: Mapping[str, int]) -> float:
         return min(before.count, planned.get(before.subject, 0))
     if before.kind is CountKind.ACKNOWLEDGED:
         return SHARE_MIN * before.count - math.sqrt(before.count)  # The root is the deviation of a random count.
-    if before.kind is CountKind.LAST_STATUSES:
+    if before.kind in (CountKind.LAST_STATUSES, CountKind.ROUNDS):
         return before.count
     return 1 if before.kind in IN_EACH_RUN else 0
 
