@@ -22,6 +22,12 @@ jobs:
           install-only: true
       # Tests that start clusters with Seatrial's library.
       - run: cargo test --test cluster
+      - if: failure()
+        uses: actions/upload-artifact@v7
+        with:
+          name: clusters
+          path: target/seatrial
+          if-no-files-found: ignore
       # Any other tests, under many orders of their threads.
       - run: seatrial stress --out stressed -- cargo test --lib
       # These files hold the values of the job's environment variables.
