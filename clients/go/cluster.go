@@ -33,7 +33,9 @@ type instance struct {
 	process  *process
 	reported atomic.Bool // whether a test has received a verdict other than VALID
 	stopped  atomic.Bool
-	ready    struct {
+	// hasOwnClient says whether a test has asked for an address, and so may have sent requests of its own.
+	hasOwnClient atomic.Bool
+	ready        struct {
 		Control string
 		Nodes   []struct {
 			Node Node
@@ -209,6 +211,7 @@ type check struct {
 func (c *instance) verify(ctx context.Context, failure string) (checked check, err error) {
 	const steps = 10 // Each has the time limit.
 	body := object{"failure": failure, "blames_system": false, timeoutField: c.timeout.Seconds()}
+	body["own_client"] = c.hasOwnClient.Load()
 	err = c.send(ctx, steps*c.timeout, http.MethodPost, "/verify", body, &checked)
 	announceOnce(checked.Notices)
 	return checked, err
@@ -275,4 +278,7 @@ func isPanicking() bool {
 func (c *Cluster) ControlURL() string { return c.ready.Control }
 
 // Variables returns the connection strings that the system declares, such as DATABASE_URL.
-func (c *Cluster) Variables() map[string]string { return maps.Clone(c.ready.Variables) }
+func (c *Cluster) Variables() map[string]string {
+	c.hasOwnClient.Store(true)
+	return maps.Clone(c.ready.Variables)
+}

@@ -31,6 +31,7 @@ func (c *Cluster) Others(except ...Node) []Node {
 }
 
 func (c *Cluster) placeOf(node Node) place {
+	c.hasOwnClient.Store(true)
 	c.mutex.Lock()
 	defer c.mutex.Unlock()
 	return c.places[node]

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 use std::path::PathBuf;
+use std::sync::atomic::Ordering;
 use std::sync::Mutex;
 
 use serde::Deserialize;
@@ -71,8 +72,13 @@ impl FinalCheck {
 
     fn request(&self, failure: &str, keep: bool) -> Result<Verdict> {
         let timeout = self.handle.timeout;
-        let body =
-            json!({"failure": failure, "blames_system": false, "keep": keep, "timeout_s": timeout.as_secs_f64()});
+        let body = json!({
+            "failure": failure,
+            "blames_system": false,
+            "keep": keep,
+            "own_client": self.handle.shared.has_own_client.load(Ordering::Relaxed),
+            "timeout_s": timeout.as_secs_f64(),
+        });
         let verdict: Verdict =
             self.handle.within(timeout.saturating_mul(VERIFY_STEPS)).send("POST", "/verify", body)?;
         announce_once(&verdict.notices);

@@ -1,6 +1,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread::{self, ThreadId};
 use std::time::Duration;
@@ -33,6 +34,8 @@ pub(crate) struct Ready {
 pub(crate) struct Shared {
     pub ready: Ready,
     pub member_changes: Mutex<MemberChanges>,
+    /// Whether a test has asked for an address, and so may have sent requests of its own.
+    pub has_own_client: AtomicBool,
     /// The error of each thread whose last call has failed. Its test may be returning that error.
     last_errors: Mutex<HashMap<ThreadId, String>>,
 }
@@ -62,7 +65,12 @@ impl Handle {
         for place in &mut ready.nodes {
             place.ports = ready.ports.remove(&place.node).unwrap_or_default();
         }
-        let shared = Arc::new(Shared { ready, member_changes: Mutex::default(), last_errors: Mutex::default() });
+        let shared = Arc::new(Shared {
+            ready,
+            member_changes: Mutex::default(),
+            has_own_client: AtomicBool::default(),
+            last_errors: Mutex::default(),
+        });
         Self { shared, timeout, via: None, retries: true, group: None }
     }
 
@@ -90,7 +98,12 @@ impl Handle {
 
     /// Returns the connection strings that the system declares, such as `DATABASE_URL`.
     pub fn variables(&self) -> &BTreeMap<String, String> {
+        self.note_own_client();
         &self.shared.ready.variables
+    }
+
+    pub(crate) fn note_own_client(&self) {
+        self.shared.has_own_client.store(true, Ordering::Relaxed);
     }
 
     /// Sends any request to the control API, and returns the response.

@@ -112,6 +112,7 @@ impl Handle {
     }
 
     fn place_of(&self, node: Node) -> Option<&Place> {
+        self.note_own_client();
         self.places().into_iter().find(|place| place.node == node)
     }
 

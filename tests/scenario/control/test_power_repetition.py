@@ -12,6 +12,8 @@ from seatrial.harness.environments.local.linux.disk_faults import cannot_attach,
 
 pytestmark = [pytest.mark.slow, pytest.mark.full, pytest.mark.skipif(bool(unavailable()), reason="needs seccomp")]
 NO_SYNC = ('if (unsynced) must(!fdatasync(wal), "sync");', "")
+HANDLER = ("#include <poll.h>", "#include <poll.h>\n#include <signal.h>\nstatic void ignore(int number) {}")
+UNUSED_HANDLER = [HANDLER, ("    load();", "load(); sigaction(SIGCHLD, &(struct sigaction){.sa_handler = ignore}, 0);")]
 # With this setting, the last write is recent even on a busy host. The fault then also watches the nodes for as long.
 RECENT = {"written_back_s": 3}
 starts_without_filter = pytest.mark.skipif(bool(cannot_attach()), reason="a filter cannot be attached")
@@ -28,8 +30,7 @@ def signal_storm(seed):
         timer_create(CLOCK_MONOTONIC, &(struct sigevent){{.sigev_signo = {number}}}, &timer);
         timer_settime(timer, 0, &(struct itimerspec){{{period}, {period}}}, 0);
     """
-    handler = "#include <poll.h>\n#include <signal.h>\nstatic void ignore(int number) {}"
-    return [("#include <poll.h>", handler), ("    load();", f"load(); {storm}")]
+    return [HANDLER, ("    load();", f"load(); {storm}")]
 
 
 @pytest.mark.parametrize("syncs", [True, False])
@@ -46,17 +47,31 @@ def test_a_tracked_cluster_loses_an_old_write_unless_it_was_synced(tmp_path, syn
 @starts_without_filter
 @pytest.mark.parametrize(("syncs", "is_recent"), [(True, True), (False, True), (False, False)])
 def test_a_recent_write_of_an_untracked_cluster_is_repeated(tmp_path, syncs, is_recent):
-    system = raft_variant(tmp_path) if syncs else raft_variant(tmp_path, NO_SYNC)
+    system = raft_variant(tmp_path) if syncs else raft_variant(tmp_path, NO_SYNC, *UNUSED_HANDLER)
     with up(system, tmp_path, "--nodes", "1") as control:
         post(control, "/kv/put", key="x", value="1")
         settings = RECENT if is_recent else {"written_back_s": 0}
         post(control, "/faults", fault="power-failure", target=[1], settings=settings)
-        for verdict in (post(control, "/verify"), post(control, "/verify")):
+        of_old_library, with_own_client = post(control, "/verify"), post(control, "/verify", own_client=True)
+        assert of_old_library["validity"] == with_own_client["validity"] == "VALID"
+        assert "requests of its own" in with_own_client["notices"][0]
+        for verdict in [post(control, "/verify", own_client=False) for _ in range(2)]:
             if syncs or not is_recent:
-                assert verdict["validity"] == "VALID" and not verdict["notices"], verdict
+                assert verdict["validity"] == "VALID", verdict["summary"]
+                assert ["has survived" in notice for notice in verdict["notices"]] == [True] * is_recent
             else:
                 assert "linearizability: INVALID" in verdict["summary"] and "second cluster" in verdict["summary"]
                 assert verdict["validity"] == "INVALID" and Path(verdict["report"]).is_file()
+
+
+@starts_without_filter
+def test_a_write_is_not_repeated_if_a_restart_may_have_synced_it(tmp_path):
+    with up(raft_variant(tmp_path, NO_SYNC), tmp_path, "--nodes", "1") as control:
+        post(control, "/kv/put", key="x", value="1")
+        post(control, "/nodes/restart", nodes=[1])  # At its start, the node writes its log anew and syncs it.
+        post(control, "/faults", fault="power-failure", target=[1], settings=RECENT)
+        verdict = post(control, "/verify", own_client=False)
+        assert verdict["validity"] == "VALID", verdict["summary"]
 
 
 @starts_without_filter
@@ -67,9 +82,8 @@ def test_a_sound_store_passes_in_a_storm_of_signals(tmp_path, seed):
         for value in range(100):
             post(control, "/kv/put", key="x", value=str(value))
         post(control, "/faults", fault="power-failure", target=[1], settings=RECENT)
-        verdict = post(control, "/verify", timeout_s=5)
+        verdict = post(control, "/verify", own_client=False)
         assert verdict["validity"] == "VALID", verdict["summary"]
-        assert "a repetition on a tracked cluster failed" in verdict["notices"][0]
 
 
 @starts_without_filter

@@ -16,13 +16,15 @@ from typing import Any, NamedTuple, cast
 
 from seatrial.harness.cluster.connectivity import Link
 from seatrial.harness.cluster.errors import ClusterError
+from seatrial.harness.cluster.status import majority_of
+from seatrial.harness.cluster.survival import declares_survival
 from seatrial.harness.faults.base import Injection
 from seatrial.harness.faults.machine import PowerFailure
 from seatrial.harness.faults.messages import Messages
 from seatrial.harness.faults.plan import build_fault
 from seatrial.harness.scripted.errors import NotSupported
 from seatrial.scenario import ScenarioCluster
-from seatrial.scenario.control.data_reach import DataReach
+from seatrial.scenario.control.data_reach import DataReach, Reach
 from seatrial.scenario.control.fault_obstacles import bypasses_of, direct_peer_connections, obstacles_in_evidence
 from seatrial.scenario.messages import no_match
 
@@ -63,7 +65,7 @@ class ActiveFault:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class UntrackedPowerFailure:
-    """A power failure that could not lose the writes from before its injection, because those were not tracked."""
+    """A power failure that left no majority, but could not lose earlier writes because those were not tracked."""
 
     targets: tuple[int, ...]
     bystanders: tuple[int, ...]  # the other nodes that were running, unless they were cut off from all targets
@@ -87,6 +89,7 @@ class ActiveFaults:
         self.data_reach = DataReach(cluster)
         self.untracked_power_failures: list[UntrackedPowerFailure] = []
         self._missed_data: list[str] = []  # why power failures could not reach the data
+        self.notices: list[str] = []  # what power failures have left untested
         self._numbers = 0
         self._tasks: dict[int, tuple[ActiveFault, asyncio.Task[None]]] = {}
         self.by_id: dict[int, ActiveFault] = {}  # including those that have ended
@@ -119,7 +122,7 @@ class ActiveFaults:
                 raise ClusterError("\n".join(bypasses))
             self._may_have_bypasses = False  # The search is slow, so only `obstacles` repeats it.
         requested_ns = self._cluster.records.now_ns()
-        missed_data = await self.data_reach.examine() if isinstance(built, PowerFailure) else None
+        reach = await self.data_reach.examine() if isinstance(built, PowerFailure) else None
         links = [link for link in target if isinstance(link, tuple)] if isinstance(target, list) else []
         context: AbstractAsyncContextManager[Injection] = (
             _on_links(self._cluster, fault, links, settings)
@@ -152,12 +155,20 @@ class ActiveFaults:
 
         self._tasks[active.id] = (active, asyncio.create_task(live(), name=f"fault {active.id}"))
         await asyncio.wait_for(asyncio.shield(begun), BEGIN_TIMEOUT_S)
-        if isinstance(built, PowerFailure) and active.injection:
-            if missed_data is not None:
-                self._missed_data += self.data_reach.obstacles_of_power_failure(missed_data)
-            elif not self._cluster.machines.tracks_writes_from_start:
+        if isinstance(built, PowerFailure) and reach and active.injection:
+            self._note_reach(reach)
+            if not (reach.misses_writes or self._cluster.machines.tracks_writes_from_start):
                 self._note_untracked(built, active.injection.targets, requested_ns)
         return active
+
+    def _note_reach(self, reach: Reach) -> None:
+        """Note what the power failure that has just stopped its targets could not reach."""
+        # For a store that keeps its data in memory, the fault is a kill. That works while other nodes hold the data.
+        may_be_in_memory = not reach.has_other_data and not declares_survival(self._cluster.driver)
+        if reach.misses_writes and not (may_be_in_memory and self._cluster.running()):
+            self._missed_data.append(reach.describe_obstacle())
+        elif reach.other_files:
+            self.notices.append(reach.describe_other_files())
 
     def _note_untracked(self, fault: PowerFailure, targets: Sequence[int], began_ns: int) -> None:
         cluster = self._cluster
@@ -165,6 +176,8 @@ class ActiveFaults:
             return
         cut = cluster._inner.links.cuts.links() if cluster.has_links else ()
         bystanders = [node for node in cluster.running() if any((target, node) not in cut for target in targets)]
+        if len(bystanders) >= majority_of(len(cluster.nodes)):  # They would still have a write that the targets lose.
+            return
         failure = UntrackedPowerFailure(
             targets=tuple(targets), bystanders=tuple(bystanders), began_ns=began_ns, written_back_s=fault.written_back_s
         )
@@ -179,15 +192,14 @@ class ActiveFaults:
             raise NotSupported(f"this power failure needs the writes to be tracked; {HOW_TO_TRACK}")
         if down := [node for node in nodes if cluster.node_state(node).state == "down"]:
             raise ValueError(f"node {down[0]} is already down, so its power cannot fail")
-        missed_data = await self.data_reach.examine()
+        reach = await self.data_reach.examine()
         cut = await cluster.machines.cut_power(nodes, written_back_s=math.inf)
         evidence = {**cut.counted, "note": "; ".join(cut.notes)} | ({"unused": True} if cut.saw_no_writes else {})
         first, *others = nodes
         cluster._faults.begin(PowerFailure.name, first, bit=cut.observed, evidence=evidence)  # that of all the nodes
         for node in others:
             cluster._faults.begin(PowerFailure.name, node, bit=cut.observed)
-        if missed_data is not None:
-            self._missed_data += self.data_reach.obstacles_of_power_failure(missed_data)
+        self._note_reach(reach)
 
     async def end(self, number: int) -> ActiveFault | None:
         """Heal a fault, or return None if no active fault has this number. Raises ClusterError."""
@@ -214,8 +226,8 @@ class ActiveFaults:
         obstacles = [*obstacles_in_evidence(self._cluster), *self._missed_data]
         on_disks = [fault.injection for fault in self.by_id.values() if fault.needs in ON_DISKS and fault.injection]
         missed_disks = bool(on_disks) and all(injection.bit is False for injection in on_disks)
-        if missed_disks and (missed_data := await self.data_reach.examine()) is not None:
-            obstacles.append(missed_data.describe())
+        if missed_disks and (reach := await self.data_reach.examine()).misses_writes:
+            obstacles.append(reach.describe_obstacle())
         on_links = [fault.injection for fault in self.by_id.values() if fault.needs in ON_LINKS and fault.injection]
         if on_links:
             took_effect = any(injection.bit is not False for injection in on_links)

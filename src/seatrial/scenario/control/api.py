@@ -68,7 +68,7 @@ from seatrial.scenario import ScenarioCluster
 from seatrial.scenario.control.active_faults import ActiveFault, ActiveFaults
 from seatrial.scenario.control.keys import Keys
 from seatrial.scenario.control.planned_faults import PlannedFaults
-from seatrial.scenario.control.power_repetition import PowerRepetitions
+from seatrial.scenario.control.power_repetition import PowerRepetitions, plan_for
 from seatrial.scenario.control.proxy_load import with_proxy_overload
 from seatrial.scenario.control.scripted_routes import NotFound, ScriptedRoutes, require_nodes
 from seatrial.scenario.control.topics import Topics
@@ -171,6 +171,8 @@ class VerifyRequest(Wait):
     failure: str = ""
     blames_system: bool = True
     keep: bool = False
+    # Whether the test may have sent requests of its own to the nodes. If it does not say, no fault is repeated.
+    own_client: bool | None = None
 
 
 class ControlApi:
@@ -538,11 +540,18 @@ class ControlApi:
         """Suspend the faults of `--faults`, and make the check of `Verification.verify`."""
         async with self._without_planned_faults():
             doubts = [*doubts, self.planned.error] if self.planned and self.planned.error else doubts
-            verdict = await self.verification.verify(**msgspec.structs.asdict(asked), doubts=doubts)
-        failures = self.faults.untracked_power_failures
-        if self.repetitions and failures and verdict["validity"] == Validity.VALID.name:
-            writes = [*self.keys.acknowledged_puts(), *self.topics.acknowledged_appends()]
-            verdict = await self.repetitions.amend(verdict, failures, writes, asked.timeout_s)
+            verdict = await self.verification.verify(
+                asked.timeout_s,
+                failure=asked.failure,
+                blames_system=asked.blames_system,
+                keep=asked.keep,
+                own_client=asked.own_client is not False,
+                doubts=doubts,
+            )
+        if self.repetitions and asked.own_client is not None and verdict["validity"] == Validity.VALID.name:
+            failures = self.faults.untracked_power_failures
+            plans = [plan_for(failure, self._cluster, self.keys, own_client=asked.own_client) for failure in failures]
+            verdict = await self.repetitions.amend(verdict, plans, asked.timeout_s)
         self.is_verified = True
         return verdict
 

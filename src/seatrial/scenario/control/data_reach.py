@@ -3,105 +3,153 @@
 from __future__ import annotations
 
 import asyncio
+import math
 import os
 import stat
 import time
-from collections.abc import Iterator
-from contextlib import suppress
+from collections.abc import AsyncIterator, Iterator, Sequence
+from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Final, cast
+from typing import Final, NamedTuple, cast
 
 from seatrial.checkers.access import access_of
-from seatrial.harness.cluster.survival import declares_survival
 from seatrial.harness.environments.local.cluster import ProcessCluster
 from seatrial.harness.environments.local.linux.disk_faults import mapped_files
 from seatrial.harness.environments.local.process_tree import family
 from seatrial.harness.faults.machine import PowerFailure
-from seatrial.history import OpType
+from seatrial.history import Op, OpType
 from seatrial.scenario import ScenarioCluster
 
 FILES_NAMED: Final = 3
+SAMPLE_BYTES: Final = 1 << 16
 
 
 @dataclass(frozen=True, slots=True)
-class MissedData:
-    """The observation that the nodes have acknowledged writes without writing to their data directories."""
+class Reach:
+    """What was observed of the nodes' files at one moment."""
 
-    other_files: list[str]  # those that they write instead: outside these directories, or through a mapping
+    misses_writes: bool  # whether the nodes have acknowledged writes without writing to their data directories
+    other_files: list[str]  # those that they write outside these directories, or through a mapping
+    has_other_data: bool  # whether one of those is binary, and so is no log of messages
 
-    def describe(self) -> str:
-        instead = f" (they write to {', '.join(self.other_files[:FILES_NAMED])})" if self.other_files else ""
+    def describe_obstacle(self) -> str:
+        instead = f" (they write to {self._names()})" if self.other_files else ""
         return (
             "a disk fault or a power failure cannot work, because the nodes acknowledged writes without writing to "
             f"their data directories{instead}; let them keep their data in {{data_dir}}, and write it without mmap, "
             "or set survives_on_all_nodes = [] if they keep it only in memory"
         )
 
+    def describe_other_files(self) -> str:
+        return f"a power failure does not reach files outside {{data_dir}} or in a mapping, such as {self._names()}"
+
+    def _names(self) -> str:
+        """Return the last parts of the paths, which are the same in each cluster of a suite."""
+        names = dict.fromkeys("/".join(Path(path).parts[-2:]) for path in self.other_files)
+        return ", ".join(list(names)[:FILES_NAMED])
+
+
+class Baseline(NamedTuple):
+    """The state of a node's data directory after one of its starts."""
+
+    incarnation: int
+    changes: object  # It differs after any write.
+
 
 class DataReach:
-    """Compares the data directories of one cluster with their state at its start."""
+    """Watches whether the nodes write to their data directories while they run.
+
+    What a node writes when it starts, such as a pid file, holds no data of the test and does not count.
+    """
 
     def __init__(self, cluster: ScenarioCluster) -> None:
         self._cluster = cluster
-        self._started_at = 0.0
-        self._changes_at_start: object = None  # None unless the data may still be out of reach
+        self._started_at = math.inf
+        self._baselines: dict[int, Baseline] = {}  # empty unless the data may still be out of reach
+        self._baselines_ns = 0  # when the latest one was taken
+
+    @property
+    def _inner(self) -> ProcessCluster:
+        return cast(ProcessCluster, self._cluster._inner)
 
     async def note_start(self) -> None:
-        """Note the writes with which the nodes have started, such as to a pid file. Those hold no data of the test."""
         self._started_at = time.time()
-        self._changes_at_start = await self._changes()
+        await self._take_baselines(self._cluster.nodes)
 
-    async def examine(self) -> MissedData | None:
-        """Return the evidence if the data is out of reach now."""
-        if self._changes_at_start is None:
-            return None
-        should_have_written = self._should_have_written()
-        if await self._changes() != self._changes_at_start:
-            self._changes_at_start = None
-            return None
-        return MissedData(await asyncio.to_thread(self._other_files)) if should_have_written else None
+    @asynccontextmanager
+    async def watching_write(self) -> AsyncIterator[None]:
+        """Observe the effect of the write request in the block, before a restart can be taken for it."""
+        if restarted := [node for node in self._baselines if not self._has_baseline(node)]:
+            await self._take_baselines(restarted)
+        yield
+        await self._compare_with_baselines()
 
-    def obstacles_of_power_failure(self, missed: MissedData) -> list[str]:
-        """Return why the power failure that has just stopped its targets could not work, if it could not.
+    async def examine(self) -> Reach:
+        should_have_written = bool(self._baselines) and self._should_have_written()
+        await self._compare_with_baselines()
+        is_unchanged = any(map(self._has_baseline, self._baselines))
+        other_files = await asyncio.to_thread(self._other_files) if self._started_at < math.inf else []
+        return Reach(should_have_written and is_unchanged, other_files, any(map(_is_binary, other_files)))
 
-        For a store that writes no file at all, the fault is a kill. That works as long as other nodes hold the data.
-        """
-        relies_on_files = missed.other_files or declares_survival(self._cluster.driver) or not self._cluster.running()
-        return [missed.describe()] if relies_on_files else []
+    def _has_baseline(self, node: int) -> bool:
+        return self._baselines[node].incarnation == self._cluster.node_state(node).incarnation
+
+    async def _take_baselines(self, nodes: Sequence[int]) -> None:
+        self._baselines_ns = self._cluster.records.now_ns()
+        baselines = self._baselines  # Another request may replace them meanwhile.
+        for node in nodes:
+            baselines[node] = Baseline(self._cluster.node_state(node).incarnation, await self._changes(node))
+
+    async def _compare_with_baselines(self) -> None:
+        for node, baseline in [item for item in self._baselines.items() if self._has_baseline(item[0])]:
+            changes = await self._changes(node)
+            if changes is None or changes != baseline.changes:
+                self._baselines = {}
+                return
 
     def _should_have_written(self) -> bool:
         """Return whether the nodes have acknowledged a write that they promise to keep on their own disks."""
         cluster = self._cluster
         if cluster.companions or PowerFailure.name not in cluster.driver.survives_on_all_nodes:
             return False
-        return any(op.type is OpType.OK and access_of(op) == "write" for op in cluster.records.history)
+        return any(write.time_ns >= self._baselines_ns for write in acknowledged_writes(cluster))
 
-    async def _changes(self) -> object:
-        """Return a value that differs after any write to a data directory, or None if those cannot be read."""
-        cluster = self._cluster
-        if not cluster.machines.tracks_writes_from_start:
-            return await asyncio.to_thread(self._versions_of_files)
-        disks = cast(ProcessCluster, cluster._inner).disk_calls()
-        return {node: (await disks.ask(node, "status"))["writes_seen"] for node in cluster.nodes}
-
-    def _versions_of_files(self) -> dict[str, tuple[int, int]] | None:
-        inner = cast(ProcessCluster, self._cluster._inner)
+    async def _changes(self, node: int) -> object:
+        """Return a value that differs after any write to a node's data directory, or None if that cannot be read."""
+        if self._cluster.machines.tracks_writes_from_start:
+            return (await self._inner.disk_calls().ask(node, "status"))["writes_seen"]
         try:
-            return dict(version for node in inner.nodes for version in _versions_below(inner.data_directory(node)))
+            return await asyncio.to_thread(dict, _versions_below(self._inner.data_directory(node)))
         except PermissionError:  # The files of a container may belong to another user.
             return None
 
     def _other_files(self) -> list[str]:
-        inner = cast(ProcessCluster, self._cluster._inner)
-        logs = {str(path.resolve()) for node in inner.all_nodes for path in inner.log_files(node)}
+        inner = self._inner
+        if inner.driver.container or inner.driver.named_nodes:  # Their paths are not those of this host.
+            return []
+        of_harness = [path for node in inner.all_nodes for path in inner.log_files(node)]
+        of_harness += filter(None, [self._cluster.applications._journal])
         found: set[str] = set()
         for node in inner.running():
-            processes = family(inner.node_state(node).pid)
-            found.update(mapped_files(processes, inner.data_directory(node)))
+            processes, directory = family(inner.node_state(node).pid), inner.data_directory(node).resolve()
+            found.update(str(directory / name) for name in mapped_files(processes, directory))
             for pid in processes:
-                found.update(_open_files_written_since(pid, self._started_at))
-        return sorted(found - logs)
+                written = _open_files_written_since(pid, self._started_at)
+                found.update(path for path in written if not Path(path).is_relative_to(directory))
+        return sorted(found - {str(path.resolve()) for path in of_harness})
+
+
+def acknowledged_writes(cluster: ScenarioCluster) -> list[Op]:
+    return [op for op in cluster.records.history if op.type is OpType.OK and access_of(op) == "write"]
+
+
+def _is_binary(path: str) -> bool:
+    try:
+        with Path(path).open("rb") as file:
+            return b"\0" in file.read(SAMPLE_BYTES)
+    except OSError:  # It is then only named.
+        return False
 
 
 def _versions_below(directory: Path) -> Iterator[tuple[str, tuple[int, int]]]:

@@ -22,7 +22,7 @@ from seatrial.harness.scripted.errors import Refused, Unavailable
 from seatrial.harness.scripted.waiting import PAUSE_S_MAX
 from seatrial.harness.trial.settings.resolver import register_level_of
 from seatrial.harness.workloads.base import AGREEMENT_S
-from seatrial.history import History, Op, OpType
+from seatrial.history import History, OpType
 from seatrial.lifetimes.cancellation import finish_all
 from seatrial.scenario import ScenarioCluster
 from seatrial.scenario.checking import judge
@@ -91,8 +91,11 @@ class Keys:
         """Exclude keys from all checks. In a pattern, `*` stands for any text."""
         self._unchecked += [pattern.replace("[", "[[]").replace("?", "[?]") for pattern in patterns]
 
+    def is_unchecked(self, key: str) -> bool:
+        return any(fnmatchcase(key, pattern) for pattern in self._unchecked)
+
     def _checked_history(self) -> History:
-        own = {key for key in self._kv.keys if not any(fnmatchcase(key, pattern) for pattern in self._unchecked)}
+        own = {key for key in self._kv.keys if not self.is_unchecked(key)}
         written: set[str] = set()
         invoked: set[int] = set()  # the clients whose current operation is checked
         indexes: set[int] = set()
@@ -108,11 +111,6 @@ class Keys:
             if op.type is not OpType.INVOKE:
                 invoked.discard(op.client)
         return self._cluster.records.history.select(lambda op: op.index in indexes)
-
-    def acknowledged_puts(self) -> list[Op]:
-        """Return the completions of the successful writes to the checked keys."""
-        writes = [op for op in self._checked_history() if op.type is OpType.OK and op.f == "write"]
-        return [op for op in writes if op.value is not None]
 
     def _checked(self) -> list[str]:
         return list(dict.fromkeys(op.key for op in self._checked_history() if op.key is not None))

@@ -173,7 +173,8 @@ class ScriptedRoutes:
 
     async def put(self, request: Request) -> Response:
         body = parse_struct_json(await request.body(), PutRequest)
-        await self._keys.put(body.key, body.value, **self._how(body))
+        async with self._faults.data_reach.watching_write():
+            await self._keys.put(body.key, body.value, **self._how(body))
         return JsonResponse({})
 
     async def get(self, request: Request) -> Response:
@@ -196,7 +197,8 @@ class ScriptedRoutes:
 
     async def produce(self, request: Request) -> Response:
         body = parse_struct_json(await request.body(), ProduceRequest)
-        offset = await self._topics.produce(body.topic, body.partition, body.value, **self._how(body))
+        async with self._faults.data_reach.watching_write():
+            offset = await self._topics.produce(body.topic, body.partition, body.value, **self._how(body))
         return JsonResponse({"offset": offset})
 
     async def fetch(self, request: Request) -> Response:

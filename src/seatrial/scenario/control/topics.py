@@ -10,7 +10,7 @@ from typing import Any
 
 from seatrial.checkers.base import Verdict
 from seatrial.harness.scripted.errors import OperationError
-from seatrial.history import History, Op, OpType
+from seatrial.history import OpType
 from seatrial.scenario import ScenarioCluster
 from seatrial.scenario.checking import judge
 from seatrial.scenario.log import Log
@@ -71,19 +71,12 @@ class Topics:
             for partition in range(log.partitions):
                 await log._read("final-read", partition, 0, None, timeout_s, from_leader=True)
 
-    def _history(self) -> History:
-        keys = {f"{log.topic}/{partition}" for log in self._logs.values() for partition in range(log.partitions)}
-        return self._cluster.records.history.select(
-            lambda op: op.key in keys and op.f in ("append", "poll", "final-read")
-        )
-
-    def acknowledged_appends(self) -> list[Op]:
-        return [op for op in self._history() if op.type is OpType.OK and op.f == "append"]
-
     def verdicts(self) -> list[Verdict]:
         """Check the operations on the topics as the workload `log` does."""
         cluster = self._cluster
-        if not self.acknowledged_appends():
+        keys = {f"{log.topic}/{partition}" for log in self._logs.values() for partition in range(log.partitions)}
+        history = cluster.records.history.select(lambda op: op.key in keys and op.f in ("append", "poll", "final-read"))
+        if not any(op.type is OpType.OK and op.f == "append" for op in history):
             return []
-        evidence = replace(cluster.records.evidence(cluster.nodes, ()), history=self._history())
+        evidence = replace(cluster.records.evidence(cluster.nodes, ()), history=history)
         return judge(evidence, ["partition-log"], driver=cluster.driver, hosts=())

@@ -218,7 +218,7 @@ async def _live(options: UpOptions, ending: Ending) -> int:
         if options.test:
             tracked = replace(options, tracks_writes=True, directory=None)
             start = partial(_started, tracked, cluster_seed, start_guard, None)
-            control.repetitions = PowerRepetitions(start, runs=runs, about=about, test=options.test)
+            control.repetitions = PowerRepetitions(start, runs=runs, about=_about(tracked, cluster), test=options.test)
         control.planned = PlannedFaults(cluster, trial, of_programs) if trial or of_programs else None
         names = [*(trial.faults if trial else ()), *map(":".join, of_programs)]
         planned_line = f"faults={','.join(names)}  --seed {seed}"
@@ -408,6 +408,7 @@ def _about(options: UpOptions, cluster: ScenarioCluster) -> dict[str, Json]:
     words += ["--seed", str(cluster.seed), *(f"--option={name}={value}" for name, value in options.options.items())]
     words += ["--system-version", options.version] if options.version else []
     words += ["--faults", ",".join(options.faults)] if options.faults else []
+    words += ["--track-writes"] if options.tracks_writes else []
     replay = shlex.join([*words, "--", *options.command] if options.command else words)
     about = describe_system(cluster, options.system, options.version) | ({"test": options.test} if options.test else {})
     return about | {"seed": cluster.seed, "replay": replay, "nodes": len(cluster.nodes), "environment": environment}

@@ -59,7 +59,7 @@ class Verification:
     """The final check of one cluster.
 
     Run directories are created in `directory`, and are named after `test`. `about` holds the fields of verdict.json
-    that describe the cluster. `has_other_clients` says whether a test may have changed keys with its own client.
+    that describe the cluster.
     """
 
     def __init__(
@@ -73,19 +73,24 @@ class Verification:
         directory: Path,
         about: Mapping[str, Json],
         test: str,
-        has_other_clients: bool = True,
     ) -> None:
         self._cluster, self._faults, self._traffics, self._keys = cluster, faults, traffics, keys
         self._topics = topics
         self._directory = directory.absolute()
         self._about = about
-        self._has_other_clients = has_other_clients
         self._name = _run_name(test)
         self._of_keys: list[Verdict] = []  # from the last check
         self._lock = asyncio.Lock()
 
     async def verify(
-        self, timeout_s: float, *, failure: str, blames_system: bool, keep: bool, doubts: Sequence[str] = ()
+        self,
+        timeout_s: float,
+        *,
+        failure: str,
+        blames_system: bool,
+        keep: bool,
+        own_client: bool,
+        doubts: Sequence[str] = (),
     ) -> dict[str, Any]:
         """Heal the cluster, check it, and return the verdict with a summary and warnings.
 
@@ -95,6 +100,7 @@ class Verification:
                 `findings` omits the failure, which the test has already printed.
             blames_system: Whether that failure makes the verdict INVALID. Otherwise it only prevents VALID.
             keep: Whether to write a report even if the verdict is VALID. It replaces the test's last such report.
+            own_client: Whether the test may have changed keys with its own client.
             doubts: Further reasons why the verdict cannot be VALID.
         """
         async with self._lock:
@@ -111,10 +117,10 @@ class Verification:
             all_warnings = list(dict.fromkeys([*self._cluster.start_notes, *warnings]))
             result = {
                 "validity": validity.name,
-                "summary": self._summary(verdicts),
-                "findings": self._summary(of_cluster),
+                "summary": self._summary(verdicts, own_client=own_client),
+                "findings": self._summary(of_cluster, own_client=own_client),
                 "warnings": all_warnings,
-                "notices": [],
+                "notices": list(dict.fromkeys(self._faults.notices)),
                 "run_directory": None,
                 "report": None,
             }
@@ -189,12 +195,12 @@ class Verification:
             verdicts += cluster._judged("raft-invariants")
         return _without_repeats(verdicts)
 
-    def _summary(self, verdicts: Sequence[Verdict]) -> str:
+    def _summary(self, verdicts: Sequence[Verdict], *, own_client: bool) -> str:
         failed = [verdict for verdict in verdicts if verdict.validity is not Validity.VALID]
         has_bad_key = any(verdict.validity is Validity.INVALID for verdict in self._of_keys)
         is_tracked = self._cluster.machines.tracks_writes_from_start
         may_be_interrupted = is_tracked and any(crash.cause for crash in self._crashes())
-        advice = [OWN_CLIENT] if has_bad_key and self._has_other_clients else []
+        advice = [OWN_CLIENT] if has_bad_key and own_client else []
         advice += [WITH_RESTART] if may_be_interrupted else []
         return "\n".join([str(CheckFailed(failed)), *advice])
 
