@@ -111,9 +111,14 @@ def test_an_unfinished_trial_of_rounds_is_listed_and_does_not_prevent_valid(hang
 
 
 def test_rounds_do_not_make_up_for_a_fault_that_no_other_trial_had(tmp_path):
-    result = search_in(tmp_path / "a", PoolWithRounds(), runs=4, fixed={"faults"})
+    result = search_in(tmp_path / "a", PoolWithRounds(), budget_s=9, fixed={"faults"})
     assert result.faults["partition"]
     assert (result.validity, result.reason.partition(" ")[0]) == ("UNKNOWN", "no")
+
+
+def test_rounds_replace_no_counted_trial_that_valid_still_needs(tmp_path):
+    plans = (["kill"], ["pause"], ["partition"], ["reorder"])
+    assert search_in(tmp_path / "a", PoolWithRounds(), runs=4, fixed={"faults"}, plans=plans).validity == "VALID"
 
 
 def named():

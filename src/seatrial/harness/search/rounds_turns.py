@@ -44,7 +44,9 @@ class RoundsTurns:
 
     @property
     def is_due(self) -> bool:
-        """Whether the trials of rounds have had less than their half."""
+        """Whether the trials of rounds have had less than their half. None replaces a counted one that VALID needs."""
+        if self._counts_trials and self._state.campaign.shortcoming():
+            return False
         return self._projected_s(DrawnRounds) < self._projected_s(Drawn) and self._is_possible
 
     @property
