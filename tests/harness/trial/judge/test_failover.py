@@ -23,5 +23,5 @@ def test_the_remark_needs_a_fault_on_a_leader_that_never_changed(leaders, target
     )
     (verdict,) = judge(RunRecord(evidence, observed=Observations(claims=Claims())), Checks()).verdicts
     assert verdict.validity is Validity.VALID
-    assert ("failover was not tested" in verdict.reason) is is_reported
+    assert ("not tested: failover" in verdict.reason) is is_reported
     assert ("raise its failover_time" in verdict.reason) is is_reported  # A search has no --duration.

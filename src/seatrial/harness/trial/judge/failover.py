@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from seatrial.checkers.base import Evidence
 from seatrial.harness.faults.registry import FAULTS
+from seatrial.text.wording import plural
 
 
 def untested_failover(evidence: Evidence) -> str | None:
@@ -20,7 +21,7 @@ def untested_failover(evidence: Evidence) -> str | None:
     if not hits or len(evidence.nodes) < 2:
         return None
     return (
-        f"failover was not tested: the leader did not change under {hits} {'fault' if hits == 1 else 'faults'} "
+        f"not tested: failover, because the leader did not change under {plural(hits, 'fault')} "
         "that hit it; if the system fails over automatically, raise its failover_time, or give `seatrial run` a "
         "longer --duration or --fault-duration"
     )
