@@ -222,7 +222,8 @@ def _failures_of_one_execution(
     A deterministic run that repeats the script begins in the same way, so its further executions could add nothing.
     """
     attempts = yield [structs.replace(script, seed=run.seed) for run in runs]
-    return {attempt.trial.seed: attempt for attempt in attempts if any(map(counts, attempt.problems))}
+    by_seed = {run.seed: attempt for run, attempt in zip(runs, attempts, strict=True)}
+    return {seed: attempt for seed, attempt in by_seed.items() if any(map(counts, attempt.problems))}
 
 
 def with_unused_seeds(trial: Trial, so_far: Reproduction) -> Iterator[Trial]:
