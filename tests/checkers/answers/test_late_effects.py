@@ -445,7 +445,8 @@ def with_aged_twin(first_change, age_s, after, twin, control):
         ("create", 40, (1, 42.5, 43), "explained"),
         ("create", 40, (1, 41.5, 43), "suspect"),
         ("create", 40, (43,), "explained"),
-        ("create", 24, (1, 2, 3), "explained"),
+        ("create", 24, (1, 2, 3), "undecided"),
+        ("create", 24, (1, 26.5, 27), "explained"),
         ("lease", 40, (1, 41.5, 43), "suspect"),
         ("lease", 24, (1, 25.5, 27), "undecided"),
         ("lease", 24, (1, 26.5, 27), "explained"),
@@ -550,4 +551,61 @@ def test_a_list_that_has_stopped_naming_the_twin_explains_the_loss_of_its_origin
 def test_a_twin_that_lagged_also_shows_that_a_change_without_a_key_is_past():
     log = across_fault(Log(), "compact", rows(1, 2, 3), rows(2, 3), read_after_s=1)
     follow_twin(log, [("create", rows()), ("add", rows(1)), ("compact", rows(1, 2, 3)), ("", rows(3))])
+    assert log.comparison.pairs.late_effects.undecided
+
+
+@pytest.mark.parametrize(("removing", "is_decided"), [("purge", False), ("compact", True)])
+def test_a_recent_change_without_a_key_does_not_make_a_past_one_of_another_operation_recent(removing, is_decided):
+    log = Log(Declaration(name="purge", has_key=False))
+    log.queue("purge")
+    log.wait(5)
+    across_fault(log, "compact", rows(1, 2), rows())
+    purged = rows() if removing == "purge" else rows(1, 2)
+    follow_twin(log, [("create", rows()), ("add", rows(1, 2)), ("purge", purged), ("compact", rows())])
+    assert not log.suspects
+    assert bool(log.comparison.pairs.late_effects.undecided) != is_decided
+
+
+def test_an_emptied_object_has_kept_no_more_rows_than_a_twin_that_is_gone():
+    log = across_fault(Log(), "compact", rows(1, 2), rows(), read_after_s=1)
+    follow_twin(log, [("create", rows()), ("add", rows(1, 2)), ("compact", None)])
+    assert not (log.suspects or log.comparison.pairs.late_effects.undecided)
+
+
+def test_a_twin_that_explains_nothing_needs_no_control():
+    log = across_fault(Log(), "tidy", rows(1, 2), rows())
+    log.add(Twinned.of("n7", "n2", TwinPurpose.QUEUE))
+    log.change("create", "n7")
+    for _ in range(3):
+        log.read({"n7": rows(1, 2)})
+        log.wait(20)
+    (mismatch,) = log.comparison.decisions.suspects()
+    assert not log.comparison.pairs.late_effects.ages_for_controls(mismatch)
+
+
+def test_the_growth_of_a_twin_is_not_its_first_loss():
+    log = across_fault(Log(), "compact", rows(1, 2, 3, 4), rows(2, 3, 4), read_after_s=1)
+    later = [("", rows(1, 2, 3, 4)), ("", rows(1, 2, 3, 4)), ("", rows(3, 4))]
+    follow_twin(log, [("create", rows()), ("add", rows(1)), ("compact", rows(1)), *later])
+    assert not (log.suspects or log.comparison.pairs.late_effects.undecided)
+
+
+@pytest.mark.parametrize(("lagging", "purged"), [("a", "b"), ("b", "a")])
+def test_a_past_change_without_a_key_is_noticed_at_any_path_that_has_shrunk(lagging, purged):
+    def answer(of_lagging, of_purged):
+        return rows(dict(sorted({lagging: of_lagging, purged: of_purged}.items())))
+
+    log = across_fault(Log(), "compact", answer([1, 2], [1, 2, 3]), answer([2], [2, 3]), read_after_s=1)
+    log.add(Twinned.of("n7", "n2", TwinPurpose.QUEUE))
+    steps = [("create", answer([1, 2], [1])), ("add", answer([2], [1, 2, 3])), ("compact", answer([2], [3]))]
+    for operation, of_twin in steps:
+        log.change(operation, "n7")
+        log.read({"n7": of_twin})
+    log.add(TwinsEnded.of(TwinPurpose.QUEUE))
+    assert log.comparison.pairs.late_effects.undecided
+
+
+def test_the_rows_of_a_twin_on_two_nodes_do_not_add_up_to_what_was_lost():
+    log = across_fault(Log(), "compact", rows(1, 2), rows())
+    follow_twin(log, [("create", rows()), ("add", (rows(1), rows())), ("compact", rows(1)), ("", rows())])
     assert log.comparison.pairs.late_effects.undecided

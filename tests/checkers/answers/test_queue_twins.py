@@ -98,11 +98,11 @@ def test_the_first_change_and_each_pending_one_begin_a_stage_and_unshown_ones_ar
     ("last", "delay_s", "is_explained", "seconds"),
     [
         ("pop", 1, True, (1, 2)),
-        ("pop", 15, True, (18, 25)),
+        ("pop", 15, True, (36, 46)),
         ("pop", 60, True, (120, 150)),
         ("pop", NEVER, False, (68, 78)),
         ("compact", 1, True, (4, 6)),
-        ("compact", 15, True, (18, 25)),
+        ("compact", 15, True, (36, 46)),
         ("compact", 60, True, (120, 150)),
         ("compact", NEVER, False, (65, 75)),
     ],
@@ -189,3 +189,30 @@ def test_a_stage_gets_twice_the_time_of_the_first_change_within_limits(delay_s, 
     experiment.run()
     (_, tidied_s, _), (_, dropped_s, _) = experiment.sent[2:4]
     assert stage_s[0] <= dropped_s - tidied_s <= stage_s[1]
+
+
+def test_each_operation_without_a_key_is_sent_alone_and_the_most_recent_one_last():
+    purge = Declaration(name="purge", has_key=False)
+    experiment = Experiment("create add compact purge compact", {"compact": NEVER, "purge": NEVER}, purge)
+    assert experiment.run()[0] == ["create", "add", "purge", "compact", "compact", "purge compact"]
+
+
+def test_a_repeated_change_without_a_key_does_not_reach_the_control():
+    experiment = Experiment("create add compact", {"compact": 40}, age_s=20)
+
+    def answer_of_control():
+        applied_s = [time_s + 40 for name, time_s, _ in experiment.sent if name == "compact"]
+        is_purged = any(experiment.of_control[0][1] < time_s <= experiment.now_s() for time_s in applied_s)
+        return rows() if is_purged else rows(1)
+
+    experiment.answer_of_control = answer_of_control
+    experiment.run()
+    assert experiment.of_control
+    assert not (experiment.log.suspects or experiment.log.comparison.pairs.late_effects.undecided)
+
+
+@pytest.mark.parametrize(("delay_s", "stages"), [(1, ["compact"]), (NEVER, ["compact", "purge"])])
+def test_an_operation_that_preceded_the_object_is_sent_only_if_the_others_explain_too_little(delay_s, stages):
+    purge = Declaration(name="purge", has_key=False)
+    experiment = Experiment("purge create add compact", {"compact": delay_s, "purge": NEVER}, purge)
+    assert list(dict.fromkeys(experiment.run()[0])) == ["create", "add", *stages]

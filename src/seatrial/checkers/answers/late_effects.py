@@ -66,10 +66,15 @@ class _UnfaultedAnswer(NamedTuple):
 
 
 class _TwinReading(NamedTuple):
-    """The replies about a twin after so many changes. All those without a key count as one."""
+    """The replies about a twin after so many changes. All those without a key count as one.
+
+    Attributes:
+        keyless: The operation of the last change without a key that the twin has met, if there is one.
+    """
 
     changes: int
     replies: Replies
+    keyless: str | None
 
 
 # By read and effect: the sets of operations, of each of which at least one has had that effect.
@@ -137,8 +142,10 @@ class LateEffects:
         """Learn from the last replies of any survey."""
         question, objects = replies.question, self._objects
         if self._current.twins:
-            changes = len(objects.changes(question.key)) + bool(objects.keyless_changes(question.key))
-            self._current.readings.setdefault(question, []).append(_TwinReading(changes, replies))
+            keyless = max(objects.keyless_changes(question.key), key=lambda one: one.time_ns, default=None)
+            changes = len(objects.changes(question.key)) + bool(keyless)
+            reading = _TwinReading(changes, replies, keyless.operation if keyless else None)
+            self._current.readings.setdefault(question, []).append(reading)
         has_other_causes = objects.has_met_fault(question.key) or objects.keyless_changes(question.key)
         if replies.answers and objects.is_settled(question.key) and not has_other_causes:
             self._learn_effects(replies)
@@ -258,7 +265,7 @@ class LateEffects:
     def ages_for_controls(self, mismatch: Mismatch) -> dict[str, int]:
         """Return the originals whose twins may allow a mismatch only because they have expired, with those twins' ages.
 
-        That needs a mark `expires` or a long wait, and a twin that had become older than its original.
+        That needs a twin that had become older than its original. It needs no mark `expires`, which a user may omit.
         """
         experiment = self._current
         if not (self._habits[mismatch.question.read].exists(mismatch.expected) and self.is_like_twins(mismatch)):
@@ -272,8 +279,7 @@ class LateEffects:
         for original in mismatch.pending:
             twin = experiment.twins[original]
             unlike_age_ns, like_age_ns = (self.age_ns(twin, time_ns) for time_ns in times_ns[unlike - 1 : unlike + 1])
-            may_expire = self._objects.is_expiring(original) or like_age_ns > QUEUE_WAIT_S_MAX * 1e9
-            if may_expire and unlike_age_ns > self.age_ns(original, mismatch.replies.ended_ns) + LATENESS_NS:
+            if unlike_age_ns > self.age_ns(original, mismatch.replies.ended_ns) + LATENESS_NS:
                 ages_ns[original] = like_age_ns
         return ages_ns
 
@@ -298,7 +304,7 @@ class LateEffects:
         control = self._current.controls.get(self._current.twins[original], "")
         for read in self._reads_of_object(mismatch):
             series = []
-            for _, replies in self._current.readings.get(Question(read, control), ()):
+            for _, replies, _ in self._current.readings.get(Question(read, control), ()):
                 series.append(replies)
                 if self.age_ns(control, replies.time_ns) >= age_ns + LATENESS_NS:
                     break
@@ -319,22 +325,26 @@ class LateEffects:
 
         No read shows when such a change is done. It seems past if the twin's took less time than the original's had
         had. That may be chance, so the object must also be newer than the change, or have kept more than its twin.
+        The change is the last request of the operation that the twin had got last when it lost something.
         """
         key, habits = mismatch.question.key, self._habits[mismatch.question.read]
-        sent_ns = [one.time_ns for one in mismatch.pending.get(key, ()) if not self._declared[one.operation].has_key]
-        if not sent_ns:
+        keyless = [one for one in mismatch.pending.get(key, ()) if not self._declared[one.operation].has_key]
+        if not keyless:
             return False
-        is_newer = all(one.time_ns > max(sent_ns) for one in self._objects.changes(key))
         readings = self._current.readings_like(mismatch)
         answers = self._since_pending(mismatch, readings)
-        delays_ns = {one.replies.time_ns: self._time_since_change_ns(one.replies) for one in readings}
+        readings_by_time = {one.replies.time_ns: one for one in readings}
         for path in [EXISTENCE] if effects_of(mismatch, habits) == {DELETES} else shrunk_paths(mismatch):
             counts = [count_at(path, answer, habits) for answer in answers]
             first_loss = next((index for index in range(1, len(counts)) if counts[index] < counts[index - 1]), None)
             if first_loss is None:
                 continue
             has_kept_more = max(counts[first_loss], counts[-1]) < count_at(path, mismatch.actual, habits)
-            seems_past = delays_ns[answers[first_loss].time_ns] < mismatch.expected.time_ns - max(sent_ns)
+            reading = readings_by_time[answers[first_loss].time_ns]
+            causes = [one for one in keyless if one.operation == reading.keyless] or keyless
+            sent_ns = causes[-1].time_ns
+            is_newer = all(one.time_ns > sent_ns for one in self._objects.changes(key))
+            seems_past = self._time_since_change_ns(reading.replies) < mismatch.expected.time_ns - sent_ns
             if seems_past and (is_newer or has_kept_more):
                 return True
         return False

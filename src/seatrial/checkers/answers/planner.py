@@ -94,6 +94,11 @@ class Planner:
         """Return whether it also looks as it did before. Once it has changed, a longer wait rarely proves more."""
         return self._pairs.queued.is_worth_awaiting(key)
 
+    def is_missing(self, key: str) -> bool:
+        """Return whether no read's last answer has an object."""
+        last = ((habits, self._pairs.replies.get(Question(read, key))) for read, habits in self._pairs.habits.items())
+        return not any(replies and habits.exists(replies.answers[0]) for habits, replies in last)
+
     def is_watching_queue_twins(self) -> bool:
         """Return whether twins are waiting for queued changes. If that is cancelled, it must begin again."""
         return self._pairs.late_effects.has_open_experiment

@@ -8,8 +8,9 @@ the twin gets those that it has not shown once more at its original's age. A twi
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
+from functools import partial
 from itertools import compress, zip_longest
-from typing import Final
+from typing import Final, TypeAlias
 
 from seatrial.checkers.answers.actions import (
     POLL_S_MIN,
@@ -33,6 +34,7 @@ KEYLESS_CHANGES_MAX: Final = 24
 FIRST_PAUSE_S: Final = 0.1  # A quick change must be seen to be quicker than the usual wait before a read.
 LAST_PAUSE_S: Final = 10.0
 WAITS_MAX: Final = 4  # A twin that keeps changing is given up after so many times the longest wait for a stage.
+_Answers: TypeAlias = list[tuple[Question, str, list[str]]]  # the values at each path
 
 
 class QueueTwins:
@@ -63,11 +65,15 @@ class QueueTwins:
             yield from self._read_while(self._is_any_unchanged, self._stage_s)
             last_changes = (changes[-1] for changes in stage if changes)
             unshown |= {one.key: one for one in last_changes if self._is_unshown(one)}
-        if keyless := self._keyless_changes():
-            yield from self._send_keyless(keyless)
-        if keyless or unshown or any(map(self._planner.is_awaiting_queue, self._twins.values())):
-            yield from self._await_late_effects([*unshown.values(), *_first_of_each(keyless)])
-        yield from self._watch_controls()
+        for keyless in self._groups_of_keyless():
+            keyless_began_s = self._now_s()
+            if keyless:
+                yield from self._send_keyless(keyless)
+            if keyless or unshown or any(map(self._planner.is_awaiting_queue, self._twins.values())):
+                yield from self._await_late_effects([*unshown.values(), *_first_of_each(keyless)])
+            if not self._unexplained():
+                break
+        yield from self._watch_controls(keyless_began_s)
         yield TwinsEnded.of(TwinPurpose.QUEUE)
 
     def _now_s(self) -> float:
@@ -91,20 +97,38 @@ class QueueTwins:
         first, *later = (changes[start:end] for start, end in zip_longest(starts, starts[1:]))
         return [first, *filter(None, later)]
 
-    def _keyless_changes(self) -> list[PlannedChange]:
-        """Return those of the oldest original, which include those of the others."""
+    def _groups_of_keyless(self) -> list[list[PlannedChange]]:
+        """Return the oldest original's changes without a key, which include those of the others, in one or two groups.
+
+        An operation that was last sent before an original existed comes second. If it is long past, it would empty the
+        twin, which then could not show what the other operations do.
+        """
         by_original = ([one for one in changes if not self._has_key(one)] for changes in self._pending.values())
-        steps = [Step(one.operation, one.value) for one in max(by_original, key=len)[-KEYLESS_CHANGES_MAX:]]
+        keyless = max(by_original, key=len)[-KEYLESS_CHANGES_MAX:]
+        creations = (one for key in self._pending for one in self._pairs.objects.changes(key)[:1])
+        youngest_ns = max((one.time_ns for one in creations), default=0)
+        met_by_all = {one.operation for one in keyless if one.time_ns >= youngest_ns}
+        first = [self._planned_keyless(one) for one in keyless if one.operation in met_by_all]
+        second = [self._planned_keyless(one) for one in keyless if one.operation not in met_by_all]
+        return [first, second] if first and second else [first or second]
+
+    def _planned_keyless(self, change: Change) -> PlannedChange:
         requests = self._planner.requests
-        return [PlannedChange(requests.new_key(), step, requests.nodes) for step in steps]
+        return PlannedChange(requests.new_key(), Step(change.operation, change.value), requests.nodes)
 
     def _send_keyless(self, changes: Sequence[PlannedChange]) -> Iterator[Action]:
-        """Send the first request of each operation before the others, to see what a single one does."""
-        firsts, before = _first_of_each(changes), self._answers()
-        yield Send([firsts])
-        if repeated := [one for one in changes if one not in firsts]:
-            yield from self._read_while(lambda: self._answers() == before, self._stage_s)
-            yield Send([repeated])
+        """Send the first request of each operation alone and before the others, to see what a single one does."""
+        firsts = _first_of_each(changes)
+        repeated = [one for one in changes if one not in firsts]
+        *earlier_stages, last_stage = filter(None, [*([one] for one in firsts), repeated])
+        for stage in earlier_stages:
+            is_unchanged = partial(self._are_answers, self._answers())
+            yield Send([stage])
+            yield from self._read_while(is_unchanged, self._stage_s)
+        yield Send([last_stage])
+
+    def _are_answers(self, answers: _Answers) -> bool:
+        return self._answers() == answers
 
     def _is_any_unchanged(self) -> bool:
         return any(map(self._planner.is_queue_worth_awaiting, self._twins.values()))
@@ -149,13 +173,14 @@ class QueueTwins:
 
         yield from self._read_while(is_wanted, max(patience_s, WAITS_MAX * self._wait_s_max))
 
-    def _watch_controls(self) -> Iterator[Action]:
+    def _watch_controls(self, keyless_began_s: float) -> Iterator[Action]:
         """Give each twin that may merely have expired a control, and read that until it is as old."""
         late_effects = self._pairs.late_effects
         ages_ns = [age for one in self._mismatches for age in late_effects.ages_for_controls(one).items()]
         controls = {original: self._planner.requests.new_key() for original in dict(ages_ns)}
         if not controls:
             return
+        yield from self._await_last_keyless(keyless_began_s)
         changes = {original: self._changes_of_control(original, key) for original, key in controls.items()}
         entries = {one: Twinned.of(key, self._twins[one], TwinPurpose.QUEUE) for one, key in controls.items()}
         keys = list(controls.values())
@@ -166,6 +191,12 @@ class QueueTwins:
             remaining_ns = age_ns + LATENESS_NS - late_effects.age_ns(controls[original], self._planner.now_ns())
             yield from self._read_while(lambda: True, remaining_ns / 1e9, keys)
 
+    def _await_last_keyless(self, began_s: float) -> Iterator[Action]:
+        """Give the last change without a key as much time as the first has had, so that it cannot reach a control."""
+        met = (one for key in self._twins.values() for one in self._pairs.objects.keyless_changes(key))
+        if sent_ns := max((one.time_ns for one in met), default=0):
+            yield from self._read_while(lambda: True, sent_ns / 1e9 - began_s)
+
     def _changes_of_control(self, original: str, control: str) -> list[PlannedChange]:
         """Return an object's first change, and the later ones that were done or may set a deadline."""
         changes = self._planner.changes_of(original, control)
@@ -174,7 +205,7 @@ class QueueTwins:
         are_kept = (one not in pending or declared[one.operation].expires for one in of_original)
         return [*changes[:1], *compress(changes[1:], are_kept)]
 
-    def _answers(self) -> list[tuple[Question, str, list[str]]]:
+    def _answers(self) -> _Answers:
         """Return the compared values of the last answers about the twins."""
         values = []
         for read, habits in self._pairs.habits.items():
@@ -186,8 +217,11 @@ class QueueTwins:
 
 
 def _first_of_each(changes: Sequence[PlannedChange]) -> list[PlannedChange]:
-    """Return the first request of each operation."""
+    """Return the first request of each operation, in the order of their last ones.
+
+    A slow effect may be credited to an operation that is sent later. That is then one which is less likely to be past.
+    """
     firsts: dict[str, PlannedChange] = {}
     for change in changes:
-        firsts.setdefault(change.step.operation, change)
+        firsts[change.step.operation] = firsts.pop(change.step.operation, change)
     return list(firsts.values())

@@ -41,7 +41,12 @@ class QueueWait:
                 return
             await asyncio.sleep(max(SETTLE_S, waited_s / 4))
             await self._read(key)
-        self._delay_s = self._now() - began_s
+        waited_s = self._now() - began_s
+        if waited_s > QUEUE_WAIT_S_MIN and self._watch.planner.is_missing(key):
+            # It may merely have expired. Further waits of that length would leave no object to meet a fault.
+            self._is_useless = self._delay_s is None
+        else:
+            self._delay_s = waited_s
 
     def _wait_s(self) -> float:
         if self._delay_s is None:

@@ -158,6 +158,17 @@ def test_a_twin_that_expires_during_the_wait_hides_no_loss(declares_ttl):
     assert verdict_of(result) == "INVALID"
 
 
+def test_a_twin_that_soon_expires_without_a_mark_leaves_a_loss_undecided():
+    result, _ = outcome_of(QueueCase(damage="forgets", ttl_s=15, declares_ttl=False, objects=None))
+    assert verdict_of(result) == "UNKNOWN"
+
+
+@pytest.mark.parametrize("declares_ttl", [False, True])
+def test_a_wait_that_has_outlasted_its_objects_is_not_repeated(declares_ttl):
+    result, _ = outcome_of(QueueCase(has_key=True, ttl_s=20, declares_ttl=declares_ttl, objects=4))
+    assert (verdict_of(result), compared(result) > 0) == ("VALID", True)
+
+
 @pytest.mark.parametrize("has_key", [False, True])
 @pytest.mark.parametrize(("damage", "verdict"), [("", "VALID"), ("forgets", "INVALID"), ("loses-row", "INVALID")])
 def test_maintenance_that_no_read_shows_hides_no_loss(has_key, damage, verdict):
