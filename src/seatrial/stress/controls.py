@@ -16,11 +16,13 @@ from seatrial.stress.evidence import CONTROL_SCHEDULES, NOT_YET_RUN, Seen
 from seatrial.stress.judging import needs_native_run
 from seatrial.stress.observations import evidence_of, result_without_holds
 from seatrial.stress.result import Phase, Rate, Symptom
-from seatrial.stress.runs import Run
+from seatrial.stress.runs import Run, TooCostly
 from seatrial.stress.tracks import Comparison, Inquiry, ProgramTracks, Sighting, Track
 
 CHEAP_CONTROLS_S: Final = 5
 COMPARED_SEEDS: Final = 6
+VARIATION_WORK_FACTOR: Final = 5
+VARIATION_WORK_MARGIN_S: Final = 2
 SEED_STEP: Final = 1000  # Shrinking uses the seeds just after that of the failure.
 
 
@@ -166,10 +168,17 @@ def _counting(rate: Rate, sighting: Sighting | None) -> Rate:
 
 
 def look_again(inquiry: Inquiry, schedule: Schedule) -> Sighting | None:
-    """Run a variation of a failing schedule, and return the same failure if it occurs there. Raises Cancelled."""
+    """Run a variation of a failing schedule, and return the same failure if it occurs there. Raises Cancelled.
+
+    A variation that works far more than the failing run has taken another course, and is abandoned.
+    """
     _, track, suspect = inquiry
     first = suspect.first
-    run = hangs.run_again(track.runner, schedule, first.failure, first.run, track.durations)
+    runner = track.runner.bounded(VARIATION_WORK_FACTOR * first.run.outcome.work_s + VARIATION_WORK_MARGIN_S)
+    try:
+        run = hangs.run_again(runner, schedule, first.failure, first.run, track.durations)
+    except TooCostly:
+        return None
     failure = run.failure_of(suspect.identity)
     if failure is None:
         return None

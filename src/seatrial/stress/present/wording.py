@@ -35,7 +35,7 @@ def describe_need(finding: Finding) -> str:
         return "needs no hold: it fails in every schedule that was tried"
     if finding.needs is Need.ORDER:
         return "needs no hold: it depends on the order in which threads run, or on random numbers"
-    if not finding.is_shrunk and len(finding.holds) > HOLDS_NAMED:
+    if _has_too_many_holds(finding):
         return f"fails with {plural(len(finding.holds), 'hold')}; the time ended before they were shrunk"
     pauses = [hold for hold in finding.holds if not hold.is_late_delivery]
     pauses.sort(key=lambda hold: not hold.place.line)  # "In a library, at a.py:3" would read as one place.
@@ -49,6 +49,11 @@ def describe_need(finding: Finding) -> str:
     return f"{when} {' and '.join(causes)}{unsure}"
 
 
+def _has_too_many_holds(finding: Finding) -> bool:
+    """Most holds of such a schedule have nothing to do with its failure, so their places would mislead."""
+    return not finding.is_shrunk and len(finding.holds) > HOLDS_NAMED
+
+
 def describe_event(hold: ShownHold) -> str:
     if hold.is_late_delivery:
         return f"messages on loopback arrive up to {describe_delay(hold.delay_ms)} late"
@@ -57,6 +62,8 @@ def describe_event(hold: ShownHold) -> str:
 
 def describe_callers(finding: Finding) -> list[str]:
     """Return a line for each hold that has callers, such as "put (store.c:12) < main (test.c:30)"."""
+    if _has_too_many_holds(finding):
+        return []
     holds = [hold for hold in finding.holds[:HOLDS_NAMED] if hold.callers]
     return list(dict.fromkeys(f"in {' < '.join(_brief_calls_to(hold))}" for hold in holds))
 

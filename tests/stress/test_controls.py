@@ -1,0 +1,25 @@
+import threading
+
+import pytest
+
+from seatrial.engine.schedules import Planner, Schedule
+from seatrial.stress import controls
+from seatrial.stress.result import Phase
+from seatrial.stress.runs import Rules, Runner
+from seatrial.stress.suites.model import Case, Invocation
+from seatrial.stress.tracks import Inquiry, ProgramTracks, Track
+
+
+@pytest.mark.full
+def test_a_variation_that_works_far_more_than_the_failing_run_is_abandoned(project, monkeypatch):
+    monkeypatch.setattr(controls, "VARIATION_WORK_MARGIN_S", 0.1)
+    project.compile('#include <unistd.h>\nint main(void) { while (!access("busy", F_OK)) getpgid(0); return 1; }')
+    case = Case(name="test", invocation=Invocation(arguments=("./test",), directory=str(project.root), environment={}))
+    runner = Runner(case, Rules(), threading.Event(), limit_s=600)
+    track = Track(case, runner, Planner(1), main_phase=Phase.ORDER, window=1)
+    drawn = track.begin(Phase.ORDER)
+    (suspect,) = track.add(drawn, runner.run(drawn.schedule))
+    inquiry = Inquiry(ProgramTracks([track]), track, suspect)
+    assert controls.look_again(inquiry, Schedule(2))
+    project.write("busy", "")
+    assert controls.look_again(inquiry, Schedule(2)) is None
