@@ -75,7 +75,7 @@ func (c *Cluster) change(action string, nodes []Node) {
 func (c *Cluster) Kill(nodes ...Node) { c.t.Helper(); c.change("kill", nodes) }
 
 // PowerFailure is like [Cluster.Kill], but the nodes also lose every write that they have not synced, however old.
-// It requires the option [TrackWrites].
+// It fails the test, with the reason, if the nodes' writes are not tracked (see [Traits]).
 func (c *Cluster) PowerFailure(nodes ...Node) { c.t.Helper(); c.change("power-failure", nodes) }
 
 // Terminate stops these nodes with SIGTERM.

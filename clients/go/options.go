@@ -40,10 +40,6 @@ func Option(name, value string) StartOption {
 	return func(c *config) { c.options[name] = value }
 }
 
-// TrackWrites tracks the nodes' writes from their start, which [Cluster.PowerFailure] requires. The nodes are then
-// slower, and a signal whose handler lacks SA_RESTART can make one of their file calls fail with EINTR.
-func TrackWrites() StartOption { return Flags("--track-writes") }
-
 // NoInstall omits the install command of the system's file.
 func NoInstall() StartOption {
 	return func(c *config) { c.noInstall = true }

@@ -76,9 +76,9 @@ func TestDataSurvivesARestartOfAllNodes(t *testing.T) {
 }
 
 func TestDataSurvivesAPowerFailureOfAllNodes(t *testing.T) {
-	c := start(t, 3, seatrial.TrackWrites())
+	c := start(t, 3)
 	needSurvival(t, c, "power-failure")
-	need(t, c.Traits().LosesPower, "cannot lose power on this host")
+	need(t, c.Traits().LosesPower, "runs without the tracking of its writes")
 	write(t, c, 1, 5)
 	c.PowerFailure(c.Nodes()...)
 	c.Restart(c.Nodes()...)

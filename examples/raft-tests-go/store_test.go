@@ -17,10 +17,10 @@ import (
 
 var briefly = seatrial.Within(300 * time.Millisecond)
 
-func start(t *testing.T, nodes int, options ...seatrial.StartOption) *seatrial.Cluster {
+func start(t *testing.T, nodes int) *seatrial.Cluster {
 	t.Helper()
 	t.Parallel()
-	options = append(options, seatrial.Nodes(nodes))
+	options := []seatrial.StartOption{seatrial.Nodes(nodes)}
 	for _, option := range strings.Fields(os.Getenv("SEATRIAL_OPTIONS")) {
 		name, value, _ := strings.Cut(option, "=")
 		options = append(options, seatrial.Option(name, value))

@@ -61,14 +61,6 @@ impl Builder {
         self.value("--test", if name.is_empty() { "test" } else { name })
     }
 
-    /// Tracks the nodes' writes from their start, which [`Handle::power_failure`] requires.
-    ///
-    /// The nodes are then slower, and a signal whose handler lacks `SA_RESTART` can make one of their file calls fail
-    /// with `EINTR`.
-    pub fn track_writes(self) -> Self {
-        self.flag("--track-writes")
-    }
-
     /// Omits the `install` command of the system's file.
     pub fn no_install(self) -> Self {
         Self { install: false, ..self }

@@ -132,7 +132,7 @@ impl Handle {
 
     /// Like [`kill`](Self::kill), but the nodes also lose every write that they have not synced, however old.
     ///
-    /// It requires [`Builder::track_writes`](crate::Builder::track_writes).
+    /// It fails, with the reason, if the nodes' writes are not tracked (see [`Traits`](crate::Traits)).
     pub fn power_failure(&self, nodes: impl Nodes) -> Result<()> {
         self.change("power-failure", nodes)
     }

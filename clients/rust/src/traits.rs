@@ -14,7 +14,7 @@ pub struct Traits {
     pub changes_members: bool,
     /// Whether the leader can be asked to hand over.
     pub transfers_leadership: bool,
-    /// Whether `power_failure` works. That requires `track_writes`, and a host that permits it.
+    /// Whether the nodes' writes are tracked, which `power_failure` requires.
     pub loses_power: bool,
     /// The Raft group that holds the keys, if it is not the default one.
     pub key_group: Option<String>,

@@ -533,9 +533,12 @@ def up(
     ] = "",
     install: Annotated[bool, Option("--install", help="First run the `install` command of the system's file.")] = False,
     track_writes: Annotated[
-        bool,
-        Option("--track-writes", help="Let a power failure lose any unsynced write since the start. It slows writes."),
-    ] = False,
+        bool | None,
+        Option(
+            "--track-writes/--no-track-writes",
+            help="Let a power failure lose unsynced writes since the start. Default: with --test, if that is harmless.",
+        ),
+    ] = None,
     out: Annotated[
         Path | None, Option(help="The directory for the logs and reports that are kept. Default: runs.")
     ] = None,

@@ -13,7 +13,7 @@ const PATIENCE: Duration = Duration::from_secs(30);
 const POLL: Duration = Duration::from_millis(100);
 
 /// What a test needs of the system.
-#[derive(Clone, Copy, PartialEq)]
+#[derive(Clone, Copy)]
 pub enum Need {
     Status,
     LinearizableKeys,
@@ -35,9 +35,6 @@ pub fn with_store(nodes: usize, needs: &[Need], test: impl FnOnce(&Store) -> Out
     for option in env::var("SEATRIAL_OPTIONS").unwrap_or_default().split_whitespace() {
         let (name, value) = option.split_once('=').expect("write SEATRIAL_OPTIONS as NAME=VALUE");
         builder = builder.option(name, value);
-    }
-    if needs.contains(&Need::PowerFailures) {
-        builder = builder.track_writes();
     }
     builder.run(|cluster| {
         let store = Store::of(cluster)?;
@@ -85,7 +82,7 @@ impl Store {
             Need::Topics if !traits.has_topics => "has no Kafka endpoint".into(),
             Need::Members if !traits.changes_members => "cannot add and remove members".into(),
             Need::Transfers if !traits.transfers_leadership => "cannot transfer its leadership".into(),
-            Need::PowerFailures if !traits.loses_power => "cannot lose power on this host".into(),
+            Need::PowerFailures if !traits.loses_power => "runs without the tracking of its writes".into(),
             Need::Survival(fault) if !traits.survives_on_all_nodes.iter().any(|one| one == fault) => {
                 format!("does not list {fault} in survives_on_all_nodes")
             }

@@ -16,7 +16,6 @@ from typing import Any, NamedTuple, cast
 
 from seatrial.harness.cluster.connectivity import Link
 from seatrial.harness.cluster.errors import ClusterError
-from seatrial.harness.cluster.status import majority_of
 from seatrial.harness.cluster.survival import declares_survival
 from seatrial.harness.faults.base import Injection
 from seatrial.harness.faults.machine import PowerFailure
@@ -31,7 +30,7 @@ from seatrial.scenario.messages import no_match
 BEGIN_TIMEOUT_S = 60.0
 EXPIRY_TIMEOUT_S = 60.0
 ON_LINKS, ON_DISKS = ("links", "messages"), ("disks", "calls")
-HOW_TO_TRACK = "start the cluster with TrackWrites() in Go, track_writes() in Rust, or --track-writes"
+NOT_REQUESTED = "the cluster has neither the flag --test nor --track-writes"
 
 
 @dataclass(slots=True, kw_only=True)
@@ -63,16 +62,6 @@ class ActiveFault:
         return described
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class UntrackedPowerFailure:
-    """A power failure that left no majority, but could not lose earlier writes because those were not tracked."""
-
-    targets: tuple[int, ...]
-    bystanders: tuple[int, ...]  # the other nodes that were running, unless they were cut off from all targets
-    began_ns: int
-    written_back_s: float
-
-
 class Remarks(NamedTuple):
     """Additions to a verdict. A doubt prevents VALID, and a warning does not."""
 
@@ -87,7 +76,7 @@ class ActiveFaults:
         self._cluster = cluster
         self._may_have_bypasses = rejects_bypasses
         self.data_reach = DataReach(cluster)
-        self.untracked_power_failures: list[UntrackedPowerFailure] = []
+        self.why_untracked = NOT_REQUESTED  # It applies only if the writes are not tracked from the start.
         self._missed_data: list[str] = []  # why power failures could not reach the data
         self.notices: list[str] = []  # what power failures have left untested
         self._numbers = 0
@@ -121,7 +110,6 @@ class ActiveFaults:
             if bypasses := await direct_peer_connections(self._cluster):
                 raise ClusterError("\n".join(bypasses))
             self._may_have_bypasses = False  # The search is slow, so only `obstacles` repeats it.
-        requested_ns = self._cluster.records.now_ns()
         reach = await self.data_reach.examine() if isinstance(built, PowerFailure) else None
         links = [link for link in target if isinstance(link, tuple)] if isinstance(target, list) else []
         context: AbstractAsyncContextManager[Injection] = (
@@ -155,33 +143,20 @@ class ActiveFaults:
 
         self._tasks[active.id] = (active, asyncio.create_task(live(), name=f"fault {active.id}"))
         await asyncio.wait_for(asyncio.shield(begun), BEGIN_TIMEOUT_S)
-        if isinstance(built, PowerFailure) and reach and active.injection:
-            self._note_reach(reach)
-            if not (reach.misses_writes or self._cluster.machines.tracks_writes_from_start):
-                self._note_untracked(built, active.injection.targets, requested_ns)
+        if reach:
+            # For a store that keeps its data in memory, the fault is a kill. That works while other nodes hold it.
+            may_be_in_memory = bool(self._cluster.running()) and not declares_survival(self._cluster.driver)
+            self._note_reach(reach, is_required=not may_be_in_memory)
         return active
 
-    def _note_reach(self, reach: Reach) -> None:
-        """Note what the power failure that has just stopped its targets could not reach."""
-        # For a store that keeps its data in memory, the fault is a kill. That works while other nodes hold the data.
-        may_be_in_memory = not reach.has_other_data and not declares_survival(self._cluster.driver)
-        if reach.misses_writes and not (may_be_in_memory and self._cluster.running()):
-            self._missed_data.append(reach.describe_obstacle())
+    def _note_reach(self, reach: Reach, *, is_required: bool) -> None:
+        """Note what a power failure could not reach. If it `is_required` to reach the data, a miss is an obstacle."""
+        if not self._cluster.machines.tracks_writes_from_start:
+            self.notices.append(f"a power failure could not lose earlier writes, because {self.why_untracked}")
+        if reach.misses_writes:
+            (self._missed_data if is_required else self.notices).append(reach.describe_obstacle())
         elif reach.other_files:
             self.notices.append(reach.describe_other_files())
-
-    def _note_untracked(self, fault: PowerFailure, targets: Sequence[int], began_ns: int) -> None:
-        cluster = self._cluster
-        if PowerFailure.name not in cluster.driver.survives_on_all_nodes:  # It does not promise to sync its writes.
-            return
-        cut = cluster._inner.links.cuts.links() if cluster.has_links else ()
-        bystanders = [node for node in cluster.running() if any((target, node) not in cut for target in targets)]
-        if len(bystanders) >= majority_of(len(cluster.nodes)):  # They would still have a write that the targets lose.
-            return
-        failure = UntrackedPowerFailure(
-            targets=tuple(targets), bystanders=tuple(bystanders), began_ns=began_ns, written_back_s=fault.written_back_s
-        )
-        self.untracked_power_failures.append(failure)
 
     async def cut_power(self, nodes: Sequence[int]) -> None:
         """Kill the nodes, and discard every write that they have not synced. They stay down. Raises ClusterError."""
@@ -189,7 +164,7 @@ class ActiveFaults:
         if reason := cluster.unsupported_reason("power"):
             raise NotSupported(reason)
         if not cluster.machines.tracks_writes_from_start:
-            raise NotSupported(f"this power failure needs the writes to be tracked; {HOW_TO_TRACK}")
+            raise NotSupported(f"this power failure cannot lose earlier writes, because {self.why_untracked}")
         if down := [node for node in nodes if cluster.node_state(node).state == "down"]:
             raise ValueError(f"node {down[0]} is already down, so its power cannot fail")
         reach = await self.data_reach.examine()
@@ -199,7 +174,7 @@ class ActiveFaults:
         cluster._faults.begin(PowerFailure.name, first, bit=cut.observed, evidence=evidence)  # that of all the nodes
         for node in others:
             cluster._faults.begin(PowerFailure.name, node, bit=cut.observed)
-        self._note_reach(reach)
+        self._note_reach(reach, is_required=True)
 
     async def end(self, number: int) -> ActiveFault | None:
         """Heal a fault, or return None if no active fault has this number. Raises ClusterError."""

@@ -50,7 +50,6 @@ from starlette.routing import Route
 
 from seatrial.applications.feed import FeedRequest
 from seatrial.applications.shape import Shape
-from seatrial.checkers.base import Validity
 from seatrial.exit_status import explain
 from seatrial.harness.cluster.errors import ClusterError
 from seatrial.harness.cluster.node import through_client_proxies
@@ -68,7 +67,6 @@ from seatrial.scenario import ScenarioCluster
 from seatrial.scenario.control.active_faults import ActiveFault, ActiveFaults
 from seatrial.scenario.control.keys import Keys
 from seatrial.scenario.control.planned_faults import PlannedFaults
-from seatrial.scenario.control.power_repetition import PowerRepetitions, plan_for
 from seatrial.scenario.control.proxy_load import with_proxy_overload
 from seatrial.scenario.control.scripted_routes import NotFound, ScriptedRoutes, require_nodes
 from seatrial.scenario.control.topics import Topics
@@ -171,8 +169,7 @@ class VerifyRequest(Wait):
     failure: str = ""
     blames_system: bool = True
     keep: bool = False
-    # Whether the test may have sent requests of its own to the nodes. If it does not say, no fault is repeated.
-    own_client: bool | None = None
+    own_client: bool = True
 
 
 class ControlApi:
@@ -209,7 +206,6 @@ class ControlApi:
         self.is_verified = False  # whether `POST /verify` was the last request that could change anything
         self._test = test
         self.planned: PlannedFaults | None = None  # the faults of `--faults`
-        self.repetitions: PowerRepetitions | None = None  # only for the cluster of a test
         self._committed: deque[tuple[int, int]] = deque(maxlen=1000)  # (time, total commit index) per sample
         self._application: dict[str, Any] | None = None  # the last verdict, for the page
         self._waits: set[asyncio.Timeout] = set()  # one for each request that waits for an application
@@ -540,18 +536,7 @@ class ControlApi:
         """Suspend the faults of `--faults`, and make the check of `Verification.verify`."""
         async with self._without_planned_faults():
             doubts = [*doubts, self.planned.error] if self.planned and self.planned.error else doubts
-            verdict = await self.verification.verify(
-                asked.timeout_s,
-                failure=asked.failure,
-                blames_system=asked.blames_system,
-                keep=asked.keep,
-                own_client=asked.own_client is not False,
-                doubts=doubts,
-            )
-        if self.repetitions and asked.own_client is not None and verdict["validity"] == Validity.VALID.name:
-            failures = self.faults.untracked_power_failures
-            plans = [plan_for(failure, self._cluster, self.keys, own_client=asked.own_client) for failure in failures]
-            verdict = await self.repetitions.amend(verdict, plans, asked.timeout_s)
+            verdict = await self.verification.verify(**msgspec.structs.asdict(asked), doubts=doubts)
         self.is_verified = True
         return verdict
 

@@ -18,11 +18,10 @@ from seatrial.harness.environments.local.cluster import ProcessCluster
 from seatrial.harness.environments.local.linux.disk_faults import mapped_files
 from seatrial.harness.environments.local.process_tree import family
 from seatrial.harness.faults.machine import PowerFailure
-from seatrial.history import Op, OpType
+from seatrial.history import OpType
 from seatrial.scenario import ScenarioCluster
 
 FILES_NAMED: Final = 3
-SAMPLE_BYTES: Final = 1 << 16
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,7 +30,6 @@ class Reach:
 
     misses_writes: bool  # whether the nodes have acknowledged writes without writing to their data directories
     other_files: list[str]  # those that they write outside these directories, or through a mapping
-    has_other_data: bool  # whether one of those is binary, and so is no log of messages
 
     def describe_obstacle(self) -> str:
         instead = f" (they write to {self._names()})" if self.other_files else ""
@@ -90,7 +88,7 @@ class DataReach:
         await self._compare_with_baselines()
         is_unchanged = any(map(self._has_baseline, self._baselines))
         other_files = await asyncio.to_thread(self._other_files) if self._started_at < math.inf else []
-        return Reach(should_have_written and is_unchanged, other_files, any(map(_is_binary, other_files)))
+        return Reach(should_have_written and is_unchanged, other_files)
 
     def _has_baseline(self, node: int) -> bool:
         return self._baselines[node].incarnation == self._cluster.node_state(node).incarnation
@@ -113,7 +111,8 @@ class DataReach:
         cluster = self._cluster
         if cluster.companions or PowerFailure.name not in cluster.driver.survives_on_all_nodes:
             return False
-        return any(write.time_ns >= self._baselines_ns for write in acknowledged_writes(cluster))
+        writes = (op for op in cluster.records.history if op.type is OpType.OK and access_of(op) == "write")
+        return any(write.time_ns >= self._baselines_ns for write in writes)
 
     async def _changes(self, node: int) -> object:
         """Return a value that differs after any write to a node's data directory, or None if that cannot be read."""
@@ -138,18 +137,6 @@ class DataReach:
                 written = _open_files_written_since(pid, self._started_at)
                 found.update(path for path in written if not Path(path).is_relative_to(directory))
         return sorted(found - {str(path.resolve()) for path in of_harness})
-
-
-def acknowledged_writes(cluster: ScenarioCluster) -> list[Op]:
-    return [op for op in cluster.records.history if op.type is OpType.OK and access_of(op) == "write"]
-
-
-def _is_binary(path: str) -> bool:
-    try:
-        with Path(path).open("rb") as file:
-            return b"\0" in file.read(SAMPLE_BYTES)
-    except OSError:  # It is then only named.
-        return False
 
 
 def _versions_below(directory: Path) -> Iterator[tuple[str, tuple[int, int]]]:

@@ -91,11 +91,8 @@ class Keys:
         """Exclude keys from all checks. In a pattern, `*` stands for any text."""
         self._unchecked += [pattern.replace("[", "[[]").replace("?", "[?]") for pattern in patterns]
 
-    def is_unchecked(self, key: str) -> bool:
-        return any(fnmatchcase(key, pattern) for pattern in self._unchecked)
-
     def _checked_history(self) -> History:
-        own = {key for key in self._kv.keys if not self.is_unchecked(key)}
+        own = {key for key in self._kv.keys if not any(fnmatchcase(key, pattern) for pattern in self._unchecked)}
         written: set[str] = set()
         invoked: set[int] = set()  # the clients whose current operation is checked
         indexes: set[int] = set()

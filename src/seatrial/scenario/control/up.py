@@ -57,9 +57,10 @@ from seatrial.history import Json
 from seatrial.inputs import plugins
 from seatrial.lifetimes import cancellation
 from seatrial.scenario import ScenarioCluster, local
+from seatrial.scenario.control.active_faults import NOT_REQUESTED
 from seatrial.scenario.control.api import API_VERSION, ControlApi, VerifyRequest, describe, ports_of
 from seatrial.scenario.control.planned_faults import PlannedFaults
-from seatrial.scenario.control.power_repetition import PowerRepetitions
+from seatrial.scenario.control.tracking import Started, tracked_if_harmless
 from seatrial.scenario.control.traits import traits_of
 from seatrial.scenario.control.verification import failed_test, new_run_path, unknown
 from seatrial.scenario.reports import describe_system
@@ -97,7 +98,8 @@ class UpOptions:
         test: The name of the test that owns the cluster. A crash is then left to `POST /verify`, and an end without
             that request counts as a failure.
         installs: Whether to run the `install` command of the system's file first.
-        tracks_writes: Whether a power failure can lose any write since a node's start.
+        tracks_writes: Whether a power failure can lose any write since a node's start. None means that it can in the
+            cluster of a test, unless the tracking could harm that.
         out: The directory for the runs that are kept.
         ends_with_stdin: Whether to stop at the end of the standard input.
     """
@@ -122,7 +124,7 @@ class UpOptions:
     record: Path | None = None
     test: str = ""
     installs: bool = False
-    tracks_writes: bool = False
+    tracks_writes: bool | None = None
     out: Path | None = None
     ends_with_stdin: bool = False
 
@@ -212,13 +214,10 @@ async def _live(options: UpOptions, ending: Ending) -> int:
     runs = options.out or (options.directory or Path()) / "runs"
     cluster_seed = seed if options.faults else options.seed or 0
     keep_logs_in = None if options.directory else new_run_path(runs, options.test)
-    async with _started(options, cluster_seed, start_guard, keep_logs_in) as cluster:
+    async with _started(options, cluster_seed, start_guard, keep_logs_in) as (cluster, why_untracked):
         about = _about(options, cluster)
         control = ControlApi(cluster, options.token, options.user_faults, runs=runs, about=about, test=options.test)
-        if options.test:
-            tracked = replace(options, tracks_writes=True, directory=None)
-            start = partial(_started, tracked, cluster_seed, start_guard, None)
-            control.repetitions = PowerRepetitions(start, runs=runs, about=_about(tracked, cluster), test=options.test)
+        control.faults.why_untracked = why_untracked
         control.planned = PlannedFaults(cluster, trial, of_programs) if trial or of_programs else None
         names = [*(trial.faults if trial else ()), *map(":".join, of_programs)]
         planned_line = f"faults={','.join(names)}  --seed {seed}"
@@ -254,26 +253,45 @@ async def _live(options: UpOptions, ending: Ending) -> int:
 @asynccontextmanager
 async def _started(
     options: UpOptions, seed: int, start_guard: StartGuard, keep_logs_in: Path | None
-) -> AsyncIterator[ScenarioCluster]:
+) -> AsyncIterator[Started]:
     """Run a cluster during the block, and start each of its nodes within `start_guard`."""
-    tracks_writes = options.tracks_writes and machine_lacks("power") is None
-    starting = local(
-        system=options.system,
-        version=options.version,
-        environment=options.environment,
-        nodes=options.nodes,
-        options=_options(options),
-        directory=options.directory,
-        keep_logs_in=keep_logs_in,
-        needs=host_needs() | ({"power"} if tracks_writes else set()),
-        well_known=not options.test,  # A late client of one test must not reach the cluster of the next.
-        seed=seed,
-    )
+    needs = host_needs()
+
+    def start(tracks_writes: bool) -> AbstractAsyncContextManager[ScenarioCluster]:
+        return local(
+            system=options.system,
+            version=options.version,
+            environment=options.environment,
+            nodes=options.nodes,
+            options=_options(options),
+            directory=options.directory,
+            keep_logs_in=keep_logs_in,
+            needs=needs | ({"power"} if tracks_writes else set()),
+            well_known=not options.test,  # A late client of one test must not reach the cluster of the next.
+            seed=seed,
+        )
+
     async with AsyncExitStack() as stack:
         async with start_guard():
-            cluster = await stack.enter_async_context(starting)
-        cast(ProcessCluster, cluster._inner).start_guard = start_guard
-        yield cluster
+            if why_untracked := _why_untracked(options):
+                started = Started(await stack.enter_async_context(start(False)), why_untracked)
+            elif options.tracks_writes or "power" in needs:  # A host that cannot attach the filter later always tracks.
+                started = Started(await stack.enter_async_context(start(True)), "")
+            else:
+                started = await stack.enter_async_context(tracked_if_harmless(start, keep_logs_in))
+        cast(ProcessCluster, started.cluster._inner).start_guard = start_guard
+        yield started
+
+
+def _why_untracked(options: UpOptions) -> str:
+    """Return the reason not even to try tracking the writes, or an empty string."""
+    if options.tracks_writes is False:
+        return "the cluster has the flag --no-track-writes"
+    if options.tracks_writes is None and not options.test:
+        return NOT_REQUESTED
+    if options.tracks_writes is None and options.directory:  # It could not be cleared for a second start.
+        return "the cluster has the flag --directory without --track-writes"
+    return machine_lacks("power") or ""
 
 
 async def _install(options: UpOptions) -> StartGuard:
@@ -408,7 +426,7 @@ def _about(options: UpOptions, cluster: ScenarioCluster) -> dict[str, Json]:
     words += ["--seed", str(cluster.seed), *(f"--option={name}={value}" for name, value in options.options.items())]
     words += ["--system-version", options.version] if options.version else []
     words += ["--faults", ",".join(options.faults)] if options.faults else []
-    words += ["--track-writes"] if options.tracks_writes else []
+    words += ["--track-writes"] if cluster.machines.tracks_writes_from_start else []
     replay = shlex.join([*words, "--", *options.command] if options.command else words)
     about = describe_system(cluster, options.system, options.version) | ({"test": options.test} if options.test else {})
     return about | {"seed": cluster.seed, "replay": replay, "nodes": len(cluster.nodes), "environment": environment}

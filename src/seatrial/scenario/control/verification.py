@@ -28,11 +28,11 @@ from seatrial.scenario.control.active_faults import ActiveFaults
 from seatrial.scenario.control.keys import OWN_CLIENT, Keys
 from seatrial.scenario.control.proxy_load import with_proxy_overload
 from seatrial.scenario.control.topics import Topics
+from seatrial.scenario.control.tracking import HOW_NOT_TO_TRACK
 from seatrial.scenario.control.traffics import Traffics
 from seatrial.scenario.reports import write_run
 
 NAME_LENGTH_MAX: Final = 80
-WITH_RESTART: Final = "Install the nodes' signal handlers with SA_RESTART, or do not track their writes."
 
 
 def failed_test(text: str) -> Verdict:
@@ -199,9 +199,8 @@ class Verification:
         failed = [verdict for verdict in verdicts if verdict.validity is not Validity.VALID]
         has_bad_key = any(verdict.validity is Validity.INVALID for verdict in self._of_keys)
         is_tracked = self._cluster.machines.tracks_writes_from_start
-        may_be_interrupted = is_tracked and any(crash.cause for crash in self._crashes())
         advice = [OWN_CLIENT] if has_bad_key and own_client else []
-        advice += [WITH_RESTART] if may_be_interrupted else []
+        advice += [HOW_NOT_TO_TRACK] if is_tracked and self._crashes() else []
         return "\n".join([str(CheckFailed(failed)), *advice])
 
     def keep(self, verdicts: Sequence[Verdict], *, replaces_last: bool = False) -> dict[str, Json]:

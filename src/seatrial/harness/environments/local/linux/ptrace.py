@@ -36,6 +36,8 @@ RAX, RDX, RSI, RDI, R10, R8, R9, ORIG_RAX, RIP = (8 * place for place in (10, 12
 ALL_SIGNALS = 2**64 - 1
 BEHIND_CLOCK = 0x200  # Skip this many bytes of the vDSO's unused space, which `clock_patch` uses.
 GETPID, MMAP, MUNMAP = 39, 9, 11
+CLOSE, CONNECT = 3, 42  # These calls have taken effect even if they fail with EINTR.
+ERESTARTNOHAND = 514  # With this result, Linux repeats a call unless a signal handler runs first.
 SCRATCH_BYTES = 4096
 WITHIN_S = 5.0  # The time to wait for a stop. A thread in disk I/O stops only when the I/O has finished.
 _tracing = threading.Lock()  # A process can have only one tracer, and faults can overlap.
@@ -127,6 +129,13 @@ class Tracee:
         if returned < 0:
             raise OSError(-returned, os.strerror(-returned))
         return returned
+
+    def repeat_interrupted_wait(self) -> None:
+        """Let the thread repeat a wait that the stop has failed with EINTR, as it does with `epoll_wait`."""
+        [number] = struct.unpack_from("<q", self._registers, ORIG_RAX)
+        [result] = struct.unpack_from("<q", self._registers, RAX)
+        if result == -errno.EINTR and number >= 0 and number not in (CLOSE, CONNECT):
+            struct.pack_into("<q", self._registers, RAX, -ERESTARTNOHAND)
 
     def detach(self) -> None:
         """Restore the registers and signal mask, and detach."""

@@ -43,6 +43,7 @@ def interrupting_signals(pids: Iterable[int]) -> set[int]:
 
 
 def _without_restart(signals: set[int], tracee: Tracee) -> set[int]:
+    tracee.repeat_interrupted_wait()
     found = set()
     private = mmap.MAP_PRIVATE | mmap.MAP_ANONYMOUS
     page = tracee.call(MMAP, 0, mmap.PAGESIZE, mmap.PROT_READ | mmap.PROT_WRITE, private, -1, 0)

@@ -1,0 +1,139 @@
+"""Power failures in the cluster of a test, with and without the tracking of its writes."""
+
+import random
+import time
+from pathlib import Path
+
+import pytest
+from tests import warm
+from tests.scenario.control.stores import REFUSING_STORE, post, python_store, raft_variant, up
+
+from seatrial.harness.environments.local.linux.disk_faults import cannot_attach, has_opaque_rings, unavailable
+from seatrial.scenario.control.tracking import QUICK_EXIT_S
+
+pytestmark = [pytest.mark.slow, pytest.mark.full, pytest.mark.skipif(bool(unavailable()), reason="needs seccomp")]
+NO_SYNC = ('if (unsynced) must(!fdatasync(wal), "sync");', "")
+HANDLER = ("#include <poll.h>", "#include <poll.h>\n#include <signal.h>\nstatic void ignore(int number) {}")
+RECENT = {"written_back_s": 60}  # With this setting, the last write is recent even on a busy host.
+CATCHES_A_SIGNAL = "import signal; signal.signal(signal.SIGUSR1, print)"
+NEEDS_PRIVILEGES = """
+if "NoNewPrivs:\\t1" in open("/proc/self/status").read():
+    sys.exit("sudo: The no new privileges flag is set")
+"""
+NOTES_ITS_START = """
+import pathlib, sys
+marker = pathlib.Path(sys.argv[2], "marker")
+with pathlib.Path(__file__).with_name("starts").open("a") as starts:
+    print("used" if marker.exists() else "clean", file=starts)
+marker.touch()
+"""
+starts_without_filter = pytest.mark.skipif(bool(cannot_attach()), reason="a filter cannot be attached")
+can_gain_privileges = pytest.mark.skipif(
+    bool(unavailable()) or has_opaque_rings() or "NoNewPrivs:\t1" in Path("/proc/self/status").read_text(),
+    reason="even an untracked node has no_new_privs here",
+)
+
+
+def signal_storm(seed):
+    """Return the changes after which a node catches thousands of signals each second, without SA_RESTART."""
+    rng = random.Random(seed)
+    number = rng.choice(["SIGUSR1", "SIGUSR2", "SIGCHLD", "SIGIO", "SIGALRM", "SIGRTMIN + 3"])
+    period = f"{{0, {rng.randrange(100_000, 300_000)}}}"
+    storm = f"""
+        timer_t timer;
+        sigaction({number}, &(struct sigaction){{.sa_handler = ignore}}, 0);
+        timer_create(CLOCK_MONOTONIC, &(struct sigevent){{.sigev_signo = {number}}}, &timer);
+        timer_settime(timer, 0, &(struct itimerspec){{{period}, {period}}}, 0);
+    """
+    return [HANDLER, ("    load();", f"load(); {storm}")]
+
+
+def assert_untracked(control, reason):
+    """Check that both kinds of power failure give the reason, and that the run passes."""
+    assert post(control, "/verify")["notices"] == []
+    error = control.post("/nodes/power-failure", json={"nodes": [1]}).json()
+    assert error["code"] == "not-supported" and reason in error["error"]
+    post(control, "/faults", fault="power-failure", target=[1], settings={"written_back_s": 0})
+    verdict = post(control, "/verify")
+    assert verdict["validity"] == "VALID", verdict["summary"]
+    [notice] = verdict["notices"]
+    assert "could not lose earlier writes" in notice and reason in notice
+
+
+@pytest.mark.parametrize("syncs", [True, False])
+def test_the_method_loses_an_old_write_unless_it_was_synced(tmp_path, syncs):
+    system = raft_variant(tmp_path) if syncs else raft_variant(tmp_path, NO_SYNC)
+    with up(system, tmp_path, "--nodes", "1") as control:
+        post(control, "/kv/put", key="x", value="1")
+        time.sleep(1.1)  # The fault `power-failure` would take the write as written back by now.
+        post(control, "/nodes/power-failure", nodes=[1])
+        verdict = post(control, "/verify", own_client=False)
+        assert verdict["validity"] == ("VALID" if syncs else "INVALID"), verdict["summary"]
+        assert verdict["notices"] == [] and "own client" not in verdict["summary"]
+
+
+def test_the_fault_loses_an_earlier_write_of_a_node_that_a_shell_has_started(tmp_path):
+    system = raft_variant(tmp_path, NO_SYNC)
+    script = tmp_path / "raftkv"
+    script.rename(tmp_path / "program")
+    script.write_text('#!/bin/sh\n"$(dirname "$0")/program" "$@"\nexit\n')
+    script.chmod(0o755)
+    with up(system, tmp_path, "--nodes", "1") as control:
+        post(control, "/kv/put", key="x", value="1")
+        post(control, "/faults", fault="power-failure", target=[1], settings=RECENT)
+        assert "linearizability: INVALID" in post(control, "/verify")["summary"]
+
+
+@starts_without_filter
+@pytest.mark.sampled(1)
+@pytest.mark.parametrize("seed", range(4))
+def test_a_sound_store_passes_in_a_storm_of_signals(tmp_path, seed):
+    with up(raft_variant(tmp_path, *signal_storm(seed)), tmp_path, "--nodes", "1") as control:
+        for value in range(100):
+            post(control, "/kv/put", key="x", value=str(value))
+        assert_untracked(control, "track")
+
+
+@starts_without_filter
+@pytest.mark.parametrize(
+    ("prelude", "options", "reason"),
+    [
+        (CATCHES_A_SIGNAL, [], "signal 10 without SA_RESTART"),
+        pytest.param(NEEDS_PRIVILEGES, [], "failed to start under the seccomp filter", marks=can_gain_privileges),
+        ("", ["--no-track-writes"], "--no-track-writes"),
+    ],
+    ids=["handler", "privileges", "flag"],
+)
+def test_a_cluster_runs_untracked_on_clean_data_and_says_why(tmp_path, prelude, options, reason):
+    system = python_store(tmp_path, f"{NOTES_ITS_START}\n{prelude}\n{REFUSING_STORE}", "{data_dir}")
+    with up(system, tmp_path, "--nodes", "1", *options) as control:
+        assert (tmp_path / "starts").read_text().split() == ["clean"] * (1 if options else 2)
+        assert not list(tmp_path.glob("runs/*"))
+        assert_untracked(control, reason)
+
+
+def test_tracking_can_be_forced_and_a_crash_names_the_way_out(tmp_path):
+    source = f"import os\n{CATCHES_A_SIGNAL}\n{REFUSING_STORE}".replace("values[self.path] = value", "os._exit(1)")
+    with up(python_store(tmp_path, source), tmp_path, "--nodes", "1", "--track-writes") as control:
+        control.post("/kv/put", json={"key": "x", "value": "1", "retries": False})
+        assert "--no-track-writes" in post(control, "/verify")["summary"]
+
+
+def test_the_inspection_interrupts_no_wait_of_a_node(tmp_path):
+    handler = "sigaction(SIGUSR1, &(struct sigaction){.sa_handler = ignore, .sa_flags = SA_RESTART}, 0);"
+    wait = "struct epoll_event event; epoll_wait(epoll_create1(0), &event, 1, -1); kill(getppid(), SIGKILL); _exit(1);"
+    header = ("#include <poll.h>", "#include <poll.h>\n#include <sys/epoll.h>")
+    system = raft_variant(tmp_path, HANDLER, header, ("    load();", f"if (!fork()) {{ {handler} {wait} }} load();"))
+    with up(system, tmp_path, "--nodes", "1") as control:
+        post(control, "/kv/put", key="x", value="1")
+        post(control, "/nodes/power-failure", nodes=[1])
+        assert post(control, "/verify")["validity"] == "VALID"
+
+
+def test_a_store_that_is_slow_to_fail_starts_only_once(tmp_path):
+    source = f"{NOTES_ITS_START}\nimport time; time.sleep({QUICK_EXIT_S}); sys.exit('bad settings')"
+    system = python_store(tmp_path, source, "{data_dir}")
+    words = ["up", "--control", "127.0.0.1:0", "--system", system, "--nodes", "1", "--test", "a/test"]
+    finished = warm.run([*warm.SEATRIAL, *words], cwd=tmp_path)
+    assert finished.returncode and "bad settings" in finished.stderr
+    assert (tmp_path / "starts").read_text().split() == ["clean"]
