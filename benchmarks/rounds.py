@@ -53,7 +53,8 @@ def measure(space: RoundSpace, arguments: argparse.Namespace) -> None:
             taken = total(run.established, CountKind.ROUNDS)
             missed = total(run.established, CountKind.ROUNDS_MISSED)
             is_unknown = not run.problems and run.validity != "VALID"
-            tally.update(trials=1, failures=bool(run.problems), unknown=is_unknown, taken=taken, missed=missed)
+            tally.update(trials=1, failures=int(bool(run.problems)), unknown=int(is_unknown))
+            tally.update(taken=taken, missed=missed)
             result = ", ".join(problem.signature.describe() for problem in run.problems) or run.reason or run.validity
             subject = f"seed {trial.seed}, {trial.nodes} nodes, {trial.plan[0]['episode_name']}"
             print(

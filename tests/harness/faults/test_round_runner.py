@@ -201,11 +201,11 @@ def test_a_round_lacks_its_writes_if_it_has_no_leader_to_strand():
     assert [one.is_faultless for one in played] == [True, False, False]
 
 
-def test_a_leader_that_answers_no_read_proves_itself_by_its_writes():
+def test_a_leader_that_answers_no_read_proves_itself_by_its_election_or_its_writes():
     class WithoutReads(World):
         async def serving_leader(self, among):
             await super().serving_leader(among)
 
-    played = WithoutReads().play(Round(shape=Shape.SPLIT), Round(shape=Shape.SPLIT, served=2))
-    assert outcomes(played) == [RoundOutcome.NO_LEADER, RoundOutcome.TOOK_PLACE]
-    assert [one.pivot for one in played] == [1, 2]
+    played = WithoutReads().play(Round(shape=Shape.SPLIT), Round(), Round(served=2))
+    assert outcomes(played) == [RoundOutcome.TOOK_PLACE, RoundOutcome.NO_LEADER, RoundOutcome.TOOK_PLACE]
+    assert [one.pivot for one in played] == [1, 2, 2]

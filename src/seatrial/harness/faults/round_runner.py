@@ -252,13 +252,16 @@ class RoundRunner:
     async def _leader_without_reads(self, planned: Round) -> NodeStatus | None:
         """A leader that appends no entry of its own may answer no read until a write has committed the earlier ones.
 
-        Later rounds take it for the last leader. It is returned only if this round has writes, which show if it serves.
+        Return such a leader if it has just been elected, or if this round has writes, which show whether it serves.
         """
         claims = _claims_among(await self._clients.statuses(self._with_majority()))
         if not claims:
             return None
-        self._leaders = list(dict.fromkeys([claims[0].node, *self._leaders]))
-        return claims[0] if self._count_of(planned.served, claims[0]) else None
+        leader = claims[0]
+        if leader.node == self._record.leader_before and not self._count_of(planned.served, leader):
+            return None
+        self._leaders = list(dict.fromkeys([leader.node, *self._leaders]))
+        return leader
 
     async def _strand(self, writes: Writes, statuses: Mapping[int, NodeStatus]) -> None:
         """Write to the newest leader without a majority. If no status tells, only the last leader is known."""

@@ -25,9 +25,11 @@ from seatrial.harness.trial.shrinking.attempts import Attempt, Bench
 from seatrial.harness.trial.shrinking.reproduction import measure, store_reproductions
 from seatrial.harness.trial.shrinking.sequences import cases_of, shrink_sequences
 from seatrial.harness.trial.shrinking.shrink import shrink
+from seatrial.text.screen import Paragraph, as_text
 from seatrial.text.terminal import printable_line
 
 SMALLEST: Final = "smallest"  # the directory of the smallest run. Its trial is also beside it, as smallest.toml.
+LABEL_COLUMNS: Final = 10
 SHRINKING: Final = Budget(seconds=300, runs_min=30)
 MEASURING: Final = Budget(seconds=60, runs_min=5)
 
@@ -66,6 +68,9 @@ def shrink_run(run: RunDirectory, summary: RunSummary, *, out: TextIO, jobs: int
     store_reproductions(kept, {signature: reproduction})
     again = f"found again in {reproduction.failed} of {reproduction.runs} runs"
     print(f"smallest  {smallest.faults} of {failure.faults} faults, {again}", file=out)
+    story = smallest.summary.story_of(signature)
+    if story and story.rounds:
+        print(as_text([Paragraph(" ", line, label_columns=LABEL_COLUMNS) for line in story.rounds]), file=out)
     print(f"          seatrial run {shlex.quote(str(script))}", file=out)
     for other, command in others.items():
         print(f"also      {printable_line(other.describe())}\n          {command}", file=out)
