@@ -86,12 +86,12 @@ class World:
     async def close(self):
         pass
 
-    def play(self, *rounds, duration_s=100, cancel_after_s=None, objection=lambda fault: ""):
+    def play(self, *rounds, duration_s=100, cancel_after_s=None, objection=lambda fault: "", **settings):
         played = []
 
         async def run(_):
             now = asyncio.get_running_loop().time
-            planned = Rounds(rounds=rounds, snapshot_every=10)
+            planned = Rounds(rounds=rounds, snapshot_every=10, **settings)
             runner = RoundRunner(planned, self, self, self.begin, lambda: int(now() * 1e9), objection)
             played.extend(runner.played)
             try:
@@ -209,3 +209,11 @@ def test_a_leader_that_answers_no_read_proves_itself_by_its_election_or_its_writ
     played = WithoutReads().play(Round(shape=Shape.SPLIT), Round(), Round(served=2))
     assert outcomes(played) == [RoundOutcome.TOOK_PLACE, RoundOutcome.NO_LEADER, RoundOutcome.TOOK_PLACE]
     assert [one.pivot for one in played] == [1, 2, 2]
+
+
+def test_rounds_end_after_so_many_in_a_row_have_had_no_leader():
+    world = World()
+    world.elects = False
+    played = world.play(SPLIT, Round(), SPLIT, SPLIT, Round(), leaderless_max=2)
+    assert outcomes(played) == ["no-leader", "took-place", "no-leader", "no-leader", "not-reached"]
+    assert world.log[-1] == ("settle",)

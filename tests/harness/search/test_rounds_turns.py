@@ -172,7 +172,7 @@ def test_an_accepted_finding_covers_rounds_only_if_they_need_its_fault(accepted,
     search_in(tmp_path / "a", SimulatedPool(rule), runs=1, plans=plans)
     result = search_in(tmp_path / "b", PoolWithRounds(rule), runs=6, plans=plans, findings=accept_all(tmp_path / "a"))
     assert result.validity == validity
-    assert any(isinstance(ran.purpose, Comparison) for ran in ran_in(tmp_path / "b"))
+    assert any(isinstance(ran.purpose, Comparison) for ran in ran_in(tmp_path / "b")) == (accepted == "terminate")
 
 
 def test_a_failure_of_rounds_that_needs_a_kill_is_not_an_accepted_one_of_graceful_stops(tmp_path):
@@ -183,3 +183,17 @@ def test_a_failure_of_rounds_that_needs_a_kill_is_not_an_accepted_one_of_gracefu
     search_in(tmp_path / "a", SimulatedPool(rule), runs=1, plans=plans)
     result = search_in(tmp_path / "b", PoolWithRounds(rule), runs=6, plans=plans, findings=accept_all(tmp_path / "a"))
     assert [finding.title for finding in result.findings] == ["lost-write after kill"]
+
+
+@pytest.mark.parametrize(("accepted", "avoided"), [("kill", "kill"), ("kill-all", "kill"), ("isolate", "partition")])
+def test_rounds_do_not_show_an_accepted_bug_under_another_signature(accepted, avoided, tmp_path):
+    def rule(trial, kinds):
+        return [STUCK] * (avoided in kinds) if has_rounds(trial) else [LOST] * (accepted in kinds)
+
+    plans = ([accepted], ["pause"])
+    search_in(tmp_path / "a", SimulatedPool(rule), runs=1, plans=plans)
+    findings = accept_all(tmp_path / "a")
+    result = search_in(tmp_path / "b", PoolWithRounds(rule), runs=10, plans=plans, findings=findings)
+    assert result.validity == "VALID"
+    assert seeds_in(tmp_path / "b", DrawnRounds)
+    assert about_rounds(result) == [f"rounds with {avoided}, because an accepted finding has such a fault"]

@@ -132,12 +132,16 @@ class RoundRunner:
     async def _play_all(self, deadline_ns: int) -> None:
         await self._await_leader(FIRST_LEADER)
         await self._pause(PAUSE)
+        leaderless = 0
         for planned, record in zip(self._rounds.rounds, self.played, strict=True):
             if self._number and self._now_ns() >= deadline_ns:
                 break
             self._number += 1
             if not await self._play(planned, record):
                 return
+            leaderless = 0 if record.served else leaderless + 1
+            if leaderless == self._rounds.leaderless_max:
+                break
         await _end(self._begun)
         await self._clients.settle()
 

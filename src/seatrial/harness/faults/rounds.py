@@ -100,7 +100,8 @@ class Rounds(Fault):
     """Stop the load, and play rounds one after another. The links change between them without a heal.
 
     `failover_ms` is the time scale of the system, and `snapshot_every` the number of entries between its snapshots.
-    `mode` is that of the partitions, and `stop` the fault that stops nodes. No round begins after the planned duration.
+    `mode` is that of the partitions, and `stop` the fault that stops nodes. No round begins after the planned duration,
+    or after `leaderless_max` rounds in a row have had no leader.
 
     Nothing has to serve during a round. Once all nodes run and are connected, the replicas are compared before any
     write. If they differ, they get a read and then a single write. If they still differ, the other rounds are omitted.
@@ -111,6 +112,7 @@ class Rounds(Fault):
     snapshot_every: Annotated[int, msgspec.Meta(ge=0, le=WRITES_MAX)] = 0
     mode: CutMode = "hold"
     stop: Literal["kill", "terminate"] = "kill"
+    leaderless_max: Annotated[int, msgspec.Meta(ge=1, le=ROUNDS_MAX)] = ROUNDS_MAX
 
     traits: ClassVar[Collection[Trait]] = ()
     targets: ClassVar[tuple[Target, ...]] = (Target.ALL,)

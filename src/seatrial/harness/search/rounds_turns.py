@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from seatrial.harness.search.draw.rounds import may_have_rounds, obstacle_to_rounds
+from seatrial.harness.search.record.rounds_tally import avoided_by_rounds
 from seatrial.harness.search.state import SearchState
 from seatrial.harness.search.work.purposes import Drawn, DrawnRounds
 from seatrial.harness.search.work.tasks import Phase, Task
@@ -66,7 +67,7 @@ class RoundsTurns:
         campaign = self._state.campaign
         if campaign.rounds.trials >= TRIALS_IN_VAIN_MAX and not campaign.rounds.taken:
             return "none took place in their first trials"
-        return obstacle_to_rounds(self._state.space, campaign.facts)
+        return obstacle_to_rounds(self._state.space, campaign.facts, avoided_by_rounds(campaign.findings.stored))
 
     def why_none(self) -> str:
         """Return why a system that may have rounds has had none, as a clause that can follow "because", or ""."""

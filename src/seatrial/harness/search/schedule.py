@@ -15,6 +15,7 @@ from seatrial.harness.search.draw.trials import Space
 from seatrial.harness.search.findings.finding_set import Finding
 from seatrial.harness.search.record.campaign import Campaign
 from seatrial.harness.search.record.memory import Memory
+from seatrial.harness.search.record.rounds_tally import avoided_by_rounds
 from seatrial.harness.trial.settings.model import Trial
 from seatrial.harness.trial.shrinking.sequences import changes_of
 
@@ -96,10 +97,11 @@ def next_trial(space: Space, campaign: Campaign, memory: Memory) -> Trial:
 
 
 def next_trial_of_rounds(space: Space, campaign: Campaign, memory: Memory) -> Trial:
-    """Draw the next trial of rounds, and count it in `memory`. It avoids no fault, because it has so few kinds."""
+    """Draw the next trial of rounds, and count it in `memory`. It avoids only the faults of accepted findings."""
     number = memory.trials_of_rounds or 0
     memory.trials_of_rounds = number + 1
-    return _without_suspected_tunables(space, campaign, trial_of_rounds(space, campaign.facts, number))
+    trial = trial_of_rounds(space, campaign.facts, number, avoided_by_rounds(campaign.findings.stored))
+    return _without_suspected_tunables(space, campaign, trial)
 
 
 def _without_suspected_tunables(space: Space, campaign: Campaign, trial: Trial) -> Trial:

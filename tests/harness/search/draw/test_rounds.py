@@ -43,4 +43,5 @@ def test_rounds_get_no_quota_that_their_writes_could_fill(space_of):
 
 def test_a_search_of_an_upgrade_has_no_rounds(space_of):
     assert not obstacle_to_rounds(space_of(), Facts())
+    assert "accepted" in obstacle_to_rounds(space_of(faults=("kill",)), Facts(), avoided=["kill"])
     assert "--upgrade-from" in obstacle_to_rounds(space_of(faults=("kill", "upgrade")), Facts())

@@ -49,8 +49,9 @@ def test_the_distributions_meet_both_sizes_and_a_seed_decides_its_trial(space_of
         (("partition", "pause"), RAFT, {"partition"}),
         (("kill", "partition:leader"), RAFT, {"kill"}),
         (ALL, f"survives_on_all_nodes = []\n{RAFT}", {"partition"}),
+        (ALL, f"majority_serves = false\n{RAFT}", {"kill"}),
     ],
-    ids=["all", "no kill", "a fixed target", "no survival"],
+    ids=["all", "no kill", "a fixed target", "no survival", "a fixed primary"],
 )
 def test_rounds_use_only_the_faults_that_the_user_and_the_system_allow(space_of, faults, text, kinds):
     assert {kind for _, fault in drawn(space_of(faults, text=text)) for kind in fault.kinds} == kinds
@@ -91,6 +92,7 @@ def test_an_obstacle_names_what_is_missing(space_of):
     assert not space_of().obstacle()
     assert "3 nodes" in space_of(sizes=(1, 2)).obstacle()
     assert "partition or kill" in space_of(faults=("pause",)).obstacle()
+    assert "majority_serves" in space_of(faults=("partition",), text=f"majority_serves = false\n{RAFT}").obstacle()
     assert "kv or set" in space_of(workloads=("bank",)).obstacle()
     assert "single leader" in space_of(text=without_status).obstacle()
     assert not space_of(text=without_status, has_sole_writer=True).obstacle()
@@ -134,3 +136,29 @@ def test_written_rounds_that_cannot_work_are_rejected(space_of, changes, message
     fields |= {"plan": (rounds, *changes["others"])} if "others" in changes else changes
     with pytest.raises(BadTrial, match=message):
         require_workable_plan(Prepared.of(Trial(**fields)))
+
+
+@pytest.mark.parametrize(
+    ("changes", "message"),
+    [
+        ({"target": "leader"}, 'the target must be "all"'),
+        ({"until": {"writes": 1}}, "`until` does not apply"),
+        ({"flood": 5}, "`flood` does not apply"),
+        ({"settings": {"rounds": [{"order": [2]}, {"order": [3, 1]}]}}, "round 2 has the rank 3 .* 0 to 2"),
+        ({"settings": {"rounds": [{"shape": "split", "stranded": 1}, {"stranded": 1}]}}, "round 2 has `stranded`"),
+    ],
+)
+def test_settings_of_written_rounds_without_a_meaning_are_rejected(space_of, changes, message):
+    rounds = {"kind": "rounds", "target": "all", "at_us": 0, "duration_us": 10**8, "settings": {"rounds": [{}]}}
+    trial = Trial(system=space_of().base.system, workloads=("kv",), faults=(), plan=(rounds | changes,))
+    with pytest.raises(BadTrial, match=message):
+        require_workable_plan(Prepared.of(trial))
+
+
+def test_a_drawn_trial_is_bounded(space_of):
+    space = space_of()
+    whole, brief = (
+        FaultPlan.from_data(space.trial(1, 7, is_brief=one).plan).faults[0].build() for one in (False, True)
+    )
+    assert (len(whole.rounds), whole.leaderless_max) == (12, 2)
+    assert brief.rounds == whole.rounds[:4]

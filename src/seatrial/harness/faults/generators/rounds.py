@@ -24,6 +24,8 @@ from seatrial.harness.faults.targets import Target, budget_of
 
 LENGTH: Final = 6
 FAILOVERS_LENGTH: Final = 12  # A node must lead twice before it can misuse what it remembers of an earlier term.
+BRIEF_LENGTH: Final = 4
+LEADERLESS_MAX: Final = 2  # Each such round costs the whole wait for a leader.
 SHAPES: Final = (*[Shape.SPLIT] * 5, Shape.STAR, Shape.BRIDGE, Shape.HEALED)
 PIVOTS: Final = (*[Pivot.LEADER] * 4, Pivot.BEHIND, Pivot.BEHIND, Pivot.PREVIOUS)
 RESTARTS: Final = (Restarted.PIVOT, Restarted.OTHER, Restarted.ALL)
@@ -84,8 +86,13 @@ NEEDED_FAULTS: Final = {
 
 
 def allowed_faults(scope: Scope) -> Collection[str]:
-    """Return the faults that rounds may use. They choose their own targets, and a kill may leave no majority."""
+    """Return the faults that rounds may use. They choose their own targets, and a kill may leave no majority.
+
+    A system that needs all its nodes gets no partition, because no round with one would have its leader and its writes.
+    """
     kinds = {choice.kind for choice in scope.choices if choice.target is None}
+    if not scope.setting.may_spare_a_node:
+        kinds.discard(Partition.name)
     return kinds if scope.setting.may_crash_all(Kill.name) else kinds - {Kill.name}
 
 
@@ -94,7 +101,9 @@ def possible_distributions(scope: Scope) -> list[Distribution]:
     return [one for one in Distribution if NEEDED_FAULTS[one].issubset(allowed)]
 
 
-def draw_rounds(distribution: Distribution, scope: Scope, snapshot_every: int | None, rng: Rng) -> Episode:
+def draw_rounds(
+    distribution: Distribution, scope: Scope, snapshot_every: int | None, rng: Rng, *, is_brief: bool = False
+) -> Episode:
     """Return an episode of one of the `possible_distributions`."""
     threshold = snapshot_every if snapshot_every and snapshot_every <= THRESHOLD_MAX else 0
     failover_ms = scope.setting.failover_us / 1000
@@ -107,7 +116,15 @@ def draw_rounds(distribution: Distribution, scope: Scope, snapshot_every: int | 
         Distribution.LONG_LOG: drawer.long_log,
     }
     rounds = tuple(_without_futile_writes(draw[distribution]()))
-    fault = Rounds(rounds=rounds, failover_ms=failover_ms, snapshot_every=threshold, mode=rng.choice(("hold", "reset")))
+    if is_brief:
+        rounds = rounds[:BRIEF_LENGTH]
+    fault = Rounds(
+        rounds=rounds,
+        failover_ms=failover_ms,
+        snapshot_every=threshold,
+        mode=rng.choice(("hold", "reset")),
+        leaderless_max=LEADERLESS_MAX,
+    )
     planned = PlannedFault(
         at_us=0,
         duration_us=len(rounds) * ROUND_FAILOVERS_MAX * scope.setting.failover_us,

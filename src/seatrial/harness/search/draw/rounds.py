@@ -1,16 +1,17 @@
 """Generates a search's trials of rounds.
 
-Invariant: a trial depends only on the search's options, on its number, and on the facts.
+Invariant: a trial depends only on the search's options, on its number, on the facts, and on the avoided faults.
 """
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from typing import Final
 
 from msgspec.structs import replace
 
 from seatrial.harness.cluster.additions import Addition, additions_of
-from seatrial.harness.faults.plan import FaultPlan
+from seatrial.harness.faults.plan import FaultPlan, parse_kinds
 from seatrial.harness.faults.rounds import Rounds
 from seatrial.harness.faults.upgrade_plans import UPGRADE
 from seatrial.harness.search.draw.facts import Facts
@@ -26,17 +27,26 @@ def may_have_rounds(space: Space) -> bool:
     return Addition.ROUNDS in additions_of(space.driver) and space.base.nodes >= Rounds.nodes_min
 
 
-def obstacle_to_rounds(space: Space, facts: Facts) -> str:
+def obstacle_to_rounds(space: Space, facts: Facts, avoided: Collection[str] = ()) -> str:
     """Return why no trial of rounds can be drawn, as a clause that can follow "because", or ""."""
     if UPGRADE in space.choices:
         return "they test one build, and the search has --upgrade-from"
-    return round_space_of(space, facts).obstacle()
+    if obstacle := round_space_of(space, facts).obstacle():
+        return obstacle
+    return (
+        "accepted findings have the faults that they need" if round_space_of(space, facts, avoided).obstacle() else ""
+    )
 
 
-def round_space_of(space: Space, facts: Facts) -> RoundSpace:
+def round_space_of(space: Space, facts: Facts, avoided: Collection[str] = ()) -> RoundSpace:
     base = space.paced(space.base, facts.slower_failover_s)
     if base.runs_in.has_engine and not space.reports_coverage:
         base = replace(base, coverage=False)
+    if avoided:
+        choices = parse_kinds(",".join(base.faults))
+        base = replace(
+            base, faults=tuple(one.kind for one in choices if one.target is None and one.kind not in avoided)
+        )
     return RoundSpace(
         base=base,
         driver=space.driver,
@@ -46,9 +56,10 @@ def round_space_of(space: Space, facts: Facts) -> RoundSpace:
     )
 
 
-def trial_of_rounds(space: Space, facts: Facts, number: int) -> Trial:
+def trial_of_rounds(space: Space, facts: Facts, number: int, avoided: Collection[str] = ()) -> Trial:
     """Return the trial with this number, counted from 0. It lacks the small limits that its writes might exhaust."""
-    trial = round_space_of(space, facts).trial(number, space.base.seed + SEEDS + number)
+    is_brief = space.is_brief(number, facts) and not space.base.runs_in.has_engine
+    trial = round_space_of(space, facts, avoided).trial(number, space.base.seed + SEEDS + number, is_brief=is_brief)
     if not trial.tunables:
         return trial
     return replace(trial, tunables=space.smallest_limits(FaultPlan.from_data(trial.plan)))

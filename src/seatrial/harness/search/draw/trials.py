@@ -144,6 +144,10 @@ class Space:
         """Whether a trial's time matters to the user, and a storm of the usual length would take half a minute."""
         return not self.counts_trials and (self.driver.failover_time or 0) * SECOND_US > QUICK_FAILOVER_US
 
+    def is_brief(self, number: int, facts: Facts) -> bool:
+        """Return whether the trial with this number is kept short, because the system's failover is slow."""
+        return (self._is_slow or bool(facts.slower_failover_s)) and BRIEF_TURNS[number % len(BRIEF_TURNS)]
+
     def for_seed(self, seed: int, *, is_interpreted: bool) -> Space:
         """Return the space from which to draw this seed's trial: this one, or at intervals one without the engine.
 
@@ -184,14 +188,14 @@ class Space:
         scope = Scope(not_avoided or possible, setting_of(trial, self.driver))
         # A search is VALID only if each fault that the user has named took effect, even if it has only one trial.
         needs_every_fault = "faults" in self.fixed
-        turn = self._turn_of(number, is_slow=self._is_slow or bool(facts.slower_failover_s))
+        turn = self._turn_of(number, is_brief=self.is_brief(number, facts))
         plan = plan_of(draw_episodes(scope, turn, rng, needs_every_fault=needs_every_fault))
         if UPGRADE in self.choices:
             plan = with_upgrades(plan, trial.nodes, seed, may_downgrade=self.driver.allows_downgrade)
         tunables = self._option_texts(settings, written_bytes(plan, RATE, trial.value_size))
         return with_plan(replace(trial, faults=(), tunables=tunables), plan)
 
-    def _turn_of(self, number: int, *, is_slow: bool) -> Turn:
+    def _turn_of(self, number: int, *, is_brief: bool) -> Turn:
         """Return the place of a trial among its like. Single nodes count apart, because they allow fewer episodes."""
         settings = self._sequence[number]
         is_single = settings.nodes == 1
@@ -202,7 +206,7 @@ class Space:
         return Turn(
             number=len(like),
             size=self._size,
-            is_brief=is_slow and BRIEF_TURNS[number % len(BRIEF_TURNS)],
+            is_brief=is_brief,
             has_operations=OPERATIONS in self.base.workloads,
             without_operations=len(without_operations),
             due=due_faults(order, len(like), self._size),

@@ -572,7 +572,7 @@ class Campaign:
             if omission.subject == "failover" and (CountKind.FAILOVERS, "") in self._established:
                 continue
             yield omission.text if trials == self.trials else f"in {trials} of {self.trials} trials, {omission.text}"
-        yield from self.rounds.omitted()
+        yield from self.rounds.omitted(self.findings.stored)
         if self.cut_short and not self.findings.reported():
             yield f"the rest of {plural(self.cut_short, 'trial')} that an accepted finding ended early"
             if only_there := [kind for kind in self.kinds if kind in self.effective.keys() - self.effective_until_end]:

@@ -7,8 +7,25 @@ from dataclasses import dataclass, field
 
 from seatrial.checkers.counts import CountKind, total
 from seatrial.checkers.problems import Doubt
+from seatrial.harness.faults.network import Partition, Reorder
+from seatrial.harness.faults.process import Kill, KillAll
+from seatrial.harness.faults.rounds import Rounds
+from seatrial.harness.search.findings.effects import like
+from seatrial.harness.search.findings.stored_findings import StoredFinding
 from seatrial.harness.trial.shrinking.attempts import Attempt
 from seatrial.text.wording import plural
+
+
+def avoided_by_rounds(stored: Sequence[StoredFinding]) -> list[str]:
+    """Return the faults of rounds that could show an accepted bug which only its anomaly and its faults identify.
+
+    Rounds compare quiet replicas, so they may see that bug as another anomaly, which would count as a new bug.
+    """
+    causes = [entry.known for entry in stored if entry.accepted and entry.known.signature.is_weak]
+    kinds = {kind for cause in causes if not cause.sequences for kind in cause.faults}
+    if KillAll.name in kinds:  # A round may restart all nodes.
+        kinds.add(Kill.name)
+    return sorted(like(kinds, (Partition.name, Reorder.name, Kill.name), Rounds.nodes_min))
 
 
 @dataclass(slots=True)
@@ -41,13 +58,15 @@ class RoundsTally:
             self.unfinished += 1
             self.first_unfinished = self.first_unfinished or run
 
-    def omitted(self) -> Iterator[str]:
+    def omitted(self, stored: Sequence[StoredFinding] = ()) -> Iterator[str]:
         """Yield a sentence for each thing that the rounds did not test."""
         if self.why_none and not self.taken:
             yield f"rounds, because {self.why_none}"
         elif self.missed:
             planned = plural(self.taken + self.missed, "round")
             yield f"{self.missed:,} of {planned}, which lacked a leader, a write or a fault"
+        if self.trials and (avoided := avoided_by_rounds(stored)):
+            yield f"rounds with {' or '.join(avoided)}, because an accepted finding has such a fault"
         if run := self.first_unfinished:
             trials = plural(self.unfinished, "trial")
             yield f"{trials} of rounds without a verdict ({run.summary.reason:.200}): {run.summary.replay}"

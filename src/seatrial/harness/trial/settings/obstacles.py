@@ -14,7 +14,7 @@ from seatrial.harness.drivers.own_server import OwnDriver
 from seatrial.harness.faults.messages import Messages
 from seatrial.harness.faults.plan import FaultPlan, PlannedFault
 from seatrial.harness.faults.registry import by_name
-from seatrial.harness.faults.rounds import Rounds
+from seatrial.harness.faults.rounds import Rounds, Shape
 from seatrial.harness.faults.storm import Storm
 from seatrial.harness.faults.targets import NEED_LEADER, Target
 from seatrial.harness.trial.settings.model import BadTrial, Trial
@@ -60,6 +60,7 @@ def _obstacles_to_written_plan(prepared: Prepared) -> Iterator[str]:
             yield from _silent_cues(storm, prepared)
         if fault.kind == Rounds.name:
             yield from (f"rounds {need}" for need in _unmet_needs_of_rounds(fault, prepared))
+            yield from (f"rounds: {reason}" for reason in _meaningless_settings_of_rounds(fault, _nodes_of(prepared)))
 
 
 def _unmet_needs_of_rounds(fault: PlannedFault, prepared: Prepared) -> Iterator[str]:
@@ -77,6 +78,22 @@ def _unmet_needs_of_rounds(fault: PlannedFault, prepared: Prepared) -> Iterator[
             "must not overlap with other faults: omit --faults, and give each other fault of the plan a time outside "
             "the rounds, an `episode` of its own and `ordered = true`"
         )
+
+
+def _meaningless_settings_of_rounds(fault: PlannedFault, nodes: int) -> Iterator[str]:
+    if fault.target not in (Target.ALL, tuple(range(1, nodes + 1))):
+        yield 'the target must be "all"; each round chooses its node with `pivot`'
+    if fault.until is not None:
+        yield "`until` does not apply; they end after the last round, or after `duration_us`"
+    if fault.flood:
+        yield "`flood` does not apply; give a round its writes with `served` or `stranded`"
+    rounds = fault.build()
+    assert isinstance(rounds, Rounds)
+    for number, one in enumerate(rounds.rounds, start=1):
+        if one.order and max(one.order) >= nodes:
+            yield f"round {number} has the rank {max(one.order)} in `order`; the cluster has the ranks 0 to {nodes - 1}"
+        if one.stranded and one.shape is Shape.HEALED:
+            yield f'round {number} has `stranded` writes, but cuts off no leader; give it `shape = "split"`'
 
 
 def _impossible_fault(fault: PlannedFault, prepared: Prepared) -> Iterator[str]:

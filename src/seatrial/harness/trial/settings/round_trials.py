@@ -82,12 +82,16 @@ class RoundSpace:
         if self.driver.sharded or not scope.setting.finds_leader:
             return "the system is not known to have a single leader"
         if not possible_distributions(scope):
+            if not scope.setting.may_spare_a_node:
+                return "with majority_serves = false they need the fault kill without a target"
             return "they need the fault partition or kill without a target"
         if check := Prepared.of(replace(self.base, faults=())).majority_assumed_by():
             return f"they may leave no majority, and {check} may assume that one survives"
         return ""
 
-    def trial(self, number: int, seed: int, distribution: Distribution | None = None) -> Trial:
+    def trial(
+        self, number: int, seed: int, distribution: Distribution | None = None, *, is_brief: bool = False
+    ) -> Trial:
         """Return the trial that has this place among those of rounds. There must be no `obstacle`."""
         possible = possible_distributions(self._scope_of(self.base))
         turns = [turn for turn in TURNS if turn.distribution in possible]
@@ -107,7 +111,7 @@ class RoundSpace:
         )
         rng = Rng(seed).child("rounds")
         threshold = snapshot_threshold(tunables | self.base.options) or _any_count_among(tunables, rng.child("guess"))
-        episode = draw_rounds(distribution, self._scope_of(trial), threshold, rng)
+        episode = draw_rounds(distribution, self._scope_of(trial), threshold, rng, is_brief=is_brief)
         return with_plan(replace(trial, faults=()), plan_of([episode]))
 
     @property
