@@ -57,17 +57,24 @@ impl FinalCheck {
         if *is_dropped || self.has_reported_failure() {
             return Ok(());
         }
-        self.request("", false)?.into_result()
+        let verdict = self.request("", false)?;
+        announce_once(&self.new_warnings(&verdict)); // No test is left whose output could hold them.
+        verdict.into_result()
     }
 
     /// Checks the run and prints the new warnings. With a `failure` of the test, only the records are checked.
     pub(crate) fn check(&self, failure: &str, keep: bool) -> Result<Verdict> {
         let verdict = self.request(failure, keep)?;
-        let mut printed = lock(&self.printed_warnings);
-        for warning in verdict.warnings.iter().filter(|warning| printed.insert(warning.to_string())) {
+        for warning in self.new_warnings(&verdict) {
             eprintln!("seatrial: warning: {warning}");
         }
         Ok(verdict)
+    }
+
+    /// Returns the warnings that have not been printed yet, and notes them as printed.
+    fn new_warnings(&self, verdict: &Verdict) -> Vec<String> {
+        let mut printed = lock(&self.printed_warnings);
+        verdict.warnings.iter().filter(|warning| printed.insert(warning.to_string())).cloned().collect()
     }
 
     fn request(&self, failure: &str, keep: bool) -> Result<Verdict> {

@@ -107,7 +107,9 @@ fn a_failing_drop_repeats_the_error_that_it_replaces() {
 fn leak_a_cluster() -> Result<()> {
     let cluster = one_node("leak").0.start()?;
     let ending = env::var("LOSE").unwrap_or_default();
-    if !ending.is_empty() {
+    if ending.is_empty() {
+        cluster.inject("disk-full", seatrial::json!({}), Node(1))?.heal()?;
+    } else {
         lose_a_write(&cluster)?;
     }
     match ending.as_str() {
@@ -128,7 +130,9 @@ fn leak_a_cluster() -> Result<()> {
 #[test]
 fn a_failure_that_no_test_has_seen_fails_the_process_at_its_exit() -> Result<()> {
     let mut child = Command::new(env::current_exe()?);
-    assert!(child.args(["--ignored", "leak_a_cluster"]).output()?.status.success());
+    let passed = child.args(["--ignored", "leak_a_cluster"]).output()?;
+    assert!(passed.status.success());
+    assert!(String::from_utf8_lossy(&passed.stderr).contains("had no effect"));
     for ending in ["forgotten", "in a thread", "in a task", "in a pending task"] {
         let failed = child.env("LOSE", ending).output()?;
         assert_eq!(failed.status.code(), Some(101), "{ending}");
