@@ -10,6 +10,15 @@ WITH_A_FILE = REFUSING_STORE.replace(
     'values, file = {}, open(f"{sys.path[0]}/values", "ab", 0); open(f"{sys.argv[2]}/pid", "wb", 0).write(b"1")',
 ).replace("values[self.path] = value", "values[self.path] = value; file.write(value)")
 
+# Like LMDB, it maps a lock file, which it creates only at its first start.
+WITH_A_MAPPING = f"""
+import mmap, os, sys
+lock = os.open(sys.argv[2] + "/lock", os.O_RDWR | os.O_CREAT)
+if not os.fstat(lock).st_size:
+    os.ftruncate(lock, 4096)
+mapping = mmap.mmap(lock, 4096)
+{REFUSING_STORE}"""
+
 
 @pytest.mark.parametrize(("fault", "options"), [("power-failure", []), ("disk-full", ["--no-track-writes"])])
 def test_a_fault_of_all_nodes_cannot_pass_if_the_data_is_elsewhere(tmp_path, fault, options):
@@ -33,3 +42,17 @@ def test_data_out_of_reach_fails_the_method_but_only_warns_of_the_fault_on_one_n
         verdict = post(control, "/verify")
         assert verdict["validity"] == validity, verdict["summary"]
         assert "/values" in (verdict["notices"][0] if validity == "VALID" else verdict["summary"])
+
+
+@pytest.mark.parametrize("validity", ["UNKNOWN", "VALID"])
+def test_a_mapping_fails_a_power_failure_only_if_a_write_was_missed(tmp_path, validity):
+    with up(python_store(tmp_path, WITH_A_MAPPING, "{data_dir}"), tmp_path, "--nodes", "1") as control:
+        post(control, "/kv/unchecked", keys=["x"])
+        post(control, "/nodes/power-failure", nodes=[1])
+        post(control, "/nodes/start", nodes=[1])
+        if validity == "UNKNOWN":
+            post(control, "/kv/put", key="x", value="1")
+        post(control, "/faults", fault="power-failure", target=[1])
+        verdict = post(control, "/verify")
+        assert verdict["validity"] == validity, verdict["summary"]
+        assert "data/lock" in verdict["notices"][0]

@@ -1,6 +1,9 @@
 """Power failures in the cluster of a test, with and without the tracking of its writes."""
 
+import json
 import random
+import shutil
+import signal
 import time
 from pathlib import Path
 
@@ -26,6 +29,16 @@ marker = pathlib.Path(sys.argv[2], "marker")
 with pathlib.Path(__file__).with_name("starts").open("a") as starts:
     print("used" if marker.exists() else "clean", file=starts)
 marker.touch()
+"""
+NODE_SERVER = 'require("http").createServer((_, response) => response.end()).listen(7000, process.argv[2]);'
+JAVA_SERVER = """
+public class Store {
+    public static void main(String[] arguments) throws Exception {
+        var server = java.nio.channels.ServerSocketChannel.open();
+        server.bind(new java.net.InetSocketAddress(arguments[0], 7000));
+        while (true) server.accept().close();
+    }
+}
 """
 starts_without_filter = pytest.mark.skipif(bool(cannot_attach()), reason="a filter cannot be attached")
 can_gain_privileges = pytest.mark.skipif(
@@ -110,6 +123,30 @@ def test_a_cluster_runs_untracked_on_clean_data_and_says_why(tmp_path, prelude, 
         assert (tmp_path / "starts").read_text().split() == ["clean"] * (1 if options else 2)
         assert not list(tmp_path.glob("runs/*"))
         assert_untracked(control, reason)
+
+
+@pytest.mark.parametrize(
+    ("program", "file", "source"),
+    [("node", "store.js", NODE_SERVER), ("java", "Store.java", JAVA_SERVER)],
+    ids=["node", "java"],
+)
+def test_the_signals_of_a_runtime_do_not_prevent_tracking(tmp_path, program, file, source):
+    if not shutil.which("javac" if program == "java" else program):
+        pytest.skip(f"the store requires {program}")
+    (tmp_path / file).write_text(source)
+    command = json.dumps([program, f"./{file}", "{peer_host}"])
+    (tmp_path / "s.toml").write_text(f'name = "s"\ncommand = {command}\nports.peer = 7000\n')
+    with up("s.toml", tmp_path, "--nodes", "1") as control:
+        post(control, "/nodes/power-failure", nodes=[1])
+
+
+def test_a_tracked_node_inherits_no_ignored_signal_from_the_launcher(tmp_path):
+    system = tmp_path / python_store(tmp_path, REFUSING_STORE)
+    script = f'grep SigIgn /proc/$$/status > {tmp_path}/ignored; exec "$@"'
+    system.write_text(system.read_text().replace("command = [", f'command = ["sh", "-c", {json.dumps(script)}, "sh", '))
+    with up(system.name, tmp_path, "--nodes", "1", "--track-writes"):
+        mask = int((tmp_path / "ignored").read_text().split()[1], 16)
+        assert not mask & (1 << signal.SIGPIPE - 1 | 1 << signal.SIGXFSZ - 1)
 
 
 def test_tracking_can_be_forced_and_a_crash_names_the_way_out(tmp_path):

@@ -9,8 +9,8 @@ import asyncio
 from collections.abc import Iterator
 from typing import Final, cast
 
-from seatrial.fault_traits import Trait
 from seatrial.harness.cluster.errors import ClusterError
+from seatrial.harness.drivers.toml_driver import TomlDriver
 from seatrial.harness.environments.local.bypass import Sockets, describe_bypasses
 from seatrial.harness.environments.local.cluster import ProcessCluster
 from seatrial.harness.environments.local.process_tree import family
@@ -23,6 +23,7 @@ BYPASSED: Final = "a network fault cannot work, because the nodes bypass the pro
 # The evidence of faults that could not reach what they were meant to hit, and what it means.
 OUT_OF_REACH: Final = {
     "calls_unexamined": "the system calls of its targets could not be examined",
+    "nodes_with_asynchronous_io": "the writes of its targets could not be tracked",
     "processes_not_skewed": "the clocks of its targets could not be changed",
     "connections_unreadable": "the connections of the clients could not be read",
     "failures": "each of its requests failed",
@@ -42,7 +43,8 @@ async def direct_peer_connections(cluster: ScenarioCluster) -> list[str]:
     ports = inner.driver.ports
     for_clients = {number for name, number in ports.items() if name in inner.driver.client_ports}
     direct = [bypass for bypass in sockets.bypasses() if bypass.protocol == "tcp" and bypass.port not in for_clients]
-    return [f"{BYPASSED}: {text}" for text in describe_bypasses(direct, ports)]
+    texts = describe_bypasses(direct, ports, has_system_file=isinstance(inner.driver, TomlDriver))
+    return [f"{BYPASSED}: {text}" for text in texts]
 
 
 async def bypasses_of(cluster: ScenarioCluster, *, faults_took_effect: bool) -> list[str]:
@@ -70,16 +72,13 @@ def _with_proxied_links(cluster: ScenarioCluster) -> ProcessCluster | None:
 def obstacles_in_evidence(cluster: ScenarioCluster) -> Iterator[str]:
     """Describe each healed fault that had no effect because it could not reach its targets."""
     heals = [event for event in cluster.records.faults if event.type == "heal"]
-    is_tracked = cluster.machines.tracks_writes_from_start
     for heal in heals:
-        if heal.bit is False and (obstacle := _obstacle_of(heal, is_tracked=is_tracked)):
+        if heal.bit is False and (obstacle := _obstacle_of(heal)):
             yield f"the fault '{heal.description}' could not work: {obstacle}"
 
 
-def _obstacle_of(heal: FaultEvent, *, is_tracked: bool) -> str:
+def _obstacle_of(heal: FaultEvent) -> str:
     evidence = heal.evidence or {}
     note = str(evidence.get("note", ""))
-    if is_tracked and heal.has(Trait.LOSES_UNSYNCED_DATA):  # Otherwise the nodes may have been idle while it watched.
-        return "" if "unused" in evidence else note
     meanings = [meaning for name, meaning in OUT_OF_REACH.items() if evidence.get(name)]
     return "; ".join(filter(None, [*meanings, note])) if meanings else ""

@@ -11,8 +11,9 @@ from __future__ import annotations
 import asyncio
 import re
 import shutil
+import signal
 import time
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Iterable
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, suppress
 from pathlib import Path
 from typing import Final, NamedTuple, TypeAlias
@@ -27,6 +28,9 @@ from seatrial.scenario import ScenarioCluster
 Starter: TypeAlias = Callable[[bool], AbstractAsyncContextManager[ScenarioCluster]]  # True tracks the writes.
 
 SHELLS: Final = frozenset({"sh", "ash", "dash", "bash", "ksh", "mksh", "zsh", "busybox"})  # They retry after EINTR.
+# The signals that a runtime always catches without SA_RESTART, and that cannot fail a write, by its program's name.
+# Node.js gets its signal only from a debugger. The JVM sends its own only to a thread whose channel has been closed.
+RUNTIME_SIGNALS: Final[dict[str, set[int]]] = {"node": {signal.SIGUSR1}, "nodejs": {signal.SIGUSR1}, "java": {62}}
 # The errors that the filter can cause in a program that would otherwise start.
 FILTER_ERRORS: Final = re.compile(
     r"new.priv|set[ug]id|not permitted|permission denied|interrupted system call|\b(?:EPERM|EACCES|EINTR)\b",
@@ -77,14 +81,23 @@ def _may_be_due_to_filter(error: ClusterError, elapsed_s: float) -> bool:
 async def _possible_harm(cluster: ScenarioCluster) -> str:
     """Return how the filter could harm the nodes, which have just become ready, or an empty string."""
     processes = [pid for node in cluster.running() for pid in family(cluster.node_state(node).pid)]
-    inspected = [pid for pid in processes if not _is_shell(pid)]
-    if signals := await run_shielded(asyncio.to_thread(interrupting_signals, inspected)):
+    if signals := await run_shielded(asyncio.to_thread(_harmful_signals, processes)):
         return f"a node catches signal {min(signals)} without SA_RESTART, so tracking could make its writes fail"
     return FAILED_TO_START if cluster._inner.crashes() else ""
 
 
-def _is_shell(pid: int) -> bool:
+def _harmful_signals(processes: Iterable[int]) -> set[int]:
+    """Return the signals that could make a write of these processes fail under the filter."""
+    found: set[int] = set()
+    for pid in processes:
+        program = _program_name(pid)
+        if program not in SHELLS:
+            found |= interrupting_signals([pid]).difference(RUNTIME_SIGNALS.get(program, ()))
+    return found
+
+
+def _program_name(pid: int) -> str:
     try:
-        return Path(f"/proc/{pid}/exe").readlink().name in SHELLS
+        return Path(f"/proc/{pid}/exe").readlink().name
     except OSError:  # It has exited, or hides its program.
-        return False
+        return ""

@@ -84,6 +84,9 @@ def test_connections_of_clients_and_within_a_node_are_not_bypasses(nodes):
 
 def test_the_remedy_names_the_port():
     found = {Bypass("tcp", source, 1, port) for source in (2, 3) for port in (7001, 40_001, 40_002)}
-    declared, other = describe_bypasses(found, {"peer": 7000, "data": 7001})
+    declared, other = describe_bypasses(found, {"peer": 7000, "data": 7001}, has_system_file=True)
     assert "the port data (7001)" in declared and "{data_advertised_address}" in declared
     assert "port 40001" in other and "declare the port" in other
+    assert "node.peer" not in declared
+    [of_driver] = describe_bypasses(found, {}, has_system_file=False)
+    assert "node.peer" in of_driver and "_advertised_address" not in of_driver

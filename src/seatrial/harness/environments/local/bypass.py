@@ -64,7 +64,7 @@ class Bypass:
     target: int
     port: int = 0
 
-    def describe(self, ports: Mapping[str, int]) -> str:
+    def describe(self, ports: Mapping[str, int], *, has_system_file: bool) -> str:
         """Name the traffic and its remedy. `ports` holds the numbers of the driver's ports by name."""
         if self.protocol == "unix":
             return f"node {self.source} connects to a Unix socket of node {self.target}; let the nodes use TCP"
@@ -72,10 +72,11 @@ class Bypass:
         port = f"port {self.port}" if name is None else f"the port {name} ({self.port})"
         if self.protocol == "udp":
             return f"node {self.target} receives UDP at {port}, and the proxies carry only TCP; use --env netns"
+        address = f"{{{name or 'NAME'}_advertised_address}}" if has_system_file else "the address from node.peer"
         return (
             f"node {self.source} connects directly to {port} of node {self.target}; "
-            f"{'declare the port and ' if name is None else ''}announce {{{name or 'NAME'}_advertised_address}} "
-            '(in Python, node.peer) with links = "per_destination"; if a node can announce only the address on which '
+            f"{'declare the port and ' if name is None else ''}announce {address} "
+            'with links = "per_destination"; if a node can announce only the address on which '
             'it listens, set env = "netns" instead'
         )
 
@@ -138,12 +139,12 @@ class Sockets:
         return self._listeners.get(address) or self._listeners.get(Address(ANY_HOST, address.port))
 
 
-def describe_bypasses(found: Collection[Bypass], ports: Mapping[str, int]) -> list[str]:
+def describe_bypasses(found: Collection[Bypass], ports: Mapping[str, int], *, has_system_file: bool) -> list[str]:
     """Return one sentence for each protocol and declared port, and one for each protocol's other ports."""
     first: dict[tuple[str, int], Bypass] = {}
     for one in sorted(found, key=lambda one: (one.port, one.target, one.source or 0)):
         first.setdefault((one.protocol, one.port if one.port in ports.values() else 0), one)
-    return [one.describe(ports) for one in first.values()]
+    return [one.describe(ports, has_system_file=has_system_file) for one in first.values()]
 
 
 def listeners_of(pids: Sequence[int]) -> list[Socket]:

@@ -14,6 +14,7 @@ from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from typing import Final
 
+from seatrial.harness.drivers.toml_driver import TomlDriver
 from seatrial.harness.environments.local.bypass import Bypass, Sockets, describe_bypasses
 from seatrial.harness.environments.local.cluster import ProcessCluster
 from seatrial.harness.environments.local.process_tree import family
@@ -78,7 +79,9 @@ class Probes:
                 async with self._paused([node], "to look for connections that bypass its proxies"):
                     await asyncio.sleep(PAUSE_S)
                     await self._sample()
-        return describe_bypasses(self._found, self._cluster.driver.ports) or list(filter(None, [self._problem]))
+        driver = self._cluster.driver
+        texts = describe_bypasses(self._found, driver.ports, has_system_file=isinstance(driver, TomlDriver))
+        return texts or list(filter(None, [self._problem]))
 
     async def _unserved(self, recovery: Recovery, recorder: Recorder) -> str:
         """Return a workload that never had an error, and whose writes succeed while all nodes are paused, or ""."""

@@ -318,6 +318,7 @@ class DiskCalls:
         counted = Counter[str](response["counted"])
         notes = [f"node {node}: {problem}" for problem in response["problems"]]
         if response["asynchronous"]:
+            counted["nodes_with_asynchronous_io"] = 1
             notes.append(describe_asynchronous_io(node, response["asynchronous"]))
         elif not counted["writes_seen"]:
             notes.append(

@@ -182,8 +182,6 @@ def main(arguments: list[str]) -> None:
         os._exit(127)  # The supervisor has exited, so writing a message would block forever.
     supervisor.close()
     os.close(listener)
-    if scope != "faults":
-        restore_signals()
     _execute(command)
 
 
@@ -194,6 +192,7 @@ def restore_signals() -> None:
 
 
 def _execute(command: list[str]) -> None:
+    restore_signals()
     try:
         os.execvp(command[0], command)
     except OSError as error:
