@@ -26,7 +26,7 @@ FILES_NAMED: Final = 3
 
 @dataclass(frozen=True, slots=True)
 class Reach:
-    """What was observed of the nodes' files at one moment."""
+    """The files that the nodes were seen to write at one moment."""
 
     misses_writes: bool  # whether the nodes have acknowledged writes without writing to their data directories
     other_files: list[str]  # those that they write outside these directories, or through a mapping
