@@ -144,6 +144,7 @@ def test_written_rounds_that_cannot_work_are_rejected(space_of, changes, message
         ({"target": "leader"}, 'the target must be "all"'),
         ({"until": {"writes": 1}}, "`until` does not apply"),
         ({"flood": 5}, "`flood` does not apply"),
+        ({"load": "steady"}, "`load` does not apply"),
         ({"settings": {"rounds": [{"order": [2]}, {"order": [3, 1]}]}}, "round 2 has the rank 3 .* 0 to 2"),
         ({"settings": {"rounds": [{"shape": "split", "stranded": 1}, {"stranded": 1}]}}, "round 2 has `stranded`"),
     ],

@@ -12,7 +12,7 @@ from seatrial.harness.cluster.link_filters import filters_lack
 from seatrial.harness.cluster.node import Address, Node
 from seatrial.harness.drivers.own_server import OwnDriver
 from seatrial.harness.faults.messages import Messages
-from seatrial.harness.faults.plan import FaultPlan, PlannedFault
+from seatrial.harness.faults.plan import FaultPlan, Load, PlannedFault
 from seatrial.harness.faults.registry import by_name
 from seatrial.harness.faults.rounds import Rounds, Shape
 from seatrial.harness.faults.storm import Storm
@@ -87,6 +87,8 @@ def _meaningless_settings_of_rounds(fault: PlannedFault, nodes: int) -> Iterator
         yield "`until` does not apply; they end after the last round, or after `duration_us`"
     if fault.flood:
         yield "`flood` does not apply; give a round its writes with `served` or `stranded`"
+    if fault.load is not Load.ANY:
+        yield "`load` does not apply; the clients send only the writes of each round"
     rounds = fault.build()
     assert isinstance(rounds, Rounds)
     for number, one in enumerate(rounds.rounds, start=1):
