@@ -3,8 +3,9 @@
     python benchmarks/first_findings.py results mistakes/*.toml --cpu 300 --seeds 3 --jobs 2
     python benchmarks/first_findings.py results examples/raft/raftkv.toml --option mistake=long-lease --seeds 10
 
-Each search is interrupted at that finding, or after the trial that exceeds the limit. The same command resumes an
-interrupted benchmark. To measure a first attempt, run it once on systems whose bugs you have not seen.
+Each search is interrupted at that finding, or after the trial that exceeds --cpu. With --time-limit, it has one job and
+that limit. The same command resumes an interrupted benchmark. To measure a first attempt, run it once on systems whose
+bugs you have not seen.
 """
 
 from __future__ import annotations
@@ -36,6 +37,7 @@ class Search:
     directory: Path
     cpu_s: float
     options: Sequence[str]
+    time_limit: str | None
 
     def result(self) -> dict[str, Any]:
         """Return the content of search.json when the search was interrupted."""
@@ -47,8 +49,11 @@ class Search:
     def _run(self) -> dict[str, Any]:
         shutil.rmtree(self.directory, ignore_errors=True)
         command = [sys.executable, "-m", "seatrial", "search", "--system", self.system, "--seed", str(self.seed)]
-        command += ["--budget", f"{WALL_PER_CPU * self.cpu_s:.0f}s", "--out", str(self.directory)]
-        command += [f"--option={option}" for option in self.options]
+        command += ["--out", str(self.directory), *(f"--option={option}" for option in self.options)]
+        if self.time_limit:
+            command += ["--time-limit", self.time_limit, "--jobs", "1"]
+        else:
+            command += ["--budget", f"{WALL_PER_CPU * self.cpu_s:.0f}s"]
         with self.directory.with_suffix(".log").open("w") as log:
             process = subprocess.Popen(command, stdout=log, stderr=log)
         try:
@@ -84,6 +89,7 @@ def main() -> None:
     parser.add_argument("systems", nargs="+", help="names or system files")
     parser.add_argument("--option", action="append", default=[], metavar="NAME=VALUE", help="an option of each system")
     parser.add_argument("--cpu", type=float, default=300, help="seconds for each search")
+    parser.add_argument("--time-limit", metavar="DURATION", help="pass this to each search")
     parser.add_argument("--seeds", type=int, default=1)
     parser.add_argument("--jobs", type=int, default=1)
     arguments = parser.parse_args()
@@ -95,7 +101,14 @@ def main() -> None:
             name = "-".join([*Path(system).with_suffix("").parts[-2:], *arguments.option]).replace(".", "-")
             seeds = range(1, arguments.seeds * SEEDS_APART, SEEDS_APART)
             searches = [
-                Search(system, seed, arguments.results / f"{name}-{seed}", arguments.cpu, arguments.option)
+                Search(
+                    system,
+                    seed,
+                    arguments.results / f"{name}-{seed}",
+                    arguments.cpu,
+                    arguments.option,
+                    arguments.time_limit,
+                )
                 for seed in seeds
             ]
             futures[name] = [pool.submit(search.result) for search in searches]
