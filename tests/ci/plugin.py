@@ -83,11 +83,9 @@ class _Recorder:
             self._journal.store_queue(name, queue)
         return selected
 
-    @pytest.hookimpl(wrapper=True, tryfirst=True)
-    def pytest_runtest_makereport(self):
-        report = yield
+    def pytest_runtest_logreport(self, report):
+        """Record each logged report, because those of a simulated test are made in another process."""
         self._reports.append(report)
-        return report
 
     @pytest.hookimpl(wrapper=True)
     def pytest_runtest_protocol(self, item):

@@ -180,6 +180,22 @@ def test_waits():
         project.write("rare.txt", "changed")
         assert "files have changed" in project.run("--resume", status=2)
 
+    def test_a_report_counts_even_if_another_process_has_made_it(self, project):
+        conftest = """
+import pytest
+def pytest_runtest_protocol(item):
+    outcome = item.name.removeprefix("test_")
+    reason = ("test_a.py", 1, "Skipped: elsewhere")
+    report = pytest.TestReport(item.nodeid, item.location, {}, outcome, reason, "call")
+    item.ihook.pytest_runtest_logreport(report=report)
+    return True
+"""
+        project.write("tests/conftest.py", conftest)
+        project.write("tests/test_a.py", "def test_skipped(): pass\ndef test_failed(): pass")
+        output = project.run("tests/test_a.py", status=1)
+        assert "tests/test_a.py::test_skipped: elsewhere" in output
+        assert "== Failed\ntests/test_a.py::test_failed\n" in output
+
     def test_a_long_run_is_due_until_it_has_passed_on_its_inputs(self, project):
         assert "a release requires them: rare" in project.run("--release", status=1)
         assert "test_rare_long" not in project.tests_that_ran()
