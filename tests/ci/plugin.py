@@ -19,9 +19,11 @@ def pytest_addoption(parser):
 
 
 def pytest_configure(config):
-    """Only the workers of xdist record. A simulated test starts another pytest, which gets the same options."""
+    """Only the processes of xdist record. A simulated test starts another pytest, which gets the same options."""
     if hasattr(config, "workerinput"):
         config.pluginmanager.register(_Recorder(Journal(config.getoption("ci_journal"))))
+    elif config.getoption("numprocesses", None):
+        config.pluginmanager.register(_Controller(Journal(config.getoption("ci_journal"))))
 
 
 def is_in_queue(item, queue, long_runs):
@@ -50,6 +52,22 @@ def skip_reason_of(report):
     return report.longrepr[2].removeprefix("Skipped: ")
 
 
+class _Controller:
+    """The hooks of the process that starts the workers."""
+
+    def __init__(self, journal):
+        self._journal = journal
+        # A skipped test runs again, because `make test` lacks programs that the main queue has.
+        self._finished = [name for name, result in journal.results().items() if result.outcome != Outcome.SKIPPED]
+
+    def pytest_configure_node(self, node):
+        """Give every worker the same list, because one that replaces a crashed worker must collect the same tests."""
+        node.workerinput["ci_finished"] = self._finished
+
+    def pytest_handlecrashitem(self, crashitem):
+        self._journal.append(Result(name=crashitem, outcome=Outcome.FAILED, cpu_s=0, wall_s=0))
+
+
 class _Recorder:
     def __init__(self, journal):
         self._journal = journal
@@ -64,9 +82,7 @@ class _Recorder:
     @pytest.hookimpl(trylast=True)
     def pytest_collection_modifyitems(self, config, items):
         selected = self._select(config, items) if config.getoption("ci_queue") else items
-        # A skipped test runs again, because `make test` lacks programs that the main queue has.
-        results = self._journal.results()
-        finished = {name for name, result in results.items() if result.outcome != Outcome.SKIPPED}
+        finished = set(config.workerinput["ci_finished"])
         remaining = [item for item in selected if item.nodeid not in finished]
         config.hook.pytest_deselected(items=list(set(items) - set(remaining)))
         items[:] = remaining

@@ -196,6 +196,18 @@ def pytest_runtest_protocol(item):
         assert "tests/test_a.py::test_skipped: elsewhere" in output
         assert "== Failed\ntests/test_a.py::test_failed\n" in output
 
+    def test_a_test_that_crashes_its_worker_has_failed_and_the_others_run_once(self, project):
+        tests = """
+@pytest.mark.parametrize("n", range(24))
+def test_a(n):
+    if n == 3: os._exit(1)
+    time.sleep(0.3)
+"""
+        project.write("tests/test_a.py", HEADER + tests)
+        output = project.run("tests/test_a.py", status=1)
+        assert "== Failed\ntests/test_a.py::test_a[3]\n" in output
+        assert project.tests_that_ran() == sorted(f"test_a[{n}]" for n in range(24))
+
     def test_a_long_run_is_due_until_it_has_passed_on_its_inputs(self, project):
         assert "a release requires them: rare" in project.run("--release", status=1)
         assert "test_rare_long" not in project.tests_that_ran()
