@@ -17,13 +17,16 @@ class Summary:
     passed: list[Result] = dataclasses.field(default_factory=list)
     failed: list[str] = dataclasses.field(default_factory=list)
     not_run: list[str] = dataclasses.field(default_factory=list)
+    empty_queues: list[str] = dataclasses.field(default_factory=list)
     skips: dict[str, str] = dataclasses.field(default_factory=dict)  # the reason for each test or file
     undeclared_reasons: set[str] = dataclasses.field(default_factory=set)
     unsampled_cases: int = 0
 
     @property
     def has_passed(self) -> bool:
-        return not (self.failed or self.not_run or self.unfinished_steps or self.undeclared_reasons)
+        return not (
+            self.failed or self.not_run or self.empty_queues or self.unfinished_steps or self.undeclared_reasons
+        )
 
 
 def summarize(steps: list[Step], journal: Journal) -> Summary:
@@ -37,6 +40,8 @@ def summarize(steps: list[Step], journal: Journal) -> Summary:
             summary.finished_steps.append(results[step.name])
         queue = journal.queue(step.queue) if step.queue else None
         if queue is not None:
+            if not queue.tests:
+                summary.empty_queues.append(step.name)
             tests |= dict.fromkeys(queue.tests)
             summary.skips |= queue.skipped_files
             summary.unsampled_cases += queue.unsampled_cases
@@ -69,6 +74,7 @@ def lines_of(summary: Summary) -> list[str]:
             f"{test}: {reason}" for test, reason in unexpected.items()
         ],
         "Not run": not_run,
+        "Selected no test (`--long` runs those of a long run)": summary.empty_queues,
         "Failed": summary.failed,
     }
     lines = []

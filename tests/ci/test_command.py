@@ -208,6 +208,9 @@ def test_a(n):
         assert "== Failed\ntests/test_a.py::test_a[3]\n" in output
         assert project.tests_that_ran() == sorted(f"test_a[{n}]" for n in range(24))
 
+    def test_a_queue_without_a_test_fails(self, project):
+        assert "== Selected no test" in project.run("tests/test_rare.py::test_rare_long", status=1)
+
     def test_a_long_run_is_due_until_it_has_passed_on_its_inputs(self, project):
         assert "a release requires them: rare" in project.run("--release", status=1)
         assert "test_rare_long" not in project.tests_that_ran()
