@@ -17,6 +17,8 @@ MAIN_QUEUE = "main"
 MAIN_WORKERS = 3  # Tests of real processes spend half of their time waiting.
 CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "seatrial"
 CLEAN_UP_S = 120  # for an interrupted step to stop its nodes
+# These would deselect tests, overwrite the expected results, or test an earlier release.
+IGNORED_VARIABLES = ("PYTEST_ADDOPTS", "SEATRIAL_REWRITE", "SEATRIAL_RELEASE")
 NO_TEST_IS_LEFT = 5  # pytest's exit status, if the journal has a result for every test
 
 
@@ -67,7 +69,7 @@ def steps_of_long_run(run: LongRun, journal: Journal) -> list[Step]:
 
 def environment() -> dict[str, str]:
     """Return the variables with which the tests find what .ci/install has installed."""
-    variables = dict(os.environ)
+    variables = {name: value for name, value in os.environ.items() if name not in IGNORED_VARIABLES}
     # Thousands of nodes start `python3`. A version manager's wrapper would take longer than the interpreter.
     variables["PATH"] = f"{sys.base_prefix}/bin:{os.environ['PATH']}:{CACHE}/tools/bin"
     interpreters = [str(program.with_name("python")) for program in sorted(CACHE.glob("python3.*/bin/seatrial"))]

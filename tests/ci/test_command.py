@@ -9,7 +9,7 @@ import sys
 import time
 
 import pytest
-from tests.ci import long_runs, skips
+from tests.ci import long_runs, skips, steps
 from tests.ci.long_runs import ROOT
 
 MAKEFILE = """
@@ -105,6 +105,12 @@ def test_every_entry_of_the_tables_exists():
 def test_the_stored_data_of_releases_is_never_sampled():
     files = set((ROOT / "tests/released").glob("test_*.py")) - {ROOT / "tests/released/test_corpus.py"}
     assert [file.name for file in files if "mark.sampled" in file.read_text()] == []
+
+
+@pytest.mark.parametrize("name", ["PYTEST_ADDOPTS", "SEATRIAL_REWRITE", "SEATRIAL_RELEASE"])
+def test_a_variable_that_weakens_the_tests_does_not_reach_them(name, monkeypatch):
+    monkeypatch.setenv(name, "1")
+    assert name not in steps.environment()
 
 
 @pytest.mark.slow
