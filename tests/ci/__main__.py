@@ -130,7 +130,11 @@ def report(planned: list[Step], settings: Settings, clock: CpuClock) -> bool:
     due = [run.name for run in long_runs.due_runs()]
     if due:
         print(f"These long runs are due, and a release requires them: {', '.join(due)}. Run `.ci/run --long due`.")
-    has_passed = summary.has_passed and not (settings.is_release and due)
+    has_changed = checkout_hash() != settings.checkout_hash
+    if has_changed:
+        print("Files have changed during the run, so its results do not count for a release or as a long run.")
+    is_outdated = has_changed and (settings.is_release or bool(settings.long_runs))
+    has_passed = summary.has_passed and not is_outdated and not (settings.is_release and due)
     label = "PASSED" if has_passed else "FAILED"
     print(f"{label}: {len(summary.passed)} passed, {len(summary.failed)} failed, {len(summary.skips)} skipped")
     return has_passed

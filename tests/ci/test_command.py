@@ -217,6 +217,11 @@ def test_a(n):
     def test_a_queue_without_a_test_fails(self, project):
         assert "== Selected no test" in project.run("tests/test_rare.py::test_rare_long", status=1)
 
+    def test_a_release_fails_if_a_file_changes_during_its_run(self, project):
+        project.write("tests/ci/long_runs.toml", "")
+        project.write("tests/test_a.py", 'def test_edits(): open("rare.txt", "w").close()')
+        assert "Files have changed during the run" in project.run("--release", status=1)
+
     def test_a_long_run_is_due_until_it_has_passed_on_its_inputs(self, project):
         assert "a release requires them: rare" in project.run("--release", status=1)
         assert "test_rare_long" not in project.tests_that_ran()
