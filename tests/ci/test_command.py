@@ -102,6 +102,12 @@ def test_every_entry_of_the_tables_exists():
             assert not function or f"def {function}(" in (ROOT / path).read_text()
 
 
+def test_a_long_run_is_due_when_its_own_tests_change():
+    for run in long_runs.read_long_runs().values():
+        paths = [entry.partition("::")[0] for entry in run.tests]
+        assert not paths or set(long_runs.files_below(paths)) <= set(long_runs.files_below(run.inputs)), run.name
+
+
 def test_the_stored_data_of_releases_is_never_sampled():
     files = set((ROOT / "tests/released").glob("test_*.py")) - {ROOT / "tests/released/test_corpus.py"}
     assert [file.name for file in files if "mark.sampled" in file.read_text()] == []
