@@ -143,9 +143,14 @@ def test_the_guides_steps_lead_from_the_verdict_to_etcds_faulty_line(tmp_path):
     plan = re.search(r"# file: crash.toml\n(.*?)```", guide, re.DOTALL)[1]
     (tmp_path / "crash.toml").write_text(plan)
     command = re.search(r"^\$ seatrial (run .*)", guide, re.MULTILINE)[1]
-    assert "lost-write" in seatrial(tmp_path, *command.split()).stdout
+    # The guide says to try other seeds. The write is safe if etcd's periodic commit happens to begin just before it.
+    for seed in range(1, 21):
+        run = seatrial(tmp_path, *command.replace("--seed 1 --out found", f"--seed {seed} --out {seed}").split())
+        if run.returncode != 0:
+            break
+    assert "lost-write" in run.stdout
     steps = [f"-ex={step}" for step in re.findall(r"^\(gdb\) (.*)", guide, re.MULTILINE)]
-    printed = seatrial(tmp_path, "debug", "found", "--", "-nx", "-batch", *steps).stdout
+    printed = seatrial(tmp_path, "debug", str(seed), "--", "-nx", "-batch", *steps).stdout
     expected = r"\$1 = (\d+)\n\$2 = \1\n.*r\.applyc <- ap.*s\.w\.Trigger.*ended by signal 9.*replayed exactly"
     assert re.search(expected, printed, re.DOTALL), printed
 
