@@ -88,7 +88,10 @@ class SystemClient:
         self._cluster._new_call = "cluster.kv"
         kind = (await self.prepare()).kind
         if operation in METHODS and kind is not None and not hasattr(kind, operation):
-            raise NotSupported(f"the client of {self._cluster.system} has no method {operation}")
+            raise NotSupported(
+                f"the client of {self._cluster.system} has no method {operation}; that needs a client in code, "
+                "which `seatrial docs connect-a-client` describes"
+            )
 
     async def perform(self, request: Request, node: int, seconds: float) -> Completion:
         """Make one attempt, and return it if it succeeded or a comparison failed. Raises NotDone or Refused."""

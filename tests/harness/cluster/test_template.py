@@ -135,7 +135,8 @@ def test_all_unknown_placeholders_are_reported_when_the_file_is_read(tmp_path: P
 def test_a_missing_program_is_unavailable_and_says_what_to_install(tmp_path: Path) -> None:
     text = 'install = "apt-get install nosuch"\n' + SMALLEST.replace('"sh"', '"no-such-program"')
     reason = driver_of(tmp_path, text).unavailable()
-    assert reason == "there is no program 'no-such-program' here: apt-get install nosuch"
+    assert reason.startswith("there is no program 'no-such-program' here; install it first")
+    assert reason.endswith("by running this command yourself: apt-get install nosuch")
 
 
 @pytest.fixture

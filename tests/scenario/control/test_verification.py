@@ -158,6 +158,7 @@ def test_bad_requests_get_errors_and_an_unfinished_test_keeps_its_logs(raft, tmp
             ("GET", "/verify", None, 405, "use one of: POST /verify"),
             ("POST", "/nodes/kil", {"nodes": [1]}, 404, "kill"),
             ("POST", "/nodes/kill", {"nodes": [1, 9]}, 400, "there is no node 9"),
+            ("POST", "/nodes/power-failure", {"nodes": []}, 400, "needs at least one node; for all nodes, pass"),
             ("GET", "/nodes/9/log", None, 404, "there is no node 9"),
             ("POST", "/kv/get", {"key": "x", "via": 0}, 400, "there is no node 0"),
             ("POST", "/kv/delete", {"key": "x"}, 409, "does not support this delete"),

@@ -230,7 +230,10 @@ class TomlDriver(Driver):
             return None
         if Path(self.program).is_file():
             return f"{self.program} is not executable: chmod +x {self.program}"
-        return f"there is no program {self.program!r} here: {self._system.install or 'install it, or correct command'}"
+        advice = "install it, or correct command"
+        if self._system.install:
+            advice = f"install it first, by running this command yourself: {self._system.install}"
+        return f"there is no program {self.program!r} here; {advice}"
 
     def build_command(self) -> tuple[str, Path] | None:
         """Return `install` and the directory in which to run it, or None if the system has nothing to build."""

@@ -166,7 +166,7 @@ class KvWorkload:
     def why_no_deletions(self) -> str:
         """Return why this workload cannot test deletions on any system, or "" if it can."""
         if self.kind is not None and not hasattr(self.kind, "delete"):
-            return "the client has no method `delete`"
+            return "the client has no method `delete`; see `seatrial docs connect-a-client`"
         return ""
 
     async def _can_delete(self, endpoints: Sequence[Endpoint]) -> bool:

@@ -95,7 +95,7 @@ class TransferRequest(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
 class NodesRequest(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     """The body of `POST /nodes/ACTION`. Without `timeout_s`, a start has the system's `start_timeout`."""
 
-    nodes: Annotated[list[int], msgspec.Meta(min_length=1)]
+    nodes: list[int]
     timeout_s: Seconds | None = None
 
 
@@ -157,6 +157,11 @@ class ScriptedRoutes:
         if name not in (names := [*actions, PowerFailure.name]):
             raise NotFound(unknown_name_message("action on nodes", name, names))
         body = parse_struct_json(await request.body(), NodesRequest)
+        if not body.nodes:
+            raise ValueError(
+                f"{name} needs at least one node; for all nodes, pass `c.Nodes()...` in Go, `cluster.nodes()` in Rust, "
+                f"or {list(cluster.nodes)} in a request"
+            )
         require_nodes(cluster, body.nodes)
         nodes = list(dict.fromkeys(body.nodes))
         if name == PowerFailure.name:
