@@ -3,6 +3,7 @@
 import json
 import re
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 from msgspec import structs
@@ -11,6 +12,7 @@ from tests.harness.trial.shrinking.pretend import LOST, attempt, planned
 from seatrial.checkers.problems import Problem, Signature
 from seatrial.cli.tested_build import Build
 from seatrial.cli.verify_command import _format, _outcome_of, _verify_all
+from seatrial.cli.verify_progress import VerifyProgress
 from seatrial.cli.verify_subjects import Scope, Subject, subjects_in
 from seatrial.engine.recording import Launch, Recording
 from seatrial.harness.drivers import registry
@@ -21,6 +23,7 @@ from seatrial.harness.trial.settings.model import RECORDING, BadTrial, Trial
 from seatrial.harness.trial.settings.planned import with_stored_plan
 from seatrial.harness.trial.shrinking.attempts import Bench
 from seatrial.harness.trial.shrinking.reproduction import Reproduction, load_reproductions, store_reproductions
+from seatrial.harness.trial.shrinking.verification import Verification
 from seatrial.harness.trial.shrinking.verifying import VARIED_SEEDS
 
 CRASH = Signature("process-crashed", "panic", "compact")
@@ -181,9 +184,22 @@ def test_a_short_budget_names_one_that_is_enough(budget_s, tmp_path, capsys):
     screen = Host(never).screen(subject, budget_s=budget_s)
     notes = capsys.readouterr().err.splitlines()
     assert notes[1].startswith("about 4 runs must measure the old program, and about 10 runs of the script and 12 ")
-    assert f"that takes about 52 s, but --budget leaves it only {budget_s} s" in notes
+    estimate = notes.index("that takes about 52 s")
+    assert notes[estimate + 1].endswith(f"{budget_s} s, which will probably not suffice; --budget 70s probably would")
+    assert "starts afresh" in notes[estimate + 2]
     assert "CANNOT TELL" in screen and "1000" not in screen and load_reproductions(subject.run)[LOST].runs
     assert "FIXED" in Host(never).screen(subject, budget_s=int(re.search(r"use --budget (\d+)s", screen)[1]))
+
+
+def test_an_estimate_that_outgrows_the_budget_gets_one_warning():
+    notes, clock = [], SimpleNamespace(now_us=lambda: 0)
+    progress = VerifyProgress(clock, 60, lambda: 1, notes.append, findings=2)
+    warnings = []
+    for passes, now_s in enumerate([0, 2, 4, 9, 12]):
+        clock.now_us = lambda now_s=now_s: now_s * 1e6
+        progress.update(Verification(before=Reproduction(4, 4), passes=passes, variations_needed=12))
+        warnings.append(sum("not suffice; --budget 3m" in note for note in notes))
+    assert warnings == [0, 0, 0, 1, 1]
 
 
 @pytest.mark.slow

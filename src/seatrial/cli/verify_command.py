@@ -131,7 +131,7 @@ def _verify_all(
     done: list[_Verified] = []
     for subject in subjects:
         seconds = (end_us - clock.now_us()) / 1e6 / (len(subjects) - len(done))
-        progress = VerifyProgress(clock, seconds, bench.width, _note)
+        progress = VerifyProgress(clock, seconds, bench.width, _note, len(subjects))
         try:
             evidence = _verify(subject, bench, progress)
         except KeyboardInterrupt:
@@ -139,7 +139,7 @@ def _verify_all(
             unfinished = [Verification(before=one.measured, variations_needed=0) for one in subjects[len(done) :]]
             unfinished[0] = progress.so_far or unfinished[0]
             return done + [_Verified(replace(one, obstacle="it was interrupted")) for one in unfinished], True
-        done.append(_Verified(evidence, progress.needed_s * len(subjects)))  # Each is sure of only its share.
+        done.append(_Verified(evidence, progress.needed_s))
     return done, False
 
 

@@ -17,17 +17,24 @@ ASSUMED_PASSES: Final = 2  # A few runs say little, so the share that passes is 
 
 
 class VerifyProgress:
-    """The progress on one finding, which may take `budget_s`. `width` returns the number of runs in a batch."""
+    """The progress on one finding, which may take `budget_s`.
 
-    def __init__(self, clock: Clock, budget_s: float, width: Callable[[], int], note: Callable[[str], None]) -> None:
+    `width` returns the number of runs in a batch. `findings` is the number of findings that share `--budget`.
+    """
+
+    def __init__(
+        self, clock: Clock, budget_s: float, width: Callable[[], int], note: Callable[[str], None], findings: int = 1
+    ) -> None:
         self.so_far: Verification | None = None
         self._clock = clock
         self._budget_s = budget_s
         self._width = width
         self._note = note
+        self._findings = findings
         self._began_s = self._printed_s = self._updated_s = clock.now_us() / 1e6
         self._old_runs_at_start = 0
         self._has_estimated = False
+        self._has_warned = False
 
     def has_time(self) -> bool:
         return self._clock.now_us() / 1e6 < self._began_s + self._budget_s
@@ -43,13 +50,25 @@ class VerifyProgress:
             self._note(self._describe_progress(so_far) if self._has_estimated else self._describe_estimate(so_far))
             self._has_estimated = True
             self._printed_s = self._updated_s
+        if self._has_estimated and any(so_far.missing) and not self._has_warned:
+            self._warn_of_short_budget(so_far)
+
+    def _warn_of_short_budget(self, so_far: Verification) -> None:
+        if self._spent_s + self._left_s(so_far) > self._budget_s:
+            self._has_warned = True
+            self._note(
+                f"the budget leaves this finding {duration(self._budget_s)}, which will probably not suffice; "
+                f"{budget_option(self.needed_s)} probably would"
+            )
+            self._note("a further command starts afresh, and does not count the runs that have passed in this one")
 
     @property
     def needed_s(self) -> float:
-        """The budget with which a new attempt would reach an answer, or 0 if no run has shown that yet."""
+        """The `--budget` with which a new attempt would reach an answer, or 0 if no run has shown that yet."""
         if self.so_far is None or not self._has_estimated:
             return 0
-        return BUDGET_MARGIN * (self._spent_s + self._left_s(self.so_far))
+        share_s = BUDGET_MARGIN * (self._spent_s + self._left_s(self.so_far))
+        return share_s * self._findings  # Each finding is sure of only its share.
 
     @property
     def _spent_s(self) -> float:
@@ -66,9 +85,7 @@ class VerifyProgress:
         return self._spent_s / max(1, batches) * batches_left
 
     def _describe_estimate(self, so_far: Verification) -> str:
-        total_s = self._spent_s + self._left_s(so_far)
-        beyond = f", but --budget leaves it only {duration(self._budget_s)}" if total_s > self._budget_s else ""
-        return f"that takes about {duration(total_s)}{beyond}"
+        return f"that takes about {duration(self._spent_s + self._left_s(so_far))}"
 
     def _describe_progress(self, so_far: Verification) -> str:
         missing = so_far.missing
