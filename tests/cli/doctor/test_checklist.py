@@ -1,5 +1,9 @@
 """`doctor` runs its items side by side, here on simulated workers."""
 
+import os
+import signal
+import subprocess
+import sys
 from dataclasses import replace
 
 import pytest
@@ -39,3 +43,20 @@ def test_a_failure_beside_other_items_counts_only_if_it_recurs_alone(tmp_path):
     states = states_after(pool, tmp_path)
     assert [job.seed for job in pool.started if job.suspect] == [6_000_000]
     assert {states[name] for name in OF_KILLS} == {"passed"}
+
+
+@pytest.mark.slow
+def test_an_interrupted_checklist_still_ends_with_the_result(tmp_path):
+    with subprocess.Popen(
+        [sys.executable, "-m", "seatrial", "doctor", "--system", "builtin", "--nodes", "1"],
+        env=os.environ | {"TMPDIR": str(tmp_path)},
+        stdout=subprocess.PIPE,
+        text=True,
+        preexec_fn=lambda: signal.signal(signal.SIGINT, signal.default_int_handler),  # not ignored, as by nohup
+    ) as doctor:
+        item = next(line for line in doctor.stdout if "for the item" in line).split()[-1]
+        doctor.send_signal(signal.SIGINT)
+        ending = " ".join(doctor.stdout.read().split())
+    assert doctor.returncode == 2
+    assert f"abandoned without a result: {item}" in ending and "seatrial search --system" in ending
+    assert ending.endswith("READY builtin is ready for a trial")

@@ -197,7 +197,13 @@ def system_command(options: Mapping[str, Any], *, json: bool) -> int:
             "note", "the checklist was not run; run doctor again when you have added these lines or fixed the bug"
         )
     elif not problems:
-        _report_checklist(options, trial, directory / "checklist", report)
+        try:
+            _report_checklist(options, trial, directory / "checklist", report)
+        except KeyboardInterrupt:
+            if not json:  # The user was invited to stop here, and still needs the result.
+                _report_settings(prepared, report)
+                print(format_ending(trial.system, options, report.entries), flush=True)
+            raise
     _report_settings(prepared, report)
     for problem in problems:
         report.add("problem", problem)
@@ -235,12 +241,24 @@ def _report_checklist(options: Mapping[str, Any], trial: Trial, root: Path, repo
     checklist, facts = Checklist(planned_items(space, trial.seed)), probed_facts(space)
     space = dataclasses.replace(space, base=replace(space.base, deletions="never"), reports_coverage=False)
     report.announce("note", CHECKLIST_FOLLOWS)
-    for item in run_checklist(checklist, facts, space, root, lambda name: report.wait_for(f"the item {name}")):
-        report.add("check", "\n".join(item_lines(item, margin=LABEL_WIDTH)))
-        if item.state is ItemState.FAILED:
-            report.add("bug", advice_on(item, is_editable=report.is_editable))
-        if facts.failover_s and (space.driver.failover_time is None or facts.slower_failover_s):
-            report.suggest(f"failover_time = {math.ceil(facts.failover_s)}")
+    unfinished: list[str] = []
+
+    def starting(name: str) -> None:
+        unfinished.append(name)
+        report.wait_for(f"the item {name}")
+
+    try:
+        for item in run_checklist(checklist, facts, space, root, starting):
+            unfinished[:] = [name for name in unfinished if name != item.name]
+            report.add("check", "\n".join(item_lines(item, margin=LABEL_WIDTH)))
+            if item.state is ItemState.FAILED:
+                report.add("bug", advice_on(item, is_editable=report.is_editable))
+            if facts.failover_s and (space.driver.failover_time is None or facts.slower_failover_s):
+                report.suggest(f"failover_time = {math.ceil(facts.failover_s)}")
+    except KeyboardInterrupt:
+        abandoned = f"; these items were abandoned without a result: {', '.join(unfinished)}" if unfinished else ""
+        report.announce("note", f"the checklist was interrupted{abandoned}")
+        raise
     for fact in facts.shown():
         if fact.source is not Source.UNKNOWN:
             report.add("fact", fact.describe())
