@@ -27,7 +27,7 @@ from seatrial.engine.recording import Recording
 from seatrial.engine.template import templates
 from seatrial.exit_status import print_error
 from seatrial.harness.output.report.console import Console
-from seatrial.harness.output.report.life import Life
+from seatrial.harness.output.report.life import Fact, Life, NoStack
 from seatrial.harness.output.report.summary import RunSummary, load_summary
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.search.record.directory import DEPTH_MAX, Listing, only_run_in
@@ -69,6 +69,7 @@ class Moment(NamedTuple):
     node: int | None = None
     description: str = ""
     is_given: bool = False  # The time may be the end of a call, as in calls.log.
+    notes: Sequence[str] = ()
 
 
 def until_command(trial: Trial, until_s: float, out: Path | None, *, others: Sequence[object]) -> int:
@@ -161,7 +162,8 @@ def find_moment(run: RunDirectory, at: str | None) -> Moment:
     summary = load_summary(run.verdict)
     story = summary.leading_story
     if story is not None and (breach := story.breach):
-        return Moment(max(0, breach.onset_ns or 0), breach.node, f", shortly before this: {breach.text}", is_given=True)
+        description, notes = f", shortly before this: {breach.text}", _notes_on_stack(run, breach, story.op)
+        return Moment(max(0, breach.onset_ns or 0), breach.node, description, is_given=True, notes=notes)
     if story is not None and story.op is not None:
         return _invocation(run, story.op)
     if story is not None and story.signature.anomaly == PROCESS_CRASHED and (moment := _before_first_crash(run)):
@@ -175,6 +177,16 @@ def find_moment(run: RunDirectory, at: str | None) -> Moment:
             node = anomaly.node if isinstance(anomaly.node, int) else None
             return Moment(max(0, anomaly.time_ns - CALLS_BEFORE_NS), node, f", before the {anomaly.name}")
     return _before_first_crash(run) or Moment(0, story.node if story else None)
+
+
+def _notes_on_stack(run: RunDirectory, breach: Fact, op: int | None) -> list[str]:
+    """Return why a broken rule has no stack, and how to reach the program's own code. `op` is the story's operation."""
+    if breach.no_stack is not NoStack.LIBRARY:
+        return [breach.describe_place()] if breach.no_stack else []
+    is_earlier = op is not None and _invocation(run, op).time_ns <= (breach.onset_ns or 0)
+    start = f"`--node {breach.node} --at {op}`" if is_earlier else f"`--node {breach.node}` and an earlier `--at`"
+    advice = f"to stop in your own code, run this again with {start}, set a breakpoint in your handler, and continue"
+    return [breach.describe_place(), advice]
 
 
 def _before_first_crash(run: RunDirectory) -> Moment | None:
@@ -307,6 +319,8 @@ def _debug(trial: Trial, moment: Moment, options: DebugOptions) -> None:
         new_output(options.out, Path(scratch, "run")) as out,
     ):
         replay = _Replay(trial, out, stop_ns, quiet=True)
+        for note in moment.notes:
+            print(f"note    {printable_line(note)}")
         print(f"replaying to {moment.time_ns / 1e9:.6f} s{printable_line(moment.description)}", flush=True)
         execution = _Session(replay, node or 1, options).run()
     if execution.ending == "until":

@@ -7,7 +7,7 @@ from msgspec import structs
 from tests.harness.search.made_up import failure, finished, searched
 
 from seatrial.checkers.counts import Count, CountKind
-from seatrial.harness.output.report.life import Fact, Life, Rule
+from seatrial.harness.output.report.life import Fact, Life, NoStack, Rule
 from seatrial.harness.search.checklist.items import ShownItem
 from seatrial.harness.search.checklist.judging import ItemState
 from seatrial.harness.search.present.last_screen import last_screen
@@ -80,6 +80,15 @@ def test_the_first_finding_its_commands_and_all_counts_stay_on_a_full_screen(cou
     omitted = re.search(r"and (\d+) more finding", text)
     assert text.count(" after kill") + (int(omitted[1]) if omitted else 0) == count
     assert bool(omitted) == (count == 60)
+
+
+@pytest.mark.parametrize(
+    ("reason", "words"),
+    [(NoStack.LIBRARY, "only library code was running when node 2 answered"), (NoStack.NO_SOURCE_LINES, "debug info")],
+)
+def test_a_broken_rule_without_a_stack_says_why_it_has_none(reason, words):
+    breach = structs.replace(BREACH, stack=(), no_stack=reason)
+    assert words in shown(result_with(finding(1, life=Life(facts=(breach,)))))
 
 
 def test_ten_findings_all_have_their_line():

@@ -37,6 +37,13 @@ class Stage(StrEnum):
     MISSED = "missed"  # by a read
 
 
+class NoStack(StrEnum):
+    """The reasons why an action of a node has no stack."""
+
+    LIBRARY = "library"  # The thread was in none of the program's own functions.
+    NO_SOURCE_LINES = "no-source-lines"
+
+
 class Mark(msgspec.Struct, frozen=True, omit_defaults=True):
     """A stage that the value reached on a node."""
 
@@ -54,6 +61,7 @@ class Fact(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         onset_ns: A time shortly before the node acted, at which the debugger opens it.
         action: What the node did in `stack`, such as "answered".
         stack: The functions with their source lines, the innermost first.
+        no_stack: Why `stack` is empty, if the node did something that could have one.
     """
 
     rule: Rule
@@ -64,8 +72,14 @@ class Fact(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     onset_ns: int | None = None
     action: str = ""
     stack: tuple[str, ...] = ()
+    no_stack: NoStack | None = None
 
     def describe_place(self) -> str:
+        """Return the stack, or else the reason why there is none, or ""."""
+        if self.no_stack is NoStack.LIBRARY:
+            return f"no call stack, because only library code was running when node {self.node} {self.action}"
+        if self.no_stack is NoStack.NO_SOURCE_LINES:
+            return "no call stack, which needs C, C++, Rust or Go with debug information"
         return f"node {self.node} {self.action} in {' < '.join(self.stack[:FRAMES_SHOWN])}" if self.stack else ""
 
 

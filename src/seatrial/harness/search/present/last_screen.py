@@ -130,7 +130,7 @@ def _explanation(finding: ShownFinding) -> Iterator[Paragraph]:
     problem, *further = _end_of_story(finding)
     if breach:
         yield _line(f"{breach.text}, which breaks the rule {breach.rule}")
-        yield from [_line(breach.describe_place(), keep=2)] if breach.stack else ()
+        yield from [_line(breach.describe_place(), keep=2)] if breach.describe_place() else ()
     else:
         yield _line(_abridged(problem), keep=3)
     if finding.complaint:

@@ -10,13 +10,13 @@ import pytest
 
 from seatrial.cli.debug_command import DebugOptions, debug_command, find_moment
 from seatrial.harness.output.report.console import Console
-from seatrial.harness.output.report.life import Rule
+from seatrial.harness.output.report.life import NoStack, Rule
 from seatrial.harness.output.report.summary import RunSummary, load_summary
 from seatrial.harness.output.report.synopsis import synopsis
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.runners.dispatch import complete_run, run_in_environment, trace_run
 from seatrial.harness.trial.runners.exact.holds import Place
-from seatrial.harness.trial.runners.exact.life import briefly, is_generated
+from seatrial.harness.trial.runners.exact.life import briefly, is_generated, why_no_stack
 from seatrial.harness.trial.settings.prepared import Prepared
 from seatrial.harness.trial.settings.resolver import resolve
 
@@ -42,6 +42,12 @@ def test_a_long_name_is_cut_to_its_last_parts(function, brief):
 def test_generated_code_is_recognized(file):
     assert is_generated(Place("size", "size", file=file))
     assert not is_generated(Place("size", "size", file="raft/log.go"))
+
+
+def test_a_library_is_blamed_for_a_missing_stack_only_if_no_frame_may_be_the_programs_own():
+    library = Place("net/http.(*conn).serve", "serve", file="net/http/server.go", is_foreign=True)
+    assert why_no_stack([library]) is NoStack.LIBRARY
+    assert why_no_stack([library, Place("respond", "respond")]) is why_no_stack([]) is NoStack.NO_SOURCE_LINES
 
 
 @pytest.fixture

@@ -8,6 +8,7 @@ import cramjam
 import msgspec
 import pytest
 
+from seatrial.checkers.problems import Problem, Signature
 from seatrial.cli.debug_command import find_moment
 from seatrial.engine import trust
 from seatrial.engine.bundle import ENGINE, Bundle, Entry, Manifest, digest_of
@@ -15,6 +16,8 @@ from seatrial.engine.execution import Execution
 from seatrial.engine.messages import EXCERPT_MESSAGES, around, read_capture
 from seatrial.engine.recording import CHECKPOINT_NS, Launch, Recording, fingerprint
 from seatrial.harness.cluster.errors import NodeExited
+from seatrial.harness.output.report.life import Fact, Life, NoStack, Rule
+from seatrial.harness.output.report.summary import RunSummary, Story
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.judge.run_record import store_crashes
 from seatrial.harness.trial.runners.exact.stored import (
@@ -114,6 +117,19 @@ def test_either_event_of_an_operation_means_its_start_on_the_node_that_served_it
     lines = [json.dumps({"index": n, "time_ns": 10 + n, "f": "read"} | event) for n, event in enumerate(events)]
     (tmp_path / "history.jsonl").write_text("\n".join(lines) + "\n")
     assert find_moment(RunDirectory(tmp_path), at)[:2] == expected
+
+
+@pytest.mark.parametrize(("sent_ns", "advice"), [(10, "`--node 2 --at 0`"), (30, "an earlier `--at`")])
+def test_an_answer_from_library_code_comes_with_a_moment_before_its_handler(sent_ns, advice, tmp_path):
+    request = {"index": 0, "time_ns": sent_ns, "f": "write", "client": 0, "type": "invoke"}
+    (tmp_path / "history.jsonl").write_text(json.dumps(request) + "\n")
+    breach = Fact(rule=Rule.SYNC, node=2, time_ns=21, onset_ns=20, text="", is_breach=True, no_stack=NoStack.LIBRARY)
+    lost = Signature("lost-write")
+    story = Story(signature=lost, op=0, life=Life(facts=(breach,)))
+    summary = RunSummary(validity="INVALID", problems=(Problem(signature=lost, message=""),), stories=(story,))
+    (tmp_path / "verdict.json").write_bytes(msgspec.json.encode(summary))
+    reason, remedy = find_moment(RunDirectory(tmp_path), None).notes
+    assert "only library code" in reason and advice in remedy
 
 
 @pytest.mark.parametrize(("started_s", "expected_s"), [(1, 4), (14.5, 4.5)])

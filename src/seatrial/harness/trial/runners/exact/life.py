@@ -17,7 +17,7 @@ from seatrial.engine.stacks import parse_frames
 from seatrial.harness.output.explain.life.events import CannotFollow, Event, Kind
 from seatrial.harness.output.explain.life.inquiry import HANDLING_NS, Inquiry
 from seatrial.harness.output.explain.timing import spans_of
-from seatrial.harness.output.report.life import Fact, Life
+from seatrial.harness.output.report.life import Fact, Life, NoStack
 from seatrial.harness.output.report.summary import Story
 from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.trial.judge.run_record import Observations
@@ -74,11 +74,13 @@ def life_of(story: Story, run: RunDirectory, nodes: Sequence[int], replay: Repla
     if outcome is None:
         return None
     life, event = outcome
-    has_code = any(program.blocks for program in Coverage.of_run(run.root).programs)
-    if event is None or event.kind not in ACTIONS or not has_code:
+    if event is None or event.kind not in ACTIONS:
         return life
+    has_code = any(program.blocks for program in Coverage.of_run(run.root).programs)
+    breach = replace(life.facts[0], action=ACTIONS[event.kind])
     try:
-        return replace(life, facts=(_with_stack(life.facts[0], event, replay), *life.facts[1:]))
+        breach = _with_stack(breach, event, replay) if has_code else replace(breach, no_stack=NoStack.NO_SOURCE_LINES)
+        return replace(life, facts=(breach, *life.facts[1:]))
     except CannotFollow as reason:
         return replace(life, limits=(*life.limits, f"the code was not found, because {reason}"))
 
@@ -112,8 +114,14 @@ def _with_stack(fact: Fact, event: Event, replay: Replay) -> Fact:
         if frames := _telling_frames([places[call] for call in stack], event):
             received_ns = [one.time_ns for one in own if one.kind is Kind.RECEIVE and one.time_ns <= acted.time_ns]
             onset_ns = min(fact.onset_ns or 0, max(received_ns, default=acted.time_ns))
-            return replace(fact, action=ACTIONS[event.kind], stack=tuple(map(briefly, frames)), onset_ns=onset_ns)
-    return fact
+            return replace(fact, stack=tuple(map(briefly, frames)), onset_ns=onset_ns)
+    return replace(fact, no_stack=why_no_stack(list(places.values())))
+
+
+def why_no_stack(places: Sequence[Place]) -> NoStack:
+    """Return why no frame is worth showing. One without a source line may be the program's own."""
+    is_identified = bool(places) and all(place.file or place.is_foreign for place in places)
+    return NoStack.LIBRARY if is_identified else NoStack.NO_SOURCE_LINES
 
 
 def _telling_frames(stack: Sequence[Place], event: Event) -> list[Place]:
