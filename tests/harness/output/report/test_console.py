@@ -10,7 +10,7 @@ import msgspec
 from rich.cells import cell_len
 
 from seatrial.harness.output.report.client_errors import most_common_errors
-from seatrial.harness.output.report.console import Console, Progress
+from seatrial.harness.output.report.console import Console, Progress, progress_line
 from seatrial.history import Op, OpType
 
 
@@ -31,6 +31,11 @@ def progress(elapsed_s: float) -> Progress:
     )
 
 
+def test_progress_omits_a_duration_of_zero_and_the_name_of_the_only_group() -> None:
+    line = progress_line(Progress(elapsed_s=0, duration_s=0.01, leaders={"store": 1}), "under faults")
+    assert " ".join(line.plain.split()) == "0.0 s under faults 0 ok 0 fail 0 info leader: node 1"
+
+
 def test_a_log_file_gets_a_line_every_five_seconds_and_at_each_phase() -> None:
     stream = io.StringIO()
     console = Console(stream)
@@ -44,7 +49,7 @@ def test_a_log_file_gets_a_line_every_five_seconds_and_at_each_phase() -> None:
     assert all("\x1b" not in line for line in lines)
     assert "under faults" in lines[1]
     assert "1,234 ok" in lines[1]
-    assert "1: metadata · 2: kv, log/0" in lines[1]
+    assert "leaders: node 1 (metadata) · node 2 (kv, log/0)" in lines[1]
     assert "partition {1} from {2,3}" in lines[1]
 
 
@@ -163,7 +168,7 @@ def test_a_check_that_was_not_made_is_not_shown_as_valid():
     Console(stream).verdict({"validity": "VALID", "checkers": checkers})
     text = " ".join(stream.getvalue().split())
     assert "1 checker found no anomaly" in text
-    assert "passed kv skipped raft-invariants" in text
+    assert "passed kv skipped raft-invariants (no terms)" in text
     assert "1,200 operations examined, 2 ignored (unknown: scan)" in text
 
 

@@ -40,11 +40,11 @@ class Progress:
 def progress_line(progress: Progress, phase: str) -> Text:
     """Format the elapsed time, the operations by outcome, the leaders and the active faults as one line."""
     line = Text(no_wrap=True, overflow="ellipsis")
-    if progress.elapsed_s <= progress.duration_s:
-        line.append(f"{progress.elapsed_s:6.1f} / {round(progress.duration_s, 1):g} s  ", style="bold")
-    else:
-        line.append(f"{progress.elapsed_s:6.1f} s  ", style="bold")
-        phase = "waiting for the last faults" if phase == "under faults" else phase
+    is_overtime, duration_s = progress.elapsed_s > progress.duration_s, round(progress.duration_s, 1)
+    total = f" / {duration_s:g}" if duration_s and not is_overtime else ""
+    line.append(f"{progress.elapsed_s:6.1f}{total} s  ", style="bold")
+    if is_overtime and phase == "under faults":
+        phase = "waiting for the last faults"
     line.append(f"{phase}  ")
     line.append(f"{progress.ok:,} ok", style="green")
     line.append("  ")
@@ -52,23 +52,26 @@ def progress_line(progress: Progress, phase: str) -> Text:
     line.append("  ")
     line.append(f"{progress.info:,} info", style="yellow" if progress.info else "dim")
     if progress.leaders:
-        line.append(f"  leaders: {printable_line(_leaders(progress.leaders))}", style="cyan")
+        line.append(f"  {printable_line(_leaders(progress.leaders))}", style="cyan")
     for fault in progress.faults:
         line.append(f"  ⚡ {printable_line(fault)}", style="bold magenta")
     return line
 
 
 def _leaders(leaders: Mapping[str, int | None]) -> str:
-    """Format the groups by leader: "1: metadata, kv · 2: log/0 · none: log/1". Shows only counts if there are many."""
+    """Format the groups by leader: "leaders: node 1 (metadata, kv) · none (log/1)". Many groups are only counted."""
     by_node: dict[int | None, list[str]] = {}
     for group, node in leaders.items():
         by_node.setdefault(node, []).append(group)
     ordered = sorted(by_node.items(), key=lambda item: (item[0] is None, item[0] or 0))
-    return " · ".join(
-        f"{'none' if node is None else node}: "
-        + (", ".join(groups) if len(leaders) <= LEADERS_SHOWN else plural(len(groups), "group"))
-        for node, groups in ordered
-    )
+    parts = []
+    for node, groups in ordered:
+        leader = "none" if node is None else f"node {node}"
+        if len(leaders) == 1:
+            return f"leader: {leader}"
+        names = ", ".join(groups) if len(leaders) <= LEADERS_SHOWN else plural(len(groups), "group")
+        parts.append(f"{leader} ({names})")
+    return f"leaders: {' · '.join(parts)}"
 
 
 class Console:

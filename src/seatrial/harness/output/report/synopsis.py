@@ -187,7 +187,7 @@ def _checkers(summary: RunSummary) -> list[Paragraph]:
         NOT_CHECKED: "skipped",
     }
     for state, label in labels.items():
-        if names := [one.checker for one in listed if one.state == state]:
+        if names := [_name_with_reason(one) for one in listed if one.state == state]:
             parts.append(Paragraph(label, ", ".join(dict.fromkeys(names)), keep=1, rank=7))
     said: set[str] = set()  # The checkers of several workloads may have the same note.
     for one in ordered_checkers(summary):
@@ -200,6 +200,10 @@ def _checkers(summary: RunSummary) -> list[Paragraph]:
             parts.append(Paragraph("note", "; ".join(new_notes), keep=1, rank=5))
         said.update(notes)
     return parts
+
+
+def _name_with_reason(checker: CheckerSummary) -> str:
+    return f"{checker.checker} ({checker.not_checked})" if checker.state == NOT_CHECKED else checker.checker
 
 
 def _account(summary: RunSummary, verbose: bool) -> list[Paragraph]:
