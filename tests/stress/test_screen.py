@@ -100,6 +100,12 @@ def test_conditional_failures_and_remarks_fit_the_screen_too(failing, conditiona
     assert summary.splitlines()[-1].endswith("1 concurrent test got no hold")
 
 
+def test_the_passed_tests_admit_their_conditional_failures():
+    case = CaseResult(name="TestSleep1", group="raft", state=State.PASSED, schedules=9, findings=(1,))
+    summary = format_summary(structs.replace(with_conditional(result_with(0), 1), cases=(case,)))
+    assert "1 test, in 9 schedules, apart from 1 failure above" in summary
+
+
 def test_a_conditional_failure_is_listed_with_its_delay_and_is_no_failure_in_junit():
     result = with_conditional(result_with(0), 3)
     summary = format_summary(result)

@@ -197,8 +197,8 @@ class Session:
         parts = [plural(sum(track.schedules for track in tracks), "schedule")]
         if len(tracks) > 1:
             parts.append(f"{sum(track.schedules > 0 for track in tracks):,} of {len(tracks):,} tests")
-        if failing := sum(bool(track.suspects) for track in tracks):
-            parts.append(f"{failing:,} failing")
+        if suspects := sum(bool(track.suspects) for track in tracks):
+            parts.append(plural(suspects, "suspect"))
         if (left_s := self._agenda.ends_s - self._spent_s) < math.inf:
             parts.append(f"{max(0, left_s):,.0f} s left")
         oldest_task = next(iter(self._running.values()), None)

@@ -150,7 +150,10 @@ def _counts(result: StressResult, *, verbose: bool) -> Iterator[Paragraph]:
         least, most = min(case.schedules for case in passed), max(case.schedules for case in passed)
         schedules = plural(most, "schedule") if least == most else f"{least:,} to {most:,} schedules"
         tests = sum(case.tests for case in passed)
-        yield row("passed", f"{plural(tests, 'test')}, {'each ' * (tests > 1)}in {schedules}")
+        text = f"{plural(tests, 'test')}, {'each ' * (tests > 1)}in {schedules}"
+        if conditional := sum(len(case.findings) for case in passed):
+            text += f", apart from {plural(conditional, 'failure')} above"
+        yield row("passed", text)
         yield from (row("output", case.last_line, keep=1, rank=EXTRAS) for case in passed[:1] if case.last_line)
     for skips_alone, habit in ((False, "fails only alone"), (True, "skips itself alone")):
         if dependent := [case for case in result.cases if case.needs_neighbours and case.skips_alone is skips_alone]:

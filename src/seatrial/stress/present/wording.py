@@ -89,7 +89,8 @@ def describe_comparison(finding: Finding) -> str:
     held, unheld = finding.with_holds, finding.without_holds
     if not held.schedules:
         return ""
-    holds = "this hold" if len(finding.holds) == 1 else "these holds"
+    noun = "delay" if finding.needs is Need.DELAY else "hold"
+    holds = f"this {noun}" if len(finding.holds) == 1 else f"these {noun}s"
     seeds = plural(held.schedules, "other seed")
     if not held.failed:
         return f"none of {seeds} failed with {holds}, so the failure needs more than that"
