@@ -31,6 +31,7 @@ KINDS = ["kill", "pause", "cut", "reset"]
         (600, math.inf, {}, "for at most 21 min", 600),
         (None, math.inf, {}, "for 5 trials", 60),
         (100, 100, {"has_checklist": True}, "for at most 100 s", 45),
+        (150, 150, {}, "for at most 150 s", 67.5),
         (20, 600, {}, "for at most 10 min", 520),
     ],
 )

@@ -147,10 +147,13 @@ class Accounts:
 
     def describe_end(self, runs: int | None) -> str:
         """Return a phrase on how long the search takes."""
+        if self._limit.is_set:  # The user's own number is not rounded to minutes.
+            limit_s = math.ceil(self._limit.total_s)
+            return f"for at most {f'{limit_s} s' if limit_s % 60 else duration(limit_s)}"
         seconds = self.ends_within_s()
         if seconds == math.inf:
             return f"for {plural(runs or 0, 'trial')}"
-        is_unbounded = self.phase_of_items is Phase.DECIDING and not self._limit.is_set
+        is_unbounded = self.phase_of_items is Phase.DECIDING
         return f"for at most {duration(seconds)}{' after the checklist' if is_unbounded else ''}"
 
     def describe(self) -> str:

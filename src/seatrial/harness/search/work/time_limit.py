@@ -63,6 +63,10 @@ class TimeLimit:
         return self._seconds < math.inf
 
     @property
+    def total_s(self) -> float:
+        return self._seconds
+
+    @property
     def spent_s(self) -> float:
         return (self._clock.now_us() - self._began_us) / 1e6
 
