@@ -276,7 +276,7 @@ def check_page(page: Page, tmp_path: Path, tmp_path_factory: pytest.TempPathFact
     shared = base.parent if "PYTEST_XDIST_WORKER" in os.environ else base  # there, each worker's lies in that of all
     if not isinstance(page, Path):
         zipfile.ZipFile(page.root.filename).extractall(tmp_path)
-    elif ["seatrial", "examples"] not in commands_of(page):
+    elif not any(words[:2] == ["seatrial", "examples"] for words in commands_of(page)):
         shutil.copytree(ROOT / "examples", tmp_path / "examples")
     for name, content in files_of(page).items():
         (tmp_path / name).write_text(content)

@@ -31,6 +31,10 @@ DRIVER_METHODS: Final = tuple(method for methods in OPERATIONS.values() for meth
 
 # The description of a type completes the sentence "KEY must be ...".
 Text = Annotated[str, Meta(description="text in quotes")]
+# What to do about a key that users expect in a table, but that does not exist.
+INSTEAD_OF_KEYS: Final = {
+    ("client", "delete"): "deletions need a client in code, which `seatrial docs connect-a-client` describes",
+}
 Name = Annotated[str, Meta(min_length=1, description="text in quotes")]
 Flag = Annotated[bool, Meta(description="true or false")]
 Names = Annotated[tuple[Name, ...], Meta(description="a list of names")]
@@ -341,7 +345,9 @@ def _valid_part(table: Mapping[str, Any], kind: Any, path: str, problems: list[s
     where, valid = f"[{path}] " if path else "", {}
     for key, value in table.items():
         if key not in kinds:
-            problems.append(where.replace("] ", "]: ") + unknown_name_message("key", key, kinds))
+            instead = INSTEAD_OF_KEYS.get((path, key))
+            message = f"there is no key {key!r}; {instead}" if instead else unknown_name_message("key", key, kinds)
+            problems.append(where.replace("] ", "]: ") + message)
             continue
         inner = get_args(kinds[key])[0] if isinstance(kinds[key], UnionType) else kinds[key]  # without None
         inner = OperationTable if inner is OperationEntry and isinstance(value, dict) else inner
