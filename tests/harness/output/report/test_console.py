@@ -172,6 +172,12 @@ def test_a_check_that_was_not_made_is_not_shown_as_valid():
     assert "1,200 operations examined, 2 ignored (unknown: scan)" in text
 
 
+def test_the_brief_form_of_a_json_error_is_its_text():
+    error = 'HTTP 503 {"error":"not the leader; the leader is at 127.91.84.3:9001"}'
+    (found,) = most_common_errors([Op(index=0, time_ns=0, client=0, type=OpType.FAIL, f="read", error=error)])
+    assert (found.brief, found.error) == ("HTTP 503 not the leader; the leader is at 127.91.84.3:9001", error)
+
+
 def test_the_three_most_common_errors_are_listed_with_their_share():
     errors = [f"node {n}: deadlock in process {n}" for n in range(79)] + ["mismatch"] * 9
     errors += ["HTTP 503\nretry", "HTTP 503\nlater"] * 2 + ["HTTP 504"] * 3 + ["rare"]

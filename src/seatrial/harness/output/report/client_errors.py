@@ -16,6 +16,7 @@ LISTED: Final = 3
 MESSAGE_MAX: Final = 300
 _NODE: Final = re.compile(r"^node \d+: ")
 _EXCEPTION: Final = re.compile(r"""([\w.]+)\((['"])(.+)\2\)""")
+_JSON_ERROR: Final = re.compile(r'(HTTP \d+) \{ ?"(?:error|message)": ?"([^"\\]+)" ?\}')
 # Identifiers differ between occurrences of one error. Status codes, such as HTTP 503 or SQLSTATE 40001, do not.
 _VARIABLE: Final = re.compile(r"((?:HTTP|status|code|errno|sqlstate)\W{1,4}\w+)|\b[0-9a-f]{8}[0-9a-f-]*|\d+", re.I)
 
@@ -48,6 +49,8 @@ def most_common_errors(history: Iterable[Op]) -> list[ClientError]:
 
 def _first_line(message: str) -> str:
     """Return the first line of a message, which may be the `repr` of an exception. A colon continues the line."""
+    if match := _JSON_ERROR.fullmatch(message):  # The braces and the field's name would take the room of the text.
+        message = f"{match[1]} {match[2]}"
     if match := _EXCEPTION.fullmatch(message):
         message = f"{match[1]}: " + match[3].replace("\\n", "\n")
     return without_middle(" ".join(re.split(r"(?<!:)\n", message, maxsplit=1)[0].split()), MESSAGE_MAX)
