@@ -5,6 +5,7 @@ import tracemalloc
 from random import Random
 
 import pytest
+from msgspec.structs import replace
 
 from seatrial.checkers.availability import Availability
 from seatrial.checkers.base import Evidence, Validity
@@ -67,7 +68,8 @@ def test_every_value_that_can_be_recorded_is_read_back(tmp_path, value):
 @pytest.mark.full
 def test_checking_a_file_history_does_not_load_it(tmp_path, monkeypatch):
     monkeypatch.setattr("seatrial.harness.output.record_file.BLOCK_BYTES", 8 << 10)
-    path = write(tmp_path / "history", random_ops(6_000))
+    # With long values, a loaded history would be far larger than what the checker keeps of each operation.
+    path = write(tmp_path / "history", [replace(op, value=f"{op.value:500}") for op in random_ops(6_000)])
     tracemalloc.start()
     try:
         history = FileHistory(RecordFile(path, Op)).select(lambda op: True)
@@ -76,7 +78,7 @@ def test_checking_a_file_history_does_not_load_it(tmp_path, monkeypatch):
         peak = tracemalloc.get_traced_memory()[1]
     finally:
         tracemalloc.stop()
-    assert peak < path.stat().st_size
+    assert peak < path.stat().st_size / 3
 
 
 def test_the_report_does_not_count_a_quiet_period_as_a_gap():
