@@ -104,7 +104,7 @@ def check_sentence(fact, times):
         assert (fact.node, Stage.REMOVED) in times
     elif "a power failure took" in fact.text:
         assert fact.node in nodes_at(Stage.WRITTEN) - nodes_at(Stage.SYNCED)
-    elif "unsynced rename" in fact.text:  # A file of its own is deleted at the restart, unless it has lost its name.
+    elif "undid the rename" in fact.text:  # A file of its own is deleted at the restart, unless it has lost its name.
         assert fact.node in nodes_at(Stage.SYNCED) and (fact.node, Stage.REMOVED) not in times
     elif "although it had written" in fact.text:
         assert fact.node in nodes_at(Stage.WRITTEN) - nodes_at(Stage.REMOVED)

@@ -263,7 +263,8 @@ def _removed(value: Value) -> Iterator[Observation]:
             yield Observation(Rule.KEEP, node, time_ns, text, written, is_needed)
         else:
             cause = "a power failure" if _is_power_failure(event, value) else "a fault"
-            yield Observation(Rule.KEEP, node, time_ns, f"{cause} took node {node}'s {copy}", is_breach=False)
+            text = f"{cause} took node {node}'s {copy}, which was in {event.name}"
+            yield Observation(Rule.KEEP, node, time_ns, text, is_breach=False)
 
 
 def _renamed_back(value: Value) -> Iterator[Observation]:
@@ -273,7 +274,10 @@ def _renamed_back(value: Value) -> Iterator[Observation]:
         for event in timeline.events(node, Kind.UNDO_RENAME, end_ns=value.miss.end_ns):
             files = {copy.written.channel for copy in value.copies if copy.node == node and copy.exists(event.time_ns)}
             if files == {event.channel}:
-                text = f"node {node} had {value.name} only in {event.name}, whose unsynced rename a power failure undid"
+                text = (
+                    f"node {node} had {value.name} only in {event.name}, and a power failure undid the rename of "
+                    "that file, because its directory had not been synced"
+                )
                 rename = next(reversed(timeline.events(node, Kind.RENAME, end_ns=event.time_ns)), None)
                 yield Observation(Rule.SYNC, node, event.time_ns, text, rename, not value.subject.returns)
 
