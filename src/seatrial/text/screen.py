@@ -29,6 +29,7 @@ class Paragraph:
         rank: Paragraphs of a higher rank are shortened first.
         verbatim: Whether to leave the wrapping to the terminal, so that the text can be copied.
         brief: A shorter text that replaces it if the screen is full, for a text whose end must not be cut off.
+        is_indivisible: Whether a full screen omits it, instead of shortening it.
     """
 
     label: str
@@ -38,6 +39,7 @@ class Paragraph:
     rank: int = 0
     verbatim: bool = False
     brief: str = ""
+    is_indivisible: bool = False
     label_columns: int = LABEL_COLUMNS
 
 
@@ -66,6 +68,8 @@ def lay_out(
 
 def _shortened(paragraph: Paragraph, lines: list[tuple[str, str]], excess: int, columns: int) -> list[tuple[str, str]]:
     """Return a paragraph's lines with up to `excess` fewer, as far as it allows."""
+    if paragraph.is_indivisible:
+        return []
     if paragraph.brief:
         return min(lines, _lines(replace(paragraph, text=paragraph.brief), columns, shorten=False), key=len)
     if paragraph.keep is None or len(lines) <= paragraph.keep:

@@ -1,5 +1,6 @@
 """Every kept run gets its report, but only as many are traced as the search has time for."""
 
+import math
 import shutil
 import subprocess
 from itertools import count
@@ -44,8 +45,8 @@ def campaign(engine, tmp_path):
     return campaign
 
 
-def kept_runs_of(campaign, now_us):
-    limit = TimeLimit(SimpleNamespace(now_us=now_us))
+def kept_runs_of(campaign, now_us, limit_s=math.inf):
+    limit = TimeLimit(SimpleNamespace(now_us=now_us), limit_s)
     return KeptRuns(campaign, limit, Accounts(limit, 10), lambda note: None)
 
 
@@ -59,6 +60,17 @@ def test_the_worst_finding_is_traced_and_the_others_while_there_is_time(campaign
     stories = [load_summary(directory / "verdict.json").leading_story for directory in directories]
     assert [bool(story.life) for story in stories] == [traced > 0, traced == 2]
     assert all((directory / "report.html").exists() for directory in directories)
+
+
+@pytest.mark.slow
+def test_the_time_that_the_runs_leave_of_the_limit_is_used_to_trace_every_finding(campaign):
+    clock = SimpleNamespace(now_s=0)
+    kept_runs = kept_runs_of(campaign, lambda: clock.now_s * 10**6, limit_s=600)
+    clock.now_s = 541  # No run starts in the last minute.
+    kept_runs.complete()
+    assert [finding.is_untraced for finding in campaign.result().findings][:2] == [False, True]
+    kept_runs.complete_at_end()
+    assert not any(finding.is_untraced for finding in campaign.result().findings)
 
 
 @pytest.mark.slow

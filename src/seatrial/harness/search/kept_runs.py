@@ -27,6 +27,7 @@ from seatrial.harness.trial.runners.dispatch import complete_run
 from seatrial.harness.trial.runners.exact.run import has_postponed, lacks_tracing
 
 REPORTS_S: Final = 1.0  # beyond the limit, for the reports of runs that get no bundle
+SUMMARY_S: Final = 2.0  # of the limit, which the tracing of further findings leaves for the search's own reports
 TRACING_RUNS: Final = 4  # A trace replays a run up to three times, and each replay is slower than the run.
 
 
@@ -56,28 +57,31 @@ class KeptRuns:
     def complete_at_end(self, *, traces: bool = True) -> None:
         """Ctrl-C ends the tracing, but keeps the verdict."""
         try:
-            self.complete(traces=traces)
+            self.complete(traces=traces, is_last=True)
         except KeyboardInterrupt:
             self._limit.hurry()
             self.complete(traces=False)
 
-    def complete(self, *, traces: bool = True) -> None:
+    def complete(self, *, traces: bool = True, is_last: bool = False) -> None:
         """Give each run its report and bundle. Then trace the worst finding, and the others while there is time.
 
         A problem that is listed under another one is not traced, because no summary shows its broken rule.
+        If it `is_last`, no run needs time any more, so the tracing can use what is left of `--time-limit`.
         """
         kept = self._in_order()
         subordinate = [other for _, *others in self._campaign.findings.grouped() for other in others]
         try:
-            with templates.kept(), self._limit.enforced():
-                for run, shown in kept:
-                    self._complete(run, shown, traces=False)
+            with templates.kept():
+                with self._limit.enforced():
+                    for run, shown in kept:
+                        self._complete(run, shown, traces=False)
                 for number, (run, shown) in enumerate(kept if traces else ()):
                     self._accounts.charge_tracing()
-                    has_time = number == 0 or self._accounts.has_time(Phase.FOLLOWING_UP)
+                    has_time = number == 0 or self._has_time_to_trace(is_last=is_last)
                     if shown and shown[0] not in subordinate and lacks_tracing(run) and has_time:
                         self._note(f"tracing {shown[0].signature.describe()}")
-                        self._complete(run, shown, traces=True)
+                        with self._limit.enforced(-SUMMARY_S if number else 0):
+                            self._complete(run, shown, traces=True)
                     if not lacks_tracing(run):
                         self._untraced_s.pop(run.root, None)
                 self._accounts.charge_tracing()
@@ -86,6 +90,11 @@ class KeptRuns:
             with suppress(OutOfTime), self._limit.enforced(REPORTS_S):  # `seatrial report` writes a missing one.
                 for run, _ in kept:
                     self._report_without_bundle(run)
+
+    def _has_time_to_trace(self, *, is_last: bool) -> bool:
+        if is_last and self._limit.is_set:
+            return self._limit.left_s > SUMMARY_S
+        return self._accounts.has_time(Phase.FOLLOWING_UP)
 
     def _in_order(self) -> list[tuple[RunDirectory, list[Finding]]]:
         """Return each run with the findings that it shows, beginning with the most harmful."""

@@ -29,6 +29,7 @@ def elsewhere(tmp_path, monkeypatch):
 def finding(number, **fields):
     (made,) = searched(finished(failure("kill", name="lost-write"))).result().findings
     named = {"number": number, "short_name": f"found/{number}", "replay": f"replay {number}"}
+    named["run_directory"] = f"run-{number}"
     return structs.replace(made, **named | fields)
 
 
@@ -107,9 +108,25 @@ def test_a_narrow_terminal_gets_lines_of_its_width(monkeypatch):
     assert "seatrial debug found/1" in shown(crowded(10), columns=60)
 
 
-def test_a_shortened_line_ends_after_a_whole_word():
-    lines = last_screen("store", result_with(finding(1), finding(2, message="unbroken " * 30))).splitlines()
-    assert [line for line in lines if line.endswith("…")] == ["    " + "unbroken " * 8 + "…"]
+@pytest.mark.parametrize("count", range(2, 14))
+def test_a_further_finding_has_whole_clauses_of_its_message_or_none(count):
+    clause = "9 of 65 acknowledged writes are missing from the final reads (acknowledged at 1.435 s): key kv.17 lost 30"
+    others = [finding(n, message=f"{clause}; {'and more ' * 20}") for n in range(2, count + 1)]
+    text = shown(result_with(finding(1), *others))
+    assert text.count("9 of 65") == text.count(f"{clause}; …") > 0
+
+
+def test_findings_that_share_a_run_say_so_and_both_stay():
+    same = finding(3, title="nonlinearizable after kill", run_directory="run-2", item="restart")
+    text = shown(result_with(finding(1), finding(2), same))
+    assert "3 nonlinearizable after kill, in the same run as finding 2" in text and text.count("same run") == 1
+
+
+def test_a_finding_that_is_not_traced_gets_the_command_that_traces_it():
+    untraced = [finding(n, is_untraced=True, run_directory=f"run-{run}") for n, run in ((2, 2), (3, 2), (4, 4))]
+    text = shown(result_with(finding(1), *untraced))
+    assert "not traced findings 2, 4; to look for the cause: seatrial debug found/2" in text
+    assert "not traced" not in shown(result_with(finding(1)))
 
 
 def test_a_single_warning_is_complete_with_its_remedy():
@@ -153,11 +170,11 @@ def test_the_systems_text_cannot_imitate_a_verdict():
     assert "\x1b" not in text and "\nVALID" not in text
 
 
-@pytest.mark.parametrize("faults", [1, 9])
-def test_a_long_script_that_was_not_shrunk_to_its_end_gets_the_command_that_continues(faults):
-    (found,) = searched(finished(failure(" ".join(["kill"] * faults)))).result().findings
+@pytest.mark.parametrize("faults", ["kill", "kill pause", "kill " * 9])
+def test_a_script_that_may_have_needless_faults_gets_the_command_that_shrinks_it(faults):
+    (found,) = searched(finished(failure(faults))).result().findings
     text = shown(result_with(structs.replace(found, number=1, short_name="found/1")))
-    assert ("seatrial run found/1 --shrink # try fewer faults" in text) == (faults == 9)
+    assert ("not shrunk finding 1; to try fewer faults: seatrial run found/1 --shrink" in text) == (faults != "kill")
 
 
 @pytest.mark.parametrize("life", [None, Life(facts=(BREACH,))])

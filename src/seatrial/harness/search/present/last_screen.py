@@ -9,7 +9,7 @@ from __future__ import annotations
 import shlex
 from collections import Counter
 from collections.abc import Hashable, Iterator, Sequence
-from textwrap import shorten
+from dataclasses import replace
 from typing import Final
 
 from msgspec import structs
@@ -27,7 +27,7 @@ from seatrial.harness.search.present.gaps import (
     warnings_of,
 )
 from seatrial.harness.search.record.result import SearchResult, ShownFinding
-from seatrial.text.ending import GAP, ROWS_MAX, Step, next_steps, row, rows
+from seatrial.text.ending import GAP, LABEL_WIDTH, ROWS_MAX, Step, next_steps, row, rows
 from seatrial.text.names import registry
 from seatrial.text.screen import Paragraph, as_text, rows_of, terminal_columns
 from seatrial.text.wording import plural
@@ -35,6 +35,7 @@ from seatrial.text.wording import plural
 NUMBER_WIDTH: Final = 4
 CAUSES_MAX: Final = 2
 MESSAGE_CHARACTERS: Final = 400  # A node's error or a traceback can have any length.
+BRIEF_CHARACTERS: Final = 200  # for the findings after the first
 IN_REPORT: Final = "see the report"
 # On a full screen, the parts of the highest rank are shortened first.
 FIRST_FINDING, WARNINGS, ENTRIES, FURTHER_FINDINGS, EXTRAS = range(5)
@@ -58,7 +59,8 @@ def last_screen(system: str, result: SearchResult) -> str:
 def _screen(system: str, result: SearchResult) -> str:
     """Return the screen with as many headings as fit."""
     headings = _headings(result.findings)
-    end = [*_causes(result), *_counts(result), *next_steps(_steps(result), EXTRAS), verdict_of(system, result)]
+    end = [*_causes(result), *_counts(result), *_unfinished([one for heading in headings for one in heading])]
+    end += [*next_steps(_steps(result), EXTRAS), verdict_of(system, result)]
     if not headings:
         return as_text(end, ROWS_MAX)
     for shown in range(min(len(headings), ROWS_MAX), 0, -1):
@@ -91,9 +93,12 @@ def _headings(findings: Sequence[ShownFinding]) -> list[Heading]:
 
 
 def _findings(shown: Sequence[Heading], omitted: Sequence[Heading]) -> Iterator[Paragraph]:
+    listed = [one for heading in shown for one in heading]
     for place, heading in enumerate(shown):
         first, rank = heading[0], FURTHER_FINDINGS if place else FIRST_FINDING
-        title = _title_of(heading, names_item=place > 0)  # The first finding has a line for its item.
+        title = _title_of(
+            heading, earlier_with_run(first, listed), names_item=place > 0
+        )  # The first finding has a line for its item.
         yield _line(title, str(first.number or place + 1), keep=1 if place else 2, rank=FIRST_FINDING)
         if len(heading) > 1:
             sequences = ", ".join(f"{one.place} ({one.number})" for one in heading)
@@ -112,11 +117,18 @@ def _line(text: str, number: str = " ", *, keep: int | None = None, rank: int = 
     return Paragraph(number, " ".join(text.split()), keep=keep, rank=rank, label_columns=NUMBER_WIDTH)
 
 
-def _title_of(heading: Heading, *, names_item: bool) -> str:
+def earlier_with_run(finding: ShownFinding, findings: Sequence[ShownFinding]) -> ShownFinding | None:
+    """Return the first of the findings that has the same stored run, unless that is the finding itself."""
+    first = next(one for one in findings if one.run_directory == finding.run_directory)
+    return None if first is finding else first
+
+
+def _title_of(heading: Heading, with_same_run: ShownFinding | None, *, names_item: bool) -> str:
     first = heading[0]
     if len(heading) == 1:
         item = f", in the item {first.item}" if first.item and names_item else ""
-        return first.title + item + ("" if first.is_new else ", as in an earlier search")
+        origin = f", in the same run as finding {with_same_run.number}" if with_same_run else item
+        return first.title + origin + ("" if first.is_new else ", as in an earlier search")
     after = f" after {' and '.join(first.after)}" if first.after else ""
     return f"{first.anomaly} of {first.error}{after} ({plural(len(heading), 'finding')})"
 
@@ -156,18 +168,27 @@ def _other_names(finding: ShownFinding) -> list[str]:
 
 def _brief_explanation(finding: ShownFinding) -> Iterator[Paragraph]:
     breach = finding.life and finding.life.breach
-    text = shorten(breach.text if breach else finding.message, terminal_columns() - NUMBER_WIDTH, placeholder=" …")
-    yield _line(text, keep=0, rank=FURTHER_FINDINGS)
+    text = _first_clauses(breach.text if breach else finding.message)
+    yield replace(_line(text, rank=FURTHER_FINDINGS), is_indivisible=True)
     if finding.complaint:
         yield _line(_abridged(finding.complaint), keep=0, rank=ENTRIES)
 
 
-def _abridged(text: str) -> str:
+def _first_clauses(text: str) -> str:
+    """Return as many whole clauses as are brief. If even the first one is not, omit its middle."""
+    clauses = " ".join(text.split()).split("; ")
+    count = 1
+    while count < len(clauses) and len("; ".join(clauses[: count + 1])) <= BRIEF_CHARACTERS:
+        count += 1
+    return _abridged("; ".join(clauses[:count]), BRIEF_CHARACTERS) + "; …" * (count < len(clauses))
+
+
+def _abridged(text: str, characters: int = MESSAGE_CHARACTERS) -> str:
     """Omit the middle of a long message. Its start says what happened, and its end what to do."""
     words = " ".join(text.split())
-    if len(words) <= MESSAGE_CHARACTERS:
+    if len(words) <= characters:
         return words
-    start, end = words[: MESSAGE_CHARACTERS // 2], words[-MESSAGE_CHARACTERS // 2 :]
+    start, end = words[: characters // 2], words[-characters // 2 :]
     return f"{start.rpartition(' ')[0] or start} … {end.partition(' ')[2] or end}"
 
 
@@ -221,6 +242,30 @@ def _counts(result: SearchResult) -> Iterator[Paragraph]:
         yield row("test more", setting, keep=2, rank=EXTRAS)
 
 
+def _unfinished(findings: Sequence[ShownFinding]) -> Iterator[Paragraph]:
+    """Yield the findings that are not traced or not shrunk, with the command for the first of them.
+
+    Both commands work on the first finding of a run. A row that names the first finding of all is never omitted.
+    """
+    leading = [one for one in findings if earlier_with_run(one, findings) is None]
+
+    def row_of(label: str, lacking: Sequence[ShownFinding], purpose: str, command: str, rank: int) -> Paragraph:
+        text = f"{_numbered([one.number for one in lacking])}; {purpose}: {command}"
+        keep = None if lacking[0] is findings[0] else 0
+        return Paragraph(label, text, keep=keep, rank=rank, verbatim=True, label_columns=LABEL_WIDTH)
+
+    if untraced := [one for one in leading if one.is_untraced]:
+        _, debug, _ = commands_for(untraced[0])
+        yield row_of("not traced", untraced, "to look for the cause", debug, ENTRIES)
+    if unshrunk := [one for one in leading if one.shrink]:
+        replay, _, _ = commands_for(unshrunk[0])
+        yield row_of("not shrunk", unshrunk, "to try fewer faults", f"{replay} --shrink", FURTHER_FINDINGS)
+
+
+def _numbered(numbers: Sequence[int]) -> str:
+    return f"finding{'s' * (len(numbers) > 1)} {', '.join(map(str, sorted(numbers)))}"
+
+
 def _tally_of_checklist(result: SearchResult) -> str:
     """Return text such as "6 passed, 2 failed (finding 1), 1 met finding 1, 1 not tested"."""
     failed = [item for item in result.checklist if item.state is ItemState.FAILED and not item.is_accepted]
@@ -242,12 +287,12 @@ def _tally_of_checklist(result: SearchResult) -> str:
 def _findings_behind(items: Sequence[ShownItem], result: SearchResult) -> str:
     """Return text such as "findings 1, 2", or "" if the items refer to none."""
     replays = {item.replay for item in items}
-    numbers = sorted(
+    numbers = [
         first.number or place
         for place, first in enumerate(result.findings, 1)
         if any(one.replay in replays for one in (first, *first.related))
-    )
-    return f"finding{'s' * (len(numbers) > 1)} {', '.join(map(str, numbers))}" if numbers else ""
+    ]
+    return _numbered(numbers) if numbers else ""
 
 
 def _established(result: SearchResult) -> Iterator[Paragraph]:
@@ -279,7 +324,6 @@ def _steps(result: SearchResult) -> list[Step]:
         has_entry = first.anomaly in registry.by_name(registry.anomalies())
         return [
             Step(debug, "open it in gdb") if debug else Step(replay, "run it again"),
-            Step(f"{replay} --shrink" if first.shrink else "", "try fewer faults"),
             Step(verify, "check a fix"),
             Step(f"seatrial docs {first.anomaly}" if has_entry else "", "its usual causes", may_go=True),
             report,

@@ -49,6 +49,7 @@ class ShownFinding(ShownGroup, frozen=True, kw_only=True):
     life: Life | None = None
     suspects: tuple[str, ...] = ()
     has_own_script: bool = False  # whether it only looks like the finding that lists it, so `verify` must run both
+    is_untraced: bool = False  # whether its broken rule has yet to be looked for, which `debug` does
     complaint: str = ""  # a sentence that quotes the error which only the faulty node logged
     item: str = ""  # the item of the checklist that has shown it, if any
     scenario: str = ""  # a sentence on what that item does

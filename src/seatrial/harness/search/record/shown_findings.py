@@ -16,6 +16,7 @@ from seatrial.harness.search.findings.finding_set import Finding, FindingSet
 from seatrial.harness.search.findings.identity import Cause
 from seatrial.harness.search.findings.story import lines_of_story, story_of
 from seatrial.harness.search.record.result import ShownFinding
+from seatrial.harness.trial.runners.exact.run import awaits_tracing
 from seatrial.harness.trial.settings.model import Trial
 
 
@@ -59,8 +60,9 @@ class FindingDescriptions:
         """Return a finding with those that the page shows under it."""
         example, failure, signature = finding.example, finding.failure, finding.signature
         can_debug = example.trial.runs_in.has_engine
-        can_shrink = example.summary.is_invalid and not (finding.is_short or finding.is_minimal)
-        trial_file = str(RunDirectory(example.directory).trial)
+        may_need_less = not finding.is_minimal and (not finding.is_short or len(failure.kinds) > 1)
+        can_shrink = example.summary.is_invalid and may_need_less
+        run = RunDirectory(example.directory)
         complaint = failure.story.complaint if failure.story else None
         origin = self._origin_of(finding)
         return ShownFinding(
@@ -85,12 +87,13 @@ class FindingDescriptions:
             story_lines=lines_of_story(failure, self.routine),
             rounds=failure.story.rounds if failure.story else (),
             life=failure.story.life if failure.story else None,
+            is_untraced=failure.story is not None and awaits_tracing(run, failure.story),
             suspects=failure.story.suspects if failure.story else (),
             complaint=complaint.describe() if complaint else "",
             item=origin.name if origin else "",
             scenario=origin.describe_scenario() if origin else "",
             debug=shlex.join(["seatrial", "debug", str(example.directory)]) if can_debug else "",
-            shrink=shlex.join(["seatrial", "run", trial_file, "--shrink"]) if can_shrink else "",
+            shrink=shlex.join(["seatrial", "run", str(run.trial), "--shrink"]) if can_shrink else "",
             reproduction=finding.reproduction and finding.reproduction.rate,
             verify=shlex.join(["seatrial", "verify", str(example.directory)]),
         )

@@ -45,7 +45,7 @@ from seatrial.harness.output.explain.life.inquiry import may_have_life
 from seatrial.harness.output.report.console import Console
 from seatrial.harness.output.report.html import render
 from seatrial.harness.output.report.life import Life
-from seatrial.harness.output.report.summary import RunSummary, load_summary
+from seatrial.harness.output.report.summary import RunSummary, Story, load_summary
 from seatrial.harness.output.rundir import RunDirectory, settle_client_log, writing
 from seatrial.harness.trial.judge.loops import endless, verdict_of_loops
 from seatrial.harness.trial.judge.run_record import EnvironmentRecord, load_crashes
@@ -366,6 +366,11 @@ def has_postponed(run: RunDirectory) -> bool:
 
 def lacks_tracing(run: RunDirectory) -> bool:
     return (run.root / UNTRACED).exists()
+
+
+def awaits_tracing(run: RunDirectory, story: Story) -> bool:
+    """Return whether a story of the run may have a broken rule that has not been looked for."""
+    return may_have_life(story) and (has_postponed(run) or lacks_tracing(run))
 
 
 def complete_exact(run: RunDirectory, verdict: dict[str, Json], console: Console) -> dict[str, Json]:
