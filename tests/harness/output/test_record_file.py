@@ -2,10 +2,10 @@
 
 import math
 import tracemalloc
+from dataclasses import replace
 from random import Random
 
 import pytest
-from msgspec.structs import replace
 
 from seatrial.checkers.availability import Availability
 from seatrial.checkers.base import Evidence, Validity
