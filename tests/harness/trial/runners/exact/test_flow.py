@@ -54,6 +54,7 @@ def lives_of(directory, form, seed):
         "plan": plan,
         "duration_s": 1.0,
         "rate": 50.0,
+        "holds": False,  # A hold between a system call and its log line would make the log late.
         "workloads": ["set" if seed % 2 else "kv"],
     }
     trial = resolve({"environment": "exact", "system": str(system), **load}, None)
