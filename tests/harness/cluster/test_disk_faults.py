@@ -10,6 +10,7 @@ import sys
 import time
 from collections import Counter
 from collections.abc import Awaitable, Callable
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
@@ -25,6 +26,7 @@ from seatrial.harness.environments.local.cluster import ProcessCluster
 from seatrial.harness.environments.local.linux import ptrace as held
 from seatrial.harness.environments.local.linux import seccomp_attach
 from seatrial.harness.environments.local.linux.disk_faults import NAME, cannot_attach, unavailable
+from seatrial.harness.environments.local.linux.host import call_libc
 from seatrial.harness.environments.local.linux.seccomp_exec import SYNCS, WRITES
 from seatrial.harness.environments.local.machine_faults import needed_at_start
 from seatrial.harness.environments.spawn import spawn_cluster
@@ -117,6 +119,24 @@ def test_a_failing_disk_fails_once() -> None:
             async with cluster.machines.failing_disk(1, on, failed):  # type: ignore[arg-type]
                 assert [await put(cluster), await put(cluster)] == ["EIO", ""]
         assert failed == {"calls_failed": 2}
+
+    with_nodes(scenario)
+
+
+@pytest.mark.full
+@pytest.mark.skipif(cannot_attach() is not None, reason=str(cannot_attach()))
+def test_a_fault_needs_no_ptrace_once_it_can_harm_the_node() -> None:
+    """A node that exits at the fault's first error refuses ptrace, like one that has another tracer."""
+
+    async def scenario(cluster: ProcessCluster) -> None:
+        async with cluster.machines.slow_disk(1, 1, Counter()):
+            pass
+        failed: Counter[str] = Counter()
+        with ThreadPoolExecutor(1) as tracer:  # Its thread detaches when it ends.
+            tracer.submit(call_libc, "ptrace", held.SEIZE, cluster.node_state(1).pid, 0, 0).result()
+            async with cluster.machines.failing_disk(1, "sync", failed):
+                assert await put(cluster) == "EIO"
+        assert failed == {"calls_failed": 1}
 
     with_nodes(scenario)
 

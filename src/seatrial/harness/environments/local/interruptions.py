@@ -52,6 +52,7 @@ class Exposure:
     # The signals that the node catches without SA_RESTART, or None if they are unknown.
     signals: set[int] | None = None
     inspected: set[int] = field(default_factory=set)  # The processes that `signals` covers.
+    attached: set[int] = field(default_factory=set)  # The processes that got the filter while they were running.
     starts_filtered: bool = False  # whether its launcher installs the filter, which is otherwise attached later
     _stopping: int = 0
     _stopped_at: float = -math.inf
@@ -64,6 +65,7 @@ class Exposure:
         self.filtered = self.starts_filtered = filtered
         self._stopped_at = -math.inf
         self.inspected.clear()
+        self.attached.clear()
 
     @contextmanager
     def stopping(self) -> Iterator[None]:

@@ -174,12 +174,19 @@ class LocalMachines(Machines):
                 exposure.signals = signals.union(exposure.signals or ())
             if exposure.starts_filtered or disk_faults.cannot_attach():
                 return
-            attached: set[int] = set()
             for _ in range(ATTACH_ROUNDS):
-                if not (unattached := [pid for pid in family(self._pid(node)) if pid not in attached]):
+                if not (unattached := [pid for pid in family(self._pid(node)) if pid not in exposure.attached]):
                     break
                 await self.disk_calls().watch(node, self._data(node), unattached)
-                attached.update(unattached)
+                exposure.attached.update(unattached)
+
+    @asynccontextmanager
+    async def _under_rule(self, node: int, found: Counter[str], **rule: Any) -> AsyncIterator[HeldCall]:
+        """Apply a rule to a node's calls. The filter comes first, so that a fault which cannot begin has no effect."""
+        await self._watch(node)
+        async with self.disk_calls().hit(node, found, **rule) as held:
+            await self._watch(node)  # The node may have started again without the filter meanwhile.
+            yield held
 
     async def record_files(
         self, node: int, *, history: Sequence[Operation] = (), phase: str = "", hold_s: float = 0, reads: bool = True
@@ -234,8 +241,7 @@ class LocalMachines(Machines):
     async def held_call(self, node: int, call: FileCall, *, files: str = "*", nth: int = 1) -> AsyncIterator[HeldCall]:
         self.check("calls")
         kind = {} if call == "any" else {"on": call} if call in ("write", "sync") else {"kind": call}
-        async with self.disk_calls().hit(node, Counter(), action="hold", files=files, nth=nth, times=1, **kind) as held:
-            await self._watch(node)
+        async with self._under_rule(node, Counter(), action="hold", files=files, nth=nth, times=1, **kind) as held:
             yield held
 
     async def power_off(self, nodes: Sequence[int], written_back_s: float = WRITTEN_BACK_S) -> int:
@@ -325,8 +331,7 @@ class LocalMachines(Machines):
     async def _hit(self, node: int, counted: Counter[str], count: str, **rule: Any) -> AsyncIterator[None]:
         self.check("disks")
         found: Counter[str] = Counter()
-        async with self.disk_calls().hit(node, found, **rule):
-            await self._watch(node)
+        async with self._under_rule(node, found, **rule):
             yield
         counted[count] += found["hit"]
         if found["unexamined"]:
