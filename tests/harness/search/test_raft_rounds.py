@@ -57,6 +57,15 @@ def test_a_sound_store_passes_and_gets_no_other_writes(engine, run_rounds, tmp_p
     assert sum(cut.time_ns <= op.time_ns <= healed.time_ns for op in writes) == 35 + played["served"]["count"]
 
 
+def test_the_rounds_of_a_trial_file_outlast_its_duration(result_of, tmp_path):
+    settings = {"rounds": [{"shape": "split", "served": 1}] * 3}
+    rounds = {"kind": "rounds", "target": "all", "at_us": 0, "duration_us": 10**8, "settings": settings}
+    trial = {"format": 2, "environment": "sim", "workloads": ["kv"], "faults": [], "duration_s": 0.01, "seed": 1}
+    (tmp_path / "trial.toml").write_text(tomli_w.dumps(trial | {"rate": 10.0, "plan": [rounds]}))
+    run = RunSummary.of(result_of("run", "trial.toml", "--out", "out"))
+    assert (run.validity, total(run.established, CountKind.ROUNDS)) == ("VALID", 3)
+
+
 def test_rounds_run_on_real_processes(run_rounds):
     rounds = [{"shape": "split", "stranded": 2, "served": 2}, {"shape": "star", "restart": "other"}, {"served": 1}]
     run = run_rounds("none", "--env", "local", settings={"rounds": rounds, "failover_ms": 5000})

@@ -392,9 +392,9 @@ async def _time_is_up(
     time does not count while `is_paused` is true, which it is during the wait for a slow request.
     """
     kinds = {by_name(choice.kind).name for choice in parse_kinds(",".join(trial.faults))}
-    in_time = [fault for fault in trial.plan if fault["at_us"] < trial.duration_s * 1e6]
-    written = {by_name(fault["kind"]).name for fault in in_time}
-    has_episodes = any(fault.get("ordered") for fault in in_time)
+    in_time = [fault for fault in FaultPlan.from_data(trial.plan).faults if fault.at_us < trial.duration_s * 1e6]
+    written = {by_name(fault.kind).name for fault in in_time}
+    has_episodes = any(fault.ordered for fault in in_time)
     is_ordered = has_episodes or (trial.planner == 2 and not trial.plan)
     extension_s = _extension_s(trial)
     # Under the engine, each wake-up changes the execution. Episodes must keep theirs when the shrinker cuts off later
@@ -416,9 +416,9 @@ async def _time_is_up(
 
 def _extension_s(trial: Trial) -> float:
     """Return how long a trial may outlast its duration, which has no time for the checks between written episodes."""
-    episodes = len({fault.get("episode") for fault in trial.plan})
-    usual_s = max(LATE_S_MAX * min(episodes, LATE_EPISODES_MAX), LATE_S_MAX, trial.duration_s * LATE_DURATIONS_MAX)
     faults = FaultPlan.from_data(trial.plan).faults
+    episodes = len({fault.episode for fault in faults})
+    usual_s = max(LATE_S_MAX * min(episodes, LATE_EPISODES_MAX), LATE_S_MAX, trial.duration_s * LATE_DURATIONS_MAX)
     waiting = [fault for fault in faults if fault.snapshot_wait]
     rounds_us = sum(fault.duration_us for fault in faults if fault.kind == ROUNDS)
     return usual_s + (max(map(latest_end_us, waiting), default=0) + rounds_us) / 1e6
