@@ -15,6 +15,7 @@ from seatrial.harness.cluster.driver import Driver
 from seatrial.harness.faults.plan import FaultPlan
 from seatrial.harness.output.report.summary import RunSummary
 from seatrial.harness.search.merging import journals_to_merge, merge
+from seatrial.harness.search.present.gaps import warnings_of
 from seatrial.harness.search.work.purposes import Comparison, Drawn, DrawnRounds, Study
 from seatrial.harness.trial.runners.finished import Finished
 from seatrial.harness.trial.shrinking.fewer_rounds import has_rounds
@@ -108,6 +109,11 @@ def test_an_unfinished_trial_of_rounds_is_listed_and_does_not_prevent_valid(hang
     result = search_in(tmp_path / "a", pool, budget_s=9, limit_s=60)
     assert result.validity == "VALID"
     assert ("search ended before" if hangs else "without a verdict (no start)") in about_rounds(result)[-1]
+    warnings = [text for text in warnings_of(result) if "seemed to hang" in text]
+    assert len(warnings) == hangs
+    for warning in warnings:
+        (stored,) = (tmp_path / "a").glob("unfinished-*/trial.toml")
+        assert warning.endswith(f"seatrial run {stored}") and 'kind = "rounds"' in stored.read_text()
 
 
 def test_rounds_do_not_make_up_for_a_fault_that_no_other_trial_had(tmp_path):

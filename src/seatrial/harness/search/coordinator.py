@@ -42,11 +42,21 @@ from seatrial.harness.search.record.result import SearchResult
 from seatrial.harness.search.resuming import Earlier, copy_journals
 from seatrial.harness.search.state import SearchState
 from seatrial.harness.search.work.accounts import Accounts
-from seatrial.harness.search.work.purposes import Comparison, Control, Item, Probe, RandomTrial, Retry, Study
+from seatrial.harness.search.work.purposes import (
+    Comparison,
+    Control,
+    DrawnRounds,
+    Item,
+    Probe,
+    RandomTrial,
+    Retry,
+    Study,
+)
 from seatrial.harness.search.work.tasks import Phase, Task
 from seatrial.harness.search.work.time_limit import OutOfTime, TimeLimit, sufficient_limit_s
 from seatrial.harness.trial.runners.finished import Finished
 from seatrial.harness.trial.runners.repeat import TRIES, Job, Pool, Repeats, abandoned
+from seatrial.harness.trial.settings.model import Trial
 
 SAVE_EVERY_S: Final = 10.0
 TICK_S: Final = 1.0
@@ -241,21 +251,41 @@ class Coordinator:
             raise CannotSearch(f"none of the first trials could be completed{remedy}")
 
     def _end_at_limit(self) -> Ended:
-        """Record each unfinished run that prevents VALID as a trial without a verdict, and delete the others."""
+        """Record each unfinished run that prevents VALID as a trial without a verdict, and delete the others.
+
+        VALID does not need a trial of rounds to end, so one that seems to hang only gets a warning.
+        """
         cut = [*self._state.running, *self._agenda.controls.stand_ins]
+        hanging_rounds = []
         for task in filter(cut_runs.is_trial, cut):
             job = self._jobs.get(task) or self._job_of(task)
-            if reason := self._why_no_pass(task, RunDirectory(self._root / job.place / f"seed-{job.seed}")):
+            failure = self._unjudged_failure(task, RunDirectory(self._root / job.place / f"seed-{job.seed}"))
+            hang = self._seeming_hang(task)
+            if hang and not failure and isinstance(task.purpose, DrawnRounds):
+                hanging_rounds.append(self._command_to_finish(task.trial))
+            elif reason := failure or hang:
                 self.campaign.add(task.trial, abandoned(job, self._root, reason), task.purpose)
         self._remove_unfinished_runs()
-        return Ended(cut=len(cut), cut_repeats=sum(isinstance(task.purpose, Comparison) for task in cut))
+        repeats = sum(isinstance(task.purpose, Comparison) for task in cut)
+        return Ended(cut=len(cut), cut_repeats=repeats, hanging_rounds=hanging_rounds)
 
-    def _why_no_pass(self, task: Task, run: RunDirectory) -> str:
+    def _unjudged_failure(self, task: Task, run: RunDirectory) -> str:
         stored = self.campaign.findings.stored
         if (reason := cut_runs.unconfirmed_failure(task, stored)) or task not in self._jobs:
             return reason
-        damage = cut_runs.recorded_damage(task.trial, run, stored, self._limit)
-        return damage or cut_runs.seeming_hang(task, self._limit.spent_s - task.began_s, self._longest_s)
+        return cut_runs.recorded_damage(task.trial, run, stored, self._limit)
+
+    def _seeming_hang(self, task: Task) -> str:
+        if task not in self._jobs:
+            return ""
+        return cut_runs.seeming_hang(task, self._limit.spent_s - task.began_s, self._longest_s)
+
+    def _command_to_finish(self, trial: Trial) -> str:
+        """Store an unfinished trial, and return the command that runs it."""
+        run = RunDirectory(self._root / f"unfinished-{trial.seed}")
+        run.root.mkdir(exist_ok=True)
+        trial.keep(run.root)
+        return trial.command(run.trial)
 
     def _remove_unfinished_runs(self) -> None:
         for directory in {*self._root.glob("seed-*"), *self._root.glob("retry-*/seed-*")} - self.campaign.directories:

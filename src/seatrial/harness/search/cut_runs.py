@@ -17,7 +17,7 @@ from seatrial.harness.output.rundir import RunDirectory
 from seatrial.harness.search.findings.examination import counted_problems
 from seatrial.harness.search.findings.identity import Cause, Fit, explains
 from seatrial.harness.search.findings.stored_findings import StoredFinding
-from seatrial.harness.search.work.purposes import Comparison, Control, DrawnRounds, NewTrial
+from seatrial.harness.search.work.purposes import Comparison, Control, NewTrial
 from seatrial.harness.search.work.tasks import Task
 from seatrial.harness.search.work.time_limit import OutOfTime, TimeLimit
 from seatrial.harness.trial.judge.seen_damage import seen_damage
@@ -64,9 +64,7 @@ def unconfirmed_failure(task: Task, stored: Sequence[StoredFinding]) -> str:
 
 
 def seeming_hang(task: Task, seconds: float, longest_s: float) -> str:
-    """Describe a trial that has run for too long, or return "". VALID does not need a trial of rounds to end."""
-    if isinstance(task.purpose, DrawnRounds):
-        return ""
+    """Describe a trial that has run for too long, or return ""."""
     if seconds <= max(STUCK_S, STUCK_FACTOR * longest_s) or has_many_writes(FaultPlan.from_data(task.trial.plan)):
         return ""
     return f"the trial was still running after {seconds:.0f} s, when --time-limit ended it"

@@ -20,6 +20,7 @@ from seatrial.text.wording import plural
 
 STALLED: Final = "writes stopped while one node was away ({items}); if the system needs only a majority, that is a bug"
 SET_MAJORITY_SERVES: Final = ": set majority_serves = true to fail on it"
+HANGING_ROUNDS: Final = "a trial of rounds seemed to hang when the time ended, which may be a bug; run it to its end"
 
 
 def has_run(checklist: Sequence[ShownItem]) -> bool:
@@ -47,7 +48,8 @@ def known_facts(result: SearchResult) -> list[str]:
 def warnings_of(result: SearchResult) -> list[str]:
     stalled = ", ".join(item.name for item in result.checklist if item.has_stalled)
     advice = "" if result.majority_serves or is_named(result.system) else SET_MAJORITY_SERVES
-    return [*result.edition_warnings, *([STALLED.format(items=stalled) + advice] if stalled else [])]
+    stalls = [STALLED.format(items=stalled) + advice] if stalled else []
+    return [*result.edition_warnings, *stalls, *(f"{HANGING_ROUNDS}: {command}" for command in result.hanging_rounds)]
 
 
 def _unused_faults(result: SearchResult) -> list[str]:

@@ -282,6 +282,7 @@ class Campaign:
                 self.has_failed_fast |= record.has_failed_fast
                 self._sufficient_limit_s = max(self._sufficient_limit_s, record.sufficient_limit_s)
                 self.rounds.why_none = self.rounds.why_none or record.why_no_rounds
+                self.rounds.hanging += record.hanging_rounds
                 self.checklist.exclude(record.excluded_items)
                 self.checklist.end(record.problem or (FAILED_FAST if record.has_failed_fast else ""))
                 if not self._has_served_at_usual_size:
@@ -644,6 +645,7 @@ class Campaign:
             unknown=[structs.replace(group.shown(), remedy=group.example.summary.remedy) for group in self.doubts],
             exceptions=[group.shown() for group in self.exceptions.values()],
             edition_warnings=list(self.edition_warnings.values()),
+            hanging_rounds=list(self.rounds.hanging),
             documented=dict(self.documented),
             not_tested=list(self._omitted()),
             established=list(self.totals.established),

@@ -131,6 +131,7 @@ class Ended(msgspec.Struct, frozen=True, kw_only=True, tag="ended"):
         excluded_items: The items that have turned out not to apply, each with the reason.
         sufficient_limit_s: A `--time-limit` for the whole checklist, if some of its items have had no time.
         why_no_rounds: Why a system that may have rounds has had none, as a clause that can follow "because".
+        hanging_rounds: The command that runs each trial of rounds which seemed to hang when the limit ended it.
     """
 
     problem: str = ""
@@ -140,6 +141,7 @@ class Ended(msgspec.Struct, frozen=True, kw_only=True, tag="ended"):
     excluded_items: dict[str, str] = {}
     sufficient_limit_s: int = 0
     why_no_rounds: str = ""
+    hanging_rounds: list[str] = []
 
 
 class Saved(msgspec.Struct, frozen=True, tag="saved"):

@@ -117,6 +117,7 @@ class SearchResult(msgspec.Struct, frozen=True, kw_only=True):
     withheld_items: list[str] = []  # the names of those that only a later edition has
     sufficient_time_limit_s: int = 0  # for the whole checklist, if some of its items had no time
     untried_faults: list[str] = []  # those of `faults` that no trial injected
+    hanging_rounds: list[str] = []  # the command that runs each trial of rounds which seemed to hang
     facts: list[Fact] = []
     system: str = ""
     environment: str = ""

@@ -36,6 +36,7 @@ class RoundsTally:
         taken: The number of rounds that took place. `missed` counts the others.
         unfinished: The number of trials without a verdict. The first of them is kept.
         why_none: Why the search has had no rounds, as a clause that can follow "because", or "".
+        hanging: The command that runs each trial which seemed to hang when `--time-limit` ended it.
     """
 
     seeds: set[int] = field(default_factory=set)
@@ -44,6 +45,7 @@ class RoundsTally:
     unfinished: int = 0
     first_unfinished: Attempt | None = None
     why_none: str = ""
+    hanging: list[str] = field(default_factory=list)
 
     @property
     def trials(self) -> int:
