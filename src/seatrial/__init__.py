@@ -2,4 +2,4 @@
 
 from seatrial import former_names as former_names
 
-__version__ = "0.9.0"
+__version__ = "0.10.0"
