@@ -48,7 +48,9 @@ def check_local_search():
 
 def assert_race_is_found_and_replayed(directory, source):
     found = run(directory, "seatrial stress -x --seed 1 --runs 300 --out race -- ./commit_test", status=1)
-    assert f"fails when a thread waits at {source}:" in found
+    # Depending on which thread the seed runs first, the race needs one hold or two.
+    assert any(f"fails when {who} at {source}:" in found for who in ("a thread waits", "threads wait"))
+    assert "and none without" in found
     assert "replayed exactly" in run(directory, "seatrial run race/1", status=1)
 
 
