@@ -220,7 +220,7 @@ def check_python(words: list[str], directory: Path) -> None:
     else:
         done = subprocess.run(command, cwd=directory, capture_output=True, text=True, timeout=200, check=False)
     assert done.returncode == 0, done.stdout[-6000:] + done.stderr[-2000:]
-    assert words[0] != "pytest" or "skipped" not in done.stdout, done.stdout
+    assert words[0] != "pytest" or not re.search(r"\d+ skipped", done.stdout), done.stdout
 
 
 def check_command(words: list[str], directory: Path, expected: tuple[int, ...], *, as_written: bool) -> None:
@@ -282,7 +282,10 @@ def check_page(page: Page, tmp_path: Path, tmp_path_factory: pytest.TempPathFact
         (tmp_path / name).write_text(content)
     for words in commands_to_run(page):
         skip_unless_installed(words)
-        if is_first(shortened(words), shared):
+        if words[:2] == ["seatrial", "examples"] and not isinstance(page, Path):
+            # The later commands must get the release's own examples, which the archive has provided.
+            check_command(words, tmp_path_factory.mktemp("examples"), (0,), as_written=True)
+        elif is_first(shortened(words), shared):
             check_command(words, tmp_path, stated_statuses(page, words), as_written=not isinstance(page, Path))
     if left := untested(page):
         check_python(["pytest", *left], tmp_path)
