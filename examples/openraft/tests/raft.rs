@@ -31,6 +31,8 @@ fn a_follower_catches_up_after_dropped_snapshots() -> Result<()> {
     traffic.progress(700)?; // The leader keeps 500 entries after a snapshot.
     cluster.inject("maintenance", json!({"operation": "snapshot"}), leader)?;
     traffic.progress(100)?;
+    // The leader purges entries only once an attempt to send them has ended, so that attempt must fail.
+    cluster.filter(Filter::drop().direction(Incoming).types(["/append"]), follower)?;
     cluster.restart(follower)?;
     snapshots.wait_for_messages(1)?;
     cluster.verify()

@@ -242,7 +242,8 @@ class RegisterGenerator:
             self._streak.clear()
             return
         self.writers.add(completion.node)
-        if not self.has_several_writers:
+        # Writes that are addressed to a node may follow the leader from one failover to the next, without any failure.
+        if request.node is None and not self.has_several_writers:
             self._streak.append(completion.node)
             changes = sum(one != other for one, other in pairwise(self._streak))
             self.has_several_writers = len(self._streak) == STREAK and changes >= STREAK // 4

@@ -1,7 +1,9 @@
 import pytest
 from tests.harness.trial.live.in_memory import TIMEOUT, Bench, in_virtual_time, now
 
+from seatrial.env import Rng
 from seatrial.harness.faults.rounds import Round, Rounds, Sent
+from seatrial.harness.trial.live.audit import Audit
 
 
 async def quiet_clients(bench):
@@ -77,6 +79,18 @@ async def test_several_writers_keep_the_gap_between_all_their_writes():
         bench.accepts = lambda node, key: times.append(now()) is None
         await clients.write(Sent(node=2), 4, 3, gap_s=1)
         assert [round(time - times[0]) for time in times] == [0, 1, 2, 3]
+
+
+@in_virtual_time
+async def test_successive_leaders_need_not_all_accept_writes_afterwards():
+    async with Bench() as bench:
+        clients = await quiet_clients(bench)
+        for leader in (1, 2, 3) * 3:
+            bench.accepts = lambda node, key, leader=leader: node == leader
+            await clients.write(Sent(node=leader), 2, 1)
+        audit = Audit(bench.workload, bench.live.run.endpoints, Rng(1), TIMEOUT, lambda: "wait")
+        await audit.check_spare_keys()
+        assert audit.refusals == []
 
 
 @in_virtual_time
