@@ -254,6 +254,7 @@ def test_a_flake_hunt_of_a_file_that_cannot_be_imported_says_why_and_prints_an_e
     [
         ("cluster(node=5)", (), "does not accept node; its keyword arguments are: nodes, system,"),
         ("environments('docker')", (), "accepts only sim, local, netns, exact, not 'docker'"),
+        ("environments()", (), "accepts only sim, local, netns, exact"),
         ("real", ("--cluster-mutant=half-is-a-majority", "--cluster-env=netns"), "simulated nodes"),
         ("real", ("--cluster-env=sim", "--cluster-system=etcd"), "etcd cannot be simulated"),
         ("real", ("--cluster-mutant=nothing",), "there is no such mutant"),

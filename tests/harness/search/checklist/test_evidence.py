@@ -228,3 +228,11 @@ def test_a_line_of_every_start_shows_no_snapshot():
     assert not receipts_in(starts, "", node=3, since_ns=10)
     assert receipts_in(starts[1:], "", node=3, since_ns=10)
     assert not receipts_in(starts[:1], "serving", node=3, since_ns=10)
+
+
+def test_the_second_power_failure_comes_while_slow_syncs_are_under_way():
+    setting = Setting(nodes=3, duration_range_us=(200_000, 3_000_000))
+    _, episode = CHECKLIST["power-failure"].generate(Scope(parse_kinds("power-failure,slow-disk"), setting))
+    slow, crash = episode.faults
+    assert (slow.kind, crash.kind) == ("slow-disk", "power-failure")
+    assert slow.at_us < crash.at_us < slow.at_us + min(slow.duration_us, 1000 * slow.settings["delay_ms"])
