@@ -50,7 +50,7 @@ class Log:
 
     def fault(self, **fields):
         self._episodes += 1
-        self.add(log.Faulted(self._episodes, **fields))
+        self.add(log.Faulted(self._episodes, time_ns=self.now_ns, **fields))
 
     def read(self, answers, kind=SurveyKind.BASELINE, **keyless):
         """Add a survey with these answers by key or question, and these by the name of a read without a key.

@@ -566,6 +566,38 @@ def test_a_recent_change_without_a_key_does_not_make_a_past_one_of_another_opera
     assert bool(log.comparison.pairs.late_effects.undecided) != is_decided
 
 
+@pytest.mark.parametrize(("changes", "is_decided"), [("create add compact", True), ("create compact add", False)])
+def test_a_past_change_without_a_key_does_not_explain_the_loss_of_what_an_older_object_got_later(changes, is_decided):
+    log = Log()
+    for operation in changes.split():
+        log.change(operation, "n2", is_queued=operation == "compact")
+        log.wait(1)
+    log.read({"n2": rows(1)})
+    log.fault()
+    log.check({"n2": rows()})
+    try_twin(log, rows(), delay_s=0.5)
+    assert not log.suspects
+    assert bool(log.comparison.pairs.late_effects.undecided) != is_decided
+
+
+@pytest.mark.parametrize(("control", "is_decided"), [(rows(1), True), (rows(), False), (Failure.TIMED_OUT, False)])
+def test_a_change_without_a_key_is_not_past_if_it_is_slower_on_the_control(control, is_decided):
+    log = Log()
+    log.queue("compact")
+    across_fault(log, "", rows(1), rows(), read_after_s=1)
+    for key, original, last in [("n7", "n2", rows()), ("n8", "n7", control)]:
+        log.add(Twinned.of(key, original, TwinPurpose.QUEUE))
+        log.change("create", key)
+        log.change("add", key)
+        log.read({key: rows(1)})
+        log.queue("compact")
+        log.wait(1)
+        log.read({key: last})
+    log.add(TwinsEnded.of(TwinPurpose.QUEUE))
+    assert not log.suspects
+    assert bool(log.comparison.pairs.late_effects.undecided) != is_decided
+
+
 def test_an_emptied_object_has_kept_no_more_rows_than_a_twin_that_is_gone():
     log = across_fault(Log(), "compact", rows(1, 2), rows(), read_after_s=1)
     follow_twin(log, [("create", rows()), ("add", rows(1, 2)), ("compact", None)])

@@ -90,7 +90,7 @@ class Comparison:
                 self.objects.add_step(entry, declared[entry.step.operation], self.position)
             case log.Faulted():
                 self.objects.add_fault(entry, self.position)
-                self.pairs.queued.add_fault(self.position)
+                self.pairs.queued.add_fault(self.position, entry.time_ns)
                 if self.settings.has_cohort:
                     self.decisions.decided.clear()
             case log.Peak():

@@ -14,8 +14,13 @@ either, so it looks at what they do without a fault. A change is *pending* until
 - The object was missing, and its first change was pending. That explains its appearance.
 
 A compaction that no read shows therefore explains nothing. An object whose loss is explained does not count as
-compared. A loss is undecided if the twin never had what was lost, or expired before it had had 25 s. It is also
-undecided if a change without a key seems long past, and takes more from the twin or is older than the object.
+compared. A loss is undecided if the twin never had what was lost, or expired before it had had 25 s.
+
+No read proves that a change without a key is done, because it may work in steps. So it is timed: it is *past* if it
+took no longer on any twin, or on the control, than the original's request had had by the earlier answer. A loss that
+only a past change explains is undecided, unless that answer shows that the change had not arrived: the object was
+unchanged since the request, and still had just what the twin's first request removed. If that request spares data of
+the original's age, the change is also past if it would have ended before the fault.
 
 A read without a key must keep naming an object with a pending change, unless it does not name the twin. The object's
 entry, and any total, are not compared.
@@ -27,7 +32,7 @@ than its original, and that explains nothing.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import pairwise
 from typing import Final, NamedTuple, TypeAlias
@@ -55,6 +60,7 @@ from seatrial.checkers.answers.rules import Mismatch, Replies
 from seatrial.checkers.answers.written import marks_of, start_of
 
 LATENESS_NS: Final = 2_000_000_000  # A running system may remove what has expired this much later than a restart does.
+READING_JITTER_NS: Final = 50_000_000  # Two readings that follow their changes after the same wait may differ by this.
 
 
 class _UnfaultedAnswer(NamedTuple):
@@ -69,12 +75,32 @@ class _TwinReading(NamedTuple):
     """The replies about a twin after so many changes. All those without a key count as one.
 
     Attributes:
-        keyless: The operation of the last change without a key that the twin has met, if there is one.
+        keyless: The last change without a key that the twin has met, if there is one.
     """
 
     changes: int
     replies: Replies
-    keyless: str | None
+    keyless: Change | None
+
+
+class KeylessLoss(NamedTuple):
+    """The loss of a twin at one path, which makes a change without a key explain that of its original.
+
+    Attributes:
+        count, twin_age_ns: The twin's number of values before the loss, and its age then.
+        change: The original's last request of the operation that the twin had got last.
+        took_ns: The longest time from a request to a loss of the twin.
+        had_ns: The time for which the original's request must have been pending. It is None if the earlier answer
+            itself shows that the request had not reached the object.
+    """
+
+    question: Question
+    path: str
+    count: int
+    twin_age_ns: int
+    change: Change
+    took_ns: int
+    had_ns: int | None
 
 
 # By read and effect: the sets of operations, of each of which at least one has had that effect.
@@ -144,7 +170,7 @@ class LateEffects:
         if self._current.twins:
             keyless = max(objects.keyless_changes(question.key), key=lambda one: one.time_ns, default=None)
             changes = len(objects.changes(question.key)) + bool(keyless)
-            reading = _TwinReading(changes, replies, keyless.operation if keyless else None)
+            reading = _TwinReading(changes, replies, keyless)
             self._current.readings.setdefault(question, []).append(reading)
         has_other_causes = objects.has_met_fault(question.key) or objects.keyless_changes(question.key)
         if replies.answers and objects.is_settled(question.key) and not has_other_causes:
@@ -286,7 +312,8 @@ class LateEffects:
     def conclude(self, mismatches: Iterable[Mismatch]) -> None:
         """End the experiment, and decide those of the mismatches whose objects have had twins."""
         experiment = self._current
-        for mismatch in filter(experiment.covers, mismatches):
+        covered = list(filter(experiment.covers, mismatches))
+        for mismatch in covered:
             self._ended[_baseline_of(mismatch)] = experiment
             ages_ns = self.ages_for_controls(mismatch).items()
             expired_at_ns = [age_ns for key, age_ns in ages_ns if self._has_control_lost_it(key, age_ns, mismatch)]
@@ -294,6 +321,8 @@ class LateEffects:
                 experiment.unexplained.add(mismatch.question)
             elif expired_at_ns or self._is_doubtful_loss(mismatch):
                 self.undecided.add(mismatch.question)
+        past = (loss for loss in self.losses_after_past_changes(covered) if not self._is_slower_on_control(loss))
+        self.undecided |= {loss.question for loss in past} - experiment.unexplained
         if not experiment.unexplained:
             for effect, causes in experiment.causes.items():
                 self._causes[effect] |= causes
@@ -304,7 +333,9 @@ class LateEffects:
         control = self._current.controls.get(self._current.twins[original], "")
         for read in self._reads_of_object(mismatch):
             series = []
-            for _, replies, _ in self._current.readings.get(Question(read, control), ()):
+            for _, replies, keyless in self._current.readings.get(Question(read, control), ()):
+                if keyless:
+                    break
                 series.append(replies)
                 if self.age_ns(control, replies.time_ns) >= age_ns + LATENESS_NS:
                     break
@@ -314,39 +345,83 @@ class LateEffects:
         return False
 
     def _is_doubtful_loss(self, mismatch: Mismatch) -> bool:
-        """Return whether the twins allow a loss, but have not shown that the pending changes cause it."""
-        if not (is_loss(mismatch, self._habits[mismatch.question.read]) and self.is_like_twins(mismatch)):
-            return False
+        """Return whether the twins allow a loss, but have never had what was lost."""
         have_twins_had_it = all(self._has_twin_had_it(key, mismatch) for key in mismatch.pending)
-        return not have_twins_had_it or self._is_loss_after_past_change(mismatch)
+        return self._is_allowed_loss(mismatch) and not have_twins_had_it
 
-    def _is_loss_after_past_change(self, mismatch: Mismatch) -> bool:
-        """Return whether a change without a key seems past, and fits a loss badly, although it does that to the twin.
+    def _is_allowed_loss(self, mismatch: Mismatch) -> bool:
+        return is_loss(mismatch, self._habits[mismatch.question.read]) and self.is_like_twins(mismatch)
 
-        No read shows when such a change is done. It seems past if the twin's took less time than the original's had
-        had. That may be chance, so the object must also be newer than the change, or have kept more than its twin.
-        The change is the last request of the operation that the twin had got last when it lost something.
-        """
+    def losses_after_past_changes(self, mismatches: Iterable[Mismatch]) -> list[KeylessLoss]:
+        """Return the losses whose change took no longer on any twin than the original's request had had."""
+        losses = [loss for one in filter(self._is_allowed_loss, mismatches) for loss in self._keyless_losses(one)]
+        slowest_ns = {loss.change.operation: loss.took_ns for loss in sorted(losses, key=lambda loss: loss.took_ns)}
+        return [
+            loss
+            for loss in losses
+            if loss.had_ns is not None and slowest_ns[loss.change.operation] <= loss.had_ns + READING_JITTER_NS
+        ]
+
+    def _keyless_losses(self, mismatch: Mismatch) -> Iterator[KeylessLoss]:
+        """Yield the twin's loss at each path that has shrunk, if the original had a pending change without a key."""
         key, habits = mismatch.question.key, self._habits[mismatch.question.read]
         keyless = [one for one in mismatch.pending.get(key, ()) if not self._declared[one.operation].has_key]
         if not keyless:
-            return False
-        readings = self._current.readings_like(mismatch)
-        answers = self._since_pending(mismatch, readings)
-        readings_by_time = {one.replies.time_ns: one for one in readings}
+            return
+        readings = {one.replies.time_ns: one for one in self._current.readings_like(mismatch)}
+        answers = self._since_pending(mismatch, self._current.readings_like(mismatch))
         for path in [EXISTENCE] if effects_of(mismatch, habits) == {DELETES} else shrunk_paths(mismatch):
-            counts = [count_at(path, answer, habits) for answer in answers]
-            first_loss = next((index for index in range(1, len(counts)) if counts[index] < counts[index - 1]), None)
-            if first_loss is None:
+            counts, kept = [count_at(path, one, habits) for one in answers], count_at(path, mismatch.actual, habits)
+            drops = [index for index in range(1, len(counts)) if counts[index] < counts[index - 1]]
+            if not drops:
                 continue
-            has_kept_more = max(counts[first_loss], counts[-1]) < count_at(path, mismatch.actual, habits)
-            reading = readings_by_time[answers[first_loss].time_ns]
-            causes = [one for one in keyless if one.operation == reading.keyless] or keyless
-            sent_ns = causes[-1].time_ns
-            is_newer = all(one.time_ns > sent_ns for one in self._objects.changes(key))
-            seems_past = self._time_since_change_ns(reading.replies) < mismatch.expected.time_ns - sent_ns
-            if seems_past and (is_newer or has_kept_more):
-                return True
+            first = readings[answers[drops[0]].time_ns]
+            # A change may remove values one by one. The twin's later end is more likely its expiry.
+            later = (readings[answers[index].time_ns] for index in drops[1:] if habits.exists(answers[index]))
+            change = ([one for one in keyless if _is_like(one, first.keyless)] or keyless)[-1]
+            has_kept_more = max(counts[drops[0]], counts[-1]) < kept
+            yield KeylessLoss(
+                mismatch.question,
+                path,
+                count=counts[drops[0] - 1],
+                twin_age_ns=self.age_ns(self._current.twins[key], first.replies.time_ns),
+                change=change,
+                took_ns=max(self._time_since_change_ns(one.replies) for one in (first, *later)),
+                had_ns=self._time_pending_ns(mismatch, change, first, has_kept_more=has_kept_more),
+            )
+
+    def _time_pending_ns(
+        self, mismatch: Mismatch, change: Change, first_loss: _TwinReading, *, has_kept_more: bool
+    ) -> int | None:
+        """Return for how long a change must have been pending to explain a loss, or None if it visibly was.
+
+        It visibly was if the object is unchanged since then, and still had just what the twin's first request removed.
+        """
+        key, twin = mismatch.question.key, first_loss.replies.question.key
+        until_answer_ns = mismatch.expected.time_ns - change.time_ns
+        met = (one.keyless for one in self._current.readings_like(mismatch) if one.keyless)
+        first = next((one for one in met if _is_like(one, first_loss.keyless)), None)
+        spared_ns = first_loss.keyless.time_ns - first.time_ns if first and first_loss.keyless else 0
+        until_fault_ns = self._queued.next_fault_ns(mismatch.since) - change.time_ns
+        if first and until_answer_ns < until_fault_ns < spared_ns:
+            # If the first request has spared data that was as old, the original's must have lasted until the fault.
+            youngest_ns = first.time_ns - max((one.time_ns for one in self._objects.changes(twin)), default=0)
+            if youngest_ns >= self.age_ns(key, change.time_ns):
+                return until_fault_ns
+        may_be_newer = any(one.time_ns > change.time_ns for one in self._objects.changes(key))
+        return until_answer_ns if spared_ns > until_answer_ns or may_be_newer or has_kept_more else None
+
+    def _is_slower_on_control(self, loss: KeylessLoss) -> bool:
+        """Return whether a control has kept its values for as long after its only request as the original had had.
+
+        The twin's request may have been quick by chance, or a slow one may have ended just after its repetition.
+        """
+        assert loss.had_ns is not None
+        read, key = loss.question
+        control = self._current.controls.get(self._current.twins[key], "")
+        for _, replies, keyless in self._current.readings.get(Question(read, control), ()):
+            if keyless and replies.answers and self._time_since_change_ns(replies) >= loss.had_ns - READING_JITTER_NS:
+                return count_at(loss.path, replies.answers[0], self._habits[read]) >= loss.count
         return False
 
     def _time_since_change_ns(self, replies: Replies) -> int:
@@ -385,6 +460,10 @@ class LateEffects:
 
 def _baseline_of(mismatch: Mismatch) -> _Baseline:
     return mismatch.question, mismatch.expected.time_ns
+
+
+def _is_like(change: Change, other: Change | None) -> bool:
+    return other is not None and change.operation == other.operation
 
 
 def _names_of(changes: Iterable[Change]) -> frozenset[str]:

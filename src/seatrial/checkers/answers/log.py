@@ -168,6 +168,7 @@ class Faulted(_Entry, frozen=True):
     """The injection of a fault, when so many `episodes` had begun.
 
     A fault that `slows_links` keeps every node running and reachable, and has the cohort's changes sent through it.
+    The time is 0 in logs from before release 0.10.
     """
 
     episodes: int
@@ -175,6 +176,7 @@ class Faulted(_Entry, frozen=True):
     severity: Severity = Severity.MILD
     slows_links: bool = False
     moves_clocks: bool = False
+    time_ns: int = 0
 
 
 class Peak(_Entry, frozen=True):

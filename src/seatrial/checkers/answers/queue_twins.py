@@ -3,6 +3,7 @@
 A twin gets the changes that its original had shown, then each pending one alone, and finally those without a key. It is
 read after each of these stages, until it shows the change or has had its time. A change may remove only old data, so
 the twin gets those that it has not shown once more at its original's age. A twin that may have expired gets a control.
+So does one whose change without a key seems past. That control gets the change once, when it is as old as the twin was.
 """
 
 from __future__ import annotations
@@ -174,9 +175,11 @@ class QueueTwins:
         yield from self._read_while(is_wanted, max(patience_s, WAITS_MAX * self._wait_s_max))
 
     def _watch_controls(self, keyless_began_s: float) -> Iterator[Action]:
-        """Give each twin that may merely have expired a control, and read that until it is as old."""
+        """Give a control to each twin that may merely have expired or whose change seems past, and let it age."""
         late_effects = self._pairs.late_effects
         ages_ns = [age for one in self._mismatches for age in late_effects.ages_for_controls(one).items()]
+        past = late_effects.losses_after_past_changes(self._mismatches)
+        ages_ns += [(loss.question.key, loss.twin_age_ns) for loss in past]
         controls = {original: self._planner.requests.new_key() for original in dict(ages_ns)}
         if not controls:
             return
@@ -190,6 +193,16 @@ class QueueTwins:
         for original, age_ns in sorted(ages_ns, key=lambda one: one[1]):
             remaining_ns = age_ns + LATENESS_NS - late_effects.age_ns(controls[original], self._planner.now_ns())
             yield from self._read_while(lambda: True, remaining_ns / 1e9, keys)
+        if past:
+            yield Send([_first_of_each([self._planned_keyless(loss.change) for loss in past])])
+            yield from self._time_keyless(sorted(loss.had_ns / 1e9 for loss in past if loss.had_ns), keys)
+
+    def _time_keyless(self, times_s: Sequence[float], keys: Sequence[str]) -> Iterator[Action]:
+        """Read the controls at each of these times after the change that they have just got."""
+        began_s = self._now_s()
+        for time_s in times_s:
+            if (remaining_s := began_s + min(time_s, self._patience_s) - self._now_s()) > 0:
+                yield from self._read_while(lambda: True, remaining_s, keys)
 
     def _await_last_keyless(self, began_s: float) -> Iterator[Action]:
         """Give the last change without a key as much time as the first has had, so that it cannot reach a control."""

@@ -52,6 +52,7 @@ class QueuedChanges:
         self._latest: dict[Question, Answer] = {}
         self._altered: set[str] = set()  # the objects whose answer has changed since their last queued change was sent
         self._faults: list[int] = []  # positions
+        self._faults_ns: list[int] = []
         self.uncompared: set[str] = set()
 
     @property
@@ -66,8 +67,13 @@ class QueuedChanges:
         """Return whether an object has such a change, and no answer about it has changed since that was sent."""
         return self.is_awaited(key) and key not in self._altered
 
-    def add_fault(self, position: int) -> None:
+    def add_fault(self, position: int, time_ns: int) -> None:
         self._faults.append(position)
+        self._faults_ns.append(time_ns)
+
+    def next_fault_ns(self, position: int) -> int:
+        """Return the time of the first fault after a position, or 0 if the log has none."""
+        return next(iter(self._faults_ns[bisect_left(self._faults, position) :]), 0)
 
     def add_change(self, change: Change, position: int) -> None:
         """Note a change, and the values by which a read could tell the last queued one from all others."""

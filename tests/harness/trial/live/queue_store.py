@@ -29,10 +29,13 @@ class QueueCase:
     """A store and its run. The request `maintain` is always answered with 202.
 
     Attributes:
-        damage: What a restart does to each list that `maintain` has met since the previous restart.
+        damage: What a restart does to each list that `maintain` has met since the previous restart. It "replays"
+            that work, or does one of `DAMAGES`.
         delay_s: The time after which a change is applied. With 0, it is answered with 200.
         work: What `maintain` visibly does after `work_s`: nothing, "counts" itself, "trims" the rows, or "ages" them
             out, which removes those that are at least `row_age_s` old.
+        pace: How `maintain` without a key spends `work_s`, if not as a fixed delay. It waits for the next of the
+            "ticks" of that length, or needs that long for each of the "lists" or "rows".
         grace_s: If set, `drop` is answered with 202, and applied after this time.
         ttl_s: If set, a list expires this long after its creation. Only if it `declares_ttl` is `create` marked.
         has_engine: Whether the run knows that its time is virtual, and so waits longer.
@@ -46,6 +49,7 @@ class QueueCase:
     has_key: bool = False
     work: str = ""
     work_s: float = 0.7
+    pace: str = ""
     row_age_s: float = 0
     grace_s: float = 0
     ttl_s: float = 0
@@ -139,6 +143,9 @@ class QueueStore(Store):
         damage, one = self.settings.damage, self.lists[key]
         if damage == "forgets":
             del self.lists[key]
+        elif damage == "replays":
+            self._time = now()
+            self._maintain(key)
         elif damage == "loses-row":
             del one["rows"][:1]
         elif damage == "empties":
@@ -164,20 +171,35 @@ class QueueStore(Store):
             del self.lists[key]
             self._damaged.discard(key)
 
-    def _age_out(self, key):
+    def _age_out(self, key, rows_max):
         rows, times = self.lists[key]["rows"], self._added_at.get(key, [])
         young = sum(self._time - time < self.settings.row_age_s for time in times)
-        del rows[: max(0, len(rows) - young)]
+        del rows[: min(max(0, len(rows) - young), rows_max or len(rows))]
+
+    def _maintain(self, key, rows_max=None):
+        one, work = self.lists[key], self.settings.work
+        one["runs"] += work == "counts"
+        if work == "trims":
+            del one["rows"][ROWS_KEPT:]
+        elif work == "ages":
+            self._age_out(key, rows_max)
+
+    def _paced_steps(self):
+        """Return the steps of a `maintain` that is sent now: the time, the list if only one, and the most rows."""
+        work_s = self.settings.work_s
+        match self.settings.pace:
+            case "ticks":
+                return [(math.ceil(now() / work_s) * work_s, None, None)]
+            case "lists":
+                filled = (key for key, one in self.lists.items() if one["rows"])
+                return [(now() + count * work_s, key, None) for count, key in enumerate(filled, 1)]
+        counts = ((key, count) for key, one in self.lists.items() for count, _ in enumerate(one["rows"], 1))
+        return [(now() + count * work_s, key, 1) for key, count in counts]
 
     def _apply_change(self, name, key, value):
         if name == "maintain":
             for each in [key] if key in self.lists else [] if key else self.lists:
-                one = self.lists[each]
-                one["runs"] += self.settings.work == "counts"
-                if self.settings.work == "trims":
-                    del one["rows"][ROWS_KEPT:]
-                elif self.settings.work == "ages":
-                    self._age_out(each)
+                self._maintain(each, rows_max=value)
             return
         if name == "create" and key not in self.lists:
             self.lists[key] = {"name": "new", "rows": [], "runs": 0, "is_listed": True}
@@ -213,7 +235,9 @@ class QueueStore(Store):
         delay_s = settings.work_s if name == "maintain" and not shares_queue else settings.delay_s
         if name == "drop" and settings.grace_s:
             delay_s = settings.grace_s
-        self.queue.append((now() + delay_s, name, key, arguments.get("value")))
+        is_paced = name == "maintain" and settings.pace
+        steps = self._paced_steps() if is_paced else [(now() + delay_s, key, arguments.get("value"))]
+        self.queue += [(due, name, *step) for due, *step in steps]
         self._apply_queue(until=now())
         return {"http_status": 202 if delay_s else 200}
 

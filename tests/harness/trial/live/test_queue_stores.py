@@ -152,6 +152,30 @@ def test_a_removal_that_a_restart_completes_is_no_loss(case):
     assert (verdict_of(result), "queued changes" in omitted(result)) == ("VALID", True)
 
 
+@pytest.mark.parametrize("work_s", [0.01, 0.7], ids=["done before the read", "done before the fault"])
+@pytest.mark.parametrize(("damage", "verdict"), [("", "VALID"), ("replays", "UNKNOWN")])
+def test_a_past_purge_does_not_explain_what_a_restart_takes_from_older_objects(work_s, damage, verdict):
+    result, has_served_damage = outcome_of(
+        QueueCase(damage=damage, work="ages", work_s=work_s, row_age_s=1.2, objects=4)
+    )
+    assert (verdict_of(result), has_served_damage) == (verdict, bool(damage))
+
+
+def test_a_replayed_purge_is_a_finding_if_the_read_declares_its_time():
+    result, _ = outcome_of(QueueCase(damage="replays", work="ages", work_s=0.01, row_age_s=1.2, settles_within=0.2))
+    assert verdict_of(result) == "INVALID"
+
+
+@pytest.mark.parametrize(
+    ("pace", "work_s", "row_age_s"),
+    [("", 3.2, 0), ("ticks", 3, 0), ("lists", 0.3, 0), ("lists", 0.3, 1.2), ("rows", 0.08, 1.2)],
+)
+def test_a_slow_or_progressive_purge_is_not_taken_for_a_past_one(pace, work_s, row_age_s):
+    case = QueueCase(work="ages", pace=pace, work_s=work_s, row_age_s=row_age_s, objects=4, seed=2 if pace else 1)
+    result, _ = outcome_of(case)
+    assert (verdict_of(result), "queued changes" in omitted(result)) == ("VALID", True)
+
+
 @pytest.mark.parametrize("declares_ttl", [False, True])
 def test_a_twin_that_expires_during_the_wait_hides_no_loss(declares_ttl):
     result, _ = outcome_of(QueueCase(damage="forgets", ttl_s=50, declares_ttl=declares_ttl, objects=None))
