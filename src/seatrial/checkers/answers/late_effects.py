@@ -87,7 +87,7 @@ class KeylessLoss(NamedTuple):
     """The loss of a twin at one path, which makes a change without a key explain that of its original.
 
     Attributes:
-        count, twin_age_ns: The twin's number of values before the loss, and its age then.
+        size, twin_age_ns: The twin's number of values before the loss, and its age then.
         change: The original's last request of the operation that the twin had got last.
         took_ns: The longest time from a request to a loss of the twin.
         had_ns: The time for which the original's request must have been pending. It is None if the earlier answer
@@ -96,7 +96,7 @@ class KeylessLoss(NamedTuple):
 
     question: Question
     path: str
-    count: int
+    size: int
     twin_age_ns: int
     change: Change
     took_ns: int
@@ -383,7 +383,7 @@ class LateEffects:
             yield KeylessLoss(
                 mismatch.question,
                 path,
-                count=counts[drops[0] - 1],
+                size=counts[drops[0] - 1],
                 twin_age_ns=self.age_ns(self._current.twins[key], first.replies.time_ns),
                 change=change,
                 took_ns=max(self._time_since_change_ns(one.replies) for one in (first, *later)),
@@ -421,7 +421,7 @@ class LateEffects:
         control = self._current.controls.get(self._current.twins[key], "")
         for _, replies, keyless in self._current.readings.get(Question(read, control), ()):
             if keyless and replies.answers and self._time_since_change_ns(replies) >= loss.had_ns - READING_JITTER_NS:
-                return count_at(loss.path, replies.answers[0], self._habits[read]) >= loss.count
+                return count_at(loss.path, replies.answers[0], self._habits[read]) >= loss.size
         return False
 
     def _time_since_change_ns(self, replies: Replies) -> int:
