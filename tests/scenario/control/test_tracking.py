@@ -40,6 +40,26 @@ public class Store {
     }
 }
 """
+TIMER = """#include <poll.h>
+#include <signal.h>
+#include <sys/prctl.h>
+#include <sys/stat.h>
+#include <sys/time.h>
+static volatile int ticks;
+static void tick(int number) { ticks++; }
+static void set_timer(int us) {
+    sigaction(SIGALRM, &(struct sigaction){.sa_handler = tick}, 0);
+    setitimer(ITIMER_REAL, &(struct itimerval){{0, us}, {0, us}}, 0);
+}
+static int write_under_timer(void) {
+    int file = open("scratch", O_WRONLY | O_CREAT, 0644), ok = 1;
+    for (set_timer(100); ok && ticks < 2000;) ok = pwrite(file, "x", 1, 0) == 1;
+    set_timer(0);
+    close(file);
+    return ok;
+}
+"""
+WRITES_UNDER_TIMER = 'must(write_under_timer(), "write");'
 starts_without_filter = pytest.mark.skipif(bool(cannot_attach()), reason="a filter cannot be attached")
 can_gain_privileges = pytest.mark.skipif(
     bool(unavailable()) or has_opaque_rings() or "NoNewPrivs:\t1" in Path("/proc/self/status").read_text(),
@@ -61,15 +81,32 @@ def signal_storm(seed):
     return [HANDLER, ("    load();", f"load(); {storm}")]
 
 
-def assert_untracked(control, reason):
+def raft_with_timer(directory, statement, *, before="Entry e = {.term = term, .value = value"):
+    """Build a store that has no signal handler until it runs the statement, by default at each write request."""
+    return raft_variant(directory, ("#include <poll.h>", TIMER), (before, f"{statement} {before}"))
+
+
+def raft_with_late_leader(directory, statement):
+    """Build a store whose leader runs the statement. Its election begins only once the harness polls for a leader."""
+    status, campaign, win = 'char known[16] = "null";', "static void campaign(void) {", "role = LEADER, leader = me;"
+    return raft_variant(
+        directory,
+        ("#include <poll.h>", f"{TIMER}static int queries;"),
+        (status, f"{status} queries++;"),
+        (campaign, f"{campaign} if (queries < 10) return wait_for_election();"),
+        (win, f"{statement} {win}"),
+    )
+
+
+def assert_untracked(control, reason, *, restarts=0):
     """Check that both kinds of power failure give the reason, and that the run passes."""
-    assert post(control, "/verify")["notices"] == []
+    assert len(post(control, "/verify")["notices"]) == restarts
     error = control.post("/nodes/power-failure", json={"nodes": [1]}).json()
     assert error["code"] == "not-supported" and reason in error["error"]
     post(control, "/faults", fault="power-failure", target=[1], settings={"written_back_s": 0})
     verdict = post(control, "/verify")
     assert verdict["validity"] == "VALID", verdict["summary"]
-    [notice] = verdict["notices"]
+    [notice] = verdict["notices"][restarts:]
     assert "could not lose earlier writes" in notice and reason in notice
 
 
@@ -105,6 +142,77 @@ def test_a_sound_store_passes_in_a_storm_of_signals(tmp_path, seed):
         for value in range(100):
             post(control, "/kv/put", key="x", value=str(value))
         assert_untracked(control, "track")
+
+
+@starts_without_filter
+def test_a_handler_that_only_a_leader_installs_prevents_tracking(tmp_path):
+    system = raft_with_late_leader(tmp_path, "set_timer(0);")
+    with up(system, tmp_path, "--nodes", "1") as control:
+        assert_untracked(control, "signal 14 without SA_RESTART")
+
+
+@starts_without_filter
+def test_a_node_that_exits_on_an_eintr_from_the_filter_starts_again_on_its_data(tmp_path):
+    with up(raft_with_timer(tmp_path, f"if (value == 2) {WRITES_UNDER_TIMER}"), tmp_path, "--nodes", "1") as control:
+        post(control, "/kv/put", key="x", value="1")
+        post(control, "/kv/put", key="y", value="2")
+        assert_untracked(control, "write: Interrupted system call", restarts=1)
+
+
+@starts_without_filter
+@pytest.mark.parametrize(("harmed", "restarts"), [("me == 2", 1), ("me > 0", 2)], ids=["one", "both"])
+def test_each_node_leaves_the_filter_when_it_is_harmed(tmp_path, harmed, restarts):
+    store = "static void store(long index, Entry *e) {"
+    system = raft_variant(
+        tmp_path, ("#include <poll.h>", TIMER), (store, f"{store} if (e->value && {harmed}) {WRITES_UNDER_TIMER}")
+    )
+    with up(system, tmp_path, "--nodes", "2") as control:
+        post(control, "/kv/put", key="x", value="1")
+        assert_untracked(control, "write: Interrupted system call", restarts=restarts)
+
+
+@starts_without_filter
+def test_a_start_succeeds_although_the_filter_harms_its_first_attempt(tmp_path):
+    system = raft_with_timer(tmp_path, f'if (mkdir("has-started", 0755)) {WRITES_UNDER_TIMER}', before="    load();")
+    with up(system, tmp_path, "--nodes", "1") as control:
+        post(control, "/nodes/restart", nodes=[1])
+        assert_untracked(control, "write: Interrupted system call", restarts=1)
+
+
+@starts_without_filter
+@can_gain_privileges
+def test_a_node_that_needs_privileges_only_later_starts_again(tmp_path):
+    check = 'if (prctl(PR_GET_NO_NEW_PRIVS, 0, 0, 0, 0)) fputs("sudo: no new privileges is set", stderr), exit(1);'
+    with up(raft_with_timer(tmp_path, check), tmp_path, "--nodes", "1") as control:
+        post(control, "/kv/put", key="x", value="1")
+        assert_untracked(control, "no new privileges", restarts=1)
+
+
+@starts_without_filter
+def test_a_crash_of_the_first_leader_is_not_hidden_by_a_new_cluster(tmp_path):
+    marker = json.dumps(str(tmp_path / "crashes-only-once"))
+    crash = f'set_timer(0); if (!mkdir({marker}, 0755)) errno = EDOM, must(0, "invariant");'
+    with up(raft_with_late_leader(tmp_path, crash), tmp_path) as control:
+        assert "invariant" in post(control, "/verify")["summary"]
+
+
+@starts_without_filter
+@pytest.mark.parametrize(
+    ("crash", "options"),
+    [
+        ('write_under_timer(); perror("retrying"); errno = EDOM; must(0, "invariant");', []),
+        ('set_timer(1000); pause(); set_timer(0); must(0, "pause");', []),
+        (WRITES_UNDER_TIMER, ["--track-writes"]),
+    ],
+    ids=["another error", "an EINTR without the filter's help", "forced tracking"],
+)
+def test_no_other_crash_is_hidden_by_a_restart(tmp_path, crash, options):
+    system = raft_with_timer(tmp_path, f'if (!mkdir("crashes-only-once", 0755)) {{ {crash} }}')
+    with up(system, tmp_path, "--nodes", "1", *options) as control:
+        control.post("/kv/put", json={"key": "x", "value": "1", "retries": False})
+        verdict = post(control, "/verify")
+        assert verdict["validity"] != "VALID" and "node 1 exited" in verdict["summary"]
+        assert verdict["notices"] == []
 
 
 @starts_without_filter

@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 from typing import Any, NamedTuple, cast
 
 from seatrial.harness.cluster.connectivity import Link
-from seatrial.harness.cluster.errors import ClusterError
+from seatrial.harness.cluster.errors import ClusterError, NodeExited
 from seatrial.harness.cluster.survival import declares_survival
 from seatrial.harness.faults.base import Injection
 from seatrial.harness.faults.machine import PowerFailure
@@ -78,7 +78,7 @@ class ActiveFaults:
         self.data_reach = DataReach(cluster)
         self.why_untracked = NOT_REQUESTED  # It applies only if the writes are not tracked from the start.
         self._missed_data: list[str] = []  # why power failures could not reach the data
-        self.notices: list[str] = []  # what power failures have left untested
+        self.notices: list[str] = []  # what power failures have left untested, and why
         self._numbers = 0
         self._tasks: dict[int, tuple[ActiveFault, asyncio.Task[None]]] = {}
         self.by_id: dict[int, ActiveFault] = {}  # including those that have ended
@@ -158,17 +158,30 @@ class ActiveFaults:
         elif reach.other_files:
             self.notices.append(reach.describe_other_files())
 
+    def note_harm_by_tracking(self, exited: NodeExited) -> None:
+        """Note that an exit has ended the tracking of writes, and that the node starts again."""
+        self.why_untracked = f"the seccomp filter that tracks writes made a node fail ({exited.summary})"
+        self.notices.append(
+            f"{self.why_untracked}, so that node was started again without the filter; "
+            "to avoid this, give the cluster the flag --no-track-writes"
+        )
+
+    def _require_tracking(self) -> None:
+        if not self._cluster.machines.tracks_writes_from_start:
+            raise NotSupported(f"this power failure cannot lose earlier writes, because {self.why_untracked}")
+
     async def cut_power(self, nodes: Sequence[int]) -> None:
         """Kill the nodes, and discard every write that they have not synced. They stay down. Raises ClusterError."""
         cluster = self._cluster
         if reason := cluster.unsupported_reason("power"):
             raise NotSupported(reason)
-        if not cluster.machines.tracks_writes_from_start:
-            raise NotSupported(f"this power failure cannot lose earlier writes, because {self.why_untracked}")
+        self._require_tracking()
         if down := [node for node in nodes if cluster.node_state(node).state == "down"]:
             raise ValueError(f"node {down[0]} is already down, so its power cannot fail")
         reach = await self.data_reach.examine()
+        self._require_tracking()  # The tracking can end during any wait.
         cut = await cluster.machines.cut_power(nodes, written_back_s=math.inf)
+        self._require_tracking()
         evidence = {**cut.counted, "note": "; ".join(cut.notes)} | ({"unused": True} if cut.saw_no_writes else {})
         first, *others = nodes
         cluster._faults.begin(PowerFailure.name, first, bit=cut.observed, evidence=evidence)  # that of all the nodes

@@ -52,6 +52,7 @@ class Baseline(NamedTuple):
     """The state of a node's data directory after one of its starts."""
 
     incarnation: int
+    is_tracked: bool  # It decides the form of `changes`.
     changes: object  # It differs after any write.
 
 
@@ -91,13 +92,16 @@ class DataReach:
         return Reach(should_have_written and is_unchanged, other_files)
 
     def _has_baseline(self, node: int) -> bool:
-        return self._baselines[node].incarnation == self._cluster.node_state(node).incarnation
+        return self._baselines[node][:2] == self._conditions(node)
+
+    def _conditions(self, node: int) -> tuple[int, bool]:
+        return self._cluster.node_state(node).incarnation, self._cluster.machines.tracks_writes_from_start
 
     async def _take_baselines(self, nodes: Sequence[int]) -> None:
         self._baselines_ns = self._cluster.records.now_ns()
         baselines = self._baselines  # Another request may replace them meanwhile.
         for node in nodes:
-            baselines[node] = Baseline(self._cluster.node_state(node).incarnation, await self._changes(node))
+            baselines[node] = Baseline(*self._conditions(node), await self._changes(node))
 
     async def _compare_with_baselines(self) -> None:
         for node, baseline in [item for item in self._baselines.items() if self._has_baseline(item[0])]:

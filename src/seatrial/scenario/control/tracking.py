@@ -3,7 +3,8 @@
 Tracking puts the nodes under a seccomp filter. That forbids setuid programs, and lets a signal whose handler lacks
 SA_RESTART interrupt a file call, which it cannot do on a local disk.
 
-Invariant: a cluster is replaced only before anyone has used it, and its replacement has new data directories.
+Invariant: a cluster is replaced only before anyone has used it, and its replacement has new data directories. Later
+harm ends the tracking instead (`ProcessCluster.on_harm_by_tracking`).
 """
 
 from __future__ import annotations
@@ -16,9 +17,10 @@ import time
 from collections.abc import AsyncIterator, Callable, Iterable
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, suppress
 from pathlib import Path
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple, TypeAlias, cast
 
 from seatrial.harness.cluster.errors import ClusterError, DeadlineExceeded, NodeExited
+from seatrial.harness.environments.local.cluster import ProcessCluster
 from seatrial.harness.environments.local.linux.signal_handlers import interrupting_signals
 from seatrial.harness.environments.local.process_tree import family
 from seatrial.harness.scripted.errors import CheckFailed
@@ -37,6 +39,7 @@ FILTER_ERRORS: Final = re.compile(
     re.IGNORECASE,
 )
 QUICK_EXIT_S: Final = 2.0  # After so short a start, a second one is cheap enough to need no evidence.
+ELECTION_S: Final = 10.0  # After this time, the nodes are inspected without a leader.
 HOW_NOT_TO_TRACK: Final = (
     "The nodes ran under the seccomp filter that tracks their writes. If it has caused this, as by an EINTR, "
     "give the cluster the flag --no-track-writes."
@@ -64,7 +67,7 @@ async def tracked_if_harmless(start: Starter, failure_logs: Path | None) -> Asyn
             if failure_logs:
                 shutil.rmtree(failure_logs, ignore_errors=True)
         else:
-            harm = await _possible_harm(cluster)
+            harm = await _harm_when_ready(cluster) or await _harm_after_election(cluster)
         if harm:
             with suppress(CheckFailed):  # The filter may have crashed a node. Any other crash will happen again.
                 await stack.aclose()
@@ -78,12 +81,29 @@ def _may_be_due_to_filter(error: ClusterError, elapsed_s: float) -> bool:
     return bool(FILTER_ERRORS.search(str(error)))
 
 
-async def _possible_harm(cluster: ScenarioCluster) -> str:
+async def _harm_when_ready(cluster: ScenarioCluster) -> str:
     """Return how the filter could harm the nodes, which have just become ready, or an empty string."""
+    return await _harm_by_signals(cluster) or (FAILED_TO_START if cluster._inner.crashes() else "")
+
+
+async def _harm_after_election(cluster: ScenarioCluster) -> str:
+    """Wait for a leader, which may start timers of its own, and return how the filter could harm the nodes then."""
+    if not cluster.driver.tells_leader:
+        return ""
+    inner = cast(ProcessCluster, cluster._inner)
+    with suppress(ClusterError):  # The caller waits again, and reports the failure.
+        await inner.unless_exited(cluster.wait_for_leader(ELECTION_S))
+    harm = await _harm_by_signals(cluster)
+    if crashes := inner.crashes():  # A new cluster would hide a crash that has another cause.
+        return FAILED_TO_START if all(map(inner.was_harmed_by_tracking, crashes)) else ""
+    return harm
+
+
+async def _harm_by_signals(cluster: ScenarioCluster) -> str:
     processes = [pid for node in cluster.running() for pid in family(cluster.node_state(node).pid)]
     if signals := await run_shielded(asyncio.to_thread(_harmful_signals, processes)):
         return f"a node catches signal {min(signals)} without SA_RESTART, so tracking could make its writes fail"
-    return FAILED_TO_START if cluster._inner.crashes() else ""
+    return ""
 
 
 def _harmful_signals(processes: Iterable[int]) -> set[int]:

@@ -218,6 +218,8 @@ async def _live(options: UpOptions, ending: Ending) -> int:
         about = _about(options, cluster)
         control = ControlApi(cluster, options.token, options.user_faults, runs=runs, about=about, test=options.test)
         control.faults.why_untracked = why_untracked
+        if options.tracks_writes is None and "power" not in host_needs():
+            cast(ProcessCluster, cluster._inner).on_harm_by_tracking = control.faults.note_harm_by_tracking
         control.planned = PlannedFaults(cluster, trial, of_programs) if trial or of_programs else None
         names = [*(trial.faults if trial else ()), *map(":".join, of_programs)]
         planned_line = f"faults={','.join(names)}  --seed {seed}"
@@ -257,8 +259,9 @@ async def _started(
     """Run a cluster during the block, and start each of its nodes within `start_guard`."""
     needs = host_needs()
 
-    def start(tracks_writes: bool) -> AbstractAsyncContextManager[ScenarioCluster]:
-        return local(
+    @asynccontextmanager
+    async def start(tracks_writes: bool) -> AsyncIterator[ScenarioCluster]:
+        async with local(
             system=options.system,
             version=options.version,
             environment=options.environment,
@@ -269,7 +272,10 @@ async def _started(
             needs=needs | ({"power"} if tracks_writes else set()),
             well_known=not options.test,  # A late client of one test must not reach the cluster of the next.
             seed=seed,
-        )
+        ) as cluster:
+            if options.test:
+                await _economize(cluster)
+            yield cluster
 
     async with AsyncExitStack() as stack:
         async with start_guard():
@@ -318,8 +324,6 @@ async def _prepare(options: UpOptions, cluster: ScenarioCluster) -> None:
         announce_notices(cluster.driver)
     for note in cluster.start_notes:
         print(printable(f"note: {note}"), file=sys.stderr, flush=True)
-    if options.test:
-        await _economize(cluster)
     if cluster.driver.tells_leader:
         await cluster.wait_for_leader(LEADER_TIMEOUT_S)
     for topic, partitions in options.topics.items():

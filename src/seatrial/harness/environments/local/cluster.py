@@ -62,6 +62,7 @@ class ProcessCluster(Nodes, Cluster):
         self.machines = self._local
         self.record_files = self._local.record_files
         self.disk_calls = self._local.disk_calls
+        self.was_harmed_by_tracking = self._local.was_harmed_by_tracking
         # Allocates the addresses and links of a node that is added later. It is None if the cluster has no links.
         self.make_place: Callable[[int], Awaitable[Node]] | None = None
         # It gives a new node the same kind of addresses as the others have, and returns the places of all nodes.
@@ -70,6 +71,9 @@ class ProcessCluster(Nodes, Cluster):
         self.network: Network | None = None
         # Each later start of a node takes place in a block of this context manager.
         self.start_guard: Callable[[], AbstractAsyncContextManager[None]] = nullcontext
+        # If it is set, an exit that the tracking of writes has caused is no crash. That exit ends the tracking and is
+        # passed to this function, and the node starts again.
+        self.on_harm_by_tracking: Callable[[NodeExited], None] | None = None
         self._filters: list[NodeFilters] = []  # filters of the active faults
         self._filter_numbers = itertools.count(1)
         # For each node, the task that tells the proxies of its last exit.
@@ -169,7 +173,12 @@ class ProcessCluster(Nodes, Cluster):
             await asyncio.shield(restart)
             if self.node_state(node).state != "down":
                 return
-        await self._start(node, timeout)
+        try:
+            await self._start(node, timeout)
+        except NodeExited:
+            if self._restarts.get(node) is restart:
+                raise
+            await self.start(node, timeout)  # The exit has been excused, so this waits for the restart.
 
     async def _start(self, node: int, timeout: float | None) -> None:
         await self._proxies_updated(node)
@@ -323,10 +332,18 @@ class ProcessCluster(Nodes, Cluster):
 
     def _exited(self, node: int, exited: NodeExited) -> None:
         until, fault = self._grace.pop((node, exited.incarnation), (0.0, ""))
-        if asyncio.get_running_loop().time() < until and not self.may_exit[node] and not self._closing:
+        if self.may_exit[node] or self._closing:
+            return
+        if asyncio.get_running_loop().time() < until:
             exited.fault = fault
-            self.excuse_exit(exited)
-            self._restarts[node] = asyncio.ensure_future(self._restart_after_exit(node))
+        elif self.on_harm_by_tracking and self.was_harmed_by_tracking(exited):
+            exited.fault = "power-failure"  # The tracking is a part of that fault.
+            self._local.end_tracking()
+            self.on_harm_by_tracking(exited)
+        else:
+            return
+        self.excuse_exit(exited)
+        self._restarts[node] = asyncio.ensure_future(self._restart_after_exit(node))
 
     async def _restart_after_exit(self, node: int) -> None:
         try:
