@@ -1,5 +1,6 @@
 """Power failures in the cluster of a test, with and without the tracking of its writes."""
 
+import asyncio
 import json
 import random
 import shutil
@@ -11,7 +12,9 @@ import pytest
 from tests import warm
 from tests.scenario.control.stores import REFUSING_STORE, post, python_store, raft_variant, up
 
+from seatrial.harness.cluster.errors import NodeExited
 from seatrial.harness.environments.local.linux.disk_faults import cannot_attach, has_opaque_rings, unavailable
+from seatrial.scenario import local
 from seatrial.scenario.control.tracking import QUICK_EXIT_S
 
 pytestmark = [pytest.mark.slow, pytest.mark.full, pytest.mark.skipif(bool(unavailable()), reason="needs seccomp")]
@@ -98,6 +101,11 @@ def raft_with_late_leader(directory, statement):
     )
 
 
+def replay_line(control):
+    run = Path(post(control, "/verify", keep=True)["run_directory"])
+    return json.loads((run / "verdict.json").read_text())["replay"]
+
+
 def assert_untracked(control, reason, *, restarts=0):
     """Check that both kinds of power failure give the reason, and that the run passes."""
     assert len(post(control, "/verify")["notices"]) == restarts
@@ -155,8 +163,10 @@ def test_a_handler_that_only_a_leader_installs_prevents_tracking(tmp_path):
 def test_a_node_that_exits_on_an_eintr_from_the_filter_starts_again_on_its_data(tmp_path):
     with up(raft_with_timer(tmp_path, f"if (value == 2) {WRITES_UNDER_TIMER}"), tmp_path, "--nodes", "1") as control:
         post(control, "/kv/put", key="x", value="1")
+        assert "--track-writes" in replay_line(control)
         post(control, "/kv/put", key="y", value="2")
         assert_untracked(control, "write: Interrupted system call", restarts=1)
+        assert "--track-writes" not in replay_line(control)
 
 
 @starts_without_filter
@@ -180,12 +190,48 @@ def test_a_start_succeeds_although_the_filter_harms_its_first_attempt(tmp_path):
 
 
 @starts_without_filter
+def test_a_start_succeeds_although_the_restart_ends_before_it_notices_the_exit(tmp_path):
+    system = raft_with_timer(tmp_path, f'if (mkdir("has-started", 0755)) {WRITES_UNDER_TIMER}', before="    load();")
+
+    async def scenario():
+        async with local(system=str(system), nodes=1, needs={"power"}, well_known=False) as cluster:
+            inner, harmed = cluster._inner, []
+            inner.on_harm_by_tracking = harmed.append
+            until_ready = inner._until_ready
+
+            async def noticing_late(*arguments):
+                try:
+                    await until_ready(*arguments)
+                except NodeExited:
+                    await inner._restarts[1]
+                    raise
+
+            inner._until_ready = noticing_late
+            await inner.kill(1)
+            await inner.start(1)
+            assert len(harmed) == 1 and inner.node_state(1).state == "running"
+
+    asyncio.run(scenario())
+
+
+@starts_without_filter
 @can_gain_privileges
 def test_a_node_that_needs_privileges_only_later_starts_again(tmp_path):
     check = 'if (prctl(PR_GET_NO_NEW_PRIVS, 0, 0, 0, 0)) fputs("sudo: no new privileges is set", stderr), exit(1);'
     with up(raft_with_timer(tmp_path, check), tmp_path, "--nodes", "1") as control:
         post(control, "/kv/put", key="x", value="1")
         assert_untracked(control, "no new privileges", restarts=1)
+
+
+@starts_without_filter
+def test_a_crash_after_the_end_of_the_tracking_fails_and_names_the_way_out(tmp_path):
+    system = raft_with_timer(tmp_path, f'{WRITES_UNDER_TIMER} if (value == 2) errno = EDOM, must(0, "invariant");')
+    with up(system, tmp_path, "--nodes", "1") as control:
+        post(control, "/kv/put", key="x", value="1")
+        control.post("/kv/put", json={"key": "x", "value": "2", "retries": False})
+        verdict = post(control, "/verify")
+        assert verdict["validity"] != "VALID" and len(verdict["notices"]) == 1
+        assert "invariant" in verdict["summary"] and "--no-track-writes" in verdict["summary"]
 
 
 @starts_without_filter

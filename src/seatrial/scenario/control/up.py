@@ -27,7 +27,7 @@ from seatrial import __version__
 from seatrial.applications.process import FAULTS, default_name
 from seatrial.checkers.base import Verdict, merge
 from seatrial.exit_status import EXIT_STATUS, print_error
-from seatrial.harness.cluster.errors import ClusterError, DeadlineExceeded
+from seatrial.harness.cluster.errors import ClusterError, DeadlineExceeded, NodeExited
 from seatrial.harness.cluster.machine_faults import NEEDS
 from seatrial.harness.cluster.node import KafkaLogin
 from seatrial.harness.cluster.spec import ENVIRONMENTS
@@ -215,11 +215,11 @@ async def _live(options: UpOptions, ending: Ending) -> int:
     cluster_seed = seed if options.faults else options.seed or 0
     keep_logs_in = None if options.directory else new_run_path(runs, options.test)
     async with _started(options, cluster_seed, start_guard, keep_logs_in) as (cluster, why_untracked):
-        about = _about(options, cluster)
+        about = _about(options, cluster, tracks_writes=cluster.machines.tracks_writes_from_start)
         control = ControlApi(cluster, options.token, options.user_faults, runs=runs, about=about, test=options.test)
         control.faults.why_untracked = why_untracked
         if options.tracks_writes is None and "power" not in host_needs():
-            cast(ProcessCluster, cluster._inner).on_harm_by_tracking = control.faults.note_harm_by_tracking
+            _end_tracking_on_harm(options, cluster, control, about)
         control.planned = PlannedFaults(cluster, trial, of_programs) if trial or of_programs else None
         names = [*(trial.faults if trial else ()), *map(":".join, of_programs)]
         planned_line = f"faults={','.join(names)}  --seed {seed}"
@@ -287,6 +287,19 @@ async def _started(
                 started = await stack.enter_async_context(tracked_if_harmless(start, keep_logs_in))
         cast(ProcessCluster, started.cluster._inner).start_guard = start_guard
         yield started
+
+
+def _end_tracking_on_harm(
+    options: UpOptions, cluster: ScenarioCluster, control: ControlApi, about: dict[str, Json]
+) -> None:
+    """Let a node that the tracking makes exit start again. The `replay` line in `about` then omits the tracking."""
+    replay = _about(options, cluster, tracks_writes=False)["replay"]
+
+    def note(exited: NodeExited) -> None:
+        control.faults.note_harm_by_tracking(exited)
+        about["replay"] = replay
+
+    cast(ProcessCluster, cluster._inner).on_harm_by_tracking = note
 
 
 def _why_untracked(options: UpOptions) -> str:
@@ -423,14 +436,14 @@ def _print_paths(kept: Mapping[str, Any]) -> None:
     print(*map(printable, lines), sep="\n", file=sys.stderr, flush=True)
 
 
-def _about(options: UpOptions, cluster: ScenarioCluster) -> dict[str, Json]:
+def _about(options: UpOptions, cluster: ScenarioCluster, *, tracks_writes: bool) -> dict[str, Json]:
     """Return the fields of verdict.json that describe the cluster."""
     environment = cluster.driver.required_environment or options.environment
     words = ["seatrial", "up", "--system", options.system, "--nodes", str(len(cluster.nodes)), "--env", environment]
     words += ["--seed", str(cluster.seed), *(f"--option={name}={value}" for name, value in options.options.items())]
     words += ["--system-version", options.version] if options.version else []
     words += ["--faults", ",".join(options.faults)] if options.faults else []
-    words += ["--track-writes"] if cluster.machines.tracks_writes_from_start else []
+    words += ["--track-writes"] if tracks_writes else []
     replay = shlex.join([*words, "--", *options.command] if options.command else words)
     about = describe_system(cluster, options.system, options.version) | ({"test": options.test} if options.test else {})
     return about | {"seed": cluster.seed, "replay": replay, "nodes": len(cluster.nodes), "environment": environment}

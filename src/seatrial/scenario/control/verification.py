@@ -78,6 +78,7 @@ class Verification:
         self._topics = topics
         self._directory = directory.absolute()
         self._about = about
+        self._began_tracked = cluster.machines.tracks_writes_from_start  # Nodes keep the filter if the tracking ends.
         self._name = _run_name(test)
         self._of_keys: list[Verdict] = []  # from the last check
         self._lock = asyncio.Lock()
@@ -198,9 +199,8 @@ class Verification:
     def _summary(self, verdicts: Sequence[Verdict], *, own_client: bool) -> str:
         failed = [verdict for verdict in verdicts if verdict.validity is not Validity.VALID]
         has_bad_key = any(verdict.validity is Validity.INVALID for verdict in self._of_keys)
-        is_tracked = self._cluster.machines.tracks_writes_from_start
         advice = [OWN_CLIENT] if has_bad_key and own_client else []
-        advice += [HOW_NOT_TO_TRACK] if is_tracked and self._crashes() else []
+        advice += [HOW_NOT_TO_TRACK] if self._began_tracked and self._crashes() else []
         return "\n".join([str(CheckFailed(failed)), *advice])
 
     def keep(self, verdicts: Sequence[Verdict], *, replaces_last: bool = False) -> dict[str, Json]:

@@ -178,7 +178,9 @@ class ProcessCluster(Nodes, Cluster):
         except NodeExited:
             if self._restarts.get(node) is restart:
                 raise
-            await self.start(node, timeout)  # The exit has been excused, so this waits for the restart.
+            await asyncio.shield(self._restarts[node])  # The exit has been excused. Its restart may already be over.
+            if self.node_state(node).state == "down":
+                await self.start(node, timeout)
 
     async def _start(self, node: int, timeout: float | None) -> None:
         await self._proxies_updated(node)
