@@ -129,7 +129,7 @@ class ExactWrites:
                 try:
                     completion = await attempt(client, write, self._record, self._record.new_client())
                 finally:
-                    self._workload.registers.completed(write, completion)
+                    self._workload.registers.completed(write, completion, follows_leader=True)
                     on_write(write, completion)
                 if completion.type is OpType.INFO:
                     await client.reconnect()

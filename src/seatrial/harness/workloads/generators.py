@@ -214,13 +214,19 @@ class RegisterGenerator:
         self._values += 1
         return self._values
 
-    def completed(self, request: Request, completion: Completion) -> None:
+    def completed(self, request: Request, completion: Completion, *, follows_leader: bool = False) -> None:
+        """Note an outcome. With `follows_leader`, the sender looks up the leader before it chooses a node.
+
+        Such writes move from one leader to the next without any failure, so they are no sign of several writers.
+        """
         if request.f == "cas" and (completion.error or "").partition(":")[0] == f"error {NOT_SUPPORTED}":
             self.has_cas = False
         if self.observes_deletions:
             self._continue_deletion(request, completion)
         if request.f != "read" and request.key in self._keys:
             self._note_write(self._keys[request.key], request, completion)
+        if request.f == "write" and request.key in self._keys:
+            self._note_writer(completion, follows_leader=follows_leader)
         answered = completion.type is OpType.OK or completion.error == "mismatch"
         self._unanswered = 0 if answered else self._unanswered + 1
         if completion.type is OpType.OK and request.key in self._keys:
@@ -235,15 +241,15 @@ class RegisterGenerator:
         if completion.type is OpType.INFO:
             key.uncertain += (request.value[1] if request.f == "cas" else request.value,)
         self._note_possible_lock(key, completion)
-        if request.f != "write":  # A compare-and-set can fail on a healthy node.
-            return
-        key.is_refused = completion.type is not OpType.OK
-        if key.is_refused:
+        if request.f == "write":  # A compare-and-set can fail on a healthy node.
+            key.is_refused = completion.type is not OpType.OK
+
+    def _note_writer(self, completion: Completion, *, follows_leader: bool) -> None:
+        if completion.type is not OpType.OK:
             self._streak.clear()
             return
         self.writers.add(completion.node)
-        # Writes that are addressed to a node may follow the leader from one failover to the next, without any failure.
-        if request.node is None and not self.has_several_writers:
+        if not (follows_leader or self.has_several_writers):
             self._streak.append(completion.node)
             changes = sum(one != other for one, other in pairwise(self._streak))
             self.has_several_writers = len(self._streak) == STREAK and changes >= STREAK // 4

@@ -12,11 +12,13 @@ from seatrial.checkers.recovery_audit import verdict_of_audit
 from seatrial.env import RealClock, Rng
 from seatrial.harness.cluster.node import Node
 from seatrial.harness.trial.live.audit import Audit, audit_recovery
+from seatrial.harness.workloads.arrivals import Arrivals
 from seatrial.harness.workloads.base import Completion, Request
 from seatrial.harness.workloads.kv_register import KvWorkload
 from seatrial.harness.workloads.lean_http import LeanHttp
 from seatrial.harness.workloads.recorder import Recorder
 from seatrial.harness.workloads.runner import run_workload
+from seatrial.harness.workloads.volleys import Volleys
 from seatrial.history import OpType
 from seatrial.sim import simulate
 
@@ -182,6 +184,35 @@ def test_a_node_may_refuse_until_the_timeout():
 def test_one_node_is_enough_only_in_a_system_with_a_single_writer(writers, validity):
     store = Store(accepts=lambda node, key: node == 1)
     assert audited(store, accepts=lambda node, key: node in writers).validity is validity
+
+
+async def send_volleys(workload):
+    volleys = Volleys(workload, NODES, Recorder(RealClock()), Rng(1), overwrites=False)
+    for _ in range(40):
+        await volleys.send()
+
+
+async def send_missed_requests(workload):
+    stop = asyncio.Event()
+    asyncio.get_running_loop().call_later(3, stop.set)
+    await Arrivals(workload, NODES, Rng(1), lambda client, request: client.perform(request)).run(lambda: 100, stop)
+
+
+@pytest.mark.parametrize("send", [send_volleys, send_missed_requests])
+@pytest.mark.parametrize(("writers", "reason"), [({1, 2, 3}, "nodes 1 and 3 accepted no write"), ({3}, "")])
+def test_writes_that_are_addressed_to_nodes_show_several_writers(send, writers, reason):
+    """The ordinary clients have reached only one node, and only another one accepts writes in the end."""
+
+    async def act(workload):
+        assert not workload.registers.has_several_writers
+        store.accepts = lambda node, key: node in writers
+        await send(workload)
+        store.accepts = lambda node, key: node == 2
+
+    store = Store(accepts=lambda node, key: node == 3)
+    verdict = audited(store, act=act)
+    assert verdict.validity is (Validity.UNKNOWN if reason else Validity.VALID)
+    assert verdict.reason.startswith(reason)
 
 
 @pytest.mark.parametrize(("writers", "validity"), [({1, 2}, Validity.VALID), ({1}, Validity.UNKNOWN)])
