@@ -34,6 +34,7 @@ _WRAPPERS: Final = (
     "numactl",
 )
 _WRAPPER_ARGUMENT: Final = re.compile(r"-.*|\w+=.*|\d[\d.,-]*[smhd]?|0x\w+")
+_DIRECTORY_OPTIONS: Final = ("-C", "--chdir")  # of `env`
 _OPTION_BEFORE_VALUE: Final = re.compile(r"-[A-Za-z]|--[\w-]+")
 _ASSIGNMENT: Final = re.compile(r"[\w.-]+=")
 _INTERPRETER: Final = re.compile(r"(python|pypy)[\d.]*|(ba|da|k|z)?sh|node|ruby|perl|java|uv|poetry|npx|deno|bun")
@@ -137,11 +138,12 @@ def has_clear_place(program: Path, commands: Sequence[Sequence[str]]) -> bool:
 
 def _place_of(program: Path, words: Sequence[str]) -> int | None:
     """Return the index of the word of which `program` is another build, or None if that is unclear."""
-    names = ["" if _ASSIGNMENT.match(word) else Path(word).name for word in words]
+    first = _first_after_wrappers(words)
+    directories = [at + 1 for at in range(first) if words[at] in _DIRECTORY_OPTIONS]
+    names = ["" if at in directories or _ASSIGNMENT.match(word) else Path(word).name for at, word in enumerate(words)]
     if program.name in names:
         return names.index(program.name)
-    first = _first_after_wrappers(words)
-    if first is None:
+    if first == len(words) or (first and _OPTION_BEFORE_VALUE.fullmatch(words[first - 1])):  # It may be a value.
         return None
     if not _INTERPRETER.fullmatch(names[first]):
         may_be_wrapper = any(shutil.which(word) for word in words[first + 1 :] if word.startswith("/"))
@@ -157,11 +159,11 @@ def _is_compound(word: str) -> bool:
     return bool(re.search(r"[\s:*]", word)) and not os.access(word, os.F_OK)
 
 
-def _first_after_wrappers(words: Sequence[str]) -> int | None:
-    """Return the index of the word that follows wrappers such as `env A=1`, or None if it may be an option's value."""
+def _first_after_wrappers(words: Sequence[str]) -> int:
+    """Return the index that follows wrappers such as `env -C DIR A=1`."""
     previous = ""
     for at, word in enumerate(words):
-        if Path(word).name not in _WRAPPERS and not _WRAPPER_ARGUMENT.fullmatch(word):
-            return None if _OPTION_BEFORE_VALUE.fullmatch(previous) else at
+        if not (Path(word).name in _WRAPPERS or _WRAPPER_ARGUMENT.fullmatch(word) or previous in _DIRECTORY_OPTIONS):
+            return at
         previous = word
-    return None
+    return len(words)
