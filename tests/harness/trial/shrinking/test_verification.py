@@ -37,6 +37,18 @@ def test_an_unchanged_program_still_fails_even_if_its_stored_seed_passes():
     assert (verification.answer, verification.describe()) == (Answer.STILL_FAILS, "the script gives lost-write: m")
 
 
+@pytest.mark.parametrize(
+    ("seen", "evidence"),
+    [
+        ([LOST], "lost-write without nonlinearizable, which may be a second bug or what is left of this one"),
+        ([LOST, Signature("nonlinearizable")], "nonlinearizable"),
+    ],
+)
+def test_a_failure_without_the_findings_own_anomaly_may_be_a_second_bug(seen, evidence):
+    verification = verify(SCRIPT, OFTEN, bench_of(lambda *_: seen)[0], anomalies=["nonlinearizable"])
+    assert (verification.answer, verification.describe()) == (Answer.STILL_FAILS, f"the script gives {evidence}: m")
+
+
 def test_a_fix_that_changes_the_symptom_still_fails_unless_that_one_is_accepted():
     def diverges(trial, kinds):
         return [Signature("replica-divergence")]

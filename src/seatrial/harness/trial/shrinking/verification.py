@@ -7,7 +7,7 @@ as the failing runs did.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import Enum, StrEnum, auto
 from typing import Final, NamedTuple
@@ -74,6 +74,7 @@ class Verification:
 
     Attributes:
         before: The runs of the script on the old build. `now` has those on the new one, apart from the stored trial.
+        anomalies: The finding's own kinds of anomaly, if they are known.
         can_run_old: Whether the old build can get further runs.
         has_time: Whether the budget allows further runs.
         name_of: Returns the name of the finding to which a problem that does not count belongs.
@@ -99,6 +100,7 @@ class Verification:
     before: Reproduction
     variations_needed: int
     now: Reproduction = UNMEASURED
+    anomalies: Collection[str] = ()
     can_run_old: bool = False
     has_time: bool = True
     name_of: Callable[[Signature], str] = Signature.describe
@@ -230,8 +232,7 @@ class Verification:
     def describe(self, *, with_other_findings: bool = True, more_time: str = VERIFY_COMMAND) -> str:
         """Return the evidence for the answer as a sentence. `more_time` is what to use if its runs were too few."""
         if self.problem is not None:
-            what = "a variation of the script" if self.is_failure_a_variation else "the script"
-            return f"{what} gives {self.problem.signature.describe()}: {self.problem.message}"
+            return self._describe_failure(self.problem)
         parts = [self._counts()]
         if self.weak:
             parts.append(f"{plural(self.weak, 'run')} tested too little to count: {self.weakness}")
@@ -242,6 +243,14 @@ class Verification:
         if objection := self._objection():
             parts.append(f"{objection}, so use {more_time}" if self.needs_only_time else objection)
         return "; ".join(parts)
+
+    def _describe_failure(self, problem: Problem) -> str:
+        what = "a variation of the script" if self.is_failure_a_variation else "the script"
+        seen = problem.signature.describe()
+        if self.anomalies and not is_of_kind(problem, self.anomalies):
+            own = " or ".join(sorted(self.anomalies))
+            seen += f" without {own}, which may be a second bug or what is left of this one"
+        return f"{what} gives {seen}: {problem.message}"
 
     def _counts(self) -> str:
         now = f"0 of {self.passes} now; {plural(self.variations, 'variation')} passed too"
@@ -298,6 +307,10 @@ class Verification:
             return False
         share = self.undecided_scripts / (self.undecided_scripts + self.passes)
         return share >= self.before.failed / self.before.runs / 2
+
+
+def is_of_kind(problem: Problem, anomalies: Collection[str]) -> bool:
+    return any(signature.anomaly in anomalies for signature in problem.signatures)
 
 
 def _listed(shortfalls: Sequence[Shortfall]) -> str:

@@ -24,7 +24,7 @@ from seatrial.harness.trial.shrinking.milder_faults import milder_trials, repeti
 from seatrial.harness.trial.shrinking.reproduction import Reproduction, portable, repeats_of, with_new_seeds
 from seatrial.harness.trial.shrinking.script import Script
 from seatrial.harness.trial.shrinking.variations import vary
-from seatrial.harness.trial.shrinking.verification import Form, Verification
+from seatrial.harness.trial.shrinking.verification import Form, Verification, is_of_kind
 
 VARIED_SEEDS: Final = 500_000  # the distance of their seeds from those of the script's own runs
 
@@ -93,6 +93,7 @@ def verifying(
     evidence = Verification(
         before=before,
         variations_needed=_effort_for(trial).variations,
+        anomalies=anomalies,
         can_run_old=old is not None,
         name_of=name_of,
         is_related=is_related,
@@ -110,7 +111,7 @@ def verifying(
             if problems and form is Form.DRAWN and (yield from _is_another_bug(attempt, trial, limits, recurs)):
                 evidence.discoveries.setdefault(problems[0].signature, attempt)
             elif problems:
-                evidence.problem = problems[0]
+                evidence.problem = next((one for one in problems if is_of_kind(one, anomalies)), problems[0])
                 evidence.failure, evidence.is_failure_a_variation = attempt, form.is_variation
                 return evidence
             if unconfirmed := _unconfirmed_among(anomalies, attempt.summary):
