@@ -282,8 +282,8 @@ def error_of(liar: Liar, errors: list[tuple[int, Any]]) -> tuple[int, dict[str, 
 # ---- ZooKeeper -------------------------------------------------------------------------------------------------------
 
 # KeeperException's codes: those that PrepRequestProcessor gives to a change that it does not propose, and others.
-KEEPER_REFUSED = (-8, -101, -102, -103, -110, -114, -119)
-KEEPER_DOUBTS = (-1, -2, -3, -4, -5, -6, -7, -112, -115, -118)
+KEEPER_REFUSED = (-6, -8, -101, -102, -103, -110, -114, -119)
+KEEPER_DOUBTS = (-1, -2, -3, -4, -5, -7, -112, -115, -118)
 CREATE, GET, SET, PING, CLOSE = 1, 4, 5, 11, -11
 STAT = struct.Struct(">qqqqiiiqiiq")
 
