@@ -77,6 +77,7 @@ def test_every_option_with_a_path_is_in_a_table():
 
 @pytest.mark.full
 @pytest.mark.parametrize(("option", "text", "commands"), OUTPUT_FILES, ids=[row[0] for row in OUTPUT_FILES])
+@pytest.mark.sampled(4)
 def test_an_option_writes_through_a_link_and_a_pipe(option, text, commands, tmp_path, request):
     shutil.copytree(ROOT / "examples" / "orders", tmp_path, dirs_exist_ok=True)
     shutil.copy(ROOT / "tests/harness/explore/planted_store.py", tmp_path)

@@ -97,7 +97,7 @@ def test_every_entry_of_the_tables_exists():
     for run in runs.values():
         assert [path for path in run.inputs if not any(ROOT.glob(path))] == []
         for entry in run.tests:
-            path, _, function = entry.partition("::")
+            path, _, function = entry.partition("[")[0].partition("::")
             assert (ROOT / path).exists()
             assert not function or f"def {function}(" in (ROOT / path).read_text()
 

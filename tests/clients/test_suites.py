@@ -23,13 +23,16 @@ def examples(tmp_path):
 
 
 @languages
-@pytest.mark.parametrize("system", ["raft", "etcd"])
-@pytest.mark.sampled(2)
-def test_a_suite_passes(examples, language, system):
-    if system == "etcd" and shutil.which("etcd") is None:
+@pytest.mark.sampled(1)
+def test_a_suite_passes(examples, language):
+    run(language, TEST[language], examples / f"raft-tests-{language}")
+
+
+@languages
+def test_a_suite_passes_on_etcd(examples, language):
+    if shutil.which("etcd") is None:
         pytest.skip("this test requires etcd")
-    chosen = {"SEATRIAL_SYSTEM": "etcd"} if system == "etcd" else {}
-    run(language, TEST[language], examples / f"raft-tests-{language}", **chosen)
+    run(language, TEST[language], examples / f"raft-tests-{language}", SEATRIAL_SYSTEM="etcd")
 
 
 @languages

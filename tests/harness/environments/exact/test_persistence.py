@@ -156,9 +156,10 @@ def generate_script(rng):
 
 
 @NEEDS_FILTER
-@pytest.mark.parametrize("count", [15, pytest.param(300, marks=pytest.mark.timeout(900))])
-def test_generated_calls_leave_the_same_bytes_in_exact_and_in_local(count, engine, tmp_path):
-    scripts = [generate_script(random.Random(seed)) for seed in range(count)]
+@pytest.mark.parametrize("first", range(0, 300, 60))
+@pytest.mark.sampled(1)
+def test_generated_calls_leave_the_same_bytes_in_exact_and_in_local(first, engine, tmp_path):
+    scripts = [generate_script(random.Random(seed)) for seed in range(first, first + 60)]
     exact = in_exact(scripts, engine, tmp_path)
     local = asyncio.run(under_filter(in_local, scripts, tmp_path))
     assert [script for script in scripts if exact[script] != local[script]] == []

@@ -22,7 +22,7 @@ from seatrial.harness.operations.arguments import Arguments
 from seatrial.harness.trial.judge.checking import Checks, judge
 
 STORES = int(os.environ.get("SEATRIAL_TEST_STORES", len(HABITS) * len(DAMAGES)))
-SLICE = 100
+SLICE = 25
 
 
 def case_of(damage="", *habits, **settings):

@@ -16,6 +16,7 @@ from seatrial.checkers.problems import UNDECLARED_HABIT, DoubtKind, OmissionKind
 
 SWEEPING = {"compaction", "trimming", "resets", "counter"}
 QUICK = 6
+SLICE = 25
 STORES = int(os.environ.get("SEATRIAL_TEST_STORES", "200"))
 
 
@@ -59,10 +60,10 @@ def test_some_generated_stores_get_the_right_verdict():
 
 @pytest.mark.slow
 @pytest.mark.full
-@pytest.mark.parametrize("first", range(QUICK, STORES, 100))
+@pytest.mark.parametrize("first", range(QUICK, STORES, SLICE))
 @pytest.mark.sampled(1)
 def test_many_generated_stores_get_the_right_verdict(first):
-    assert not complaints_about(range(first, min(first + 100, STORES)))
+    assert not complaints_about(range(first, min(first + SLICE, STORES)))
 
 
 def signatures_in(case):
